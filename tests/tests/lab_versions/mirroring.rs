@@ -32,6 +32,12 @@ fn resolve(rig: &Rig, network: Network, address: IpAddr) {
 
 /// Deletes the rows of all followers in one transaction, as ovn-northd does when they have aged.
 fn delete_followers_rows(rig: &Rig, address: IpAddr) {
+    // A monitor says nothing of a row that comes and goes between two of its updates.
+    rig.wait_for_status("the agent to see all rows", |status| {
+        let rows = rig.lab.all_mac_bindings().unwrap().into_iter();
+        let external = rows.filter(|row| row.logical_port.starts_with("rtoe-"));
+        (status["mirror"]["br-ex"]["rows"] == external.count()).then_some(())
+    });
     let conditions = json!([
         ["ip", "==", address.to_string()],
         ["logical_port", "!=", Network::DEFAULT.external_port()],
