@@ -17,7 +17,7 @@ pub trait Frame {
     /// it costs next to nothing.
     fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]>;
 
-    /// The same for an offset that was computed from the frame. In the kernel this is a helper call,
+    /// The same for an offset that was computed from the frame. In the kernel this may be a helper call,
     /// which leaves the verifier nothing to prove about the offset.
     fn load_computed<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         self.load(offset)

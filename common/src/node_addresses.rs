@@ -164,9 +164,10 @@ fn has<F: Frame>(frame: &F, offset: usize, address: [u32; 4]) -> bool {
             .load_computed(offset + 4 * index)
             .map(u32::from_ne_bytes)
     };
+    // Neighbours share a prefix, so the last word tells most of them apart.
     a | b | c | d != 0
-        && at(0) == Some(a)
-        && at(1) == Some(b)
-        && at(2) == Some(c)
         && at(3) == Some(d)
+        && at(2) == Some(c)
+        && at(1) == Some(b)
+        && at(0) == Some(a)
 }

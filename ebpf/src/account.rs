@@ -3,7 +3,6 @@
 use aya_ebpf::{
     bindings::BPF_NOEXIST,
     btf_maps::{LruHashMap, PerCpuHashMap},
-    helpers::bpf_ktime_get_coarse_ns,
     macros::btf_map,
 };
 use neighsteer_common::{
@@ -27,7 +26,7 @@ static NEIGHBOURS: LruHashMap<NeighbourKey, NeighbourCounts, NEIGHBOURS_MAX_ENTR
 
 /// Counts one frame of `length` bytes.
 #[inline(always)]
-pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, length: u64) {
+pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, length: u64, now: u64) {
     let key = CounterKey {
         interface_index,
         direction,
@@ -35,8 +34,6 @@ pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, lengt
         decision: verdict.decision,
         reserved: 0,
     };
-    // SAFETY: a helper without arguments.
-    let now = unsafe { bpf_ktime_get_coarse_ns() };
     if let Some(value) = COUNTERS.get_ptr_mut(key) {
         // SAFETY: the pointer is this CPU's value, and no other program runs here meanwhile.
         unsafe {
@@ -96,6 +93,7 @@ pub fn count_sender(
     vlan: u16,
     sender: &Sender,
     notes: Notes,
+    now: u64,
 ) -> bool {
     let key = NeighbourKey {
         interface_index,
@@ -106,8 +104,6 @@ pub fn count_sender(
         proxied: notes.bit(Notes::SENDER_MAC_DIFFERS) as u8,
         reserved: [0; 2],
     };
-    // SAFETY: a helper without arguments.
-    let now = unsafe { bpf_ktime_get_coarse_ns() };
     if let Some(counts) = NEIGHBOURS.get_ptr_mut(key) {
         // SAFETY: the map's values stay in memory while the program runs. The target has no atomic addition:
         // where two CPUs count the same sender at the same moment, one frame may be missed.

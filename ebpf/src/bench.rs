@@ -13,10 +13,10 @@ use aya_ebpf::{
     macros::{btf_map, classifier, xdp},
     programs::{TcContext, XdpContext},
 };
-use neighsteer_common::{Frame, abi::ObservedVerdict};
+use neighsteer_common::{Recognised, abi::ObservedVerdict};
 use neighsteer_ebpf::{
-    packet::{Context as _, Packet},
-    recognise::recognise,
+    packet::{Context, Packet, Walked},
+    recognise::forget_path,
     settings::settings,
 };
 
@@ -43,19 +43,19 @@ pub fn xdp_empty(_context: XdpContext) -> u32 {
 /// Returns the packed verdict: for TEST_RUN.
 #[classifier]
 pub fn tc_verdict(context: TcContext) -> i32 {
-    verdict(&Packet::new(&context)) as i32
+    verdict(&context) as i32
 }
 
 /// Returns the packed verdict: for TEST_RUN.
 #[xdp(frags)]
 pub fn xdp_verdict(context: XdpContext) -> u32 {
-    verdict(&Packet::new(&context))
+    verdict(&context)
 }
 
 /// Notes the packed verdict of each frame in a map: for frames on a real interface.
 #[classifier]
 pub fn tc_observe(context: TcContext) -> i32 {
-    let verdict = verdict(&Packet::new(&context));
+    let verdict = verdict(&context);
     if let Some(observed) = OBSERVED.get_ptr_mut(0) {
         // SAFETY: the one entry of an array; tests send one frame at a time.
         unsafe {
@@ -69,9 +69,12 @@ pub fn tc_observe(context: TcContext) -> i32 {
 
 /// The packed verdict, by the way that the shipped programs take.
 #[inline(always)]
-fn verdict<F: Frame>(frame: &F) -> u32 {
-    match recognise(frame) {
-        Some(recognised) => recognised.judge(frame, settings().policy().as_ref()).pack(),
+fn verdict<C: Context>(context: &C) -> u32 {
+    let frame = Packet(context);
+    match forget_path(Recognised::in_frame(&frame)) {
+        Some(recognised) => recognised
+            .judge(&Walked(context), settings().policy().as_ref())
+            .pack(),
         None => u32::MAX,
     }
 }

@@ -2,7 +2,6 @@
 
 use aya_ebpf::{
     btf_maps::{PerCpuArray, RingBuf},
-    helpers::bpf_ktime_get_coarse_ns,
     macros::btf_map,
 };
 use neighsteer_common::{
@@ -22,9 +21,7 @@ static BUDGET: PerCpuArray<EventBudget, 1> = PerCpuArray::new();
 
 /// Hands over one frame, unless this CPU has handed over enough in this second.
 #[inline(always)]
-pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict) {
-    // SAFETY: a helper without arguments.
-    let now = unsafe { bpf_ktime_get_coarse_ns() };
+pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, now: u64) {
     let Some(budget) = BUDGET.get_ptr_mut(0) else {
         return;
     };

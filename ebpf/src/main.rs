@@ -9,6 +9,7 @@
 
 use aya_ebpf::{
     bindings::{TC_ACT_SHOT, TC_ACT_UNSPEC, xdp_action},
+    helpers::bpf_ktime_get_coarse_ns,
     macros::{classifier, xdp},
     programs::{TcContext, XdpContext},
 };
@@ -18,7 +19,7 @@ use neighsteer_common::{
 };
 use neighsteer_ebpf::{
     account, events,
-    packet::{Context, Packet},
+    packet::{Context, Packet, Walked},
     recognise::{forget_path, forget_reasons},
     settings::settings,
 };
@@ -87,12 +88,12 @@ struct Judged {
 /// Judges and counts a frame that is ARP or NDP; any other one costs no access to a map.
 #[inline(always)]
 fn judge<C: Context>(context: &C) -> Option<Judged> {
-    let frame = Packet::new(context);
-    let recognised = Recognised::in_frame(&frame);
+    let recognised = Recognised::in_frame(&Packet(context));
     if !recognised.is_neighbour() && !recognised.is_fragmented_ndp() {
         return None;
     }
     let recognised = forget_path(recognised)?;
+    let frame = Walked(context);
     let settings = settings();
     let mut verdict = recognised.judge(&frame, settings.policy().as_ref());
     let is_leaving = context.is_leaving();
@@ -104,8 +105,10 @@ fn judge<C: Context>(context: &C) -> Option<Judged> {
     let interface_index = context.interface_index();
     let direction = Direction::from_number(settings.direction ^ u8::from(is_leaving))?;
     let is_odd = verdict.notes.intersects(Notes::INVALID | Notes::SUSPICIOUS);
+    // SAFETY: a helper without arguments.
+    let now = unsafe { bpf_ktime_get_coarse_ns() };
     if recognised.is_neighbour() {
-        account::count(interface_index, direction, verdict, context.length());
+        account::count(interface_index, direction, verdict, context.length(), now);
     }
     let mut is_of_note = is_odd;
     // Frames that leave by other ports than the uplink have come in by one: they are of no interest again.
@@ -117,11 +120,17 @@ fn judge<C: Context>(context: &C) -> Option<Judged> {
         && let Some(sender) = recognised.sender(&frame)
     {
         let vlan = recognised.vlan(&frame);
-        is_of_note |=
-            account::count_sender(interface_index, direction, vlan, &sender, verdict.notes);
+        is_of_note |= account::count_sender(
+            interface_index,
+            direction,
+            vlan,
+            &sender,
+            verdict.notes,
+            now,
+        );
     }
     if is_new && is_of_note {
-        events::report(context, direction, verdict);
+        events::report(context, direction, verdict, now);
     }
     let is_dropped =
         settings.validate == Validate::Drop as u8 && verdict.is_invalid() && !is_leaving;

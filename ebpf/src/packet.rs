@@ -39,11 +39,29 @@ pub trait Context {
     }
 }
 
+/// Reads a pointer of a context. One that was read before carries the checks of its path, and keeps paths apart for the
+/// verifier.
+///
+/// # Safety
+/// `field` must be valid.
+#[inline(always)]
+unsafe fn anew(field: *const u32) -> usize {
+    // SAFETY: as the caller says.
+    unsafe { field.read_volatile() as usize }
+}
+
 /// The kernel took the outer tag off.
 impl Context for TcContext {
     #[inline(always)]
     fn linear(&self) -> (usize, usize) {
-        (self.data(), self.data_end())
+        let skb = self.skb.skb;
+        // SAFETY: the kernel hands a valid context to the program.
+        unsafe {
+            (
+                anew(&raw const (*skb).data),
+                anew(&raw const (*skb).data_end),
+            )
+        }
     }
 
     #[inline(always)]
@@ -92,7 +110,13 @@ impl Context for TcContext {
 impl Context for XdpContext {
     #[inline(always)]
     fn linear(&self) -> (usize, usize) {
-        (self.data(), self.data_end())
+        // SAFETY: the kernel hands a valid context to the program.
+        unsafe {
+            (
+                anew(&raw const (*self.ctx).data),
+                anew(&raw const (*self.ctx).data_end),
+            )
+        }
     }
 
     #[inline(always)]
@@ -114,30 +138,14 @@ impl Context for XdpContext {
 }
 
 /// The frame of a context.
-pub struct Packet<'a, C> {
-    context: &'a C,
-    start: usize,
-    end: usize,
-}
-
-impl<'a, C: Context> Packet<'a, C> {
-    /// The frame that `context` holds.
-    #[inline(always)]
-    pub fn new(context: &'a C) -> Self {
-        let (start, end) = context.linear();
-        Self {
-            context,
-            start,
-            end,
-        }
-    }
-}
+pub struct Packet<'a, C>(pub &'a C);
 
 impl<C: Context> Frame for Packet<'_, C> {
     #[inline(always)]
     fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
-        let from = self.start + offset;
-        if from + N > self.end {
+        let (start, end) = self.0.linear();
+        let from = start + offset;
+        if from + N > end {
             // Outside the linear part, or not there at all.
             return self.load_computed(offset);
         }
@@ -150,7 +158,7 @@ impl<C: Context> Frame for Packet<'_, C> {
         let mut bytes = MaybeUninit::<[u8; N]>::uninit();
         // SAFETY: `bytes` has room for `N`.
         let status = unsafe {
-            self.context
+            self.0
                 .load_bytes(offset as u32, bytes.as_mut_ptr().cast(), N as u32)
         };
         // SAFETY: the helper wrote all `N` bytes if it returned 0.
@@ -159,6 +167,38 @@ impl<C: Context> Frame for Packet<'_, C> {
 
     #[inline(always)]
     fn outer_tag(&self) -> Option<OuterTag> {
-        self.context.outer_tag()
+        self.0.outer_tag()
+    }
+}
+
+/// A frame whose headers have been walked: it reads at computed offsets without a helper, too.
+///
+/// The verifier follows each value of an offset that is added to a pointer. So this is for offsets that it has
+/// [forgotten](crate::recognise::forget_path).
+pub struct Walked<'a, C>(pub &'a C);
+
+impl<C: Context> Frame for Walked<'_, C> {
+    #[inline(always)]
+    fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
+        Packet(self.0).load(offset)
+    }
+
+    #[inline(always)]
+    fn load_computed<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
+        // SAFETY: a reference is valid. Volatile, so that the compiler keeps the bound that the verifier wants to see.
+        let near = unsafe { ptr::read_volatile(&raw const offset) } & 0xff;
+        let (start, end) = self.0.linear();
+        let from = start + near;
+        // For one byte the compiler writes `from >= end`, from which Linux 6.1 learns nothing.
+        if near != offset || from + N.max(2) > end {
+            return Packet(self.0).load_computed(offset);
+        }
+        // SAFETY: the bytes lie before `end`; packet memory has no alignment to rely on.
+        Some(unsafe { ptr::read_unaligned(from as *const [u8; N]) })
+    }
+
+    #[inline(always)]
+    fn outer_tag(&self) -> Option<OuterTag> {
+        self.0.outer_tag()
     }
 }

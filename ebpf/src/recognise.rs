@@ -1,7 +1,7 @@
 //! What a frame is, so that the verifier can follow.
 
 use aya_ebpf::{btf_maps::PerCpuArray, macros::btf_map};
-use neighsteer_common::{Frame, Recognised, Verdict};
+use neighsteer_common::{Recognised, Verdict};
 
 /// Where a number goes through.
 #[btf_map]
@@ -32,10 +32,4 @@ fn forget(number: u64) -> Option<u64> {
         scratch.write_volatile(number);
         Some(scratch.read_volatile())
     }
-}
-
-/// What a frame is.
-#[inline(always)]
-pub fn recognise<F: Frame>(frame: &F) -> Option<Recognised> {
-    forget_path(Recognised::in_frame(frame))
 }
