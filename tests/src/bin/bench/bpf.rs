@@ -23,6 +23,8 @@ use nix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
 const IN_C: &str = include_str!("program.c");
+/// Everything is on: the program also tags frames, and looks for the node's addresses.
+const TAG: u32 = 0x50;
 /// Runs of a program in one round.
 const ROUND: u32 = 100_000;
 /// How often a missed target is measured again, for the case that the machine was busy all along.
@@ -56,13 +58,13 @@ pub(crate) struct Row {
     /// ns per frame; XDP has none.
     pub(crate) c_ns: Option<f64>,
     ratio: f64,
-    /// The highest ratio that is wanted; XDP has none.
-    target: Option<f64>,
+    /// The highest ratio that is wanted.
+    target: f64,
 }
 
 impl Row {
     fn is_met(&self) -> bool {
-        self.target.is_none_or(|target| self.ratio <= target)
+        self.ratio <= self.target
     }
 }
 
@@ -101,7 +103,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(args.output.finish(&report, &missed, print)?)
 }
 
-/// Names, bytes, and the targets on tc.
+/// Names, bytes, and the targets.
 pub(crate) fn frames() -> [(&'static str, Vec<u8>, f64); 4] {
     use frames::{HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, tcp};
     [
@@ -136,9 +138,9 @@ pub(crate) fn measure(repeats: u32) -> anyhow::Result<Report> {
     let policy = Policy {
         bridge_mac: BRIDGE_MAC.0,
         gateway_vlan: None,
-        node_addresses: NodeAddresses::NONE,
+        node_addresses: NodeAddresses::from_iter([frames::NODE_IP.into(), frames::NODE_IP6.into()]),
     };
-    let mut shipped = Programs::open(SHIPPED, Some(&policy), None)?;
+    let mut shipped = Programs::open(SHIPPED, Some(&policy), Some(TAG))?;
     let mut empty = Programs::open(BENCH, Some(&policy), None)?;
     let mut rows = Vec::new();
     let mut sizes = Vec::new();
@@ -158,15 +160,22 @@ pub(crate) fn measure(repeats: u32) -> anyhow::Result<Report> {
             name,
             &frame,
             &[tc_empty, tc, in_c],
-            Some(target),
+            target,
             repeats,
         )?);
     }
     let xdp_empty = &*empty.load_xdp("xdp_empty")?;
     let xdp = &*shipped.load_xdp(abi::XDP_INGRESS)?;
     sizes.push(size(abi::XDP_INGRESS, xdp.info()?)?);
-    for (name, frame, _) in frames() {
-        rows.push(row("XDP", name, &frame, &[xdp_empty, xdp], None, repeats)?);
+    for (name, frame, target) in frames() {
+        rows.push(row(
+            "XDP",
+            name,
+            &frame,
+            &[xdp_empty, xdp],
+            target,
+            repeats,
+        )?);
     }
     Ok(Report {
         repeats,
@@ -206,18 +215,21 @@ fn row<P>(
     name: &'static str,
     frame: &[u8],
     programs: &[&P],
-    target: Option<f64>,
+    target: f64,
     repeats: u32,
 ) -> anyhow::Result<Row>
 where
     P: for<'a> TestRun<Opts<'a> = TestRunOptions<'a>>,
 {
+    // A `struct __sk_buff` up to `ingress_ifindex`: the frame has come in by the loopback interface, where it is run.
+    let arriving = [&[0; 36][..], &1_u32.to_ne_bytes()].concat();
+    let context = (hook == "tc").then_some(&arriving[..]);
     let mut best = vec![Duration::MAX; programs.len()];
     let mut attempts = 0;
     loop {
         for _ in 0..repeats.div_ceil(ROUND) {
             for (best, program) in best.iter_mut().zip(programs) {
-                *best = (*best).min(round(*program, frame)?);
+                *best = (*best).min(round(*program, frame, context)?);
             }
         }
         attempts += 1;
@@ -243,7 +255,7 @@ where
 
 /// The processor time that one round takes: what others do meanwhile is not in it, nor is a wait.
 /// What the kernel reports is a whole number of ns per run, too coarse beside an empty program's ten.
-fn round<P>(program: &P, frame: &[u8]) -> anyhow::Result<Duration>
+fn round<P>(program: &P, frame: &[u8], context: Option<&[u8]>) -> anyhow::Result<Duration>
 where
     P: for<'a> TestRun<Opts<'a> = TestRunOptions<'a>>,
 {
@@ -251,6 +263,7 @@ where
     program
         .test_run(TestRunOptions {
             data_in: Some(frame),
+            ctx_in: context,
             repeat: ROUND,
             ..TestRunOptions::default()
         })
@@ -282,10 +295,7 @@ fn print(report: &Report) {
         "HOOK", "FRAME", "EMPTY ns", "PROGRAM ns", "RATIO", "TARGET", "IN C ns"
     );
     for row in &report.rows {
-        let target = row.target.map_or_else(
-            || "-".to_owned(),
-            |target| format!("{} {target}", if row.is_met() { "≤" } else { "!" }),
-        );
+        let target = format!("{} {}", if row.is_met() { "≤" } else { "!" }, row.target);
         println!(
             "{:<5}{:<11}{:>10.1}{:>12.1}{:>8.2}{:>9}{:>9}",
             row.hook,

@@ -16,7 +16,7 @@ enum { PERCPU_HASH = 5, LRU_HASH = 9, NOEXIST = 1, UNSPEC = -1, VLAN = 0xfff };
 enum { REQUEST = 1, REPLY, ANNOUNCEMENT, SOLICITATION, ADVERTISEMENT };
 enum { UNDECIDED, STEER, FLOOD, NORMAL };
 enum { ASKS, ANSWERS, ANNOUNCES };
-enum { SENDER_DIFFERS = 1, ODD_SENDER = 2, HOP_LIMIT = 4, CODE = 8, TOO_SHORT = 16, MULTICAST_TARGET = 32 };
+enum { SENDER_DIFFERS = 1, ODD_SENDER = 2, HOP_LIMIT = 4, CODE = 8, TOO_SHORT = 16, MULTICAST_TARGET = 32, OURS = 64 };
 
 // The beginning of `struct __sk_buff`.
 struct context {
@@ -40,6 +40,8 @@ static long (*update)(void *map, const void *key, const void *value, u64 flags) 
 static u64 (*now_ns)(void) = (void *)160;
 
 static const volatile u8 bridge_mac[6] = {0x02, 0x42, 0xac, 0x12, 0x00, 0x03};
+// The last word of the node's addresses, and what frames are tagged with.
+static const volatile u32 node_ipv4 = 0x030012ac, node_ipv6 = 0x03000000, tag = 0x50;
 
 static inline int same(const u8 *one, const volatile u8 *other) {
     int differs = 0;
@@ -48,22 +50,21 @@ static inline int same(const u8 *one, const volatile u8 *other) {
     return !differs;
 }
 
-static inline void count(struct context *context, u8 direction, u8 kind, u8 decision) {
+static inline void count(struct context *context, u8 direction, u8 kind, u8 decision, u64 now) {
     struct counter key = {context->interface, direction, kind, decision, 0};
     u64 bytes = context->len + (context->vlan_present ? 4 : 0);
     struct counted *value = lookup(&counters, &key);
     if (value) {
         value->packets++;
         value->bytes += bytes;
-        value->last = now_ns();
+        value->last = now;
         return;
     }
-    struct counted first = {1, bytes, now_ns()};
+    struct counted first = {1, bytes, now};
     update(&counters, &key, &first, NOEXIST);
 }
 
-static inline void count_sender(struct neighbour *key, int act) {
-    u64 now = now_ns();
+static inline void count_sender(struct neighbour *key, int act, u64 now) {
     struct seen *seen = lookup(&neighbours, key);
     if (seen) {
         seen->acts[0] += act == ASKS;
@@ -126,10 +127,15 @@ SECTION("classifier") int in_c(struct context *context) {
     notes |= sender.proxied = same(frame + 6, sender.mac) ? 0 : SENDER_DIFFERS;
     int leaves = context->ingress != context->interface;
     int decision = leaves ? UNDECIDED : frame[0] & 1 ? FLOOD : same(frame, bridge_mac) ? STEER : NORMAL;
+    u32 node = kind >= SOLICITATION ? node_ipv6 : node_ipv4;
+    notes |= *(u32 *)(sender.address + 12) == node && !same(sender.mac, bridge_mac) ? OURS : 0;
+    if (!leaves)
+        context->mark = tag + decision;
     sender.direction = leaves;
-    count(context, leaves, kind, decision);
+    u64 now = now_ns();
+    count(context, leaves, kind, decision, now);
     if (decision != NORMAL && !(notes & ~(SENDER_DIFFERS | ODD_SENDER)))
-        count_sender(&sender, act);
+        count_sender(&sender, act, now);
     if (notes) {
         u64 key = context->interface, one = 1, *failed = lookup(&checks, &key);
         if (failed)
