@@ -50,7 +50,7 @@ use crate::{
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
-/// How long Open vSwitch is left alone before it is asked again what a frame for all gateway routers costs: 100 times as
+/// How long Open vSwitch is left alone before it is asked again what a frame for all gateway routers costs: 20 times as
 /// long as its answer took, within these bounds. It does nothing else while it answers.
 const MEASURE_PAUSES: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(12)];
 /// How many rates are kept of a bridge: one for each of the last hour's readings.
@@ -282,7 +282,7 @@ impl Neighbours {
     pub fn measured(&mut self, missed: Missed) {
         self.missed = missed;
         let [shortest, longest] = MEASURE_PAUSES;
-        let pause = (self.measured.elapsed() * 100).clamp(shortest, longest);
+        let pause = (self.measured.elapsed() * 20).clamp(shortest, longest);
         self.measure_at = Instant::now() + pause;
     }
 
