@@ -25,8 +25,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The host has got all that will come.
 const QUIET: Duration = Duration::from_secs(1);
-/// systemd notices a hang within a second; three times that on a busy machine.
-const HANG: Duration = Duration::from_secs(3);
+/// systemd notices a hang within half a second; twice that on a busy machine.
+const HANG: Duration = Duration::from_secs(1);
 /// A neighbour that only the stream knows.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
 /// The steps that [`run`] announces.
@@ -160,14 +160,14 @@ impl Service<'_> {
         })
     }
 
-    /// Waits until the agent has read all rows, and systemd ends it after a second of silence.
+    /// Waits until systemd ends the agent after half a second of silence.
     fn wait_for_a_short_watchdog(&self) -> Result<()> {
-        wait_until(PATIENCE, "a watchdog of a second", || {
+        wait_until(PATIENCE, "a watchdog of half a second", || {
             let shown = self
                 .0
                 .run("systemctl show --property WatchdogUSec neighsteer");
             match shown {
-                Ok(shown) if shown.trim() == "WatchdogUSec=1s" => Ok(()),
+                Ok(shown) if shown.trim() == "WatchdogUSec=500ms" => Ok(()),
                 shown => Err(format!("{shown:?}")),
             }
         })

@@ -2,6 +2,7 @@
 
 mod errors;
 mod exclusion;
+mod hangs;
 mod host_folders;
 mod lifecycle;
 mod mirroring;

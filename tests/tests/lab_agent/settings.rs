@@ -1,19 +1,15 @@
 //! The configuration file, and SIGHUP.
 
-use std::{
-    fs,
-    os::unix::net::UnixDatagram,
-    time::{Duration, Instant},
-};
+use std::fs;
 
-use neighsteer_tests::lab::{AgentProcess, Daemon, binary};
+use neighsteer_tests::lab::{AgentProcess, binary};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
 use serde_json::Value;
 
-use crate::rig::{PATIENCE, Rig, STEER};
+use crate::rig::{PATIENCE, Rig};
 
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
@@ -78,62 +74,4 @@ fn config_show_says_where_each_setting_comes_from() {
     let file = file.display().to_string();
     assert_eq!(setting("disable-udn-arp-ndp-flood"), ["true", &*file]);
     assert_eq!(setting("mirror-rows"), ["100", "default"]);
-}
-
-#[test]
-fn systemd_is_told_that_the_agent_is_up_and_not_stuck() {
-    let mut rig = Rig::start(1, &[]);
-    let path = rig.lab.directory().join("notify");
-    let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
-    command
-        .env("NOTIFY_SOCKET", &path)
-        .env("WATCHDOG_USEC", "2000000");
-    let mut agent = command.spawn().unwrap();
-    let told = || {
-        let mut text = [0; 64];
-        let length = socket.recv(&mut text).unwrap();
-        String::from_utf8_lossy(&text[..length]).trim().to_owned()
-    };
-    let is_told_to_wait_for = |time: &str| {
-        let (wanted, start) = (format!("WATCHDOG=1\nWATCHDOG_USEC={time}"), Instant::now());
-        while told() != wanted {
-            assert!(start.elapsed() < PATIENCE, "{wanted}");
-        }
-    };
-    assert_eq!(told(), "READY=1");
-    // As long as the unit says while many rows may come, and then for a second.
-    is_told_to_wait_for("2000000");
-    rig.wait_for_status("a steered bridge", |status| {
-        (status["steering"][0]["converged"] == true).then_some(())
-    });
-    is_told_to_wait_for("1000000");
-    // Where others hang, the agent does not.
-    let others = [Daemon::Vswitchd, Daemon::Southbound, Daemon::Northbound];
-    for daemon in others {
-        rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
-    }
-    assert_eq!(rig.status()["steering_gate"], true);
-    // What it said before does not count.
-    socket.set_nonblocking(true).unwrap();
-    while socket.recv(&mut [0; 64]).is_ok() {}
-    socket.set_nonblocking(false).unwrap();
-    for _ in 0..3 {
-        assert!(told().starts_with("WATCHDOG=1\n"));
-    }
-    for daemon in others {
-        rig.lab.signal_daemon(daemon, Signal::SIGCONT).unwrap();
-    }
-    rig.lab.kill_daemon(Daemon::Southbound).unwrap();
-    is_told_to_wait_for("2000000");
-    let pid = Pid::from_raw(i32::try_from(agent.id()).unwrap());
-    kill(pid, Signal::SIGSTOP).unwrap();
-    socket
-        .set_read_timeout(Some(Duration::from_secs(1)))
-        .unwrap();
-    // What was on its way comes; then it is silent, as systemd is to notice.
-    while socket.recv(&mut [0; 64]).is_ok() {}
-    agent.kill().unwrap();
-    agent.wait().unwrap();
 }

@@ -35,7 +35,7 @@ use super::{
     node_bindings::{self, NodeBindings},
     observing,
     questions::{Answer, News as Heard, Questions},
-    service::Watchdog,
+    service,
     state::StateFile,
     status::DatabaseStatus,
     steering::{Desired, Statuses, Steering},
@@ -79,10 +79,10 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let recorded = state.static_ports();
     let minds_static_rows = nodes::minds_static_rows(&config, &recorded);
     let mut host = Host::start(node)?;
-    let mut watchdog = Watchdog::start();
+    service::ready();
     let connect = Databases::connect(&config.connection, minds_static_rows);
     let (databases, batches) = tokio::select! {
-        connected = watchdog.beside(connect) => connected?,
+        connected = connect => connected?,
         () = &mut shutdown => return Ok(()),
         error = control.put_off() => return Err(error),
     };
@@ -103,7 +103,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     warn_of_drops_in_vain(&model, &config);
     let mut attachments = Attachments::new(&config);
     attachments.want(model.topology());
-    watchdog.beside(attachments.attach_first()).await;
+    attachments.attach_first().await;
 
     let wanted = desired_of(&model, &config, state.paused());
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
@@ -151,7 +151,6 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         nodes,
         neighbours,
         reporter,
-        watchdog,
         questions,
         attachments,
         desired,
@@ -187,7 +186,6 @@ struct Driver {
     neighbours: Neighbours,
     /// `None` without an API server.
     reporter: Option<Reporter>,
-    watchdog: Watchdog,
     questions: Questions,
     attachments: Attachments,
     desired: watch::Sender<Arc<Desired>>,
@@ -214,15 +212,12 @@ impl Driver {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
             let rows_due = (self.nodes.as_ref()).and_then(|nodes| nodes.rows.next_deadline());
             let due = mirrors_due.into_iter().chain(rows_due).min();
-            let many_rows_may_come = self.many_rows_may_come();
             tokio::select! {
                 biased;
                 () = &mut shutdown => {
                     tracing::info!("stopping; flows, flags, rows and pins stay for the next start");
                     return Ok(());
                 }
-                // Before events that may come without an end: an agent that is busy does not hang.
-                () = self.watchdog.feed(many_rows_may_come) => continue,
                 event = self.databases.next() => {
                     let (database, event) = event?;
                     self.event(database, event);
@@ -258,14 +253,6 @@ impl Driver {
             }
             self.pump();
         }
-    }
-
-    /// Whether a database or the rows of other ports are on their way.
-    fn many_rows_may_come(&self) -> bool {
-        let mut databases = self.statuses.values();
-        databases.any(|it| !it.connected)
-            || (self.mirrors.as_ref()).is_some_and(|it| !it.are_rows_known())
-            || (self.nodes.as_ref()).is_some_and(|it| !it.rows.are_rows_known())
     }
 
     /// Sends what is due.

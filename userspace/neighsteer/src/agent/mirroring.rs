@@ -149,12 +149,6 @@ impl Mirrors {
         }
     }
 
-    /// Whether the rows of all ports that were asked for have come.
-    #[must_use]
-    pub const fn are_rows_known(&self) -> bool {
-        self.writing.covered.are_known()
-    }
-
     /// The connection stands and every row is known.
     pub fn synced(&mut self) {
         self.connected = true;

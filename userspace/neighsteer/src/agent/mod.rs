@@ -28,6 +28,7 @@ pub mod static_rows;
 pub mod status;
 pub mod steering;
 mod sysfs;
+pub mod watchdog;
 mod writing;
 
 use std::fmt::Write as _;

@@ -14,7 +14,7 @@ use super::{
     http,
     metrics::Samples,
     mode::{HostConfig, ModeError},
-    service::Watchdog,
+    service,
     status::AgentStatus,
 };
 use crate::datapath::netlink::{LinkTable, LinkWatch};
@@ -77,7 +77,7 @@ pub(super) async fn run(
     let host = &config.connection.host;
     attachments.want_only(present(&interfaces(host)?, &links));
     attachments.attach_first().await;
-    let mut watchdog = Watchdog::start();
+    service::ready();
     let mut check = interval(config.check_interval);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -103,7 +103,6 @@ pub(super) async fn run(
                 call?.answer(|command| answer(command, host, &attachments));
                 continue;
             }
-            () = watchdog.feed(false) => continue,
             _ = check.tick() => {}
         }
         // The default route may be another one meanwhile.

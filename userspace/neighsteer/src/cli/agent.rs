@@ -4,6 +4,7 @@ mod dry_run;
 
 use std::{
     cell::Cell,
+    env,
     net::{IpAddr, SocketAddr},
     os::unix::process::CommandExt as _,
     process::Command,
@@ -247,8 +248,11 @@ impl AgentSettings {
     }
 }
 
+/// Set for an agent that takes the place of one that hung.
+const HUNG: &str = "_NEIGHSTEER_HUNG";
+
 /// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it begins anew with the settings as they are then, unless they
-/// have a fault.
+/// have a fault. It also begins anew where it hangs.
 pub(super) async fn run(args: &AgentArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let config = args.settings.config()?;
     if args.dry_run {
@@ -275,15 +279,33 @@ pub(super) async fn run(args: &AgentArgs, output: &mut Output<'_>) -> anyhow::Re
             }
         }
     };
-    agent::run(config, stop).await?;
+    let follows_hang = env::var_os(HUNG).is_some();
+    let agent = async {
+        if follows_hang {
+            tracing::warn!("the agent hung, and has begun anew; check whether its log is read");
+        }
+        agent::run(config, stop).await
+    };
+    let watched = agent::watchdog::watched(agent, follows_hang, begin_anew_after_hang);
+    watched.await.context("the watchdog does not run")??;
     if begins_anew.get() {
-        // What runs next has nothing of this process but its number, as after a restart. The datapath goes on.
-        let [program, arguments @ ..] = &*super::config::arguments() else {
-            anyhow::bail!("this process does not know its own name");
-        };
-        return Err(Command::new(program).args(arguments).exec()).context("cannot begin anew");
+        return Err(this_command().env_remove(HUNG).exec()).context("cannot begin anew");
     }
     Ok(Finding::Clean)
+}
+
+/// The command of this process. After `exec` it has nothing of this process but its number. The datapath goes on.
+fn this_command() -> Command {
+    let mut arguments = super::config::arguments().into_iter();
+    let mut command = Command::new(arguments.next().unwrap_or_default());
+    command.args(arguments);
+    command
+}
+
+/// It logs nothing, since the log may be what hangs.
+fn begin_anew_after_hang() -> ! {
+    let _left_to_the_service_manager = this_command().env(HUNG, "1").exec();
+    std::process::abort()
 }
 
 /// The configuration that an agent with this command line would have now.

@@ -1,0 +1,115 @@
+//! An agent that hangs starts again, and no other one does.
+
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    os::{
+        fd::OwnedFd,
+        unix::net::{UnixDatagram, UnixStream},
+    },
+    time::{Duration, Instant},
+};
+
+use neighsteer_tests::lab::{Daemon, wait_until};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
+use crate::rig::{PATIENCE, Rig, STEER};
+
+fn wait_until_steered(rig: &Rig) {
+    rig.wait_for_status("a steered bridge", |status| {
+        (status["steering"][0]["converged"] == true).then_some(())
+    });
+}
+
+fn has_begun_anew(agent: u32) -> bool {
+    let variables = fs::read(format!("/proc/{agent}/environ")).unwrap_or_default();
+    String::from_utf8_lossy(&variables).contains("_NEIGHSTEER_HUNG=")
+}
+
+#[test]
+fn an_agent_that_is_blocked_begins_anew_by_itself_and_says_so() {
+    let mut rig = Rig::start(1, &[]);
+    let (log, mut stderr) = UnixStream::pair().unwrap();
+    let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
+    command.stderr(OwnedFd::from(stderr.try_clone().unwrap()));
+    let mut agent = command.spawn().unwrap();
+    wait_until_steered(&rig);
+    // The log is full: the agent's next line blocks it.
+    stderr.set_nonblocking(true).unwrap();
+    while stderr.write(b"\n").is_ok() {}
+    stderr.set_nonblocking(false).unwrap();
+    rig.lab.kill_daemon(Daemon::Northbound).unwrap();
+    let start = Instant::now();
+    // A silent agent would begin anew after 30 s in any case.
+    wait_until(PATIENCE / 3, "a new agent", || {
+        has_begun_anew(agent.id()).then_some(()).ok_or("it hangs")
+    })
+    .unwrap();
+    println!("it began anew after {:?}", start.elapsed());
+    log.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut lines = BufReader::new(&log).lines();
+    assert!(lines.any(|line| line.unwrap().contains("the agent hung, and has begun anew")));
+    rig.lab.start_daemon(Daemon::Northbound).unwrap();
+    wait_until_steered(&rig);
+    agent.kill().unwrap();
+    agent.wait().unwrap();
+}
+
+#[test]
+fn systemd_is_told_that_the_agent_is_up_and_not_stuck() {
+    let mut rig = Rig::start(1, &[]);
+    let path = rig.lab.directory().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
+    command
+        .env("NOTIFY_SOCKET", &path)
+        .env("WATCHDOG_USEC", "2000000");
+    let mut agent = command.spawn().unwrap();
+    let told = || {
+        let mut text = [0; 64];
+        let length = socket.recv(&mut text).unwrap();
+        String::from_utf8_lossy(&text[..length]).trim().to_owned()
+    };
+    let is_told = |wanted: &str| {
+        let start = Instant::now();
+        while told() != wanted {
+            assert!(start.elapsed() < PATIENCE, "{wanted}");
+        }
+    };
+    let half_a_second = "WATCHDOG=1\nWATCHDOG_USEC=500000";
+    is_told("READY=1");
+    wait_until_steered(&rig);
+    is_told(half_a_second);
+    // Where others hang, the agent does not.
+    let others = [Daemon::Vswitchd, Daemon::Southbound, Daemon::Northbound];
+    for daemon in others {
+        rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
+    }
+    assert_eq!(rig.status()["steering_gate"], true);
+    // What it said before does not count.
+    socket.set_nonblocking(true).unwrap();
+    while socket.recv(&mut [0; 64]).is_ok() {}
+    socket.set_nonblocking(false).unwrap();
+    for _ in 0..10 {
+        assert!(told().starts_with("WATCHDOG=1\n"));
+    }
+    for daemon in others {
+        rig.lab.signal_daemon(daemon, Signal::SIGCONT).unwrap();
+    }
+    rig.lab.kill_daemon(Daemon::Southbound).unwrap();
+    is_told(half_a_second);
+    assert!(!has_begun_anew(agent.id()));
+    let pid = Pid::from_raw(i32::try_from(agent.id()).unwrap());
+    kill(pid, Signal::SIGSTOP).unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_secs(1)))
+        .unwrap();
+    // What was on its way comes; then it is silent, as systemd is to notice.
+    while socket.recv(&mut [0; 64]).is_ok() {}
+    agent.kill().unwrap();
+    agent.wait().unwrap();
+}
