@@ -205,6 +205,7 @@ fn poll<T, E: Display>(
     let deadline = vm::patience(deadline);
     let mut pause = Duration::from_millis(2);
     loop {
+        let looked = Instant::now();
         let seen = match probe()? {
             Ok(found) => return Ok(found),
             Err(seen) => seen,
@@ -216,8 +217,9 @@ fn poll<T, E: Display>(
                 last: seen.to_string(),
             });
         }
-        // The one place where tests wait: between two looks, until the deadline above.
-        thread::sleep(pause);
+        // The one place where tests wait: between two looks, until the deadline above. A look that starts a program
+        // must not take the processor from what is waited for.
+        thread::sleep(pause.max(looked.elapsed().min(Duration::from_secs(1))));
         pause = (pause * 2).min(Duration::from_millis(50));
     }
 }

@@ -17,6 +17,8 @@ mount -t devpts devpts /dev/pts
 mount -t tmpfs tmpfs /dev/shm
 ip link set lo up
 for module in veth sch_ingress cls_bpf openvswitch; do modprobe "$module"; done
+# aya parses the kernel's 4 MB of BTF at each load, although our programs need none of it. The tests of the agent keep it.
+case $TEST in kernel_*) mount --bind /dev/null /sys/kernel/btf/vmlinux ;; esac
 
 results=/dev/ttyS1
 stty -F "$results" raw -echo

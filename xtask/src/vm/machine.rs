@@ -21,8 +21,8 @@ const PROCESSORS: &str = "2";
 /// is patching (jump labels, ftrace) half old and half new, which no hardware does: 6.12 died of a
 /// breakpoint that was gone already.
 const ACCELERATOR: &str = "tcg,thread=single";
-/// With `erms` and `fsrm` the kernel copies by `rep movsb`, which is emulated byte by byte.
-const PROCESSOR: &str = "max,-erms,-fsrm";
+/// With `erms` and `fsrm` the kernel copies by `rep movsb`, which is emulated byte by byte. `la57` adds a page table.
+const PROCESSOR: &str = "max,-erms,-fsrm,-la57";
 /// MiB.
 pub(super) const MEMORY: usize = 2048;
 /// How long all of its tests may take, seconds.
@@ -31,9 +31,10 @@ const TOTAL: &str = "1800";
 const TAIL_LINES: usize = 40;
 /// A kernel that has found a fault of its own ends at once. On a busy machine the first ticks of the
 /// timer come too late for the kernel's check of it, which would end it as well. The rest of them spares what is
-/// slow to emulate: another clock than the processor's, memory that is zeroed twice, and `rep`.
+/// slow to emulate: another clock than the processor's, memory that is zeroed twice, `rep`, programs at new
+/// addresses, which QEMU translates anew, and self-tests of ciphers.
 const KERNEL: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr no_timer_check \
-                      tsc=reliable init_on_alloc=0 clearcpuid=rep_good";
+                      tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps cryptomgr.notests";
 
 /// A machine that is ready to be turned on.
 pub(super) struct Machine {
