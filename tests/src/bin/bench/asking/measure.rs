@@ -27,6 +27,8 @@ use crate::{
 
 /// As long as OVN keeps a packet.
 const PING: Duration = Duration::from_secs(10);
+/// How long a tenant scans in one round at most.
+const SCAN: Duration = Duration::from_secs(30);
 /// How many are refreshed, or appear at once.
 const NEIGHBOURS: u8 = 50;
 
@@ -195,7 +197,11 @@ impl Bench<'_> {
         pings: u16,
         samples: &mut Samples,
     ) -> anyhow::Result<()> {
+        let start = Instant::now();
         for _ in 0..pings {
+            if meanwhile == Meanwhile::Scan && start.elapsed() >= SCAN {
+                break;
+            }
             let host = self.next_host();
             self.lab.add_external_host(host.into())?;
             self.rest(mirror, meanwhile)?;

@@ -57,14 +57,14 @@ impl Plan {
         }
         Self {
             quick,
-            networks: vec![1, 5, 20, 60, 100, 200, 500],
+            networks: vec![1, 5, 20, 60, 200, 500],
             main: vec![5, 60, 200, 500],
-            rows: vec![5, 60, 200, 500],
+            rows: vec![60, 500],
             rounds: 3,
             pings: 12,
             neighbours: &[10, 50],
             speed: 10,
-            time: Duration::from_secs(45),
+            time: Duration::from_secs(30),
             limit: minutes(30),
             all: minutes(600),
         }
