@@ -7,6 +7,7 @@ use std::{
         fd::OwnedFd,
         unix::net::{UnixDatagram, UnixStream},
     },
+    process::Child,
     time::{Duration, Instant},
 };
 
@@ -29,18 +30,36 @@ fn has_begun_anew(agent: u32) -> bool {
     String::from_utf8_lossy(&variables).contains("_NEIGHSTEER_HUNG=")
 }
 
-#[test]
-fn an_agent_that_is_blocked_begins_anew_by_itself_and_says_so() {
-    let mut rig = Rig::start(1, &[]);
+/// An agent that steers, and its log. The log is full: the next line blocks the agent.
+fn with_a_full_log(rig: &Rig) -> (Child, UnixStream) {
     let (log, mut stderr) = UnixStream::pair().unwrap();
     let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
     command.stderr(OwnedFd::from(stderr.try_clone().unwrap()));
-    let mut agent = command.spawn().unwrap();
-    wait_until_steered(&rig);
-    // The log is full: the agent's next line blocks it.
+    let agent = command.spawn().unwrap();
+    wait_until_steered(rig);
     stderr.set_nonblocking(true).unwrap();
     while stderr.write(b"\n").is_ok() {}
     stderr.set_nonblocking(false).unwrap();
+    (agent, log)
+}
+
+#[test]
+fn an_agent_that_is_blocked_still_ends_at_sigterm() {
+    let rig = Rig::start(1, &[]);
+    let (mut agent, _log) = with_a_full_log(&rig);
+    let pid = Pid::from_raw(i32::try_from(agent.id()).unwrap());
+    kill(pid, Signal::SIGTERM).unwrap();
+    let ended = wait_until(PATIENCE, "its end", || {
+        agent.try_wait().unwrap().ok_or("it runs")
+    });
+    agent.kill().unwrap();
+    assert!(ended.unwrap().success());
+}
+
+#[test]
+fn an_agent_that_is_blocked_begins_anew_by_itself_and_says_so() {
+    let mut rig = Rig::start(1, &[]);
+    let (mut agent, log) = with_a_full_log(&rig);
     rig.lab.kill_daemon(Daemon::Northbound).unwrap();
     let start = Instant::now();
     // A silent agent would begin anew after 30 s in any case.

@@ -25,13 +25,16 @@ impl Feeding {
     /// `None` where no watchdog waits for this process.
     pub(super) fn new() -> Option<Self> {
         let most = sd_notify::watchdog_enabled()?;
-        let patience = LEAST;
-        Some(Self { patience, most })
+        Some(Self {
+            patience: most,
+            most,
+        })
     }
 
     /// Says that the process runs. If the machine has made it late, systemd is to wait for longer.
     pub(super) fn feed(&mut self, late: Duration) {
-        let patience = (self.patience * 49 / 50).max(late * 8);
+        // From 30 s to the least within 8 s.
+        let patience = (self.patience * 19 / 20).max(late * 8);
         self.patience = patience.max(LEAST).min(self.most);
         tell(&[NotifyState::Watchdog, wait_for(self.patience)]);
     }

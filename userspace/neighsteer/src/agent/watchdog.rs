@@ -1,7 +1,7 @@
 //! Notices from a thread of its own that the agent hangs.
 //!
 //! Silence alone is no hang: an agent that reads 60,000 rows on a busy node is silent for 5 s. The kernel knows the
-//! difference: the threads of that agent want a CPU, and those of a blocked one sleep.
+//! difference: the threads of that agent want a CPU, and those of a blocked one never wake up.
 
 use std::{
     fs, io,
@@ -12,10 +12,11 @@ use std::{
 
 use super::service::Feeding;
 
+const THREAD: &str = "watchdog";
 /// How often the watchdog looks. It counts looks and not time, so a machine that was paused has no hang.
 const PERIOD: Duration = Duration::from_millis(100);
-/// For how many looks a silent agent may sleep.
-const BLOCKED: u32 = 5;
+/// For how many looks a silent agent may sleep on, after one that has found it asleep.
+const BLOCKED: u32 = 4;
 /// For how many it may be silent at all.
 const SILENT: u32 = 300;
 
@@ -28,10 +29,10 @@ const SILENT: u32 = 300;
 pub async fn watched<T>(
     agent: impl Future<Output = T>,
     follows_hang: bool,
-    hung: fn() -> !,
+    hung: impl FnOnce() + Send + 'static,
 ) -> io::Result<T> {
     let (heart, beats) = sync_channel(1);
-    let watchdog = thread::Builder::new().name("watchdog".to_owned());
+    let watchdog = thread::Builder::new().name(THREAD.to_owned());
     let watchdog = watchdog.spawn(move || {
         if hangs(&beats, Silence::new(follows_hang)) {
             hung();
@@ -58,14 +59,20 @@ async fn beat(heart: SyncSender<()>) {
 /// Waits until the agent hangs or ends, and says whether it hangs.
 fn hangs(beats: &Receiver<()>, mut silence: Silence) -> bool {
     let mut systemd = Feeding::new();
+    let mut slept = None;
     loop {
         let due = Instant::now() + PERIOD;
         thread::park_timeout(PERIOD);
         let seen = match beats.try_recv() {
             Ok(()) => Seen::Alive,
             Err(TryRecvError::Disconnected) => return false,
-            Err(TryRecvError::Empty) if all_others_sleep().unwrap_or(false) => Seen::Blocked,
-            Err(TryRecvError::Empty) => Seen::Busy,
+            Err(TryRecvError::Empty) => {
+                let before = std::mem::replace(&mut slept, sleeps());
+                match slept.is_some() && slept == before {
+                    true => Seen::Blocked,
+                    false => Seen::Busy,
+                }
+            }
         };
         if silence.is_hang(seen) {
             return true;
@@ -76,15 +83,22 @@ fn hangs(beats: &Receiver<()>, mut silence: Silence) -> bool {
     }
 }
 
-/// Whether no thread but this one wants a CPU or waits for a disk (`proc_pid_stat(5)`). The agent may wait for any of them.
-fn all_others_sleep() -> io::Result<bool> {
-    let mut busy = 0;
-    for thread in fs::read_dir("/proc/self/task")? {
-        let stat = fs::read_to_string(thread?.path().join("stat"))?;
-        let state = stat.rsplit(") ").next().unwrap_or_default();
-        busy += usize::from(state.starts_with(['R', 'D']));
+/// How often the other threads have gone to sleep (`proc_pid_status(5)`); the agent may wait for any of them. `None` where
+/// one wants a CPU or waits for a disk, or the kernel does not say.
+fn sleeps() -> Option<u64> {
+    let mut sleeps = 0;
+    for thread in fs::read_dir("/proc/self/task").ok()? {
+        let status = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
+        let field = |name| Some(status.lines().find_map(|it| it.strip_prefix(name))?.trim());
+        if field("Name:")? == THREAD {
+            continue;
+        }
+        if field("State:")?.starts_with(['R', 'D']) {
+            return None;
+        }
+        sleeps += field("voluntary_ctxt_switches:")?.parse::<u64>().ok()?;
     }
-    Ok(busy == 1)
+    Some(sleeps)
 }
 
 /// What one look finds.
@@ -137,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_blocked_agent_hangs_after_half_a_second_and_a_busy_one_after_thirty() {
-        assert_eq!(hangs_after(false, &[Blocked]), Some(500));
+        let asleep = [Busy, Blocked, Blocked, Blocked, Blocked];
+        assert_eq!(hangs_after(false, &asleep), Some(500));
         assert_eq!(hangs_after(false, &[Busy, Blocked]), Some(30_000));
         assert_eq!(hangs_after(false, &[Busy, Blocked, Alive]), None);
     }

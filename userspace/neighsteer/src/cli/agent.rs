@@ -8,6 +8,10 @@ use std::{
     net::{IpAddr, SocketAddr},
     os::unix::process::CommandExt as _,
     process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -286,7 +290,7 @@ pub(super) async fn run(args: &AgentArgs, output: &mut Output<'_>) -> anyhow::Re
         }
         agent::run(config, stop).await
     };
-    let watched = agent::watchdog::watched(agent, follows_hang, begin_anew_after_hang);
+    let watched = agent::watchdog::watched(agent, follows_hang, after_hang()?);
     watched.await.context("the watchdog does not run")??;
     if begins_anew.get() {
         return Err(this_command().env_remove(HUNG).exec()).context("cannot begin anew");
@@ -302,10 +306,21 @@ fn this_command() -> Command {
     command
 }
 
-/// It logs nothing, since the log may be what hangs.
-fn begin_anew_after_hang() -> ! {
-    let _left_to_the_service_manager = this_command().env(HUNG, "1").exec();
-    std::process::abort()
+/// What an agent does that hangs: it begins anew, unless it was told to end. It logs nothing, since the log may be what
+/// hangs.
+fn after_hang() -> anyhow::Result<impl FnOnce() + Send> {
+    let is_ending = Arc::new(AtomicBool::new(false));
+    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
+        signal_hook::flag::register(kind.as_raw_value(), Arc::clone(&is_ending))
+            .context("cannot catch SIGTERM and SIGINT")?;
+    }
+    Ok(move || {
+        if is_ending.load(Ordering::SeqCst) {
+            signal_hook::low_level::exit(0);
+        }
+        let _left_to_the_service_manager = this_command().env(HUNG, "1").exec();
+        std::process::abort()
+    })
 }
 
 /// The configuration that an agent with this command line would have now.
