@@ -70,6 +70,9 @@ fn print(incident: &Value, now_ms: i64, output: &mut Output<'_>) -> io::Result<(
     let when = |key: &str| age_ms(now_ms, incident[key].as_i64().unwrap_or(now_ms));
     let state = match incident["is_over"] == true {
         true => format!("over since {}", when("last_ms")),
+        false if incident["changed_ms"].is_i64() => {
+            format!("began {}, changed {}", when("since_ms"), when("changed_ms"))
+        }
         false => format!("began {}", when("since_ms")),
     };
     let bridge = incident["bridge"]

@@ -116,6 +116,8 @@ pub struct Incident {
     pub issue: Issue,
     /// When it was found first, ms since the epoch.
     pub since_ms: i64,
+    /// When its names or numbers last changed, ms since the epoch; `None` where they are as at first.
+    pub changed_ms: Option<i64>,
     /// When it was found last, ms since the epoch.
     pub last_ms: i64,
     /// Whether it is over.
@@ -155,12 +157,16 @@ impl Incidents {
         for issue in issues {
             let key = (issue.cause, issue.bridge.clone(), issue.subject.clone());
             if let Some(incident) = self.open.get_mut(&key) {
+                if incident.issue != issue {
+                    incident.changed_ms = Some(now.wall_ms);
+                }
                 (incident.issue, incident.last_ms, incident.seen) = (issue, now.wall_ms, now.at);
             } else if self.open.len() < MOST_OPEN {
                 *self.opened.entry(issue.cause).or_default() += 1;
                 let incident = Incident {
                     issue,
                     since_ms: now.wall_ms,
+                    changed_ms: None,
                     last_ms: now.wall_ms,
                     is_over: false,
                     seen: now.at,

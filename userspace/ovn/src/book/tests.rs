@@ -436,6 +436,26 @@ fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
 }
 
 #[test]
+fn an_incident_that_changes_says_when_and_is_no_news() {
+    let mut incidents = Incidents::default();
+    let looks = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
+    let seen = looks.map(|(wall_ms, what)| {
+        let issue = Issue {
+            cause: Cause::NoAnswer,
+            bridge: None,
+            subject: String::new(),
+            what: what.to_owned(),
+            effect: String::new(),
+            advice: String::new(),
+        };
+        let at = Millis(1);
+        let news = incidents.take(vec![issue], Now { at, wall_ms });
+        (news.len(), incidents.open().next().unwrap().changed_ms)
+    });
+    assert_eq!(seen, [(1, None), (0, None), (0, Some(3)), (0, Some(3))]);
+}
+
+#[test]
 fn incidents_are_bounded() {
     let mut incidents = Incidents::default();
     let now = Now {
