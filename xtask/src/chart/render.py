@@ -2,11 +2,13 @@
 
 import json
 import pathlib
+import shutil
 import sys
+import tempfile
 
 from helm_python import Chart, lint, values_from_yaml
 
-PROFILES = {"observe": "values.yaml", "steer": "values-steer.yaml", "dpu": "values-dpu.yaml"}
+PROFILES = {"observe": "values.yaml"} | {name: f"values-{name}.yaml" for name in ["steer", "dpu", "dpu-host"]}
 # What goes with any profile, by its template.
 OTHERS = {
     "monitoring": {
@@ -22,6 +24,33 @@ def merged(one, other):
     return one | {key: merged(one.get(key), value) for key, value in other.items()}
 
 
+def manifest(folder, values, part=""):
+    # Rendering leaves out of a loaded chart what the values switch off.
+    rendered = Chart.load(folder).render(values=values, name="neighsteer", namespace="ovn-kubernetes")
+    texts = [text.strip() for path, text in sorted(rendered.items()) if text.strip() and path.endswith(part)]
+    return "\n---\n".join(texts) + "\n"
+
+
+def check_as_subchart(folder, profiles):
+    """An umbrella chart makes the same objects. It has `global` and `tags` at its top, the rest under `neighsteer`."""
+    dependency = {"name": "neighsteer", "version": "*", "tags": ["neighsteer"]}
+    chart = {"apiVersion": "v2", "name": "umbrella", "version": "1.0.0", "dependencies": [dependency]}
+    own = {"tags": {"neighsteer": True}, "global": {"image": {"repository": "other"}, "imagePullSecretName": ""}}
+    with tempfile.TemporaryDirectory() as umbrella:
+        shutil.copytree(folder, pathlib.Path(umbrella, "charts/neighsteer"))
+        pathlib.Path(umbrella, "Chart.yaml").write_text(json.dumps(chart))
+        pathlib.Path(umbrella, "values.yaml").write_text(json.dumps(own))
+        for name, values in profiles.items():
+            rest = dict(values)
+            top = {key: rest.pop(key, {}) for key in ["global", "tags"]}
+            if manifest(umbrella, top | {"neighsteer": rest}) != manifest(folder, values):
+                sys.exit(f"{name}: as a subchart, the chart makes other objects")
+        if manifest(umbrella, {"tags": {"neighsteer": False}}).strip():
+            sys.exit("the umbrella's tag does not switch the chart off")
+        if "- name: pull" not in manifest(umbrella, {"global": {"imagePullSecretName": "pull"}}):
+            sys.exit("the umbrella's imagePullSecretName does not reach the agents")
+
+
 def main(folder, to):
     found = lint(folder)
     problems = [it for it in found["messages"] if it["severity"] not in ("INFO", 0, 1)]
@@ -29,14 +58,13 @@ def main(folder, to):
         sys.exit(json.dumps(problems, indent=1))
     profiles = {name: values_from_yaml(pathlib.Path(folder, file).read_text()) for name, file in PROFILES.items()}
     for name, values in (profiles | OTHERS).items():
-        # Rendering leaves out of a loaded chart what the values switch off.
-        rendered = Chart.load(folder).render(values=values, name="neighsteer", namespace="ovn-kubernetes")
         # Whoever applies one of these keeps the agents as they are.
         part = f"/{name}.yaml" if name in OTHERS else ""
-        texts = [text.strip() for path, text in sorted(rendered.items()) if text.strip() and path.endswith(part)]
-        pathlib.Path(to, f"{name}.yaml").write_text("\n---\n".join(texts) + "\n")
+        pathlib.Path(to, f"{name}.yaml").write_text(manifest(folder, values, part))
+    check_as_subchart(folder, profiles | OTHERS | {"no values": {}})
     chart = Chart.load(folder)
     wrongs = [{"global": {"neighsteer": {"localPort": 0}}}, {"monitoring": {"enable": True}}, {"networkPolicy": {"from": []}}]
+    wrongs.append({"neighsteer-node": {"updateStrategie": "OnDelete"}})
     for wrong in wrongs:
         try:
             chart.validate_schema(merged(chart.values, wrong))

@@ -38,9 +38,9 @@ spec:
         neighsteer/settings: |
           {{- $settings | toToml | trim | nindent 10 }}
     spec:
-      {{- if hasKey .Values.global "imagePullSecretName" }}
+      {{- with .Values.global.imagePullSecretName }}
       imagePullSecrets:
-        - name: {{ .Values.global.imagePullSecretName }}
+        - name: {{ . }}
       {{- end }}
       serviceAccountName: neighsteer
       automountServiceAccountToken: true
