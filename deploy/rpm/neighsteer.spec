@@ -23,6 +23,7 @@ find %{buildroot}/usr -type f -printf '/usr/%%P\n' >files
 %defattr(-,root,root)
 %dir /etc/neighsteer
 %dir /usr/share/doc/neighsteer
+%dir /usr/share/neighsteer
 %config(noreplace) /etc/neighsteer/config.toml
 
 %post

@@ -100,10 +100,16 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
 
     progress.step("installing the RPM: the service steers");
     write(&root.join("etc/neighsteer/config.toml"), GATES)?;
-    machine.run("rpm --install --nodeps /packages/new.rpm && systemctl enable --now neighsteer")?;
+    machine.run("rpm --install --nodeps /packages/new.rpm")?;
+    // As on the systems that take an RPM, Open vSwitch has a user of its own.
+    machine.run(
+        "chown nobody:nogroup /run/openvswitch/db.sock \
+         && install -D -m 644 -t /etc/systemd/system/neighsteer.service.d /usr/share/neighsteer/openvswitch-user.conf \
+         && systemctl enable --now neighsteer",
+    )?;
     service.wait_until_it_steers()?;
     progress.step("removing the RPM");
-    machine.run("rpm --erase --nodeps neighsteer")?;
+    machine.run("rpm --erase --nodeps neighsteer && chown root:root /run/openvswitch/db.sock")?;
     is_clean()?;
 
     progress.step("running the image as the chart does: it steers");

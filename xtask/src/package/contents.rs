@@ -36,6 +36,11 @@ pub(super) fn write(
     )?;
     let settings = files::read(&deploy.join("config.toml"))?;
     files::write(&root.join("etc/neighsteer/config.toml"), settings)?;
+    let drop_in = files::read(&deploy.join("openvswitch-user.conf"))?;
+    files::write(
+        &root.join("usr/share/neighsteer/openvswitch-user.conf"),
+        drop_in,
+    )?;
     manual(own, root)?;
 
     let documents = root.join("usr/share/doc/neighsteer");
