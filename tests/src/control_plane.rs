@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::lab::{Daemon, Lab};
+use crate::lab::{Daemon, Lab, Network};
 
 /// What OVN-Kubernetes allows: packets a second for which OVN resolves a neighbour, or learns one, of all
 /// routers of a node.
@@ -38,7 +38,25 @@ pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
     write(lab, operations)
 }
 
-/// Takes it away.
+/// After [`set`], lets one network's gateway router resolve one neighbour a second by a meter of its own.
+///
+/// # Errors
+/// When OVN does not follow.
+pub fn limit(lab: &Lab, network: Network) -> anyhow::Result<()> {
+    let meter = json!({"name": "scan", "unit": "pktps", "bands": ["named-uuid", "band"]});
+    let policy =
+        json!({"name": "scan", "meters": ["map", [["arp", "arp"], ["arp-resolve", "scan"]]]});
+    let operations = vec![
+        insert("Meter_Band", "band", &json!({"action": "drop", "rate": 1})),
+        insert("Meter", "meter", &meter),
+        insert("Copp", "policy", &policy),
+        json!({"op": "update", "table": "Logical_Router", "where": [["name", "==", network.gateway_router()]],
+            "row": {"copp": ["named-uuid", "policy"]}}),
+    ];
+    write(lab, operations)
+}
+
+/// Takes all policies away.
 ///
 /// # Errors
 /// When OVN does not follow.

@@ -40,8 +40,8 @@ static long (*update)(void *map, const void *key, const void *value, u64 flags) 
 static u64 (*now_ns)(void) = (void *)160;
 
 static const volatile u8 bridge_mac[6] = {0x02, 0x42, 0xac, 0x12, 0x00, 0x03};
-// The last word of the node's addresses, and what frames are tagged with.
-static const volatile u32 node_ipv4 = 0x030012ac, node_ipv6 = 0x03000000, tag = 0x50;
+// The node's addresses, and what frames are tagged with.
+static const volatile u32 node[2][4] = {{0, 0, 0xffff0000, 0x030012ac}, {0xfd, 0, 0, 0x03000000}}, tag = 0x50;
 
 static inline int same(const u8 *one, const volatile u8 *other) {
     int differs = 0;
@@ -127,8 +127,10 @@ SECTION("classifier") int in_c(struct context *context) {
     notes |= sender.proxied = same(frame + 6, sender.mac) ? 0 : SENDER_DIFFERS;
     int leaves = context->ingress != context->interface;
     int decision = leaves ? UNDECIDED : frame[0] & 1 ? FLOOD : same(frame, bridge_mac) ? STEER : NORMAL;
-    u32 node = kind >= SOLICITATION ? node_ipv6 : node_ipv4;
-    notes |= *(u32 *)(sender.address + 12) == node && !same(sender.mac, bridge_mac) ? OURS : 0;
+    int is_ours = 1;
+    for (int word = 3; word >= 0 && is_ours; word--)
+        is_ours = ((u32 *)sender.address)[word] == node[kind >= SOLICITATION][word];
+    notes |= is_ours && !same(sender.mac, bridge_mac) ? OURS : 0;
     if (!leaves)
         context->mark = tag + decision;
     sender.direction = leaves;

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::{mirror::node, usual::Usual};
 
 /// Who writes the row that a ping waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 pub(crate) enum Way {
     /// The default network's own pod pings, and nobody mirrors
     Nobody,

@@ -80,8 +80,11 @@ pub(crate) fn measure(
     };
     let mut cells = Vec::new();
     for meanwhile in meanwhile {
-        if *meanwhile == Meanwhile::Scan {
+        if meanwhile.is_scan() {
             control_plane::set(lab, control_plane::RATE)?;
+        }
+        if *meanwhile == Meanwhile::LimitedScan {
+            control_plane::limit(lab, Network(1))?;
         }
         let mut samples: Vec<_> = plan
             .ways
@@ -94,7 +97,7 @@ pub(crate) fn measure(
                 bench.round(*way, *meanwhile, plan.pings.div_ceil(plan.rounds), samples)?;
             }
         }
-        if *meanwhile == Meanwhile::Scan {
+        if meanwhile.is_scan() {
             control_plane::unset(lab)?;
         }
         for (way, samples) in samples {
@@ -165,14 +168,14 @@ impl Bench<'_> {
         }
         // It resolves its own gateway, which is not what is measured next.
         self.lab.ping(pod, GATEWAY_IPV4.into(), PING)?;
-        if matches!(meanwhile, Meanwhile::Refreshes | Meanwhile::Scan) {
+        if meanwhile == Meanwhile::Refreshes || meanwhile.is_scan() {
             self.appear(load::neighbour)?;
             self.rest(mirror, Meanwhile::Nothing)?;
             let (stop, stopped) = channel();
             let lab = self.lab;
             thread::scope(|scope| {
                 let load = scope.spawn(move || match meanwhile {
-                    Meanwhile::Scan => scan(lab, &stopped),
+                    Meanwhile::Scan | Meanwhile::LimitedScan => scan(lab, &stopped),
                     _ => load::run(lab, NEIGHBOURS, &stopped),
                 });
                 let done = self.pings(pod, mirror, meanwhile, pings, samples);
@@ -199,7 +202,7 @@ impl Bench<'_> {
     ) -> anyhow::Result<()> {
         let start = Instant::now();
         for _ in 0..pings {
-            if meanwhile == Meanwhile::Scan && start.elapsed() >= SCAN {
+            if meanwhile.is_scan() && start.elapsed() >= SCAN {
                 break;
             }
             let host = self.next_host();
@@ -248,8 +251,8 @@ impl Bench<'_> {
         mirror.settle()?;
         match meanwhile {
             Meanwhile::Refreshes => self.lab.sync()?,
-            // ovn-controller has more to do than it can.
-            Meanwhile::Scan => {}
+            // The daemons are never idle: a pace spreads the pings over the scan.
+            Meanwhile::Scan | Meanwhile::LimitedScan => thread::sleep(SCAN / 12),
             Meanwhile::Nothing | Meanwhile::Burst => wait_until_idle(self.lab)?,
         }
         Ok(())

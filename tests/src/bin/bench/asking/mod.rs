@@ -47,6 +47,14 @@ pub(crate) struct Args {
     /// What happens while pods ping
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Meanwhile::value_variants().to_vec())]
     meanwhile: Vec<Meanwhile>,
+    /// Who writes the rows that pings wait for
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "nobody,all,asked"
+    )]
+    ways: Vec<Way>,
     /// Pings of each kind
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(3..=100))]
     pings: u16,
@@ -76,6 +84,14 @@ pub(crate) enum Meanwhile {
     /// Another tenant's pod sends 10,000 packets a second to neighbours that are not there, and routers have the
     /// policy of OVN-Kubernetes
     Scan,
+    /// The same, and that tenant's router has a limit of its own
+    LimitedScan,
+}
+
+impl Meanwhile {
+    fn is_scan(self) -> bool {
+        matches!(self, Self::Scan | Self::LimitedScan)
+    }
 }
 
 /// What was measured on one lab.
@@ -134,10 +150,11 @@ fn measure(args: &Args, version: OvnVersion, udns: u16) -> anyhow::Result<Run> {
     }
     if wanted(Part::Pings) {
         let plan = Plan {
-            ways: &[Way::Nobody, Way::All, Way::Asked],
-            rounds: 2,
+            ways: &args.ways,
+            // A machine's speed drifts by more than the ways differ: they take turns often.
+            rounds: (args.pings / 6).max(2),
             pings: args.pings,
-            first: 10,
+            first: 3,
         };
         run.cells = measure::measure(&lab, udns, &args.meanwhile, plan)?;
     }
@@ -172,7 +189,7 @@ fn missed(run: &Run) -> Vec<String> {
             miss(format!("{} pings lost", cell.lost));
         }
         let quiet = |it: &&Cell| it.way == *way && it.meanwhile == Meanwhile::Nothing;
-        if *meanwhile == Meanwhile::Scan {
+        if meanwhile.is_scan() {
             let quiet = run.cells.iter().find(quiet);
             let times = quiet.map(|quiet| cell.new.median_ms / quiet.new.median_ms);
             if let Some(times) = times.filter(|times| *times > SCAN_TARGET) {
