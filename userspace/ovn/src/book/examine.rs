@@ -364,9 +364,9 @@ impl Examiner<'_> {
                 "pods of {network} ask for {count} neighbours that do not answer: {addresses}"
             ),
             effect:
-                "first packets of this network are delayed or lost; other networks are not affected"
+                "first packets of this network are delayed or lost; where `rate-limit` is open too, also those of other networks to new neighbours"
                     .to_owned(),
-            advice: "find the pod that scans the external network".to_owned(),
+            advice: "find the pod that scans the external network, or limit its router: see docs/operating.md, \"A tenant that scans\"".to_owned(),
             ..self.issue(Cause::Scan, port)
         }
     }
