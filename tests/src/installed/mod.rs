@@ -117,15 +117,15 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let service = Service(&machine, image::ENTER);
     service.wait_until_it_steers()?;
     pod.follows_nodes()?;
-    let (sent, ()) = in_a_stream(&lab, &reply, || ());
-    service.wait_until_all_are_counted(&lab, sent)?;
+    let (last, ()) = in_a_stream(&lab, &reply, || ());
+    service.wait_until_all_are_counted(&lab, last)?;
     progress.step("cleaning up from the image");
     pod.clean_up()?;
     is_clean()?;
     progress.end();
     println!(
         "{} frames: none was lost, and each was counted once",
-        sent + more
+        sent + more + last
     );
     println!("after kill -9 another agent steers in {killed:.1?}, after a hang in {hung:.1?}");
     Ok(())
