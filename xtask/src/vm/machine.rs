@@ -63,6 +63,7 @@ impl Machine {
             workspace.target.join("trees/bookworm"),
             folder.join("share"),
         );
+        let (threads, nice) = share_of(test);
         let settings = [
             ("KERNEL", kernel.to_string()),
             ("TREE", path(&unpacked.folder)),
@@ -71,7 +72,7 @@ impl Machine {
             ("TESTS", path(&workspace.root.join("tests"))),
             // It begins with what `.cargo/run` has put there.
             ("PROGRAMS", env::var("PATH").unwrap_or_default()),
-            ("THREADS", threads(test).to_owned()),
+            ("THREADS", threads.to_owned()),
             ("TEST", test.to_owned()),
             ("FILTER", filter.unwrap_or_default().to_owned()),
         ];
@@ -87,7 +88,7 @@ impl Machine {
         )?;
         Ok(Self {
             name,
-            qemu: qemu(&unpacked.image(), &archive, &log),
+            qemu: qemu(&unpacked.image(), &archive, &log, nice),
             log,
         })
     }
@@ -125,20 +126,20 @@ impl Machine {
     }
 }
 
-/// How many tests run at a time. An agent judges delays by the clock, so another test beside it would make it find
-/// incidents that are the machine's own.
-fn threads(test: &str) -> &'static str {
+/// How many tests run at a time, and how far the machine lets labs go first (`nice`). An agent judges delays by the
+/// clock, so other work would make it find incidents that are the machine's own.
+fn share_of(test: &str) -> (&'static str, &'static str) {
     match test {
-        "vm_agent" => "1",
-        _ => PROCESSORS,
+        "vm_agent" => ("1", "0"),
+        _ => (PROCESSORS, "10"),
     }
 }
 
-fn qemu(image: &Path, initramfs: &Path, log: &Path) -> Command {
-    // QEMU ends with this process, however that ends, and lets labs go first.
+fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
+    // QEMU ends with this process, however that ends.
     let mut command = Command::new("setpriv");
     command
-        .args(["--pdeathsig", "TERM", "--", "nice", "-n", "10"])
+        .args(["--pdeathsig", "TERM", "--", "nice", "-n", nice])
         .args(["timeout", TOTAL, "qemu-system-x86_64"])
         .args(["-nodefaults", "-no-user-config", "-no-reboot"])
         .args(["-display", "none", "-m", &MEMORY.to_string()])
