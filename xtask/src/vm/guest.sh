@@ -17,8 +17,12 @@ mount -t devpts devpts /dev/pts
 mount -t tmpfs tmpfs /dev/shm
 ip link set lo up
 for module in veth sch_ingress cls_bpf openvswitch; do modprobe "$module"; done
-# aya parses the kernel's 4 MB of BTF at each load, although our programs need none of it. The tests of the agent keep it.
-case $TEST in kernel_*) mount --bind /dev/null /sys/kernel/btf/vmlinux ;; esac
+case $TEST in
+# aya parses the kernel's 4 MB of BTF at each load, although our programs need none of it. The other tests keep it.
+kernel_*) mount --bind /dev/null /sys/kernel/btf/vmlinux ;;
+# An ovs-vswitchd 3.1 that starts in a machine's first 10 s loses upcalls.
+*) while IFS=. read -r seconds _ </proc/uptime && [ "$seconds" -le 10 ]; do sleep 0.5; done ;;
+esac
 
 results=/dev/ttyS1
 stty -F "$results" raw -echo
