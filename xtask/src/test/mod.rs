@@ -89,6 +89,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let machines = machines.then(|| Machines::prepare(workspace, &Kernel::ALL, &[], filter, runs));
     let machines = machines.transpose()?;
     let mut rows = Vec::new();
+    let mut runs = tiers::plan(&workspace.targets, &tiers);
+    let waiting = runs.iter_mut().find_map(Run::take_waiting);
     // Many tests mostly wait: the virtual machines have the processors meanwhile.
     thread::scope(|scope| {
         let emulated =
@@ -104,12 +106,20 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         };
         // The virtual machines go on, and this ends after them.
         let plain = set_up().inspect_err(|error| eprintln!("{error:#}"))?;
-        for run in tiers::plan(&workspace.targets, &tiers) {
-            let of_tier = || run_tier(workspace, &run, filter, plain.as_deref());
-            rows.push(Row::of(run.tier, of_tier)?);
+        let row_of = move |run: Run| {
+            Row::of(run.tier, || {
+                run_tier(workspace, &run, filter, plain.as_deref())
+            })
+        };
+        let waiting = waiting.map(|run| {
+            let row_of = row_of.clone();
+            scope.spawn(move || row_of(run))
+        });
+        for run in runs {
+            rows.push(row_of(run)?);
         }
-        if let Some(emulated) = emulated {
-            let ended = emulated.join();
+        for beside in waiting.into_iter().chain(emulated) {
+            let ended = beside.join();
             rows.push(ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?);
         }
         anyhow::Ok(())

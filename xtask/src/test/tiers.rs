@@ -25,6 +25,9 @@ pub(crate) enum Tier {
 /// Prefixes of the files whose tests start real daemons.
 const LAB_PREFIXES: [&str; 4] = ["lab_", "ovs_", "ovsdb_", "openflow_"];
 
+/// Files whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
+const WAITING: [&str; 2] = ["--test=lab_neighbours", "--test=lab_nodes"];
+
 impl Tier {
     pub(super) const ALL: [Self; 6] = [
         Self::Unit,
@@ -69,6 +72,17 @@ pub(crate) struct Run {
     pub(crate) tier: Tier,
     /// The arguments that select its tests.
     pub(crate) selection: Vec<String>,
+}
+
+impl Run {
+    /// Takes the tests out that mostly wait, as a call to run beside all others.
+    pub(super) fn take_waiting(&mut self) -> Option<Self> {
+        let waiting = self
+            .selection
+            .extract_if(.., |it| WAITING.contains(&it.as_str()));
+        let (tier, selection): (_, Vec<_>) = (self.tier, waiting.collect());
+        (!selection.is_empty()).then_some(Self { tier, selection })
+    }
 }
 
 /// The calls for these tiers, those without a test left out.
