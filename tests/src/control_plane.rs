@@ -1,4 +1,10 @@
-//! The control-plane policy that OVN-Kubernetes gives its routers.
+//! The control-plane policy that OVN-Kubernetes gives its routers, and a tenant that uses it up.
+
+use std::{
+    net::{Ipv4Addr, UdpSocket},
+    sync::mpsc::{Receiver, RecvTimeoutError},
+    time::{Duration, Instant},
+};
 
 use serde_json::{Value, json};
 
@@ -38,22 +44,26 @@ pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
     write(lab, operations)
 }
 
-/// After [`set`], lets one network's gateway router resolve one neighbour a second by a meter of its own.
+/// The first UDN's pod sends a packet to each address of the network that no host has, 10,000 a second.
 ///
 /// # Errors
-/// When OVN does not follow.
-pub fn limit(lab: &Lab, network: Network) -> anyhow::Result<()> {
-    let meter = json!({"name": "scan", "unit": "pktps", "bands": ["named-uuid", "band"]});
-    let policy =
-        json!({"name": "scan", "meters": ["map", [["arp", "arp"], ["arp-resolve", "scan"]]]});
-    let operations = vec![
-        insert("Meter_Band", "band", &json!({"action": "drop", "rate": 1})),
-        insert("Meter", "meter", &meter),
-        insert("Copp", "policy", &policy),
-        json!({"op": "update", "table": "Logical_Router", "where": [["name", "==", network.gateway_router()]],
-            "row": {"copp": ["named-uuid", "policy"]}}),
-    ];
-    write(lab, operations)
+/// When it cannot send.
+pub fn scan(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
+    let bind = || UdpSocket::bind("0.0.0.0:0");
+    let socket = lab.pod_netns(Network(1)).enter(bind)??;
+    let start = Instant::now();
+    for sent in 0_u32.. {
+        if sent % 10 == 0 {
+            let due = Duration::from_millis(u64::from(sent / 10));
+            let pause = due.saturating_sub(start.elapsed());
+            if stop.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+                break;
+            }
+        }
+        let [.., high, low] = (sent % (1 << 14)).to_be_bytes();
+        socket.send_to(&[0], (Ipv4Addr::new(172, 18, 64 + high, low), 9))?;
+    }
+    Ok(())
 }
 
 /// Takes all policies away.

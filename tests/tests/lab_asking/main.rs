@@ -3,6 +3,7 @@
 #[path = "../lab_agent/rig.rs"]
 #[expect(dead_code, reason = "the other tests with an agent use more of it")]
 mod rig;
+mod scans;
 mod scenarios;
 
 use neighsteer_tests::lab::OvnVersion;
@@ -25,4 +26,5 @@ on_both_versions! {
     a_gateway_reaches_all_routers_and_with_another_mac_again,
     a_question_that_the_switch_forgot_is_healed,
     a_router_whose_reply_went_to_another_gets_a_row,
+    a_tenant_that_scans_is_limited_so_that_others_can_ask,
 }

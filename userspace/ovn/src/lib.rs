@@ -12,6 +12,7 @@ pub mod nodes;
 pub mod plan;
 pub mod representor;
 pub mod rows;
+pub mod scans;
 pub mod statics;
 pub mod topology;
 pub mod why;

@@ -51,6 +51,8 @@ pub struct AgentConfig {
     pub mirror_to: MirrorTo,
     /// How the mirror behaves.
     pub mirror: Settings,
+    /// Whether a follower that scans gets a limit of its own.
+    pub limit_scans: bool,
     /// Addresses that are never mirrored.
     pub node_addresses: BTreeSet<IpAddr>,
     /// How node IPs are treated.

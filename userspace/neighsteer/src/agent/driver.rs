@@ -35,6 +35,7 @@ use super::{
     node_bindings::{self, NodeBindings},
     observing,
     questions::{Answer, News as Heard, Questions},
+    scans::Scans,
     service,
     state::StateFile,
     status::DatabaseStatus,
@@ -142,6 +143,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         ..DatabaseStatus::default()
     };
     let mut driver = Driver {
+        scans: Scans::start(&config, &databases.chassis),
         config,
         databases,
         model,
@@ -187,6 +189,7 @@ struct Driver {
     /// `None` without an API server.
     reporter: Option<Reporter>,
     questions: Questions,
+    scans: Scans,
     attachments: Attachments,
     desired: watch::Sender<Arc<Desired>>,
     steering: watch::Receiver<Statuses>,
@@ -239,6 +242,10 @@ impl Driver {
                 () = if_any(due.map(|due| sleep_until(due.into()))) => {}
                 outcome = self.attachments.finished() => self.attachments.note(outcome),
                 brought = self.neighbours.next() => self.neighbours_seen(brought),
+                due = self.scans.due() => {
+                    due?;
+                    self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|it| it.know(ip)));
+                }
                 call = self.control.next() => call?.answer(|command| self.call(command)),
                 Ok(()) = self.steering.changed() => self.steered(),
                 _ = check.tick() => {
@@ -388,6 +395,9 @@ impl Driver {
         let bridges = self.mirrored().map(|group| Arc::clone(&group.bridge));
         let bridges = bridges.collect();
         self.questions.listen(&bridges);
+        let followers = self.mirrored().flat_map(|group| &group.followers);
+        let followers = followers.map(|router| Arc::clone(&router.name)).collect();
+        self.scans.scanners.keep(&followers);
         let members = self.mirrored().map(|group| {
             let are_heard = self.questions.are_heard(&group.bridge);
             let members = nodes::members(group, &self.config, self.nodes.as_ref(), are_heard);
@@ -427,6 +437,13 @@ impl Driver {
                 for question in asked.get(&router.ofport).into_iter().flatten() {
                     let mac = mirrors.ask(bridge, &router.external_port, *question);
                     let ip = question.ip;
+                    // A next hop that is down is not a tenant's fault.
+                    if self.config.limit_scans
+                        && !question.is_probe
+                        && !group.on_link.is_next_hop(ip)
+                    {
+                        self.scans.scanners.ask(&router.name, ip);
+                    }
                     let answer = mac.map(|mac| Neighbour::answer(group, ip, mac).to_frame());
                     if let Some(Ok(frame)) = answer {
                         let to = router.ofport;

@@ -1,6 +1,6 @@
 //! Runs one mirror for each bridge. All mirrors share one southbound connection.
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Instant};
 
 use super::{
     chain,
@@ -65,6 +65,13 @@ impl Mirrors {
         let Question { ip, is_probe } = question;
         let now = self.clock.now();
         self.mirrors.get_mut(bridge)?.ask(port, ip, is_probe, now)
+    }
+
+    /// Whether a source knows a neighbour.
+    #[must_use]
+    pub fn know(&self, ip: IpAddr) -> bool {
+        let mut mirrors = self.mirrors.values();
+        mirrors.any(|mirror| mirror.source_learnt(ip).is_some())
     }
 
     /// The mirror of a bridge.

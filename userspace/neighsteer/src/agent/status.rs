@@ -10,6 +10,7 @@ use crate::{
     datapath::Mode,
     mirror,
     ovsdb::LockState,
+    scans::Routers,
     topology::{BridgeGroup, Skipped},
 };
 
@@ -44,6 +45,8 @@ pub struct AgentStatus {
     pub mirror_lock: Option<LockState>,
     /// The mirrors by bridge.
     pub mirror: BTreeMap<String, mirror::Status>,
+    /// Followers that have a limit of their own, because they scan.
+    pub limited_routers: Routers,
     /// Node IPs; `None` = nothing is known of nodes, and nothing was ever written for them.
     pub nodes: Option<NodeBindingsStatus>,
     /// What is wrong on the wire.

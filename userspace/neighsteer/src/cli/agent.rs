@@ -123,6 +123,10 @@ pub(super) struct AgentSettings {
     /// How long each database may take to answer at start. The databases of a node that boots may come late
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = Ranged::<u64>::new().range(1..=3600))]
     startup_timeout: u64,
+    /// Never change a router's control-plane policy. A tenant that scans then keeps other networks from resolving new
+    /// neighbours
+    #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT")]
+    no_scan_limit: bool,
     /// An address that is never mirrored. Repeatable
     #[arg(long, value_name = "IP")]
     node_address: Vec<IpAddr>,
@@ -243,6 +247,7 @@ impl AgentSettings {
                 neighbours: mirror.mirror_neighbours,
                 ..Settings::default()
             },
+            limit_scans: !self.no_scan_limit,
             node_addresses: self.node_address.iter().copied().collect(),
             nodes: NodeConfig {
                 keep_rows: self.keep_rows && !gates.steering(),

@@ -18,6 +18,7 @@ use crate::{
         NodeMode, chain,
         converge::Bridge,
         lock::NodeLock,
+        scans,
         state::{BridgeState, StateFile},
     },
     datapath,
@@ -36,6 +37,7 @@ This command removes
 * flows with neighsteer's cookie, attached programs and their pins
 * no-flood flags and static FDB entries that the state file records as set by the agent
 * northbound Static_MAC_Binding rows of this node's gateway routers, but for the gateway's masquerade addresses
+* limits of gateway routers that scan
 
 Southbound MAC_Binding rows stay and age. Where OVN-Kubernetes steers a bridge by now, flags, entries and rows stay: it needs them.
 
@@ -73,8 +75,10 @@ struct Report {
     static_bindings_deleted: usize,
     /// Left by `--keep-rows`, or to another program that steers.
     static_bindings_kept: usize,
-    /// Why static bindings were not looked for.
+    /// Why static bindings and limits were not looked for.
     static_bindings_unknown: Option<String>,
+    /// Limits of routers that scan.
+    limits_deleted: usize,
     errors: Vec<String>,
 }
 
@@ -132,6 +136,13 @@ pub(super) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     }
     if has_switch {
         static_rows::clean(args, &mut report).await;
+        // A northbound database that does not answer is named once.
+        if report.static_bindings_unknown.is_none() {
+            let deleted = clean_limits(args)
+                .await
+                .context("limits of routers that scan stay");
+            report.limits_deleted = report.take(deleted).unwrap_or_default();
+        }
     }
     output.report(&report, |output| print(&report, output))?;
     let hint = match has_switch && !args.connection.ovs_rundir.exists() {
@@ -197,6 +208,14 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     Ok(())
 }
 
+/// Gives routers that scan their former policy back. Returns how many.
+async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
+    let chassis = live::id(&model, "system-id")?;
+    scans::converge(&connection, &chassis, &[].into(), args.dry_run).await
+}
+
 /// Deletes our flows on every bridge that has a management socket. Steering without a mirror must not stay,
 /// and the cookie alone tells which flows are ours.
 async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
@@ -248,10 +267,17 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
              deleted: run `neighsteer cleanup` then"
         )?;
     }
-    if let Some(reason) = &report.static_bindings_unknown {
-        writeln!(output, "static bindings were not looked for: {reason}")?;
+    let limits = report.limits_deleted;
+    if limits > 0 {
+        writeln!(output, "{limits} limits of routers that scan deleted")?;
     }
-    let changes = report.bridges.len() + report.detached.len() + deleted + kept;
+    if let Some(reason) = &report.static_bindings_unknown {
+        writeln!(
+            output,
+            "limits of routers and static bindings were not looked for: {reason}"
+        )?;
+    }
+    let changes = report.bridges.len() + report.detached.len() + deleted + kept + limits;
     if report.dry_run && changes > 0 {
         writeln!(
             output,

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, ensure};
-use tokio::time::{Instant, sleep};
 
 use super::terminal::say;
 use crate::{
@@ -19,8 +18,7 @@ use crate::{
     },
     mirror::{BindingRow, GroupMembers},
     ovsdb::{
-        Change, Clause, Client, MonitorCondition, MonitorRequest, Operation, Options, Remote,
-        Snapshot, TableRequest, TransactError,
+        Change, Clause, MonitorCondition, MonitorRequest, Options, Remote, Snapshot, TableRequest,
     },
     rows::{Database, StringMap, Table},
     statics::StaticRow,
@@ -88,7 +86,7 @@ async fn read(
 }
 
 /// One of the `external_ids` of the Open_vSwitch row.
-fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
+pub(super) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
     let mut roots = model.rows().open_vswitch.values();
     let root = roots.next();
     let root = root.context("the Open_vSwitch database has no Open_vSwitch row")?;
@@ -116,7 +114,12 @@ async fn fetch(
             in_both_folders(remotes.context(advice)?, &connection.ovs_run_directory)
         }
     };
-    let snapshot = Snapshot::fetch_with(options(connection, remotes, database, request)).await?;
+    let snapshot = Snapshot::fetch_with(Options {
+        connect_timeout: PATIENCE,
+        tls: connection.tls.clone(),
+        ..Options::new(remotes, database.name(), request)
+    })
+    .await?;
     let changes = snapshot.tables.into_iter().flat_map(|(table, rows)| {
         rows.into_iter().map(move |(uuid, row)| Change {
             table: Arc::clone(&table),
@@ -126,19 +129,6 @@ async fn fetch(
         })
     });
     Ok(changes.collect())
-}
-
-fn options(
-    connection: &Connection,
-    remotes: Vec<Remote>,
-    database: Database,
-    request: MonitorRequest,
-) -> Options {
-    Options {
-        connect_timeout: PATIENCE,
-        tls: connection.tls.clone(),
-        ..Options::new(remotes, database.name(), request)
-    }
 }
 
 /// Some columns of a table, of the rows of these ports.
@@ -240,29 +230,4 @@ pub(super) async fn zone_options(
         read(Database::Northbound, "NB_Global").await?,
         read(Database::Southbound, "SB_Global").await?,
     ])
-}
-
-/// Carries out transactions on the northbound database, one after the other.
-///
-/// # Errors
-/// Where the database does not answer, or refuses one: those before it are carried out.
-pub(super) async fn write(
-    connection: &Connection,
-    transactions: impl Iterator<Item = &[Operation]>,
-) -> anyhow::Result<()> {
-    let remotes = connection.northbound.clone();
-    let nothing = MonitorRequest::new();
-    let options = options(connection, remotes, Database::Northbound, nothing);
-    // The driver ends with its client and monitor.
-    let (client, _monitor, driver) = Client::connect(options);
-    tokio::spawn(driver.run());
-    let deadline = Instant::now() + PATIENCE;
-    for operations in transactions {
-        while let Err(error) = client.transact(operations).await {
-            let may_connect = matches!(error, TransactError::NotConnected { .. });
-            ensure!(may_connect && Instant::now() < deadline, error);
-            sleep(Duration::from_millis(20)).await;
-        }
-    }
-    Ok(())
 }

@@ -10,7 +10,10 @@ use super::{
     connection::StateArgs,
     output::{Finding, Output},
 };
-use crate::agent::control::{Command, request};
+use crate::{
+    agent::control::{Command, request},
+    scans::RATE,
+};
 
 /// The flags of `neighsteer status`.
 #[derive(Debug, clap::Args)]
@@ -201,6 +204,12 @@ fn print(status: &Value, output: &mut Output<'_>) -> io::Result<()> {
             let (ip, macs) = (fill("{ip}", moving), macs.join(" and "));
             writeln!(output, "mirror {bridge}: {ip} moves between {macs}")?;
         }
+    }
+    for router in objects(status, "limited_routers").filter_map(|(_, it)| it.as_str()) {
+        writeln!(
+            output,
+            "limited: {router} has asked in vain too often, and may ask {RATE} times a second"
+        )?;
     }
     for line in nodes::lines(status) {
         writeln!(output, "{line}")?;

@@ -1,8 +1,8 @@
 //! One lab, and first pings in it.
 
 use std::{
-    net::{Ipv4Addr, UdpSocket},
-    sync::mpsc::{Receiver, RecvTimeoutError, channel},
+    net::Ipv4Addr,
+    sync::mpsc::channel,
     thread,
     time::{Duration, Instant},
 };
@@ -28,7 +28,7 @@ use crate::{
 /// As long as OVN keeps a packet.
 const PING: Duration = Duration::from_secs(10);
 /// How long a tenant scans in one round at most.
-const SCAN: Duration = Duration::from_secs(30);
+const SCAN: Duration = Duration::from_secs(60);
 /// How many are refreshed, or appear at once.
 const NEIGHBOURS: u8 = 50;
 
@@ -82,9 +82,6 @@ pub(crate) fn measure(
     for meanwhile in meanwhile {
         if meanwhile.is_scan() {
             control_plane::set(lab, control_plane::RATE)?;
-        }
-        if *meanwhile == Meanwhile::LimitedScan {
-            control_plane::limit(lab, Network(1))?;
         }
         let mut samples: Vec<_> = plan
             .ways
@@ -175,7 +172,7 @@ impl Bench<'_> {
             let lab = self.lab;
             thread::scope(|scope| {
                 let load = scope.spawn(move || match meanwhile {
-                    Meanwhile::Scan | Meanwhile::LimitedScan => scan(lab, &stopped),
+                    Meanwhile::Scan => control_plane::scan(lab, &stopped),
                     _ => load::run(lab, NEIGHBOURS, &stopped),
                 });
                 let done = self.pings(pod, mirror, meanwhile, pings, samples);
@@ -252,28 +249,9 @@ impl Bench<'_> {
         match meanwhile {
             Meanwhile::Refreshes => self.lab.sync()?,
             // The daemons are never idle: a pace spreads the pings over the scan.
-            Meanwhile::Scan | Meanwhile::LimitedScan => thread::sleep(SCAN / 12),
+            Meanwhile::Scan => thread::sleep(SCAN / 12),
             Meanwhile::Nothing | Meanwhile::Burst => wait_until_idle(self.lab)?,
         }
         Ok(())
     }
-}
-
-/// The first UDN's pod sends a packet to each address of the network that nobody has, 10,000 a second.
-fn scan(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
-    let bind = || UdpSocket::bind("0.0.0.0:0");
-    let socket = lab.pod_netns(Network(1)).enter(bind)??;
-    let start = Instant::now();
-    for sent in 0_u32.. {
-        if sent % 10 == 0 {
-            let due = Duration::from_millis(u64::from(sent / 10));
-            let pause = due.saturating_sub(start.elapsed());
-            if stop.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
-                break;
-            }
-        }
-        let [.., high, low] = (sent % (1 << 14)).to_be_bytes();
-        socket.send_to(&[0], (Ipv4Addr::new(172, 18, 64 + high, low), 9))?;
-    }
-    Ok(())
 }

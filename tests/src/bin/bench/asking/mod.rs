@@ -84,13 +84,11 @@ pub(crate) enum Meanwhile {
     /// Another tenant's pod sends 10,000 packets a second to neighbours that are not there, and routers have the
     /// policy of OVN-Kubernetes
     Scan,
-    /// The same, and that tenant's router has a limit of its own
-    LimitedScan,
 }
 
 impl Meanwhile {
     fn is_scan(self) -> bool {
-        matches!(self, Self::Scan | Self::LimitedScan)
+        self == Self::Scan
     }
 }
 

@@ -49,7 +49,6 @@ fn of_cell(cell: &Cell, networks: u16) -> impl Iterator<Item = Figure> {
         Meanwhile::Refreshes => "refreshes",
         Meanwhile::Burst => "burst",
         Meanwhile::Scan => "scan",
-        Meanwhile::LimitedScan => "limited-scan",
     };
     let lost = (cell.lost > 0).then(|| format!("{} of {} pings lost", cell.lost, cell.pings));
     let figure = |kind, times| {

@@ -96,6 +96,7 @@ impl Driver {
                 .as_ref()
                 .map(Mirrors::status)
                 .unwrap_or_default(),
+            limited_routers: self.scans.limited(),
             nodes: self.nodes.as_ref().map(NodeBindings::status),
             incidents: self
                 .neighbours

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    agent::{Connection, databases::STATIC_MAC_BINDING},
-    ovsdb::{MonitorRequest, Options, Snapshot, SnapshotError, TableRequest},
-    rows::{Database, Table},
+    agent::{Connection, databases::STATIC_MAC_BINDING, northbound},
+    ovsdb::{MonitorRequest, SnapshotError, TableRequest},
+    rows::Table,
 };
 
 /// External ports of gateway routers that northbound static rows name, but that no router has. Such a row is
@@ -18,15 +18,7 @@ pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>
     let request = MonitorRequest::new()
         .table(TableRequest::new(STATIC_MAC_BINDING, ["logical_port"]))
         .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]));
-    let snapshot = Snapshot::fetch_with(Options {
-        tls: connection.tls.clone(),
-        ..Options::new(
-            connection.northbound.clone(),
-            Database::Northbound.name(),
-            request,
-        )
-    })
-    .await?;
+    let snapshot = northbound::read(connection, request).await?;
     let texts = |table: &str, column: &str| -> BTreeSet<Arc<str>> {
         let rows = snapshot.rows(table);
         rows.filter_map(|(_, row)| row.string(column).ok())

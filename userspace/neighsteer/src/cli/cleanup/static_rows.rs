@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use super::{CleanupArgs, Report};
 use crate::{
     agent::{
-        chain, databases::STATIC_MAC_BINDING, state::StateFile,
+        chain, databases::STATIC_MAC_BINDING, northbound, state::StateFile,
         static_rows::orphans::orphaned_ports,
     },
     cli::live,
@@ -81,7 +81,7 @@ async fn delete(
     }
     let deletions = deletions(&rows, &targets, &masquerade);
     if !args.dry_run {
-        let written = live::write(&connection, deletions.chunks(CHUNK)).await;
+        let written = northbound::write(&connection, deletions.chunks(CHUNK)).await;
         written.context("static bindings of node IPs could not be deleted")?;
     }
     Ok((deletions.len(), all - deletions.len()))

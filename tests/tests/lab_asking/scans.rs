@@ -1,0 +1,92 @@
+//! A tenant uses up the questions that all routers share.
+
+use std::{net::Ipv4Addr, sync::mpsc::channel, thread};
+
+use neighsteer_tests::{
+    control_plane,
+    lab::{Daemon, Lab, Network, OvnVersion, wait_until},
+};
+use serde_json::{Value, json};
+
+use crate::rig::{PATIENCE, PING, Rig, STEER};
+
+fn transact(lab: &Lab, operation: Value) -> Value {
+    let results = lab.with_database(Daemon::Northbound, |it| it.transact(vec![operation]));
+    results.unwrap()[0]["rows"].take()
+}
+
+/// All that a limit changes.
+fn policies(lab: &Lab) -> [Vec<Value>; 4] {
+    let tables = [
+        ("Logical_Router", "copp"),
+        ("Copp", "meters"),
+        ("Meter", "name"),
+        ("Meter_Band", "rate"),
+    ];
+    tables.map(|(table, column)| {
+        let select =
+            json!({"op": "select", "table": table, "where": [], "columns": ["_uuid", column]});
+        let mut rows: Vec<Value> = serde_json::from_value(transact(lab, select)).unwrap();
+        rows.sort_by_key(Value::to_string);
+        rows
+    })
+}
+
+pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let lab = &rig.lab;
+    control_plane::set(lab, control_plane::RATE).unwrap();
+    let before = policies(lab);
+    let agent = rig.steering_agent_with(&[&STEER[..], &["--check-interval=1"]].concat());
+    thread::scope(|scope| {
+        let (_stop, stopped) = channel();
+        scope.spawn(move || control_plane::scan(lab, &stopped).unwrap());
+        rig.wait_for_status("a limit", |status| {
+            (status["limited_routers"] == json!([Network(1).gateway_router()])).then_some(())
+        });
+        lab.sync().unwrap();
+        // Cached flows still have the shared meter.
+        lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])
+            .unwrap();
+        for host in 1..=10 {
+            // The scan goes on, and sets a pace that the shared meters allow.
+            let asked =
+                |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
+            let so_far = asked(&rig.status());
+            rig.wait_for_status("a question", |it| (asked(it) > so_far).then_some(()));
+            let host = Ipv4Addr::new(172, 18, 7, host).into();
+            lab.add_external_host(host).unwrap();
+            let answer = lab.ping(Network(2), host, PING).unwrap();
+            let meters = || lab.ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[]);
+            assert!(answer.is_some(), "no answer of {host}: {:?}", meters());
+        }
+    });
+
+    // OVN-Kubernetes writes its routers.
+    let row = json!({"copp": before[1][0]["_uuid"]});
+    transact(
+        lab,
+        json!({"op": "update", "table": "Logical_Router", "where": [], "row": row}),
+    );
+    let limited = wait_until(PATIENCE, "the limit again", || {
+        let now = policies(lab);
+        (now[0] != before[0])
+            .then_some(now)
+            .ok_or("none".to_owned())
+    });
+    let limited = limited.unwrap();
+    let learns_as_before = |it: &Value| it["meters"][1][0] == json!(["arp", "arp"]);
+    let copies: Vec<_> = limited[1].iter().map(learns_as_before).collect();
+    assert_eq!(copies, [true; 2], "{limited:?}");
+
+    drop(agent);
+    for (command, left) in [
+        (&["cleanup", "--dry-run"][..], limited),
+        (&["cleanup"], before),
+    ] {
+        let output = rig.run(command);
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains("1 limits of routers"), "{output:?}");
+        assert_eq!(policies(lab), left);
+    }
+}

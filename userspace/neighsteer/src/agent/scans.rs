@@ -1,0 +1,128 @@
+//! Gives followers that scan a limit of their own, and takes it away again.
+
+use std::{net::IpAddr, time::Duration};
+
+use neighsteer_common::backoff::Backoff;
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Interval, MissedTickBehavior, interval, sleep},
+};
+
+use super::{AgentConfig, Connection, chain, if_any, northbound};
+use crate::{
+    ovsdb::Uuid,
+    scans::{RATE, Routers, Scanners, policy},
+};
+
+const RETRY: Backoff = Backoff {
+    first: Duration::from_millis(500),
+    longest: Duration::from_secs(30),
+};
+
+/// The followers that scan, and the task that limits them.
+#[derive(Debug)]
+pub(super) struct Scans {
+    pub(super) scanners: Scanners,
+    seconds: Interval,
+    wanted: watch::Sender<Routers>,
+    written: watch::Receiver<Routers>,
+    task: JoinSet<()>,
+}
+
+impl Scans {
+    /// Starts the task. It first takes away the limits of a former run.
+    pub(super) fn start(config: &AgentConfig, chassis: &str) -> Self {
+        let (wanted, written) = (watch::Sender::default(), watch::Sender::default());
+        let mut scans = Self {
+            scanners: Scanners::default(),
+            seconds: interval(Duration::from_secs(1)),
+            written: written.subscribe(),
+            wanted,
+            task: JoinSet::new(),
+        };
+        (scans.seconds).set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let wanted = scans.wanted.subscribe();
+        (scans.task).spawn(keep(config.clone(), chassis.to_owned(), wanted, written));
+        scans
+    }
+
+    /// Waits until [`tick`](Self::tick) is due. Cancel-safe.
+    ///
+    /// # Errors
+    /// Where the task has ended.
+    pub(super) async fn due(&mut self) -> anyhow::Result<()> {
+        tokio::select! {
+            _ = self.seconds.tick() => Ok(()),
+            ended = self.task.join_next() => anyhow::bail!("the task that limits scans has ended: {ended:?}"),
+        }
+    }
+
+    /// Hands the task the routers that need a limit now.
+    pub(super) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) {
+        let routers = self.scanners.tick(has_answered);
+        if routers != *self.wanted.borrow() {
+            self.wanted.send_replace(routers);
+        }
+    }
+
+    /// The routers whose limit is written.
+    pub(super) fn limited(&self) -> Routers {
+        self.written.borrow().clone()
+    }
+}
+
+/// Keeps the limits as they are wanted.
+async fn keep(
+    config: AgentConfig,
+    chassis: String,
+    mut wanted: watch::Receiver<Routers>,
+    written: watch::Sender<Routers>,
+) {
+    let mut failures = 0;
+    loop {
+        let routers = wanted.borrow_and_update().clone();
+        if let Err(error) = converge(&config.connection, &chassis, &routers, false).await {
+            if failures == 0 {
+                tracing::warn!(error = %chain(error.as_ref()), "limits of routers that scan are not up to date; trying again");
+            }
+            failures += 1;
+            sleep(RETRY.wait(failures, fastrand::f64())).await;
+            continue;
+        }
+        failures = 0;
+        let former = written.send_replace(routers.clone());
+        for router in routers.difference(&former) {
+            tracing::warn!(%router, a_second = RATE, "a router asks in vain too often: it has a limit of its own now");
+        }
+        for router in former.difference(&routers) {
+            tracing::info!(%router, "a router has no limit of its own any more");
+        }
+        // OVN-Kubernetes sets its own policy again whenever it writes a router.
+        let check = (!routers.is_empty()).then(|| sleep(config.check_interval));
+        tokio::select! {
+            changed = wanted.changed() => if changed.is_err() {
+                return;
+            },
+            () = if_any(check) => {}
+        }
+    }
+}
+
+/// Limits these routers of a chassis and no others. Returns how many limits go.
+///
+/// # Errors
+/// Where the northbound database does not answer, or refuses.
+pub(crate) async fn converge(
+    connection: &Connection,
+    chassis: &str,
+    routers: &Routers,
+    dry_run: bool,
+) -> anyhow::Result<usize> {
+    let rows = northbound::read(connection, policy::request()).await?;
+    let difference = policy::difference(&rows, chassis, routers, Uuid::random);
+    if !dry_run && !difference.operations.is_empty() {
+        northbound::write(connection, [&*difference.operations]).await?;
+    }
+    Ok(difference.removed)
+}

@@ -1,0 +1,129 @@
+//! The northbound rows that give a router a limit of its own (`Copp` and `Meter`, ovn-nb(5)).
+//!
+//! The router gets a copy of its control-plane policy in which questions have another meter. The copy names the
+//! chassis and the former policy, so that it can be taken back without a state file.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{RATE, Routers};
+use crate::ovsdb::{Clause, Datum, MonitorRequest, Operation, Row, Snapshot, TableRequest, Uuid};
+
+const ROUTER: &str = "Logical_Router";
+const POLICY: &str = "Copp";
+const METER: &str = "Meter";
+/// The keys of `external_ids`.
+const CHASSIS: &str = "neighsteer-chassis";
+const FORMER: &str = "neighsteer-former-copp";
+/// What a policy calls the ARP requests and NS of a router.
+const QUESTIONS: [&str; 2] = ["arp-resolve", "nd-ns-resolve"];
+
+/// The rows that [`difference`] needs.
+#[must_use]
+pub fn request() -> MonitorRequest {
+    let policy = ["name", "meters", "external_ids"];
+    MonitorRequest::new()
+        .table(TableRequest::new(ROUTER, ["name", "copp"]))
+        .table(TableRequest::new(POLICY, policy))
+        .table(TableRequest::new(METER, ["name", "external_ids"]))
+}
+
+/// What is to be written.
+#[derive(Debug, Default)]
+pub struct Difference {
+    /// One transaction; empty where all is as wanted.
+    pub operations: Vec<Operation>,
+    /// How many limits it takes away.
+    pub removed: usize,
+}
+
+/// Gives these routers of a chassis a limit, and takes it from its others.
+pub fn difference(
+    rows: &Snapshot,
+    chassis: &str,
+    wanted: &Routers,
+    mut new_uuid: impl FnMut() -> Uuid,
+) -> Difference {
+    let is_ours = |row: &Row| id(row, CHASSIS).is_some_and(|it| *it == *chassis);
+    let ours = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
+    let mut operations = Vec::new();
+    // A policy of ours has the name of its meter.
+    let mut kept = BTreeSet::new();
+    for (router, row) in rows.rows(ROUTER) {
+        if !wanted.contains(&name(row)) {
+            continue;
+        }
+        let has = row.uuids("copp").unwrap_or_default();
+        match rows.rows(POLICY).find(|(uuid, _)| has.contains(uuid)) {
+            // Without its meter it goes, and the next comparison makes both anew.
+            Some((_, policy)) if is_ours(policy) => {
+                let mut meters = ours(METER).map(|(_, meter)| name(meter));
+                kept.extend(meters.find(|meter| *meter == name(policy)));
+            }
+            former => operations.extend(limit(router, former, chassis, [new_uuid(), new_uuid()])),
+        }
+    }
+    let mut removed = BTreeSet::new();
+    for table in [POLICY, METER] {
+        for (uuid, row) in ours(table).filter(|(_, row)| !kept.contains(&name(row))) {
+            // The column is a weak reference: the server drops it where its policy is gone.
+            if let Some(former) = id(row, FORMER).and_then(|it| it.parse::<Uuid>().ok()) {
+                let routers = Operation::update(ROUTER).filter(Clause::equal("copp", uuid));
+                operations.push(routers.set("copp", former).into());
+            }
+            operations.push(Operation::delete(table).by_uuid(uuid).into());
+            removed.insert(name(row));
+        }
+    }
+    Difference {
+        operations,
+        removed: removed.len(),
+    }
+}
+
+fn limit(
+    router: Uuid,
+    former: Option<(Uuid, &Row)>,
+    chassis: &str,
+    [policy, band]: [Uuid; 2],
+) -> [Operation; 4] {
+    let name: Arc<str> = format!("neighsteer-{policy}").into();
+    let (former, row) = former.unzip();
+    let meters = row.and_then(|row| row.string_map("meters").ok());
+    let mut meters = meters.unwrap_or_default();
+    meters.extend(QUESTIONS.map(|protocol| (protocol.into(), Arc::clone(&name))));
+    let mut ids = vec![(CHASSIS, chassis.to_owned())];
+    ids.extend(former.map(|former| (FORMER, former.to_string())));
+    [
+        Operation::insert("Meter_Band")
+            .uuid(band)
+            .set("action", "drop")
+            .set("rate", i64::from(RATE))
+            .into(),
+        Operation::insert(METER)
+            .set("name", &name)
+            .set("unit", "pktps")
+            .set("bands", band)
+            .set("external_ids", Datum::map([(CHASSIS, chassis)]))
+            .into(),
+        Operation::insert(POLICY)
+            .uuid(policy)
+            .set("name", name)
+            .set("meters", Datum::map(meters))
+            .set("external_ids", Datum::map(ids))
+            .into(),
+        // A policy that the router has got meanwhile stays.
+        Operation::update(ROUTER)
+            .by_uuid(router)
+            .filter(Clause::equal("copp", Datum::set(former)))
+            .set("copp", policy)
+            .into(),
+    ]
+}
+
+fn name(row: &Row) -> Arc<str> {
+    row.string("name").unwrap_or_default()
+}
+
+fn id(row: &Row, key: &str) -> Option<Arc<str>> {
+    row.string_map("external_ids").ok()?.remove(key)
+}
