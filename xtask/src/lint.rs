@@ -125,12 +125,14 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
     component("cargo-clippy", "clippy")?;
     let logging = "--features=neighsteer/log,neighsteer-datapath/log";
-    for selection in ["--all-targets", logging] {
+    // Only libraries have code that logs.
+    for selection in [&["--all-targets"][..], &["--lib", logging]] {
         let mut userspace = workspace.cargo();
         userspace
-            .args(["clippy", "--workspace", "--locked", selection])
+            .args(["clippy", "--workspace", "--locked"])
+            .args(selection)
             .args(["--", "--deny=warnings"]);
-        if selection == logging {
+        if selection.contains(&logging) {
             // Nothing is run: any object will do in the place of the one that logs.
             userspace.env("NEIGHSTEER_BPF_OBJECT", build_ebpf::shipped(workspace));
         }
