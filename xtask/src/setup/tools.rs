@@ -38,7 +38,10 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
         return Ok(PathBuf::from("cargo-deny"));
     }
     // That takes seconds, and a build takes two minutes.
-    let folder = workspace.target.join("tools/cargo-deny");
+    let folder = workspace
+        .target
+        .join(format!("tools/cargo-deny-{CARGO_DENY}"));
+    // `install` finds it there from now on.
     let packaged = folder.join("bin/cargo-deny");
     let mut fetch = Command::new("micromamba");
     fetch
@@ -50,7 +53,7 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
         ])
         .args([CARGO_DENY_PACKAGE, "--prefix"])
         .arg(&folder);
-    if packaged.exists() || exec::stdout(&mut fetch).is_ok() {
+    if !packaged.exists() && exec::stdout(&mut fetch).is_ok() {
         return Ok(packaged);
     }
     install(workspace, "cargo-deny", CARGO_DENY, None)

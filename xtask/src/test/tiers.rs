@@ -77,7 +77,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Takes the tests out whose arguments begin so, as a call to run beside the others.
+    /// Takes the tests out whose arguments begin with one of these, as a call to run beside the others.
     pub(super) fn take(&mut self, prefixes: &[&str]) -> Option<Self> {
         let is_meant = |it: &mut String| prefixes.iter().any(|prefix| it.starts_with(prefix));
         let taken = self.selection.extract_if(.., is_meant);
