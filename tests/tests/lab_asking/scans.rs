@@ -62,22 +62,26 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
         }
     });
 
-    // OVN-Kubernetes writes its routers.
+    // OVN-Kubernetes writes its routers, and an operator deletes our rows.
     let row = json!({"copp": before[1][0]["_uuid"]});
-    transact(
-        lab,
+    let ours = json!([["external_ids", "!=", ["map", []]]]);
+    let mut limited = policies(lab);
+    for disturbance in [
         json!({"op": "update", "table": "Logical_Router", "where": [], "row": row}),
-    );
-    let limited = wait_until(PATIENCE, "the limit again", || {
-        let now = policies(lab);
-        (now[0] != before[0])
-            .then_some(now)
-            .ok_or("none".to_owned())
-    });
-    let limited = limited.unwrap();
-    let learns_as_before = |it: &Value| it["meters"][1][0] == json!(["arp", "arp"]);
-    let copies: Vec<_> = limited[1].iter().map(learns_as_before).collect();
-    assert_eq!(copies, [true; 2], "{limited:?}");
+        json!({"op": "delete", "table": "Copp", "where": ours}),
+        json!({"op": "delete", "table": "Meter", "where": ours}),
+    ] {
+        transact(lab, disturbance);
+        let made_anew = wait_until(PATIENCE, "the limit again", || {
+            let [_, now, ..] = policies(lab);
+            let is_new = now.len() == 2 && now != limited[1];
+            is_new.then(|| policies(lab)).ok_or(format!("{now:?}"))
+        });
+        limited = made_anew.unwrap();
+        assert_ne!(limited[0], before[0]);
+        let learns_as_before = |it: &Value| it["meters"][1][0] == json!(["arp", "arp"]);
+        assert!(limited[1].iter().all(learns_as_before), "{limited:?}");
+    }
 
     drop(agent);
     for (command, left) in [
@@ -86,7 +90,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
     ] {
         let output = rig.run(command);
         let said = String::from_utf8_lossy(&output.stdout);
-        assert!(said.contains("1 limits of routers"), "{output:?}");
+        assert!(said.contains("scan limits deleted: 1"), "{output:?}");
         assert_eq!(policies(lab), left);
     }
 }

@@ -397,7 +397,7 @@ impl Driver {
         self.questions.listen(&bridges);
         let followers = self.mirrored().flat_map(|group| &group.followers);
         let followers = followers.map(|router| Arc::clone(&router.name)).collect();
-        self.scans.scanners.keep(&followers);
+        self.scans.scanners.retain(&followers);
         let members = self.mirrored().map(|group| {
             let are_heard = self.questions.are_heard(&group.bridge);
             let members = nodes::members(group, &self.config, self.nodes.as_ref(), are_heard);

@@ -15,6 +15,8 @@ use crate::{
     scans::{RATE, Routers, Scanners, policy},
 };
 
+/// How often rows are compared in a row at most.
+const COMPARISONS: usize = 4;
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(500),
     longest: Duration::from_secs(30),
@@ -84,7 +86,7 @@ async fn keep(
         let routers = wanted.borrow_and_update().clone();
         if let Err(error) = converge(&config.connection, &chassis, &routers, false).await {
             if failures == 0 {
-                tracing::warn!(error = %chain(error.as_ref()), "limits of routers that scan are not up to date; trying again");
+                tracing::warn!(error = %chain(error.as_ref()), "scan limits are not up to date; trying again");
             }
             failures += 1;
             sleep(RETRY.wait(failures, fastrand::f64())).await;
@@ -119,10 +121,16 @@ pub(crate) async fn converge(
     routers: &Routers,
     dry_run: bool,
 ) -> anyhow::Result<usize> {
-    let rows = northbound::read(connection, policy::request()).await?;
-    let difference = policy::difference(&rows, chassis, routers, Uuid::random);
-    if !dry_run && !difference.operations.is_empty() {
+    let mut removed = 0;
+    // A write misses a router that has changed since it was read.
+    for _ in 0..COMPARISONS {
+        let rows = northbound::read(connection, policy::request()).await?;
+        let difference = policy::difference(&rows, chassis, routers, Uuid::random);
+        removed += difference.removed;
+        if dry_run || difference.operations.is_empty() {
+            return Ok(removed);
+        }
         northbound::write(connection, [&*difference.operations]).await?;
     }
-    Ok(difference.removed)
+    anyhow::bail!("another program keeps changing the routers' policies: see `ovn-nbctl list copp`")
 }

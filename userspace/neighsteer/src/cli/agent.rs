@@ -123,7 +123,7 @@ pub(super) struct AgentSettings {
     /// How long each database may take to answer at start. The databases of a node that boots may come late
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = Ranged::<u64>::new().range(1..=3600))]
     startup_timeout: u64,
-    /// Never change a router's control-plane policy. A tenant that scans then keeps other networks from resolving new
+    /// Give a router that scans no meter of its own. Its tenant then keeps other networks from resolving new
     /// neighbours
     #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT")]
     no_scan_limit: bool,

@@ -37,7 +37,7 @@ This command removes
 * flows with neighsteer's cookie, attached programs and their pins
 * no-flood flags and static FDB entries that the state file records as set by the agent
 * northbound Static_MAC_Binding rows of this node's gateway routers, but for the gateway's masquerade addresses
-* limits of gateway routers that scan
+* scan limits: northbound Copp and Meter rows of routers that scan, which get their former policy back
 
 Southbound MAC_Binding rows stay and age. Where OVN-Kubernetes steers a bridge by now, flags, entries and rows stay: it needs them.
 
@@ -136,11 +136,11 @@ pub(super) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     }
     if has_switch {
         static_rows::clean(args, &mut report).await;
-        // A northbound database that does not answer is named once.
-        if report.static_bindings_unknown.is_none() {
-            let deleted = clean_limits(args)
-                .await
-                .context("limits of routers that scan stay");
+        let deleted = clean_limits(args)
+            .await
+            .context("could not delete scan limits");
+        // The report says already that the database was not read.
+        if deleted.is_ok() || report.static_bindings_unknown.is_none() {
             report.limits_deleted = report.take(deleted).unwrap_or_default();
         }
     }
@@ -269,12 +269,12 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
     }
     let limits = report.limits_deleted;
     if limits > 0 {
-        writeln!(output, "{limits} limits of routers that scan deleted")?;
+        writeln!(output, "scan limits deleted: {limits}")?;
     }
     if let Some(reason) = &report.static_bindings_unknown {
         writeln!(
             output,
-            "limits of routers and static bindings were not looked for: {reason}"
+            "scan limits and static bindings were not looked for: {reason}"
         )?;
     }
     let changes = report.bridges.len() + report.detached.len() + deleted + kept + limits;

@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(20);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A paused agent removes its flows, no-flood flags and static FDB entries from every bridge. It mirrors nothing
-and deletes the static bindings of node IPs. The datapath goes on counting. The agent stays paused when
+and deletes scan limits and the static bindings of node IPs. The datapath goes on counting. The agent stays paused when
 it restarts, until `resume` or a reboot of the node.
 
 Examples:

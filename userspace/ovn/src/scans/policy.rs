@@ -1,7 +1,7 @@
 //! The northbound rows that give a router a limit of its own (`Copp` and `Meter`, ovn-nb(5)).
 //!
-//! The router gets a copy of its control-plane policy in which questions have another meter. The copy names the
-//! chassis and the former policy, so that it can be taken back without a state file.
+//! The router gets a copy of its control-plane policy in which questions have another meter. Both rows name the
+//! chassis, the router and the former policy, so that either one is enough to take the limit back.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,6 +13,7 @@ const POLICY: &str = "Copp";
 const METER: &str = "Meter";
 /// The keys of `external_ids`.
 const CHASSIS: &str = "neighsteer-chassis";
+const LIMITED: &str = "neighsteer-router";
 const FORMER: &str = "neighsteer-former-copp";
 /// What a policy calls the ARP requests and NS of a router.
 const QUESTIONS: [&str; 2] = ["arp-resolve", "nd-ns-resolve"];
@@ -36,7 +37,8 @@ pub struct Difference {
     pub removed: usize,
 }
 
-/// Gives these routers of a chassis a limit, and takes it from its others.
+/// The next step after which these routers of a chassis have a limit, and its others have none. Limits go before any
+/// come: a new one is a copy of the policy that its router gets back.
 pub fn difference(
     rows: &Snapshot,
     chassis: &str,
@@ -45,7 +47,7 @@ pub fn difference(
 ) -> Difference {
     let is_ours = |row: &Row| id(row, CHASSIS).is_some_and(|it| *it == *chassis);
     let ours = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
-    let mut operations = Vec::new();
+    let (mut come, mut go) = (Vec::new(), Vec::new());
     // A policy of ours has the name of its meter.
     let mut kept = BTreeSet::new();
     for (router, row) in rows.rows(ROUTER) {
@@ -59,23 +61,27 @@ pub fn difference(
                 let mut meters = ours(METER).map(|(_, meter)| name(meter));
                 kept.extend(meters.find(|meter| *meter == name(policy)));
             }
-            former => operations.extend(limit(router, former, chassis, [new_uuid(), new_uuid()])),
+            former => come.extend(limit(router, former, chassis, [new_uuid(), new_uuid()])),
         }
     }
     let mut removed = BTreeSet::new();
     for table in [POLICY, METER] {
         for (uuid, row) in ours(table).filter(|(_, row)| !kept.contains(&name(row))) {
-            // The column is a weak reference: the server drops it where its policy is gone.
-            if let Some(former) = id(row, FORMER).and_then(|it| it.parse::<Uuid>().ok()) {
-                let routers = Operation::update(ROUTER).filter(Clause::equal("copp", uuid));
-                operations.push(routers.set("copp", former).into());
+            let former = id(row, FORMER)
+                .and_then(|former| rows.rows(POLICY).find(|(_, it)| name(it) == former));
+            let router = id(row, LIMITED).and_then(|it| it.parse().ok());
+            if let (Some(router), Some((former, _))) = (router, former) {
+                // The column is a weak reference: it is empty where another client has deleted our policy.
+                let has = Clause::equal("copp", Datum::set((table == POLICY).then_some(uuid)));
+                let router = Operation::update(ROUTER).by_uuid(router).filter(has);
+                go.push(router.set("copp", former).into());
             }
-            operations.push(Operation::delete(table).by_uuid(uuid).into());
+            go.push(Operation::delete(table).by_uuid(uuid).into());
             removed.insert(name(row));
         }
     }
     Difference {
-        operations,
+        operations: if go.is_empty() { come } else { go },
         removed: removed.len(),
     }
 }
@@ -91,8 +97,11 @@ fn limit(
     let meters = row.and_then(|row| row.string_map("meters").ok());
     let mut meters = meters.unwrap_or_default();
     meters.extend(QUESTIONS.map(|protocol| (protocol.into(), Arc::clone(&name))));
-    let mut ids = vec![(CHASSIS, chassis.to_owned())];
-    ids.extend(former.map(|former| (FORMER, former.to_string())));
+    let mut ids: Vec<(_, Arc<str>)> = vec![
+        (CHASSIS, chassis.into()),
+        (LIMITED, router.to_string().into()),
+    ];
+    ids.extend(row.map(|former| (FORMER, self::name(former))));
     [
         Operation::insert("Meter_Band")
             .uuid(band)
@@ -103,7 +112,7 @@ fn limit(
             .set("name", &name)
             .set("unit", "pktps")
             .set("bands", band)
-            .set("external_ids", Datum::map([(CHASSIS, chassis)]))
+            .set("external_ids", Datum::map(ids.clone()))
             .into(),
         Operation::insert(POLICY)
             .uuid(policy)

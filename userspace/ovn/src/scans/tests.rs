@@ -18,10 +18,12 @@ fn after(scanners: &mut Scanners, seconds: u32, asked: &[(&str, usize, [u8; 4])]
 #[test]
 fn only_the_router_that_keeps_asking_in_vain_is_limited() {
     let scanners = &mut Scanners::default();
-    let asked = [("a", 23, ABSENT), ("b", 2, ABSENT), ("c", 50, THERE)];
+    let asked = [("a", 21, ABSENT), ("b", 4, ABSENT), ("c", 50, THERE)];
     assert!(after(scanners, 2, &asked).is_empty());
-    assert!(after(scanners, 1, &[]).is_empty());
+    assert!(after(scanners, 10, &[]).is_empty());
     assert!(after(scanners, 2, &asked).is_empty());
+    // A short pause does not hide it.
+    assert!(after(scanners, 9, &[]).is_empty());
     assert_eq!(after(scanners, 1, &asked), ["a"]);
 }
 
@@ -45,7 +47,7 @@ fn a_limit_lasts_while_it_is_used_up_and_five_minutes_more() {
 #[test]
 fn few_routers_are_limited_where_all_ask_in_vain() {
     let names: Vec<_> = (0..500).map(|number| number.to_string()).collect();
-    let asked: Vec<_> = names.iter().map(|name| (&**name, 9, ABSENT)).collect();
+    let asked: Vec<_> = names.iter().map(|name| (&**name, 2, ABSENT)).collect();
     let limited = after(&mut Scanners::default(), 10, &asked);
     assert_eq!(limited.len(), MOST_ROUTERS);
 }
