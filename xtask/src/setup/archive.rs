@@ -77,7 +77,8 @@ impl Suite {
             architecture,
         };
         // Without -eany, a list that cannot be fetched would only be a warning.
-        exec::stdout(suite.command("apt-get").args(["-eany", "update"]))?;
+        let update = ["-eany", "-opkgCacheFile::Generate=false", "update"];
+        exec::stdout(suite.command("apt-get").args(update))?;
         Ok(suite)
     }
 
@@ -171,10 +172,13 @@ Dir::State "{folder}";
 Dir::State::lists "{folder}/lists";
 Dir::State::status "{folder}/status";
 Dir::Cache "{folder}/cache";
+// Images of containers turn these off: each call would then take seconds to read the lists.
+Dir::Cache::pkgcache "pkgcache.bin";
+Dir::Cache::srcpkgcache "srcpkgcache.bin";
 APT::Architectures "{architecture}";
 // Its usual user may not be let into this folder.
 APT::Sandbox::User "root";
-Acquire::GzipIndexes "true";
+Acquire::GzipIndexes "false";
 Acquire::Languages "none";
 Acquire::IndexTargets::deb::DEP-11::DefaultEnabled "false";
 "#

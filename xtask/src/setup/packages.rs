@@ -28,7 +28,8 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     }
     let step = progress::step(format!("installing {names}"));
     // Without a network the old lists may still do.
-    if let Err(error) = exec::watched(Command::new("apt-get").arg("update"), &step) {
+    let update = ["-opkgCacheFile::Generate=false", "update"];
+    if let Err(error) = exec::watched(Command::new("apt-get").args(update), &step) {
         eprintln!("warning: {error:#}");
     }
     let mut command = Command::new("apt-get");
