@@ -73,10 +73,6 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         tree.ensure(workspace)?;
     }
     build_ebpf::ensure(workspace)?;
-    let plain = args
-        .plain
-        .then(|| fresh::plain(workspace, Release::Bookworm));
-    let plain = plain.transpose()?;
     // Every target in one build: binaries built apart would get other features of the dependencies,
     // and so most of these twice.
     let step = progress::step("building every binary and test");
@@ -94,34 +90,37 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let machines = machines.transpose()?;
     let mut rows = Vec::new();
     let mut runs = tiers::plan(&workspace.targets, &tiers);
-    let mut take = |prefixes| runs.iter_mut().find_map(|run| run.take(prefixes));
-    let (waiting, late) = (take(&tiers::WAITING), take(&tiers::LATE));
-    let row_of = |run: Run| {
-        Row::of(run.tier, || {
-            run_tier(workspace, &run, filter, plain.as_deref())
-        })
-    };
+    let waiting = runs.iter_mut().find_map(Run::take_waiting);
     // Many tests mostly wait: the virtual machines have the processors meanwhile.
     thread::scope(|scope| {
-        let emulated = scope.spawn(|| {
-            let emulated = machines.map(|machines| Row::of(Tier::Vm, || machines.run()));
-            [emulated, late.map(row_of)]
+        let emulated =
+            machines.map(|machines| scope.spawn(|| Row::of(Tier::Vm, || machines.run())));
+        let runs_arm64 =
+            tiers.contains(&Tier::Pure) && filter.is_none_or(|filter| ARM64.contains(filter));
+        let set_up = || {
+            if runs_arm64 {
+                arm64::build_for_tests(workspace)?;
+            }
+            let plain = args.plain.then_some(Release::Bookworm);
+            plain.map(|it| fresh::plain(workspace, it)).transpose()
+        };
+        // The virtual machines go on, and this ends after them.
+        let plain = set_up().inspect_err(|error| eprintln!("{error:#}"))?;
+        let row_of = move |run: Run| {
+            Row::of(run.tier, || {
+                run_tier(workspace, &run, filter, plain.as_deref())
+            })
+        };
+        let waiting = waiting.map(|run| {
+            let row_of = row_of.clone();
+            scope.spawn(move || row_of(run))
         });
-        let waiting = scope.spawn(|| [waiting.map(row_of), None]);
-        if tiers.contains(&Tier::Pure) && filter.is_none_or(|filter| ARM64.contains(filter)) {
-            // The others go on, and this ends after them.
-            arm64::build_for_tests(workspace).inspect_err(|error| eprintln!("{error:#}"))?;
-        }
         for run in runs {
             rows.push(row_of(run)?);
         }
-        for beside in [waiting, emulated] {
-            let ended = beside
-                .join()
-                .unwrap_or_else(|panic| panic::resume_unwind(panic));
-            for row in ended.into_iter().flatten() {
-                rows.push(row?);
-            }
+        for beside in waiting.into_iter().chain(emulated) {
+            let ended = beside.join();
+            rows.push(ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?);
         }
         anyhow::Ok(())
     })?;

@@ -26,9 +26,7 @@ pub(crate) enum Tier {
 const LAB_PREFIXES: [&str; 4] = ["lab_", "ovs_", "ovsdb_", "openflow_"];
 
 /// Files whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
-pub(super) const WAITING: [&str; 2] = ["--test=lab_neighbours", "--test=lab_nodes"];
-/// Files whose tests take the place of the virtual machines once these have ended.
-pub(super) const LATE: [&str; 3] = ["--test=openflow_", "--test=ovs_", "--test=ovsdb_"];
+const WAITING: [&str; 2] = ["--test=lab_neighbours", "--test=lab_nodes"];
 
 impl Tier {
     pub(super) const ALL: [Self; 6] = [
@@ -77,11 +75,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Takes the tests out whose arguments begin with one of these, as a call to run beside the others.
-    pub(super) fn take(&mut self, prefixes: &[&str]) -> Option<Self> {
-        let is_meant = |it: &mut String| prefixes.iter().any(|prefix| it.starts_with(prefix));
-        let taken = self.selection.extract_if(.., is_meant);
-        let (tier, selection): (_, Vec<_>) = (self.tier, taken.collect());
+    /// Takes the tests out that mostly wait, as a call to run beside all others.
+    pub(super) fn take_waiting(&mut self) -> Option<Self> {
+        let waiting = self
+            .selection
+            .extract_if(.., |it| WAITING.contains(&it.as_str()));
+        let (tier, selection): (_, Vec<_>) = (self.tier, waiting.collect());
         (!selection.is_empty()).then_some(Self { tier, selection })
     }
 }
