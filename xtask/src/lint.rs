@@ -125,14 +125,12 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
     component("cargo-clippy", "clippy")?;
     let logging = "--features=neighsteer/log,neighsteer-datapath/log";
-    // Only libraries have code that logs.
-    for selection in [&["--all-targets"][..], &["--lib", logging]] {
+    for selection in ["--all-targets", logging] {
         let mut userspace = workspace.cargo();
         userspace
-            .args(["clippy", "--workspace", "--locked"])
-            .args(selection)
+            .args(["clippy", "--workspace", "--locked", selection])
             .args(["--", "--deny=warnings"]);
-        if selection.contains(&logging) {
+        if selection == logging {
             // Nothing is run: any object will do in the place of the one that logs.
             userspace.env("NEIGHSTEER_BPF_OBJECT", build_ebpf::shipped(workspace));
         }
