@@ -12,8 +12,6 @@ pub(crate) const BPF_LINKER: &str = "0.13.0";
 /// The newest release of cargo-deny; another one of the same series will do.
 const CARGO_DENY: &str = "0.22.2";
 const CARGO_DENY_SERIES: &str = "cargo-deny 0.22.";
-/// The releases that understand deny.toml: conda-forge may not have the newest.
-const CARGO_DENY_PACKAGE: &str = "cargo-deny>=0.19,<0.23";
 
 /// bpf-linker, built against an LLVM of this major version.
 ///
@@ -28,7 +26,7 @@ pub(super) fn bpf_linker(
     install(workspace, "bpf-linker", BPF_LINKER, Some((&feature, llvm)))
 }
 
-/// cargo-deny: the machine's, conda-forge's where the machine has micromamba, or one that is built.
+/// cargo-deny: the machine's, or one that is built.
 ///
 /// # Errors
 /// When it cannot be built.
@@ -36,25 +34,6 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let found = exec::stdout(Command::new("cargo-deny").arg("--version"));
     if found.is_ok_and(|version| version.starts_with(CARGO_DENY_SERIES)) {
         return Ok(PathBuf::from("cargo-deny"));
-    }
-    // That takes seconds, and a build takes two minutes.
-    let folder = workspace
-        .target
-        .join(format!("tools/cargo-deny-{CARGO_DENY}"));
-    // `install` finds it there from now on.
-    let packaged = folder.join("bin/cargo-deny");
-    let mut fetch = Command::new("micromamba");
-    fetch
-        .args([
-            "create",
-            "--yes",
-            "--override-channels",
-            "--channel=conda-forge",
-        ])
-        .args([CARGO_DENY_PACKAGE, "--prefix"])
-        .arg(&folder);
-    if !packaged.exists() && exec::stdout(&mut fetch).is_ok() {
-        return Ok(packaged);
     }
     install(workspace, "cargo-deny", CARGO_DENY, None)
 }
