@@ -219,7 +219,9 @@ fn poll<T, E: Display>(
         }
         // The one place where tests wait: between two looks, until the deadline above. A look that starts a program
         // must not take the processor from what is waited for.
-        thread::sleep(pause.max(looked.elapsed().min(Duration::from_millis(200))));
+        thread::sleep(
+            pause.max((looked.elapsed() * 3).min(vm::patience(Duration::from_millis(200)))),
+        );
         pause = (pause * 2).min(Duration::from_millis(50));
     }
 }
