@@ -1,6 +1,11 @@
 //! Installing Debian packages, as root: compilers, and nothing else.
 
-use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
+use std::{
+    fs,
+    os::unix::fs::MetadataExt as _,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use anyhow::{Context as _, ensure};
 
@@ -8,6 +13,9 @@ use crate::{exec, progress};
 
 /// Debian's compiler that comes with the matching source of `core`.
 pub(crate) const COMPILER: [&str; 3] = ["rustc-web", "cargo-web", "rust-web-src"];
+
+/// Whether this process has updated apt's lists.
+static HAS_LISTS: AtomicBool = AtomicBool::new(false);
 
 /// Installs packages with what they need, and removes none. `PACKAGE:ARCHITECTURE` is one of another
 /// architecture.
@@ -24,12 +32,15 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     for package in packages {
         if let Some((_, architecture)) = package.split_once(':') {
             exec::stdout(Command::new("dpkg").args(["--add-architecture", architecture]))?;
+            HAS_LISTS.store(false, Ordering::Relaxed);
         }
     }
     let step = progress::step(format!("installing {names}"));
     // Without a network the old lists may still do.
     let update = ["-opkgCacheFile::Generate=false", "update"];
-    if let Err(error) = exec::watched(Command::new("apt-get").args(update), &step) {
+    if !HAS_LISTS.swap(true, Ordering::Relaxed)
+        && let Err(error) = exec::watched(Command::new("apt-get").args(update), &step)
+    {
         eprintln!("warning: {error:#}");
     }
     let mut command = Command::new("apt-get");
