@@ -9,13 +9,13 @@ use std::{
     process::Command,
 };
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 
 use super::{archive::Suite, kept::Kept, trees};
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
 /// To be raised when a folder made by an older xtask would not do.
-const RECIPE: u32 = 1;
+const RECIPE: u32 = 2;
 /// What has the newest kernel of a release as its dependency.
 const METAPACKAGE: &str = "linux-image-amd64";
 /// Folders of modules that a node's network, and the machine's file systems, are made of.
@@ -96,7 +96,7 @@ pub(crate) struct Unpacked {
 impl Unpacked {
     /// The image to boot.
     pub(crate) fn image(&self) -> PathBuf {
-        self.folder.join("vmlinuz")
+        self.folder.join("image")
     }
 
     /// The static busybox beside it.
@@ -155,10 +155,31 @@ fn make(workspace: &Workspace, kernel: Kernel, complete: &Path, step: &Step) -> 
     };
     let release = files::name(modules);
     let boot = unpacked.join("boot").join(format!("vmlinuz-{release}"));
-    files::rename(&boot, &complete.join("vmlinuz"))?;
+    keep_image(&boot, &complete.join("image"))?;
     keep_modules(modules, complete, &release)?;
     files::write(&complete.join("release"), &release)?;
     files::remove(&unpacked)
+}
+
+/// Moves the image, and unpacks one of xz: that would take an emulated machine half of its start.
+fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
+    let image = fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
+    let Some(payload) = payload(&image).filter(|it| it.starts_with(b"\xfd7zXZ")) else {
+        return files::rename(from, to);
+    };
+    let packed = to.with_extension("xz");
+    files::write(&packed, payload)?;
+    exec::stdout(Command::new("unxz").arg("--single-stream").arg(&packed))?;
+    // Some versions of xz keep it.
+    let _gone = fs::remove_file(&packed);
+    Ok(())
+}
+
+/// A bzImage from its packed kernel on, by `setup_sects` and `payload_offset` of the Linux/x86 boot protocol.
+fn payload(image: &[u8]) -> Option<&[u8]> {
+    let setup = (usize::from(*image.get(0x1f1)?) + 1) * 512;
+    let offset = u32::from_le_bytes(*image.get(0x248..)?.first_chunk()?);
+    image.get(setup + usize::try_from(offset).ok()?..)
 }
 
 /// Moves the modules that are kept, uncompressed, and indexes them.

@@ -99,8 +99,8 @@ pub(crate) const MACHINES: Tree = Tree {
     name: "machines",
     what: "QEMU for virtual machines",
     suite: "bookworm",
-    packages: &["qemu-system-x86", "kmod"],
-    programs: &["depmod", "modprobe", "qemu-system-x86_64"],
+    packages: &["qemu-system-x86", "kmod", "xz-utils"],
+    programs: &["depmod", "modprobe", "qemu-system-x86_64", "unxz"],
 };
 
 /// What runs programs of arm64.
