@@ -28,7 +28,7 @@ spec:
           mode = "dpu-host"
     spec:
       serviceAccountName: neighsteer
-      automountServiceAccountToken: true
+      automountServiceAccountToken: false
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default

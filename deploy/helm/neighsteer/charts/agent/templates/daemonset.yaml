@@ -43,7 +43,7 @@ spec:
         - name: {{ . }}
       {{- end }}
       serviceAccountName: neighsteer
-      automountServiceAccountToken: true
+      automountServiceAccountToken: {{ ne .Values.mode "dpu-host" }}
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default
