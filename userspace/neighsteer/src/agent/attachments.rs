@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout_at},
+};
 
 use super::{config::AgentConfig, status::DatapathStatus};
 use crate::{
@@ -22,6 +25,9 @@ const RETRY: Backoff = Backoff {
     first: Duration::from_secs(5),
     longest: Duration::from_secs(300),
 };
+
+/// How long a start waits for programs. An attempt that takes longer goes on beside the agent's other work.
+const FIRST_ATTEMPTS: Duration = Duration::from_secs(10);
 
 /// What is behind an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,7 +232,8 @@ impl Attachments {
     /// flows nor the mirror need a program.
     pub async fn attach_first(&mut self) {
         self.check();
-        while let Some(outcome) = self.next().await {
+        let deadline = Instant::now() + FIRST_ATTEMPTS;
+        while let Ok(Some(outcome)) = timeout_at(deadline, self.next()).await {
             self.note(outcome);
         }
     }
