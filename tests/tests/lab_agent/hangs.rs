@@ -5,9 +5,12 @@ use std::{
     io::{BufRead as _, BufReader, Write as _},
     os::{
         fd::OwnedFd,
-        unix::net::{UnixDatagram, UnixStream},
+        unix::{
+            fs::FileExt as _,
+            net::{UnixDatagram, UnixStream},
+        },
     },
-    process::Child,
+    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 
@@ -28,6 +31,16 @@ fn wait_until_steered(rig: &Rig) {
 fn has_begun_anew(agent: u32) -> bool {
     let variables = fs::read(format!("/proc/{agent}/environ")).unwrap_or_default();
     String::from_utf8_lossy(&variables).contains("_NEIGHSTEER_HUNG=")
+}
+
+fn wait_until_begun_anew(agent: &Child, deadline: Duration) {
+    let start = Instant::now();
+    // A silent agent would begin anew after 30 s in any case.
+    wait_until(deadline, "a new agent", || {
+        has_begun_anew(agent.id()).then_some(()).ok_or("it hangs")
+    })
+    .unwrap();
+    println!("it began anew after {:?}", start.elapsed());
 }
 
 /// An agent that steers, and its log. The log is full: the next line blocks the agent.
@@ -61,17 +74,44 @@ fn an_agent_that_is_blocked_begins_anew_by_itself_and_says_so() {
     let mut rig = Rig::start(1, &[]);
     let (mut agent, log) = with_a_full_log(&rig);
     rig.lab.kill_daemon(Daemon::Northbound).unwrap();
-    let start = Instant::now();
-    // A silent agent would begin anew after 30 s in any case.
-    wait_until(PATIENCE / 3, "a new agent", || {
-        has_begun_anew(agent.id()).then_some(()).ok_or("it hangs")
-    })
-    .unwrap();
-    println!("it began anew after {:?}", start.elapsed());
+    wait_until_begun_anew(&agent, PATIENCE / 3);
     log.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut lines = BufReader::new(&log).lines();
     assert!(lines.any(|line| line.unwrap().contains("the agent hung, and has begun anew")));
     rig.lab.start_daemon(Daemon::Northbound).unwrap();
+    wait_until_steered(&rig);
+    agent.kill().unwrap();
+    agent.wait().unwrap();
+}
+
+/// Replaces `epoll_wait` in the memory of a process with a jump to itself.
+fn make_it_loop(process: u32) {
+    let libc_of = |process: u32| {
+        let maps = fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
+        let first = maps.lines().find(|it| it.contains("/libc.so")).unwrap();
+        u64::from_str_radix(first.split('-').next().unwrap(), 16).unwrap()
+    };
+    let offset = nix::libc::epoll_wait as *const () as u64 - libc_of(std::process::id());
+    let jump: &[u8] = match cfg!(target_arch = "aarch64") {
+        true => &[0, 0, 0, 0x14],
+        false => &[0xeb, 0xfe],
+    };
+    let memory = format!("/proc/{process}/mem");
+    let memory = fs::File::options().write(true).open(memory).unwrap();
+    memory
+        .write_all_at(jump, libc_of(process) + offset)
+        .unwrap();
+}
+
+#[test]
+fn an_agent_in_an_endless_loop_begins_anew_by_itself() {
+    let rig = Rig::start(1, &[]);
+    let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
+    let mut agent = command.stderr(Stdio::null()).spawn().unwrap();
+    wait_until_steered(&rig);
+    make_it_loop(agent.id());
+    // It shares the CPU with other tests.
+    wait_until_begun_anew(&agent, PATIENCE * 2 / 3);
     wait_until_steered(&rig);
     agent.kill().unwrap();
     agent.wait().unwrap();

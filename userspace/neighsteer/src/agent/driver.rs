@@ -8,6 +8,7 @@ mod nodes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Instant,
 };
 
 use tokio::{
@@ -40,6 +41,7 @@ use super::{
     state::StateFile,
     status::DatabaseStatus,
     steering::{Desired, Statuses, Steering},
+    watchdog,
 };
 use crate::{
     audit::Neighbour,
@@ -211,6 +213,7 @@ impl Driver {
         tokio::pin!(shutdown);
         let mut check = interval(self.config.check_interval);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut gave_way = Instant::now();
         loop {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
             let rows_due = (self.nodes.as_ref()).and_then(|nodes| nodes.rows.next_deadline());
@@ -259,6 +262,7 @@ impl Driver {
                 }
             }
             self.pump();
+            watchdog::give_way(&mut gave_way).await;
         }
     }
 

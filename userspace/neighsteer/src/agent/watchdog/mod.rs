@@ -1,10 +1,13 @@
 //! Notices from a thread of its own that the agent hangs.
 //!
 //! Silence alone is no hang: an agent that reads 60,000 rows on a busy node is silent for 5 s. The kernel knows the
-//! difference: the threads of that agent want a CPU, and those of a blocked one never wake up.
+//! difference. The threads of a blocked agent never wake up, and an endless loop uses more CPU time than work on all rows.
+
+mod process;
 
 use std::{
     fs, io,
+    path::Path,
     sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel},
     thread,
     time::{Duration, Instant},
@@ -19,6 +22,10 @@ const PERIOD: Duration = Duration::from_millis(100);
 const BLOCKED: u32 = 4;
 /// For how many it may be silent at all.
 const SILENT: u32 = 300;
+/// CPU time that a silent agent may use in any case.
+const LEAST_WORK: Duration = Duration::from_millis(600);
+/// It may also use the time to fill its memory so many times. The longest work, a snapshot of all rows, takes about one.
+const PASSES: u32 = 3;
 
 /// Runs the agent. Where it hangs, another thread calls `hung`, which has to end or replace the process.
 ///
@@ -32,9 +39,10 @@ pub async fn watched<T>(
     hung: impl FnOnce() + Send + 'static,
 ) -> io::Result<T> {
     let (heart, beats) = sync_channel(1);
+    let own = fs::canonicalize("/proc/thread-self").ok();
     let watchdog = thread::Builder::new().name(THREAD.to_owned());
     let watchdog = watchdog.spawn(move || {
-        if hangs(&beats, Silence::new(follows_hang)) {
+        if hangs(&beats, own.as_deref(), Silence::new(follows_hang)) {
             hung();
         }
     })?;
@@ -49,6 +57,15 @@ pub async fn watched<T>(
     ended
 }
 
+/// Makes a loop that always has work give way to other tasks, and so to the signs of life. tokio does that only after 128
+/// turns.
+pub(super) async fn give_way(last: &mut Instant) {
+    if last.elapsed() >= PERIOD / 2 {
+        tokio::task::yield_now().await;
+        *last = Instant::now();
+    }
+}
+
 /// Gives signs of life for as long as the watchdog runs.
 async fn beat(heart: SyncSender<()>) {
     while heart.try_send(()) != Err(TrySendError::Disconnected(())) {
@@ -56,21 +73,33 @@ async fn beat(heart: SyncSender<()>) {
     }
 }
 
-/// Waits until the agent hangs or ends, and says whether it hangs.
-fn hangs(beats: &Receiver<()>, mut silence: Silence) -> bool {
+/// Waits until the agent hangs or ends, and says whether it hangs. `agent` is its thread's folder of `/proc`.
+fn hangs(beats: &Receiver<()>, agent: Option<&Path>, mut silence: Silence) -> bool {
     let mut systemd = Feeding::new();
-    let mut slept = None;
+    let time_per_mib = process::time_per_mib();
+    let (mut slept, mut silent_since) = (None, None);
     loop {
         let due = Instant::now() + PERIOD;
         thread::park_timeout(PERIOD);
         let seen = match beats.try_recv() {
-            Ok(()) => Seen::Alive,
+            Ok(()) => {
+                silent_since = None;
+                Seen::Alive
+            }
             Err(TryRecvError::Disconnected) => return false,
             Err(TryRecvError::Empty) => {
-                let before = std::mem::replace(&mut slept, sleeps());
-                match slept.is_some() && slept == before {
-                    true => Seen::Blocked,
-                    false => Seen::Busy,
+                let mut loops = || {
+                    let now = process::cpu_time(agent?)?;
+                    let used = now.checked_sub(*silent_since.get_or_insert(now))?;
+                    Some(used >= longest_work(process::memory()?, time_per_mib?))
+                };
+                let before = std::mem::replace(&mut slept, process::sleeps());
+                if loops() == Some(true) {
+                    Seen::Looping
+                } else if slept.is_some() && slept == before {
+                    Seen::Blocked
+                } else {
+                    Seen::Busy
                 }
             }
         };
@@ -83,22 +112,9 @@ fn hangs(beats: &Receiver<()>, mut silence: Silence) -> bool {
     }
 }
 
-/// How often the other threads have gone to sleep (`proc_pid_status(5)`); the agent may wait for any of them. `None` where
-/// one wants a CPU or waits for a disk, or the kernel does not say.
-fn sleeps() -> Option<u64> {
-    let mut sleeps = 0;
-    for thread in fs::read_dir("/proc/self/task").ok()? {
-        let status = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
-        let field = |name| Some(status.lines().find_map(|it| it.strip_prefix(name))?.trim());
-        if field("Name:")? == THREAD {
-            continue;
-        }
-        if field("State:")?.starts_with(['R', 'D']) {
-            return None;
-        }
-        sleeps += field("voluntary_ctxt_switches:")?.parse::<u64>().ok()?;
-    }
-    Some(sleeps)
+/// The CPU time that a healthy agent with so much data never needs at a stretch.
+fn longest_work(mib: u32, time_per_mib: Duration) -> Duration {
+    LEAST_WORK.max(time_per_mib * mib * PASSES)
 }
 
 /// What one look finds.
@@ -107,6 +123,7 @@ enum Seen {
     Alive,
     Busy,
     Blocked,
+    Looping,
 }
 
 /// Looks in a row that have found no sign of life.
@@ -131,6 +148,7 @@ impl Silence {
             Seen::Alive => (0, 0),
             Seen::Busy => (self.silent + 1, 0),
             Seen::Blocked => (self.silent + 1, self.blocked + 1),
+            Seen::Looping => (SILENT, 0),
         };
         self.grace = self.grace.saturating_sub(1);
         self.grace == 0 && (self.blocked >= BLOCKED || self.silent >= SILENT)
@@ -158,7 +176,16 @@ mod tests {
     }
 
     #[test]
+    fn an_agent_with_more_rows_or_on_a_slower_machine_may_compute_for_longer() {
+        let ms = |mib, ms| longest_work(mib, Duration::from_millis(ms)).as_millis();
+        assert_eq!([ms(10, 6), ms(30, 6)], [600, 600]);
+        assert_eq!([ms(120, 6), ms(30, 24)], [2_160, 2_160]);
+    }
+
+    #[test]
     fn a_cause_that_lasts_makes_no_loop() {
         assert_eq!(hangs_after(true, &[Blocked]), Some(30_000));
+        assert_eq!(hangs_after(true, &[Looping]), Some(30_000));
+        assert_eq!(hangs_after(false, &[Looping]), Some(100));
     }
 }

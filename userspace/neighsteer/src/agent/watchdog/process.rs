@@ -1,0 +1,64 @@
+//! What the kernel says of this process (`proc_pid_status(5)`, `proc_pid_stat(5)`), and how fast it computes.
+
+use std::{collections::BTreeMap, fs, hint::black_box, path::Path, time::Duration};
+
+use nix::time::{ClockId, clock_gettime};
+
+/// The unit of times in `stat`: `USER_HZ` is 100.
+const TICK: Duration = Duration::from_millis(10);
+
+fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
+    let mut lines = status.lines();
+    let value = lines.find_map(|line| line.strip_prefix(name))?;
+    value.split_whitespace().next()
+}
+
+/// How often the other threads have gone to sleep; the agent may wait for any of them. `None` where one wants a CPU or
+/// waits for a disk, or the kernel does not say.
+pub(super) fn sleeps() -> Option<u64> {
+    let mut sleeps = 0;
+    for thread in fs::read_dir("/proc/self/task").ok()? {
+        let status = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
+        let field = |name| field(&status, name);
+        if field("Name:")? == super::THREAD {
+            continue;
+        }
+        if matches!(field("State:")?, "R" | "D") {
+            return None;
+        }
+        sleeps += field("voluntary_ctxt_switches:")?.parse::<u64>().ok()?;
+    }
+    Some(sleeps)
+}
+
+/// For how long the thread with this folder of `/proc` has had a CPU.
+pub(super) fn cpu_time(thread: &Path) -> Option<Duration> {
+    let stat = fs::read_to_string(thread.join("stat")).ok()?;
+    let user_and_system = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+    user_and_system
+        .map(|ticks| Some(TICK.mul_f64(ticks.parse::<u64>().ok()? as f64)))
+        .sum()
+}
+
+/// MiB of data in memory.
+pub(super) fn memory() -> Option<u32> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    Some(field(&status, "RssAnon:")?.parse::<u32>().ok()? / 1024)
+}
+
+/// The CPU time in which this build fills a MiB with rows on this machine. That of a DPU is several times a server's.
+pub(super) fn time_per_mib() -> Option<Duration> {
+    // 64 KiB.
+    const ROWS: u32 = 4096;
+    let now = || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
+    let sample = |_| {
+        let start = now().ok()?;
+        let mut rows = BTreeMap::new();
+        for row in 0..ROWS {
+            rows.insert(row.reverse_bits(), row);
+        }
+        drop(black_box(rows));
+        now().ok()?.checked_sub(start)
+    };
+    Some((0..3).filter_map(sample).min()? * 16)
+}
