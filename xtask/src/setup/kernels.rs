@@ -161,7 +161,7 @@ fn make(workspace: &Workspace, kernel: Kernel, complete: &Path, step: &Step) -> 
     files::remove(&unpacked)
 }
 
-/// Moves the image, and unpacks one of xz: that would take an emulated machine half of its start.
+/// Moves the image, and unpacks it if xz packed it: that would take an emulated machine half of its start.
 fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
     let image = fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
     let Some(payload) = payload(&image).filter(|it| it.starts_with(b"\xfd7zXZ")) else {
@@ -175,7 +175,7 @@ fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A bzImage from its packed kernel on, by `setup_sects` and `payload_offset` of the Linux/x86 boot protocol.
+/// The bytes of a bzImage from the packed kernel onwards, by `setup_sects` and `payload_offset` of the Linux/x86 boot protocol.
 fn payload(image: &[u8]) -> Option<&[u8]> {
     let setup = (usize::from(*image.get(0x1f1)?) + 1) * 512;
     let offset = u32::from_le_bytes(*image.get(0x248..)?.first_chunk()?);

@@ -14,8 +14,8 @@ use crate::{exec, progress};
 /// Debian's compiler that comes with the matching source of `core`.
 pub(crate) const COMPILER: [&str; 3] = ["rustc-web", "cargo-web", "rust-web-src"];
 
-/// Whether this process has updated apt's lists.
-static HAS_LISTS: AtomicBool = AtomicBool::new(false);
+/// Whether this process has tried to update apt's lists.
+static HAS_UPDATED: AtomicBool = AtomicBool::new(false);
 
 /// Installs packages with what they need, and removes none. `PACKAGE:ARCHITECTURE` is one of another
 /// architecture.
@@ -32,13 +32,13 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     for package in packages {
         if let Some((_, architecture)) = package.split_once(':') {
             exec::stdout(Command::new("dpkg").args(["--add-architecture", architecture]))?;
-            HAS_LISTS.store(false, Ordering::Relaxed);
+            HAS_UPDATED.store(false, Ordering::Relaxed);
         }
     }
     let step = progress::step(format!("installing {names}"));
     // Without a network the old lists may still do.
     let update = ["-opkgCacheFile::Generate=false", "update"];
-    if !HAS_LISTS.swap(true, Ordering::Relaxed)
+    if !HAS_UPDATED.swap(true, Ordering::Relaxed)
         && let Err(error) = exec::watched(Command::new("apt-get").args(update), &step)
     {
         eprintln!("warning: {error:#}");
