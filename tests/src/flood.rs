@@ -150,7 +150,8 @@ pub async fn flood(
         let mirrored = status.bindings - status.left_out;
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
-    while !is_done(&bench.status()?) {
+    // A status looks at every neighbour.
+    while !(bench.agent.is_idle() && is_done(&bench.status()?)) {
         bench.agent.turn().await?;
     }
     let status = bench.status()?;

@@ -180,6 +180,13 @@ impl Mirroring {
         }
     }
 
+    /// Whether the mirror has nothing to write.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let mirror = self.mirrors.of_bridge(BRIDGE);
+        mirror.is_some_and(|it| it.is_idle())
+    }
+
     /// The mirror's state.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
