@@ -290,6 +290,8 @@ fn run(
 
 fn block_on(command: impl Future<Output = anyhow::Result<Finding>>) -> anyhow::Result<Finding> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
+    // Busy tasks must not keep timers waiting: the watchdog would miss its signs of life.
+    runtime.event_interval(1);
     let runtime = runtime.enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;
     let result = runtime.block_on(command);

@@ -90,8 +90,10 @@ fn hangs(beats: &Receiver<()>, agent: Option<&Path>, mut silence: Silence) -> bo
             Err(TryRecvError::Empty) => {
                 let mut loops = || {
                     let now = process::cpu_time(agent?)?;
-                    let used = now.checked_sub(*silent_since.get_or_insert(now))?;
-                    Some(used >= longest_work(process::memory()?, time_per_mib?))
+                    let (since, mib) = silent_since.get_or_insert((now, 0));
+                    // Work that frees memory keeps its time.
+                    *mib = process::memory()?.max(*mib);
+                    Some(now.checked_sub(*since)? >= longest_work(*mib, time_per_mib?))
                 };
                 let before = std::mem::replace(&mut slept, process::sleeps());
                 if loops() == Some(true) {

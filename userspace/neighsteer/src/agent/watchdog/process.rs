@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, hint::black_box, path::Path, time::Duration
 use nix::time::{ClockId, clock_gettime};
 
 /// The unit of times in `stat`: `USER_HZ` is 100.
-const TICK: Duration = Duration::from_millis(10);
+const TICK_MS: u64 = 10;
 
 fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
     let mut lines = status.lines();
@@ -35,9 +35,8 @@ pub(super) fn sleeps() -> Option<u64> {
 pub(super) fn cpu_time(thread: &Path) -> Option<Duration> {
     let stat = fs::read_to_string(thread.join("stat")).ok()?;
     let user_and_system = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
-    user_and_system
-        .map(|ticks| Some(TICK.mul_f64(ticks.parse::<u64>().ok()? as f64)))
-        .sum()
+    let ticks: Option<u64> = user_and_system.map(|it| it.parse::<u64>().ok()).sum();
+    Some(Duration::from_millis(ticks? * TICK_MS))
 }
 
 /// MiB of data in memory.
@@ -48,7 +47,7 @@ pub(super) fn memory() -> Option<u32> {
 
 /// The CPU time in which this build fills a MiB with rows on this machine. That of a DPU is several times a server's.
 pub(super) fn time_per_mib() -> Option<Duration> {
-    // 64 KiB.
+    const ROWS_PER_MIB: u32 = 65_536;
     const ROWS: u32 = 4096;
     let now = || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
     let sample = |_| {
@@ -60,5 +59,5 @@ pub(super) fn time_per_mib() -> Option<Duration> {
         drop(black_box(rows));
         now().ok()?.checked_sub(start)
     };
-    Some((0..3).filter_map(sample).min()? * 16)
+    Some((0..3).filter_map(sample).min()? * (ROWS_PER_MIB / ROWS))
 }
