@@ -73,5 +73,5 @@ fn config_show_says_where_each_setting_comes_from() {
     assert_eq!(setting("mirror"), ["all", "environment: NEIGHSTEER_MIRROR"]);
     let file = file.display().to_string();
     assert_eq!(setting("disable-udn-arp-ndp-flood"), ["true", &*file]);
-    assert_eq!(setting("mirror-rows"), ["100", "default"]);
+    assert_eq!(setting("mirror-rows"), ["40", "default"]);
 }

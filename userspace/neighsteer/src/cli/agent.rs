@@ -181,7 +181,7 @@ pub(super) struct MirrorArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = Ranged::<u64>::new().range(1..=3600))]
     mirror_compare_interval: u64,
     /// Rows in a transaction
-    #[arg(long, value_name = "ROWS", default_value_t = 100, value_parser = Ranged::<usize>::new().range(1..=100_000))]
+    #[arg(long, value_name = "ROWS", default_value_t = Limits::default().rows, value_parser = Ranged::<usize>::new().range(1..=100_000))]
     mirror_rows: usize,
     /// Neighbours that are mirrored on each bridge at most. Next hops do not count [default: 4000, or fewer
     /// with many followers: at most 250,000 rows in all]

@@ -172,8 +172,8 @@ impl RowChange for RowWrite {
     }
 }
 
-/// How much is written at once. Measured with 500 followers: ovsdb-server takes 25,000 rows in 3 s by 100 or
-/// 250 a transaction, in 4.7 s by 500, and in 5.5 s by 1,000.
+/// How much is written at once. ovsdb-server's time for a row grows with the transaction. With 500 followers, 25,000 rows
+/// take a fifth longer by 100 a transaction than by 25 to 50, and twice as long by 1,000. Smaller ones gain nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Rows of a transaction that failed before.
@@ -187,8 +187,8 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            suspect_rows: 50,
-            rows: 100,
+            suspect_rows: 40,
+            rows: 40,
             in_flight: 2,
         }
     }

@@ -272,5 +272,5 @@ fn many_rows_of_the_source_are_refreshed_in_transactions_of_the_usual_size() {
         sizes.push(batch.operations.len());
         bench.commit(&batch);
     }
-    assert_eq!(sizes, [100; 12]);
+    assert_eq!(sizes, [40; 30]);
 }

@@ -108,7 +108,7 @@ fn behind_a_flood_other_hosts_and_next_hops_are_mirrored_at_once() {
     bench.learn("src", NEXT_HOP, MAC_B);
     under_way.iter().for_each(|batch| bench.commit(batch));
     // Half of what is written is the newest: 1,000 rows of 2,000.
-    for _ in 0..20 {
+    for _ in 0..50 {
         let batch = bench.take().unwrap();
         bench.commit(&batch);
     }

@@ -27,7 +27,7 @@ fn no_more_transactions_are_under_way_than_allowed() {
     let taken: Vec<usize> = std::iter::from_fn(|| bench.take())
         .map(|batch| batch.operations.len())
         .collect();
-    assert_eq!(taken, [100, 100]);
+    assert_eq!(taken, [40, 40]);
     let deadline = bench.mirror.next_deadline();
     assert!(deadline > Some(bench.now.at), "only an outcome helps now");
 }
