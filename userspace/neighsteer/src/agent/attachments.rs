@@ -62,7 +62,7 @@ pub struct Attachments {
     bpffs: PathBuf,
     wanted: BTreeMap<String, AttachOptions>,
     attempts: BTreeMap<String, Attempt>,
-    /// Interfaces that need an attempt, and the one that has its attempt now.
+    /// Interfaces that may need an attempt, and the one that has its attempt now.
     waiting: BTreeSet<String>,
     under_way: Option<String>,
     tasks: JoinSet<Outcome>,
@@ -201,16 +201,17 @@ impl Attachments {
     /// A new policy replaces the old one without a gap: a program is replaced, never detached.
     pub fn check(&mut self) {
         self.forget_lost();
-        for (interface, options) in &self.wanted {
-            let attempt = self.attempts.get(interface);
-            let is_settled = attempt.is_some_and(|it| {
-                it.options == *options && (it.result.is_ok() || Instant::now() < it.again)
-            });
-            if !is_settled {
-                self.waiting.insert(interface.clone());
-            }
-        }
+        self.waiting.extend(self.wanted.keys().cloned());
         self.start_next();
+    }
+
+    /// What an interface is to get now. An interface that has it, or is in a pause after a failure, gets nothing.
+    fn due(&self, interface: &str) -> Option<AttachOptions> {
+        let options = self.wanted.get(interface)?;
+        let is_settled = self.attempts.get(interface).is_some_and(|it| {
+            it.options == *options && (it.result.is_ok() || Instant::now() < it.again)
+        });
+        (!is_settled).then(|| options.clone())
     }
 
     /// Starts one attempt: each reads the kernel's types, which takes some 10 MB for a moment.
@@ -218,7 +219,7 @@ impl Attachments {
         while self.under_way.is_none()
             && let Some(interface) = self.waiting.pop_first()
         {
-            if let Some(options) = self.wanted.get(&interface).cloned() {
+            if let Some(options) = self.due(&interface) {
                 self.under_way = Some(interface);
                 self.tasks.spawn_blocking(move || {
                     let result = attach(&options);
@@ -403,6 +404,17 @@ mod tests {
         attachments.want_only([("nowhere0".into(), Behind::Host)].into_iter());
         attachments.check();
         assert!(attachments.under_way.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_check_during_an_attempt_causes_no_second_attempt() {
+        let mut attachments = attachments("nowhere0");
+        let options = attachments.wanted["nowhere0"].clone();
+        attachments.check();
+        attachments.check();
+        let interface = "nowhere0".to_owned();
+        attachments.note((options, Err(DatapathError::XdpBusy { interface })));
+        assert_eq!(attachments.under_way, None);
     }
 
     #[test]
