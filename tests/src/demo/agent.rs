@@ -73,21 +73,7 @@ pub fn wait_until_steered(lab: &Lab, agent: &mut AgentProcess) -> Result<()> {
 
 /// How long it has taken; `None` before anything was measured.
 pub(crate) fn latency(lab: &Lab, measure: Measure) -> Result<Option<Latency>> {
-    let state = lab.state_directory().display().to_string();
-    let mut command = lab.neighsteer(&["status", "--output", "json", "--state-dir", &state])?;
-    // Its exit code says whether all is well, which is not the question here.
-    let output = command.output().map_err(|source| LabError::Spawn {
-        program: "neighsteer status".to_owned(),
-        source,
-    })?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let Ok(status) = serde_json::from_str::<Value>(&text) else {
-        return Err(LabError::Command {
-            command: "neighsteer status --output json".to_owned(),
-            status: output.status,
-            stderr: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        });
-    };
+    let status = lab.status()?;
     let key = match measure {
         Measure::Mirrored => "latency",
         Measure::Answered => "answer",
@@ -95,7 +81,7 @@ pub(crate) fn latency(lab: &Lab, measure: Measure) -> Result<Option<Latency>> {
     find(&status["mirror"], key).map_or(
         Err(LabError::Unexpected {
             what: "the agent's status: no latency in it",
-            text,
+            text: status.to_string(),
         }),
         |histogram| Ok(read(histogram)),
     )

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
+use neighsteer::agent::control;
 use nix::sys::signal::Signal;
+use serde_json::Value;
 
 use super::Lab;
 use super::daemon::{Daemon, Process, cpu_time, last_lines, memory_bytes};
@@ -106,6 +108,22 @@ impl Lab {
     #[must_use]
     pub fn state_directory(&self) -> PathBuf {
         self.directory().join("state")
+    }
+
+    /// What `neighsteer status --output json` prints. It asks the agent itself: waits ask often, and to start the program
+    /// costs more than the answer.
+    ///
+    /// # Errors
+    /// When no agent answers.
+    pub fn status(&self) -> Result<Value> {
+        let directory = self.state_directory();
+        // In a thread of its own: the caller's may have a runtime already.
+        self.node_netns().enter(|| {
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            let runtime = runtime.enable_all().build();
+            let runtime = runtime.map_err(LabError::io("start", "a runtime"))?;
+            Ok(runtime.block_on(control::request(&directory, control::Command::Status))?)
+        })?
     }
 
     /// Starts `neighsteer agent` in the node's network namespace, with [`Lab::agent_flags`] and

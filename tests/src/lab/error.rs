@@ -89,6 +89,9 @@ pub enum LabError {
         /// The part that is not understood.
         text: String,
     },
+    /// The agent does not answer.
+    #[error(transparent)]
+    Agent(#[from] neighsteer::agent::control::ControlError),
     /// The agent's binary is not built.
     #[error(
         "no neighsteer binary at {}: run `cargo build -p neighsteer`, or name one in NEIGHSTEER_BIN",

@@ -32,6 +32,12 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     });
     let output = rig.status_command().output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
+    // Other tests ask the agent itself for what this prints.
+    let keys = |status: serde_json::Value| -> Vec<String> {
+        status.as_object().unwrap().keys().cloned().collect()
+    };
+    let printed = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(keys(printed), keys(rig.status()));
     let [one, two] = ["172.18.7.7", "172.18.7.8"].map(|ip| ip.parse().unwrap());
     rig.source_learns("172.18.7.7");
     only_the_source_has(&rig, one);

@@ -117,8 +117,7 @@ impl Rig {
 
     /// The agent's status; `Null` while none answers.
     pub fn status(&self) -> Value {
-        let output = self.status_command().output().unwrap();
-        serde_json::from_slice(&output.stdout).unwrap_or(Value::Null)
+        self.lab.status().unwrap_or_default()
     }
 
     /// `neighsteer status`, as JSON.

@@ -67,7 +67,7 @@ fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
 }
 
 fn status(lab: &Lab) -> Value {
-    tell(lab, &["status"])
+    lab.status().unwrap_or_default()
 }
 
 /// What a command that asks the agent prints.

@@ -120,15 +120,7 @@ pub(crate) struct Written {
 }
 
 fn status(lab: &Lab) -> anyhow::Result<Status> {
-    let state = lab.state_directory().display().to_string();
-    // The exit code says whether all is well, which is not the question here.
-    let output = lab
-        .neighsteer(&["status", "--output", "json", "--state-dir", &state])?
-        .output()?;
-    serde_json::from_slice(&output.stdout).with_context(|| {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        format!("the agent does not say how it is: {}", errors.trim())
-    })
+    serde_json::from_value(lab.status()?).context("the agent's status has another shape")
 }
 
 /// The mirror's state.

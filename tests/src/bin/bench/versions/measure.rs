@@ -19,7 +19,6 @@ use neighsteer_tests::{
     report::Times,
 };
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::versions::{load, rows};
 
@@ -177,10 +176,7 @@ impl Bench<'_> {
 
     /// The rows that the agent has put back.
     fn put_back(&self) -> anyhow::Result<usize> {
-        let state = self.lab.state_directory().display().to_string();
-        let arguments = ["status", "--output", "json", "--state-dir", &state];
-        let output = self.lab.neighsteer(&arguments)?.output()?;
-        let status: Value = serde_json::from_slice(&output.stdout)?;
+        let status = self.lab.status()?;
         let rows = status["mirror"][BRIDGE]["counters"]["writes"]["put_back"].as_u64();
         Ok(usize::try_from(rows.context("no writes in the status")?)?)
     }
