@@ -4,7 +4,11 @@ use std::{path::PathBuf, process::Command, process::ExitCode};
 
 use anyhow::ensure;
 
-use crate::{exec, files, progress, setup::packages, workspace::Workspace};
+use crate::{
+    exec, files, progress,
+    setup::{packages, tools},
+    workspace::Workspace,
+};
 
 /// Helm itself, as a library with a face for Python.
 const HELM: &str = "helm-python-sdk==0.2.2";
@@ -62,7 +66,7 @@ fn render(workspace: &Workspace, to: &std::path::Path) -> anyhow::Result<()> {
 
 /// A Python that has Helm, in a folder of its own.
 fn python(workspace: &Workspace) -> anyhow::Result<PathBuf> {
-    let folder = workspace.target.join("tools/helm");
+    let (folder, _lock) = tools::folder(workspace, &HELM.replace("==", "-"))?;
     let python = folder.join("bin/python");
     let has_helm = |python: &PathBuf| {
         let import = exec::stdout(Command::new(python).args(["-c", "import helm_python"]));

@@ -1,6 +1,9 @@
-//! Programs that cargo builds, once, into folders of their own below the target folder.
+//! Pinned tools that only read the code or compile it. They are built once for a user, as compilers are installed once:
+//! that takes minutes, and no change of a clone changes them.
 
 use std::{
+    env,
+    fs::File,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -38,15 +41,34 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     install(workspace, "cargo-deny", CARGO_DENY, None)
 }
 
+/// The folder of a tool in the user's cache (XDG Base Directory Specification), or in the target folder where there is no
+/// such cache. Other clones wait until the returned lock is dropped.
+///
+/// # Errors
+/// When neither can be written.
+pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
+    let absolute =
+        |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|it| it.is_absolute());
+    let cache = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")));
+    let below = |tools: PathBuf| {
+        files::make_folder(&tools)?;
+        let lock = files::lock(&tools.join(format!("{name}.lock")))?;
+        anyhow::Ok((tools.join(name), lock))
+    };
+    match cache.map(|cache| below(cache.join("neighsteer"))) {
+        Some(Ok(found)) => Ok(found),
+        _ => below(workspace.target.join("tools")),
+    }
+}
+
 fn install(
     workspace: &Workspace,
     name: &str,
     version: &str,
     llvm: Option<(&str, &Path)>,
 ) -> anyhow::Result<PathBuf> {
-    let mut folder = workspace.target.join("tools");
-    folder.push(format!("{name}-{version}"));
-    folder.extend(llvm.map(|(feature, _)| feature));
+    let features = llvm.map_or_else(String::new, |(feature, _)| format!("-{feature}"));
+    let (folder, _lock) = folder(workspace, &format!("{name}-{version}{features}"))?;
     let program = folder.join("bin").join(name);
     // An upgrade of LLVM may have taken the library away.
     if exec::stdout(Command::new(&program).arg("--version")).is_ok() {
