@@ -32,9 +32,9 @@ const TAIL_LINES: usize = 40;
 /// A kernel that has found a fault of its own ends at once. On a busy machine the first ticks of the
 /// timer come too late for the kernel's check of it, which would end it as well. The rest of them spares what is
 /// slow to emulate: another clock than the processor's, memory that is zeroed twice, `rep`, programs at new
-/// addresses, which QEMU translates anew, and self-tests of ciphers.
+/// addresses, which QEMU translates anew, self-tests of ciphers, and all messages but warnings on the serial port.
 const KERNEL: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr no_timer_check \
-                      tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps cryptomgr.notests";
+                      tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps cryptomgr.notests loglevel=5";
 
 /// A machine that is ready to be turned on.
 pub(super) struct Machine {
