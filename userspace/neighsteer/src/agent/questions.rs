@@ -230,9 +230,13 @@ impl Listener {
                     }
                 }
                 Some(Answer { to, ip, frame }) = self.answers.recv() => {
-                    repeats.retain(|repeat| (repeat.from, repeat.ip) != (to, ip));
                     if let Err(error) = watch.output(to, &frame) {
                         return error;
+                    }
+                    let at = repeats.iter().position(|repeat| (repeat.from, repeat.ip) == (to, ip));
+                    if let Some(Repeat { due, .. }) = at.and_then(|at| repeats.remove(at)) {
+                        let micros = (due - REPEAT_AFTER).elapsed().as_micros();
+                        tracing::debug!(bridge = %self.bridge, %to, %ip, micros, "question answered");
                     }
                 }
                 permit = self.news.reserve(), if !asked.is_empty() => match permit {

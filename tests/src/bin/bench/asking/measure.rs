@@ -53,7 +53,11 @@ pub(crate) struct Cell {
     /// To one that the source knows.
     pub(crate) known: Option<Times>,
     /// Of a user-defined network to its next hop.
-    pub(crate) next_hop: Times,
+    pub(crate) next_hop: Option<Times>,
+    /// Of a network that has only talked to its next hop, to a neighbour that the source knows: with `asked` it has no row.
+    pub(crate) first_known: Option<Times>,
+    /// The agent's share of that: from the question to its answer.
+    pub(crate) share: Option<Times>,
     pub(crate) pings: usize,
     pub(crate) lost: usize,
     /// From a question to the row of the router that asked, median.
@@ -112,23 +116,29 @@ struct Samples {
     new: Vec<Option<Duration>>,
     known: Vec<Option<Duration>>,
     next_hop: Vec<Option<Duration>>,
+    first_known: Vec<Option<Duration>>,
+    share: Vec<Option<Duration>>,
     row_ms: Option<u64>,
     rows: usize,
 }
 
 impl Samples {
     fn cell(self, way: Way, meanwhile: Meanwhile) -> Cell {
-        let all = || self.new.iter().chain(&self.known).chain(&self.next_hop);
+        let kinds = [&self.new, &self.known, &self.next_hop, &self.first_known];
+        let all = || kinds.into_iter().flatten();
         let times =
             |samples: &[Option<Duration>]| Times::of(samples.iter().flatten().copied().collect());
+        let if_any = |samples: &[Option<Duration>]| (!samples.is_empty()).then(|| times(samples));
         Cell {
             way,
             meanwhile,
             pings: all().count(),
             lost: all().filter(|time| time.is_none()).count(),
             new: times(&self.new),
-            known: (!self.known.is_empty()).then(|| times(&self.known)),
-            next_hop: times(&self.next_hop),
+            known: if_any(&self.known),
+            next_hop: if_any(&self.next_hop),
+            first_known: if_any(&self.first_known),
+            share: if_any(&self.share),
             row_ms: self.row_ms,
             rows: self.rows,
         }
@@ -153,12 +163,14 @@ impl Bench<'_> {
     ) -> anyhow::Result<()> {
         self.lab.clear_mac_bindings()?;
         let mirror = &mut Mirror::start(self.lab, way, AGE_S)?;
-        let pod = match way {
-            Way::Nobody => Network::DEFAULT,
-            _ => Network(self.udns),
+        // Without a mirror only the default network is measured.
+        let (pod, first) = match way {
+            Way::Nobody => (Network::DEFAULT, 0),
+            _ => (Network(self.udns), self.first),
         };
         self.lab.ping(Network::DEFAULT, GATEWAY_IPV4.into(), PING)?;
-        for id in 1..=self.first.min(self.udns.saturating_sub(1)) {
+        let others = 1..=first.min(self.udns.saturating_sub(1));
+        for id in others.clone() {
             self.rest(mirror, Meanwhile::Nothing)?;
             let time = self.lab.ping(Network(id), GATEWAY_IPV4.into(), PING)?;
             samples.next_hop.push(time);
@@ -183,6 +195,14 @@ impl Bench<'_> {
             })?;
         } else {
             self.pings(pod, mirror, meanwhile, pings, samples)?;
+        }
+        if way == Way::Asked && meanwhile == Meanwhile::Nothing {
+            for id in others {
+                samples
+                    .first_known
+                    .push(self.ping_known(Network(id), mirror, meanwhile)?);
+            }
+            samples.share.extend(mirror.answers().into_iter().map(Some));
         }
         samples.row_ms = samples.row_ms.max(mirror.answer_ms()?);
         samples.rows = self.lab.all_mac_bindings()?.len();
@@ -215,16 +235,27 @@ impl Bench<'_> {
             }
             samples.new.push(self.lab.ping(pod, host.into(), PING)?);
             if !matches!(mirror, Mirror::Nobody) && meanwhile != Meanwhile::Burst {
-                let host = self.next_host();
-                self.lab.add_external_host(host.into())?;
-                self.lab.ping(Network::DEFAULT, host.into(), PING)?;
-                self.rest(mirror, meanwhile)?;
-                samples.known.push(self.lab.ping(pod, host.into(), PING)?);
-                self.lab.remove_external_host(host.into())?;
+                samples.known.push(self.ping_known(pod, mirror, meanwhile)?);
             }
             self.lab.remove_external_host(host.into())?;
         }
         Ok(())
+    }
+
+    /// Pings a neighbour that only the default network has talked to.
+    fn ping_known(
+        &mut self,
+        pod: Network,
+        mirror: &mut Mirror<'_>,
+        meanwhile: Meanwhile,
+    ) -> anyhow::Result<Option<Duration>> {
+        let host = self.next_host().into();
+        self.lab.add_external_host(host)?;
+        self.lab.ping(Network::DEFAULT, host, PING)?;
+        self.rest(mirror, meanwhile)?;
+        let time = self.lab.ping(pod, host, PING)?;
+        self.lab.remove_external_host(host)?;
+        Ok(time)
     }
 
     fn next_host(&mut self) -> Ipv4Addr {

@@ -26,6 +26,9 @@ const ALL_TARGET: f64 = 1.5;
 /// That of a neighbour which the source knows, by the same: the pod's router has a row.
 const KNOWN_TARGET: f64 = 0.7;
 
+/// From a question to the agent's answer, at every size.
+const SHARE_TARGET_MS: f64 = 2.0;
+
 /// While a tenant scans the network, others' first pings may take so many times as long.
 const SCAN_TARGET: f64 = 1.5;
 
@@ -55,8 +58,8 @@ pub(crate) struct Args {
         default_value = "nobody,all,asked"
     )]
     ways: Vec<Way>,
-    /// Pings of each kind
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(3..=100))]
+    /// Pings of each kind; medians of fewer differ by chance more than the ways do
+    #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u16).range(3..=100))]
     pings: u16,
 }
 
@@ -186,6 +189,13 @@ fn missed(run: &Run) -> Vec<String> {
         if cell.lost > 0 && *way != Way::Nobody {
             miss(format!("{} pings lost", cell.lost));
         }
+        if let Some(share) = cell
+            .share
+            .as_ref()
+            .filter(|it| it.median_ms > SHARE_TARGET_MS)
+        {
+            miss(format!("the agent answers in {:.1} ms", share.median_ms));
+        }
         let quiet = |it: &&Cell| it.way == *way && it.meanwhile == Meanwhile::Nothing;
         if meanwhile.is_scan() {
             let quiet = run.cells.iter().find(quiet);
@@ -243,16 +253,24 @@ fn print(report: &Report) {
                 format!("{:?}", cell.meanwhile),
                 times(&cell.new),
                 cell.known.as_ref().map_or_else(dash, times),
-                times(&cell.next_hop),
+                cell.next_hop.as_ref().map_or_else(dash, times),
                 format!("{} of {}", cell.lost, cell.pings),
                 cell.row_ms.map_or_else(dash, |ms| format!("{ms} ms")),
                 cell.rows,
             );
+            if let (Some(first), Some(share)) = (&cell.first_known, &cell.share) {
+                println!(
+                    "    a network's very first neighbour, a known one: {}; the agent answers in {:.2} ms (p90 {:.2})",
+                    times(first),
+                    share.median_ms,
+                    share.p90_ms
+                );
+            }
         }
         print_rest(run);
     }
     println!(
-        "\ntargets from {MANY} UDNs on: new neighbours at most {ASKED_TARGET} (asked) and {ALL_TARGET} (all) times OVN's own time, known ones {KNOWN_TARGET} (all)"
+        "\ntargets from {MANY} UDNs on: new neighbours at most {ASKED_TARGET} (asked) and {ALL_TARGET} (all) times OVN's own time, known ones {KNOWN_TARGET}"
     );
 }
 
