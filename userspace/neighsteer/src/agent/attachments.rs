@@ -26,8 +26,9 @@ const RETRY: Backoff = Backoff {
     longest: Duration::from_secs(300),
 };
 
-/// How long a start waits for programs. An attempt that takes longer goes on beside the agent's other work.
-const FIRST_ATTEMPTS: Duration = Duration::from_secs(10);
+/// How long a start waits for programs: less than a liveness probe does. An attempt that takes longer goes on beside the
+/// agent's other work.
+const FIRST_ATTEMPTS: Duration = Duration::from_secs(5);
 
 /// What is behind an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

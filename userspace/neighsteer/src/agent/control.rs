@@ -102,7 +102,15 @@ impl Caller {
         }
     }
 
-    /// The same, with an error as a part of the answer.
+    /// Whether the driver answers at all. One that waits for a database does.
+    pub(super) async fn is_alive(&self) -> bool {
+        matches!(
+            timeout(PATIENCE, self.ask(Command::Status)).await,
+            Ok(Ok(_))
+        )
+    }
+
+    /// Has the driver carry out a command, with an error as a part of the answer.
     async fn ask(&self, command: Command) -> io::Result<serde_json::Value> {
         let stopping = || io::Error::other("the agent is stopping");
         let (answer, receiver) = oneshot::channel();

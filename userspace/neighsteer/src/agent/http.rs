@@ -1,9 +1,10 @@
 //! The agent's HTTP port: metrics, probes and what commands print, for reading only.
 
 use std::{
+    collections::VecDeque,
     convert::Infallible,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -18,9 +19,9 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::Value;
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     sync::Semaphore,
-    task::JoinSet,
+    task::{JoinHandle, JoinSet, yield_now},
     time::{Instant, sleep, timeout},
 };
 
@@ -30,8 +31,12 @@ use super::{
 };
 use crate::topology::Prefix;
 
-/// Clients served at once; a further one waits.
-const CLIENTS: usize = 16;
+/// Connections at once. A further one ends the oldest, so that idle ones keep no probe waiting.
+const CONNECTIONS: usize = 128;
+/// Answers in memory at once, those to probes aside; a further request waits.
+const ANSWERS: usize = 16;
+/// The longest head of a request.
+const REQUEST_BYTES: usize = 32 << 10;
 /// How long a client may take for its request: one that is idle must not hold up others.
 const REQUEST_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a connection may last.
@@ -97,11 +102,15 @@ async fn listen(address: SocketAddr, audience: Audience, from: Vec<Prefix>, call
 }
 
 async fn serve(listener: TcpListener, audience: Audience, from: &[Prefix], caller: Caller) {
-    let places = Arc::new(Semaphore::new(CLIENTS));
-    // All neighbours are a large answer: one is made at a time, and probes do not wait for it.
-    let turn = Arc::new(Semaphore::new(1));
+    let port = Arc::new(Port {
+        audience,
+        caller,
+        places: Arc::new(Semaphore::new(ANSWERS)),
+        turn: Semaphore::new(1),
+    });
+    let mut connections = VecDeque::<JoinHandle<()>>::new();
     let mut next_log = Instant::now();
-    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+    loop {
         match listener.accept().await {
             // It gets no answer, and takes no place.
             Ok((_, client)) if !is_served(client.ip(), from) => {
@@ -111,34 +120,61 @@ async fn serve(listener: TcpListener, audience: Audience, from: &[Prefix], calle
                 }
             }
             Ok((stream, _)) => {
-                let (caller, turn) = (caller.clone(), Arc::clone(&turn));
-                tokio::spawn(async move {
-                    let _place = place;
-                    let service = service_fn(|request: Request<Incoming>| {
-                        let (caller, turn) = (caller.clone(), Arc::clone(&turn));
-                        async move {
-                            let is_large = request.uri().path() == "/neighbors";
-                            let _turn = match is_large {
-                                true => Some(turn.acquire().await),
-                                false => None,
-                            };
-                            Ok::<_, Infallible>(response(answer(&request, audience, &caller).await))
-                        }
-                    });
-                    let connection = http1::Builder::new()
-                        .keep_alive(false)
-                        .timer(TokioTimer::new())
-                        .header_read_timeout(REQUEST_PATIENCE)
-                        .serve_connection(TokioIo::new(stream), service);
-                    if let Ok(Err(error)) = timeout(PATIENCE, connection).await {
-                        tracing::debug!(%error, "HTTP client left without an answer");
-                    }
-                });
+                connections.retain(|it| !it.is_finished());
+                if connections.len() >= CONNECTIONS
+                    && let Some(oldest) = connections.pop_front()
+                {
+                    oldest.abort();
+                }
+                connections.push_back(tokio::spawn(Arc::clone(&port).converse(stream)));
+                // It is served before a flood can make it the oldest.
+                yield_now().await;
             }
             Err(error) => {
                 tracing::warn!(%error, "HTTP port refused a client");
                 sleep(Duration::from_millis(100)).await;
             }
+        }
+    }
+}
+
+/// What the connections of a port share.
+struct Port {
+    audience: Audience,
+    caller: Caller,
+    places: Arc<Semaphore>,
+    /// All neighbours are a large answer: one is made at a time.
+    turn: Semaphore,
+}
+
+impl Port {
+    async fn converse(self: Arc<Self>, stream: TcpStream) {
+        // It is kept until the answer has been sent.
+        let place = OnceLock::new();
+        let service = service_fn(|request: Request<Incoming>| {
+            let (port, place) = (&self, &place);
+            async move {
+                let path = request.uri().path();
+                if !["/healthz", "/readyz"].contains(&path) {
+                    drop(place.set(Arc::clone(&port.places).acquire_owned().await));
+                }
+                let _turn = match path {
+                    "/neighbors" => Some(port.turn.acquire().await),
+                    _ => None,
+                };
+                Ok::<_, Infallible>(response(
+                    answer(&request, port.audience, &port.caller).await,
+                ))
+            }
+        });
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .max_buf_size(REQUEST_BYTES)
+            .timer(TokioTimer::new())
+            .header_read_timeout(REQUEST_PATIENCE)
+            .serve_connection(TokioIo::new(stream), service);
+        if let Ok(Err(error)) = timeout(PATIENCE, connection).await {
+            tracing::debug!(%error, "HTTP client left without an answer");
         }
     }
 }
@@ -175,7 +211,13 @@ async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) ->
         }
         "/" => return (StatusCode::OK, "text/html; charset=utf-8", PAGE.to_owned()),
         "/metrics" => Command::Metrics,
-        "/healthz" | "/readyz" | "/status" => Command::Status,
+        "/healthz" => {
+            return match caller.is_alive().await {
+                true => plain(StatusCode::OK, "ok"),
+                false => plain(StatusCode::SERVICE_UNAVAILABLE, "the agent is busy"),
+            };
+        }
+        "/readyz" | "/status" => Command::Status,
         "/neighbors" => Command::Neighbours,
         "/incidents" => Command::Incidents,
         "/rates" => Command::Rates,
@@ -192,7 +234,6 @@ async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) ->
     };
     match (request.uri().path(), value) {
         ("/metrics", Value::String(text)) => (StatusCode::OK, OPENMETRICS, text),
-        ("/healthz", _) => plain(StatusCode::OK, "ok"),
         ("/readyz", status) => match not_ready(&status) {
             None => plain(StatusCode::OK, "ok"),
             Some(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
