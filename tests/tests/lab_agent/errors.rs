@@ -69,8 +69,20 @@ fn a_bridge_without_an_uplink_is_named() {
         .vsctl(["del-port", "br-ex", &rig.lab.uplink()])
         .unwrap();
     refused(
-        &rig.run(&[&["agent"], &STEER[..]].concat()),
+        &rig.run(&[&["agent", "--dry-run"], &STEER[..]].concat()),
         &["br-ex", "uplink"],
+    );
+    // The agent itself waits for one: its end would be a crash loop.
+    let mut agent = rig.agent(&STEER);
+    agent
+        .wait_for_log("bridge br-ex: it has no uplink", PATIENCE)
+        .unwrap();
+    rig.wait_for_status("its start", |status| {
+        (status["settled"] == true).then_some(())
+    });
+    assert_eq!(
+        rig.status_command().output().unwrap().status.code(),
+        Some(1)
     );
     nothing_attached(&rig);
     assert_eq!(rig.our_flows(), Vec::<String>::new());

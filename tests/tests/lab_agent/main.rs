@@ -7,6 +7,7 @@ mod host_folders;
 mod lifecycle;
 mod mirroring;
 mod observing;
+mod probes;
 mod replaced;
 mod rig;
 mod settings;

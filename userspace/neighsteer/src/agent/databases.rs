@@ -123,7 +123,7 @@ impl Followed {
     }
 
     /// Waits for the first snapshot. An error that a retry will hardly cure (no permission, a schema that
-    /// lacks a table) ends it at once. So does a missing socket, unless the caller waits for it: at boot, the
+    /// lacks a table) ends it at once. So does a missing socket or database, unless the caller waits for it: at boot, the
     /// server may start after the agent.
     async fn first_snapshot(
         &mut self,
@@ -176,6 +176,17 @@ impl Followed {
         }
     }
 
+    /// Waits until the Open_vSwitch row is that of a chassis. On a new node, OVN's start-up makes it one.
+    async fn until_chassis(&mut self, connection: &Connection) -> Result<(), DatabaseError> {
+        loop {
+            if let Event::Synced(batch) | Event::Changes(batch) = self.next().await?
+                && missing_key(&batch, connection).is_none()
+            {
+                return Ok(());
+            }
+        }
+    }
+
     fn remotes(&self) -> String {
         self.remotes
             .iter()
@@ -191,10 +202,19 @@ impl Drop for Followed {
     }
 }
 
+/// A key of the Open_vSwitch row's `external_ids` that is needed, and not in these changes.
+fn missing_key(batch: &Batch, connection: &Connection) -> Option<&'static str> {
+    let ids = external_ids(&batch.changes).unwrap_or_default();
+    let remote = connection.southbound.is_none().then_some("ovn-remote");
+    let mut keys = ["system-id"].into_iter().chain(remote);
+    keys.find(|key| !ids.contains_key(*key))
+}
+
 fn is_final(error: &SessionError, is_awaited: bool) -> bool {
     use ovsdb::ConnectError::{NoPermission, NoTlsFiles, SocketMissing};
     match error {
         SessionError::Connect(SocketMissing { .. }) => !is_awaited,
+        SessionError::Refused { error, .. } if error.error == "unknown database" => !is_awaited,
         SessionError::Connect(NoPermission { .. } | NoTlsFiles { .. })
         | SessionError::Schema(_)
         | SessionError::Refused { .. } => true,
@@ -253,10 +273,23 @@ impl Databases {
         let patience = connection.startup_timeout;
         let directory = &connection.ovs_run_directory;
         let tls = connection.tls.as_ref();
-        let request = request(Database::OpenVSwitch, "");
-        let remotes = connection.ovs.clone();
-        let mut ovs = Followed::start(Database::OpenVSwitch, remotes, request, tls, false);
-        let ovs_batch = ovs.first_snapshot(patience, mirrors).await?;
+        let follow_ovs = || {
+            let request = request(Database::OpenVSwitch, "");
+            let remotes = connection.ovs.clone();
+            Followed::start(Database::OpenVSwitch, remotes, request, tls, false)
+        };
+        let mut ovs = follow_ovs();
+        let mut ovs_batch = ovs.first_snapshot(patience, mirrors).await?;
+        if mirrors && let Some(key) = missing_key(&ovs_batch, connection) {
+            tracing::warn!(
+                "waiting up to {patience:?} for external_ids:{key} of the Open_vSwitch row"
+            );
+            let waited = timeout(patience, ovs.until_chassis(connection)).await;
+            waited.unwrap_or(Ok(()))?;
+            // A new snapshot has all changes meanwhile.
+            ovs = follow_ovs();
+            ovs_batch = ovs.first_snapshot(patience, mirrors).await?;
+        }
         let ids = external_ids(&ovs_batch.changes).unwrap_or_default();
         let id = |key| ids.get(key).ok_or(DatabaseError::NoChassis { key });
         let chassis = id("system-id")?;

@@ -82,6 +82,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let recorded = state.static_ports();
     let minds_static_rows = nodes::minds_static_rows(&config, &recorded);
     let mut host = Host::start(node)?;
+    let _http = http::start(&config, &control.caller());
     service::ready();
     let connect = Databases::connect(&config.connection, minds_static_rows);
     let (databases, batches) = tokio::select! {
@@ -92,21 +93,25 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     if minds_static_rows && recorded.is_empty() {
         nodes::remember_orphans(&config.connection, &state).await;
     }
-    let _http = http::start(&config, &control.caller());
     let mut model = Model::default();
     model.remember(state.sources());
     for batch in &batches {
         model.apply(&batch.changes);
     }
     host::rebuild(&mut model, host.as_mut());
-    model.check_bridges()?;
+    if let Err(error) = model.check_bridges() {
+        tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
+    }
     let switch = Switch::new(ovs_run_directory);
     let questions = Questions::new(&switch);
     refuse_managed(&model, &config, &switch).await?;
     warn_of_drops_in_vain(&model, &config);
     let mut attachments = Attachments::new(&config);
     attachments.want(model.topology());
-    attachments.attach_first().await;
+    tokio::select! {
+        () = attachments.attach_first() => {}
+        () = &mut shutdown => return Ok(()),
+    }
 
     let wanted = desired_of(&model, &config, state.paused());
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_without_an_uplink_stops_the_agent_only_where_there_is_no_other_one() {
+    fn a_bridge_without_an_uplink_is_an_error_only_where_there_is_no_other_one() {
         let coral = Network::user_defined("coral", 6).on_uplink("br-up");
         let alone = model(std::slice::from_ref(&coral)).check_bridges();
         let message = alone.unwrap_err().to_string();

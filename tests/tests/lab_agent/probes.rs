@@ -1,0 +1,94 @@
+//! Kubernetes has no reason to restart an agent that does not hang.
+
+use std::{
+    io::{ErrorKind, Write as _},
+    net::TcpStream,
+};
+
+use neighsteer_tests::{
+    lab::{Daemon, wait_until},
+    monitoring::http_get,
+};
+
+use crate::{
+    rig::{PATIENCE, Rig, STEER},
+    starts::steers_and_mirrors,
+};
+
+const HTTP: &str = "127.0.0.1:9477";
+
+fn wait_for_answer(rig: &Rig, path: &str, code: &str) {
+    wait_until(PATIENCE, format_args!("{code} of {path}"), || {
+        let answer = http_get(rig.lab.node_netns(), HTTP, path).unwrap_or_default();
+        (answer.split(' ').nth(1) == Some(code))
+            .then_some(())
+            .ok_or(answer)
+    })
+    .unwrap();
+}
+
+#[test]
+fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() {
+    let rig = Rig::start(1, &[]);
+    let vsctl = |line: &str| drop(rig.lab.vsctl(line.split(' ')).unwrap());
+    vsctl("remove open . external_ids system-id");
+    vsctl("set bridge br-ex external_ids:bridge-uplink=none");
+    let mut agent = rig.agent(&[&STEER[..], &["--http", HTTP]].concat());
+    agent
+        .wait_for_log("for external_ids:system-id", PATIENCE)
+        .unwrap();
+    wait_for_answer(&rig, "/healthz", "200");
+    wait_for_answer(&rig, "/readyz", "503");
+
+    let (chassis, uplink) = (rig.lab.chassis(), rig.lab.uplink());
+    vsctl(&format!("set open . external_ids:system-id={chassis}"));
+    agent
+        .wait_for_log("until a bridge has an uplink", PATIENCE)
+        .unwrap();
+    vsctl(&format!(
+        "set bridge br-ex external_ids:bridge-uplink={uplink}"
+    ));
+    steers_and_mirrors(&rig, "172.18.7.7");
+    wait_for_answer(&rig, "/readyz", "200");
+}
+
+#[test]
+fn an_agent_waits_for_a_database_that_its_server_does_not_have_yet() {
+    let rig = Rig::start(1, &[]);
+    let server = |command: &[&str]| rig.lab.appctl(Daemon::Northbound, command).unwrap();
+    server(&["ovsdb-server/remove-db", "OVN_Northbound"]);
+    let mut agent = rig.agent(&STEER);
+    agent.wait_for_log("for a database", PATIENCE).unwrap();
+    let file = rig.lab.directory().join("nb.db").display().to_string();
+    server(&["ovsdb-server/add-db", &file]);
+    steers_and_mirrors(&rig, "172.18.7.7");
+}
+
+#[test]
+fn a_probe_does_not_wait_for_connections_that_ask_nothing() {
+    let rig = Rig::start(1, &[]);
+    let _agent = rig.agent(&["--http", HTTP]);
+    wait_for_answer(&rig, "/readyz", "200");
+    let connect = |_| {
+        let mut stream = TcpStream::connect(HTTP).unwrap();
+        stream.write_all(b"GET").unwrap();
+        stream.set_nonblocking(true).unwrap();
+        stream
+    };
+    // A machine that stalls may end them all by their time.
+    wait_until(PATIENCE, "an answer while they are open", || {
+        let idle = rig
+            .lab
+            .node_netns()
+            .enter(|| (0..96).map(connect).collect());
+        let idle: Vec<TcpStream> = idle.unwrap();
+        wait_for_answer(&rig, "/healthz", "200");
+        let is_open = |it: &&TcpStream| {
+            it.peek(&mut [0])
+                .is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
+        };
+        let open = idle.iter().filter(is_open).count();
+        (open == idle.len()).then_some(()).ok_or(open)
+    })
+    .unwrap();
+}
