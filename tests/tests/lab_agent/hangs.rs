@@ -10,7 +10,7 @@ use std::{
             net::{UnixDatagram, UnixStream},
         },
     },
-    process::{Child, Stdio},
+    process::Child,
     time::{Duration, Instant},
 };
 
@@ -20,7 +20,10 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::rig::{PATIENCE, Rig, STEER};
+use crate::{
+    rig::{PATIENCE, Rig, STEER},
+    starts::steers_and_mirrors,
+};
 
 fn wait_until_steered(rig: &Rig) {
     rig.wait_for_status("a steered bridge", |status| {
@@ -43,24 +46,77 @@ fn wait_until_begun_anew(agent: &Child, deadline: Duration) {
     println!("it began anew after {:?}", start.elapsed());
 }
 
-/// An agent that steers, and its log. The log is full: the next line blocks the agent.
-fn with_a_full_log(rig: &Rig) -> (Child, UnixStream) {
-    let (log, mut stderr) = UnixStream::pair().unwrap();
+/// An agent that steers, and its log.
+fn with_log(rig: &Rig) -> (Child, [UnixStream; 2]) {
+    let (log, stderr) = UnixStream::pair().unwrap();
+    log.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
     command.stderr(OwnedFd::from(stderr.try_clone().unwrap()));
     let agent = command.spawn().unwrap();
     wait_until_steered(rig);
+    (agent, [log, stderr])
+}
+
+fn is_logged(log: &UnixStream, text: &str) -> bool {
+    let mut lines = BufReader::new(log).lines();
+    lines.any(|line| line.unwrap().contains(text))
+}
+
+/// A jump to itself.
+const LOOP: &[u8] = match cfg!(target_arch = "aarch64") {
+    true => &[0, 0, 0, 0x14],
+    false => &[0xeb, 0xfe],
+};
+/// A system call that waits for a signal (`ppoll` for nothing, `pause`), and a jump back to it.
+const BLOCK: &[u8] = match cfg!(target_arch = "aarch64") {
+    true => &[
+        0, 0, 0x80, 0xd2, 1, 0, 0x80, 0xd2, 2, 0, 0x80, 0xd2, 3, 0, 0x80, 0xd2, 0x28, 9, 0x80,
+        0xd2, 1, 0, 0, 0xd4, 0xfa, 0xff, 0xff, 0x17,
+    ],
+    false => &[0xb8, 34, 0, 0, 0, 0x0f, 0x05, 0xeb, 0xf7],
+};
+
+/// Replaces `epoll_wait` in the memory of a process with machine code.
+fn make_it_run(process: u32, code: &[u8]) {
+    let libc_of = |process: u32| {
+        let maps = fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
+        let first = maps.lines().find(|it| it.contains("/libc.so")).unwrap();
+        u64::from_str_radix(first.split('-').next().unwrap(), 16).unwrap()
+    };
+    let offset = nix::libc::epoll_wait as *const () as u64 - libc_of(std::process::id());
+    let memory = format!("/proc/{process}/mem");
+    let memory = fs::File::options().write(true).open(memory).unwrap();
+    memory
+        .write_all_at(code, libc_of(process) + offset)
+        .unwrap();
+}
+
+#[test]
+fn an_agent_whose_log_is_not_read_goes_on_and_counts_the_lost_lines() {
+    let mut rig = Rig::start(1, &[]);
+    let (mut agent, [log, mut stderr]) = with_log(&rig);
     stderr.set_nonblocking(true).unwrap();
     while stderr.write(b"\n").is_ok() {}
     stderr.set_nonblocking(false).unwrap();
-    (agent, log)
+    rig.lab.kill_daemon(Daemon::Northbound).unwrap();
+    rig.wait_for_status("the loss, which it logs", |status| {
+        (status["databases"]["OVN_Northbound"]["connected"] == false).then_some(())
+    });
+    rig.lab.start_daemon(Daemon::Northbound).unwrap();
+    steers_and_mirrors(&rig, "172.18.7.7");
+    assert!(!has_begun_anew(agent.id()));
+    assert!(is_logged(&log, "lines of this log were lost"));
+    agent.kill().unwrap();
+    agent.wait().unwrap();
 }
 
 #[test]
 fn an_agent_that_is_blocked_still_ends_at_sigterm() {
     let rig = Rig::start(1, &[]);
-    let (mut agent, _log) = with_a_full_log(&rig);
+    let (mut agent, _log) = with_log(&rig);
     let pid = Pid::from_raw(i32::try_from(agent.id()).unwrap());
+    make_it_run(agent.id(), BLOCK);
+    // It ends only after another turn of its loop, which it cannot make.
     kill(pid, Signal::SIGTERM).unwrap();
     let ended = wait_until(PATIENCE, "its end", || {
         agent.try_wait().unwrap().ok_or("it runs")
@@ -70,51 +126,18 @@ fn an_agent_that_is_blocked_still_ends_at_sigterm() {
 }
 
 #[test]
-fn an_agent_that_is_blocked_begins_anew_by_itself_and_says_so() {
-    let mut rig = Rig::start(1, &[]);
-    let (mut agent, log) = with_a_full_log(&rig);
-    rig.lab.kill_daemon(Daemon::Northbound).unwrap();
-    wait_until_begun_anew(&agent, PATIENCE / 3);
-    log.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut lines = BufReader::new(&log).lines();
-    assert!(lines.any(|line| line.unwrap().contains("the agent hung, and has begun anew")));
-    rig.lab.start_daemon(Daemon::Northbound).unwrap();
-    wait_until_steered(&rig);
-    agent.kill().unwrap();
-    agent.wait().unwrap();
-}
-
-/// Replaces `epoll_wait` in the memory of a process with a jump to itself.
-fn make_it_loop(process: u32) {
-    let libc_of = |process: u32| {
-        let maps = fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
-        let first = maps.lines().find(|it| it.contains("/libc.so")).unwrap();
-        u64::from_str_radix(first.split('-').next().unwrap(), 16).unwrap()
-    };
-    let offset = nix::libc::epoll_wait as *const () as u64 - libc_of(std::process::id());
-    let jump: &[u8] = match cfg!(target_arch = "aarch64") {
-        true => &[0, 0, 0, 0x14],
-        false => &[0xeb, 0xfe],
-    };
-    let memory = format!("/proc/{process}/mem");
-    let memory = fs::File::options().write(true).open(memory).unwrap();
-    memory
-        .write_all_at(jump, libc_of(process) + offset)
-        .unwrap();
-}
-
-#[test]
-fn an_agent_in_an_endless_loop_begins_anew_by_itself() {
+fn an_agent_that_is_blocked_or_in_an_endless_loop_begins_anew_by_itself_and_says_so() {
     let rig = Rig::start(1, &[]);
-    let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
-    let mut agent = command.stderr(Stdio::null()).spawn().unwrap();
-    wait_until_steered(&rig);
-    make_it_loop(agent.id());
-    // It shares the CPU with other tests.
-    wait_until_begun_anew(&agent, PATIENCE * 2 / 3);
-    wait_until_steered(&rig);
-    agent.kill().unwrap();
-    agent.wait().unwrap();
+    // A loop shares the CPU with other tests.
+    for (code, deadline) in [(BLOCK, PATIENCE / 3), (LOOP, PATIENCE * 2 / 3)] {
+        let (mut agent, [log, _]) = with_log(&rig);
+        make_it_run(agent.id(), code);
+        wait_until_begun_anew(&agent, deadline);
+        assert!(is_logged(&log, "the agent hung, and has begun anew"));
+        wait_until_steered(&rig);
+        agent.kill().unwrap();
+        agent.wait().unwrap();
+    }
 }
 
 #[test]

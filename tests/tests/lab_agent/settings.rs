@@ -42,6 +42,23 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
         "colour is no setting of the agent; invalid value 'some' for '--mirror <all|asked>'";
     agent.wait_for_log(fault, PATIENCE).unwrap();
     rig.wait_for_status("the same agent", steers(true));
+
+    // These can be read, but no agent would start with them.
+    let theirs = "cookie=0xdeff105,priority=500,ip,nw_dst=192.0.2.1,actions=drop";
+    rig.lab.ofctl_on("br-ex", &["add-flow"], &[theirs]).unwrap();
+    for (setting, fault) in [
+        (
+            "nodes = 'kubernetes'\nkubeconfig = '/nowhere'",
+            "cannot read the kubeconfig /nowhere",
+        ),
+        ("flows = 'complete'", "is managed by OVN-Kubernetes"),
+    ] {
+        fs::write(&file, format!("{GATES}{setting}\n")).unwrap();
+        hang_up(&agent);
+        agent.wait_for_log(fault, PATIENCE).unwrap();
+        rig.wait_for_status("the same agent", steers(true));
+    }
+    assert_eq!(agent.log().matches("beginning anew").count(), 1);
 }
 
 #[test]

@@ -16,7 +16,10 @@ use std::{
 };
 
 use anyhow::Context as _;
-use clap::{FromArgMatches as _, builder::RangedU64ValueParser as Ranged};
+use clap::{
+    Arg, ArgAction, FromArgMatches as _,
+    builder::{BoolishValueParser, RangedU64ValueParser as Ranged},
+};
 use neighsteer_common::Validate;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -57,6 +60,25 @@ pub(super) struct AgentArgs {
     dry_run: bool,
 }
 
+/// For `#[arg]`, which calls methods of a flag.
+trait Gate {
+    /// A gate as OVN-Kubernetes reads it: `--gate`, `--gate=true` or `--gate=false`.
+    fn gate(self) -> Self;
+}
+
+impl Gate for Arg {
+    fn gate(self) -> Self {
+        self.action(ArgAction::Set)
+            .value_name("BOOL")
+            .value_parser(BoolishValueParser::new())
+            .hide_possible_values(true)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_value("false")
+            .default_missing_value("true")
+    }
+}
+
 /// The agent's settings. `doctor` has them, too.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct AgentSettings {
@@ -64,6 +86,7 @@ pub(super) struct AgentSettings {
     #[arg(
         long,
         env = "NEIGHSTEER_ENABLE_NETWORK_SEGMENTATION",
+        gate(),
         help_heading = "Feature gates"
     )]
     enable_network_segmentation: bool,
@@ -72,6 +95,7 @@ pub(super) struct AgentSettings {
     #[arg(
         long,
         env = "NEIGHSTEER_DISABLE_UDN_ARP_NDP_FLOOD",
+        gate(),
         help_heading = "Feature gates"
     )]
     disable_udn_arp_ndp_flood: bool,
@@ -270,28 +294,28 @@ pub(super) async fn run(args: &AgentArgs, output: &mut Output<'_>) -> anyhow::Re
     let ended = super::ended()?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     let begins_anew = Cell::new(false);
-    let stop = async {
-        tokio::pin!(ended);
+    let reload = async {
         loop {
-            tokio::select! {
-                () = &mut ended => return,
-                _ = hangup.recv() => match settings_now() {
-                    Ok(_) => {
-                        tracing::info!("beginning anew with the settings as they are now");
-                        return begins_anew.set(true);
-                    }
-                    Err(error) => {
-                        let error = agent::chain(&*error);
-                        tracing::error!(%error, "the settings have a fault; going on with the former ones");
-                    }
-                },
-            }
+            hangup.recv().await;
+            let Err(error) = async { dry_run::check(&settings_now()?).await }.await else {
+                tracing::info!("beginning anew with the settings as they are now");
+                return begins_anew.set(true);
+            };
+            let error = agent::chain(&*error);
+            tracing::error!(%error, "the settings have a fault; going on with the former ones");
+        }
+    };
+    let stop = async {
+        tokio::select! {
+            () = ended => {}
+            () = reload => {}
+            never = super::log::tell_of_losses() => match never {},
         }
     };
     let follows_hang = env::var_os(HUNG).is_some();
     let agent = async {
         if follows_hang {
-            tracing::warn!("the agent hung, and has begun anew; check whether its log is read");
+            tracing::warn!("the agent hung, and has begun anew");
         }
         agent::run(config, stop).await
     };
@@ -311,8 +335,8 @@ fn this_command() -> Command {
     command
 }
 
-/// What an agent does that hangs: it begins anew, unless it was told to end. It logs nothing, since the log may be what
-/// hangs.
+/// What an agent does that hangs: it begins anew, unless it was told to end. It logs nothing, since the thread that hangs
+/// may hold the log.
 fn after_hang() -> anyhow::Result<impl FnOnce() + Send> {
     let is_ending = Arc::new(AtomicBool::new(false));
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {

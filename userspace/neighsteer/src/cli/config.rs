@@ -150,7 +150,7 @@ fn check(key: &str, value: &toml::Value, agent: &clap::Command) -> Result<Vec<St
         toml::Value::Array(values) => values.iter().map(text).collect::<Result<Vec<_>, _>>()?,
         value => vec![text(value)?],
     };
-    let is_switch = matches!(flag.get_action(), ArgAction::SetTrue);
+    let is_switch = matches!(flag.get_action(), ArgAction::SetTrue) || flag.is_require_equals_set();
     if is_switch {
         return match value {
             toml::Value::Boolean(_) => Ok(texts),
@@ -290,6 +290,27 @@ mod tests {
         assert!(!agent.get_flag("enable_network_segmentation"));
         let addresses = agent.get_many::<std::net::IpAddr>("node_address").unwrap();
         assert_eq!(addresses.count(), 2);
+    }
+
+    #[test]
+    fn a_flag_turns_a_gate_off_that_the_file_turns_on() {
+        let settings = Settings {
+            file: None,
+            values: parsed("disable-udn-arp-ndp-flood = true\n").unwrap(),
+        };
+        for (value, is_on) in [
+            ("", true),
+            ("=True", true),
+            ("=false", false),
+            ("=0", false),
+        ] {
+            let flag = format!("--disable-udn-arp-ndp-flood{value}");
+            let command = with(Cli::command(), &settings);
+            let matches = command.try_get_matches_from(["neighsteer", "agent", &flag]);
+            let matches = matches.unwrap();
+            let agent = matches.subcommand_matches("agent").unwrap();
+            assert_eq!(agent.get_flag("disable_udn_arp_ndp_flood"), is_on, "{flag}");
+        }
     }
 
     #[test]

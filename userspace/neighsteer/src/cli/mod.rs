@@ -15,6 +15,7 @@ mod flows;
 mod host;
 mod incidents;
 mod live;
+mod log;
 mod manual;
 mod neighbors;
 mod nodes;
@@ -210,7 +211,7 @@ pub fn main() -> ExitCode {
         Err(error) => return failed(&error),
     };
     let mut stdout = Terminal::new(std::io::stdout());
-    let result = start_log(&cli).and_then(|()| {
+    let result = log::start(&cli).and_then(|()| {
         let mut output = Output {
             format: cli.output,
             writer: &mut stdout,
@@ -231,25 +232,6 @@ pub fn main() -> ExitCode {
 fn failed(error: &anyhow::Error) -> ExitCode {
     say(&format!("error: {}", crate::agent::chain(error.as_ref())));
     ExitCode::from(2)
-}
-
-fn start_log(cli: &Cli) -> anyhow::Result<()> {
-    use tracing_subscriber::{EnvFilter, fmt, prelude::*};
-    let default = match cli.command {
-        Command::Agent(_) => "info",
-        _ => "warn",
-    };
-    let filter = cli.log.as_deref().unwrap_or(default);
-    let filter = EnvFilter::try_new(filter).with_context(|| format!("--log {filter}"))?;
-    let ansi = anstream::AutoStream::choice(&std::io::stderr()) != anstream::ColorChoice::Never;
-    let writer = move || Terminal::new(std::io::stderr()).with_colours(ansi);
-    let layer = fmt::layer().with_ansi(ansi).with_writer(writer);
-    let registry = tracing_subscriber::registry().with(filter);
-    match cli.output {
-        Format::Json => registry.with(layer.json()).init(),
-        Format::Text => registry.with(layer).init(),
-    }
-    Ok(())
 }
 
 fn run(

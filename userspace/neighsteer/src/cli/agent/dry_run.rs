@@ -15,6 +15,7 @@ use crate::{
     },
     mirror::{BindingRow, GroupMembers, Limits, Mirror, Now, RowOperation, RowWrite, Settings},
     openflow::Switch,
+    sources,
     topology::Skipped,
 };
 
@@ -70,6 +71,24 @@ pub(super) async fn dry_run(
     };
     output.report(&report, |output| print(&report, output))?;
     Ok(Finding::Clean)
+}
+
+/// Fails where an agent with these settings would end at its start, or wait for a database. Writes nothing.
+pub(super) async fn check(config: &AgentConfig) -> anyhow::Result<()> {
+    if config.connection.host.mode == NodeMode::DpuHost {
+        return agent::observed_interfaces(&config.connection.host).map(drop);
+    }
+    drop(
+        config
+            .nodes
+            .source
+            .clone()
+            .map(sources::start)
+            .transpose()?,
+    );
+    let model = live::model(&config.connection).await?;
+    let switch = Switch::new(&config.connection.ovs_run_directory);
+    Ok(agent::converge::refuse_managed(&model, config, &switch).await?)
 }
 
 async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
