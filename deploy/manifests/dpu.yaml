@@ -59,7 +59,7 @@ spec:
                   fieldPath: spec.nodeName
           # It fails only where the agent hangs, not where the agent has found something.
           startupProbe:
-            # The databases of a node that starts may come late.
+            # On a full disk, the agent waits for room before it listens.
             httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
             periodSeconds: 5
             failureThreshold: 720
@@ -179,7 +179,7 @@ spec:
                   fieldPath: spec.nodeName
           # It fails only where the agent hangs, not where the agent has found something.
           startupProbe:
-            # The databases of a node that starts may come late.
+            # On a full disk, the agent waits for room before it listens.
             httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
             periodSeconds: 5
             failureThreshold: 720
@@ -302,7 +302,7 @@ spec:
                   fieldPath: spec.nodeName
           # It fails only where the agent hangs, not where the agent has found something.
           startupProbe:
-            # The databases of a node that starts may come late.
+            # On a full disk, the agent waits for room before it listens.
             httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
             periodSeconds: 5
             failureThreshold: 720

@@ -2,20 +2,28 @@
 
 use serde_json::Value;
 
-const MANIFEST: &str = include_str!("../../deploy/manifests/steer.yaml");
+const STEER: &str = include_str!("../../deploy/manifests/steer.yaml");
+const REMOVE: &str = include_str!("../../deploy/manifests/remove.yaml");
 
-/// The pod of an agent that steers.
+/// The pod of an agent.
 #[derive(Debug)]
 pub struct Pod(Value);
 
 impl Pod {
-    /// Reads the manifest.
-    ///
-    /// # Panics
-    /// Where it does not begin with a DaemonSet.
+    /// One that steers.
     #[must_use]
     pub fn of_the_chart() -> Self {
-        let (daemon_set, _) = MANIFEST.split_once("\n---\n").unwrap();
+        Self::read(STEER)
+    }
+
+    /// One that takes neighsteer off its node.
+    #[must_use]
+    pub fn that_removes() -> Self {
+        Self::read(REMOVE)
+    }
+
+    fn read(manifest: &str) -> Self {
+        let (daemon_set, _) = manifest.split_once("\n---\n").unwrap();
         let daemon_set: Value = serde_saphyr::from_str(daemon_set).unwrap();
         assert_eq!(daemon_set["kind"], "DaemonSet");
         Self(daemon_set["spec"]["template"].clone())
@@ -31,6 +39,14 @@ impl Pod {
     #[must_use]
     pub fn arguments(&self) -> Vec<&str> {
         list(&self.container()["args"]).map(text).collect()
+    }
+
+    /// The same of the container that runs first.
+    #[must_use]
+    pub fn first_arguments(&self) -> Vec<&str> {
+        list(&self.0["spec"]["initContainers"][0]["args"])
+            .map(text)
+            .collect()
     }
 
     /// The only capabilities that it has, such as `net_admin`.

@@ -27,6 +27,8 @@ global:
     metricsFrom: []
     # The loopback port for probes, metrics and the page.
     localPort: 9477
+    # Before `helm uninstall`: each pod runs `neighsteer cleanup`, and is ready once its node has nothing of neighsteer.
+    remove: false
 
 monitoring:
   # Needs the custom resources of the Prometheus operator.

@@ -1,4 +1,4 @@
-//! An agent in a pod of the chart, where the host lacks one of the folders that the pod mounts.
+//! Pods of the chart: where the host lacks one of the folders that they mount, and those that take neighsteer off.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +9,7 @@ use std::{
 
 use neighsteer_tests::{
     chart::Pod,
-    lab::{AgentProcess, binary},
+    lab::{AgentProcess, Daemon, binary},
 };
 
 use crate::{
@@ -45,7 +45,12 @@ fn run_directory(rig: &Rig) -> PathBuf {
 
 /// An agent in a pod that lacks a folder of the host.
 fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
-    let pod = Pod::of_the_chart();
+    let arguments = [&["agent"], &STEER[..], flags].concat();
+    in_pod(rig, &Pod::of_the_chart(), missing, &arguments)
+}
+
+/// `neighsteer` in such a pod.
+fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProcess {
     let (switch, state) = (run_directory(rig), rig.lab.state_directory());
     let mut command = rig.lab.node_netns().command("unshare");
     command.args(["--mount", "sh", "-euc", POD, "sh"]);
@@ -64,9 +69,7 @@ fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
         .args(["--", "setpriv", "--inh-caps=-all"])
         .arg(format!("--bounding-set=-all,+{granted}"))
         .arg(binary().unwrap())
-        .arg("agent")
-        .args(STEER)
-        .args(flags)
+        .args(arguments)
         .args(["--ovn-nb", "unix:/var/run/ovn/nb.sock"])
         .args(["--ovn-sb", "unix:/var/run/ovn/sb.sock"]);
     rig.lab.start_agent(command).unwrap()
@@ -105,4 +108,39 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
     let log = agent.log();
     assert!(log.contains("has removed /var/run/openvswitch"), "{log}");
     assert_eq!(rig.our_flows().len(), rig.flows());
+}
+
+#[test]
+fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
+    let rig = Rig::start(1, &[]);
+    let mut agent = rig.steering_agent();
+    let has_entry = || {
+        let entries = rig.lab.appctl(Daemon::Vswitchd, &["fdb/show", "br-ex"]);
+        entries.unwrap().contains("static")
+    };
+    assert!(has_entry());
+    assert!(agent.terminate(PATIENCE).unwrap().success());
+    let pod = Pod::that_removes();
+    let file = rig.lab.directory().join("config.toml");
+    fs::write(&file, pod.settings()).unwrap();
+    let file = file.display().to_string();
+    let start = |arguments: Vec<&str>| {
+        let [command, flag, _] = arguments[..] else {
+            panic!("{arguments:?}")
+        };
+        in_pod(&rig, &pod, "none", &[command, flag, &file])
+    };
+    let mut cleanup = start(pod.first_arguments());
+    assert!(
+        cleanup.wait(PATIENCE).unwrap().success(),
+        "{}",
+        cleanup.log()
+    );
+    let _agent = start(pod.arguments());
+    rig.wait_for_status("an agent that is ready", |status| {
+        (status["settled"] == true).then_some(())
+    });
+    assert_eq!(rig.our_flows(), Vec::<String>::new());
+    assert!(!has_entry());
+    assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
 }

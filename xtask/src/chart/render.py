@@ -57,6 +57,7 @@ def main(folder, to):
     if problems:
         sys.exit(json.dumps(problems, indent=1))
     profiles = {name: values_from_yaml(pathlib.Path(folder, file).read_text()) for name, file in PROFILES.items()}
+    profiles["remove"] = merged(profiles["steer"], {"global": {"neighsteer": {"remove": True}}})
     for name, values in (profiles | OTHERS).items():
         # Whoever applies one of these keeps the agents as they are.
         part = f"/{name}.yaml" if name in OTHERS else ""

@@ -9,6 +9,10 @@
 {{- /* There is no Open vSwitch to steer, and no router that needs the nodes. */}}
 {{- $settings = omit $settings "nodes" "node-bindings" "enable-network-segmentation" "disable-udn-arp-ndp-flood" }}
 {{- end }}
+{{- if $shared.remove }}
+{{- /* After `cleanup`, an agent that adds nothing keeps the pod ready. */}}
+{{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "disable-udn-arp-ndp-flood" "tag") (dict "datapath" "none") }}
+{{- end }}
 # Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
 apiVersion: apps/v1
 kind: DaemonSet
@@ -65,19 +69,21 @@ spec:
       tolerations:
         - operator: Exists
       terminationGracePeriodSeconds: 10
-      containers:
-        - name: agent
-          image: {{ $shared.image.repository }}:{{ $shared.image.tag | default .Chart.AppVersion }}
+      {{- range $command := ternary (list "cleanup" "agent") (list "agent") $shared.remove }}
+      {{ eq $command "agent" | ternary "containers" "initContainers" }}:
+        - name: {{ $command }}
+          image: {{ $shared.image.repository }}:{{ $shared.image.tag | default $.Chart.AppVersion }}
           imagePullPolicy: {{ $shared.image.pullPolicy }}
-          args: ["agent", "--config", "/etc/neighsteer/config.toml"]
+          args: ["{{ $command }}", "--config", "/etc/neighsteer/config.toml"]
           env:
             - name: NEIGHSTEER_NODE_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+          {{- if eq $command "agent" }}
           # It fails only where the agent hangs, not where the agent has found something.
           startupProbe:
-            # The databases of a node that starts may come late.
+            # On a full disk, the agent waits for room before it listens.
             httpGet: { host: 127.0.0.1, port: {{ $shared.localPort }}, path: /healthz }
             periodSeconds: 5
             failureThreshold: 720
@@ -93,6 +99,7 @@ spec:
             httpGet: { host: 127.0.0.1, port: {{ $shared.localPort }}, path: /readyz }
             periodSeconds: 10
             timeoutSeconds: 5
+          {{- end }}
           securityContext:
             # The sockets of the databases and of the switch belong to root, or see addedCapabilities.
             runAsUser: 0
@@ -109,11 +116,11 @@ spec:
               # To load and attach the eBPF programs, and to pass the verifier's rules for packet pointers.
               add: {{ concat (list "BPF" "NET_ADMIN" "PERFMON") $shared.addedCapabilities | toJson }}
           resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+            {{- toYaml $.Values.resources | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - { name: settings, mountPath: /etc/neighsteer, readOnly: true }
-            {{- if ne .Values.mode "dpu-host" }}
+            {{- if ne $.Values.mode "dpu-host" }}
             - { name: openvswitch, mountPath: /var/run/openvswitch }
             # OVN-Kubernetes keeps the databases' sockets of a node's zone in the same folder.
             - { name: openvswitch, mountPath: /var/run/ovn }
@@ -121,6 +128,7 @@ spec:
             # The pod also sees a bpf file system that the node mounts later.
             - { name: bpf, mountPath: /sys/fs/bpf, mountPropagation: HostToContainer }
             - { name: state, mountPath: /run/neighsteer }
+      {{- end }}
       volumes:
         - name: settings
           downwardAPI:
