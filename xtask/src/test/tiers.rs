@@ -26,7 +26,12 @@ pub(crate) enum Tier {
 const LAB_PREFIXES: [&str; 4] = ["lab_", "ovs_", "ovsdb_", "openflow_"];
 
 /// Files whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
-const WAITING: [&str; 2] = ["--test=lab_neighbours", "--test=lab_nodes"];
+/// The last one follows them, so that both halves end at the same time.
+const WAITING: [&str; 3] = [
+    "--test=lab_neighbours",
+    "--test=lab_nodes",
+    "--test=ovsdb_faults",
+];
 
 impl Tier {
     pub(super) const ALL: [Self; 6] = [
