@@ -196,6 +196,9 @@ fn missed(run: &Run) -> Vec<String> {
         {
             miss(format!("the agent answers in {:.1} ms", share.median_ms));
         }
+        if cell.first_known.as_ref().map(|it| it.count) > cell.share.as_ref().map(|it| it.count) {
+            miss("the agent has answered some questions late or not at all".to_owned());
+        }
         let quiet = |it: &&Cell| it.way == *way && it.meanwhile == Meanwhile::Nothing;
         if meanwhile.is_scan() {
             let quiet = run.cells.iter().find(quiet);
