@@ -11,7 +11,7 @@
 {{- end }}
 {{- if $shared.remove }}
 {{- /* After `cleanup`, an agent that adds nothing keeps the pod ready. */}}
-{{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "disable-udn-arp-ndp-flood" "tag") (dict "datapath" "none") }}
+{{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "disable-udn-arp-ndp-flood" "flows" "tag") (dict "datapath" "none") }}
 {{- end }}
 # Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
 apiVersion: apps/v1
@@ -69,7 +69,7 @@ spec:
       tolerations:
         - operator: Exists
       terminationGracePeriodSeconds: 10
-      {{- range $command := ternary (list "cleanup" "agent") (list "agent") $shared.remove }}
+      {{- range $command := ternary (list "cleanup" "agent") (list "agent") (default false $shared.remove) }}
       {{ eq $command "agent" | ternary "containers" "initContainers" }}:
         - name: {{ $command }}
           image: {{ $shared.image.repository }}:{{ $shared.image.tag | default $.Chart.AppVersion }}
