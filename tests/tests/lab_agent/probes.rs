@@ -45,6 +45,8 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
     agent
         .wait_for_log("until a bridge has an uplink", PATIENCE)
         .unwrap();
+    wait_for_answer(&rig, "/status", "200");
+    wait_for_answer(&rig, "/readyz", "503");
     vsctl(&format!(
         "set bridge br-ex external_ids:bridge-uplink={uplink}"
     ));
@@ -75,20 +77,28 @@ fn a_probe_does_not_wait_for_connections_that_ask_nothing() {
         stream.set_nonblocking(true).unwrap();
         stream
     };
-    // A machine that stalls may end them all by their time.
-    wait_until(PATIENCE, "an answer while they are open", || {
-        let idle = rig
-            .lab
-            .node_netns()
-            .enter(|| (0..96).map(connect).collect());
-        let idle: Vec<TcpStream> = idle.unwrap();
-        wait_for_answer(&rig, "/healthz", "200");
-        let is_open = |it: &&TcpStream| {
-            it.peek(&mut [0])
-                .is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
-        };
-        let open = idle.iter().filter(is_open).count();
-        (open == idle.len()).then_some(()).ok_or(open)
-    })
+    let is_open = |it: &TcpStream| {
+        let peeked = it.peek(&mut [0]);
+        peeked.is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
+    };
+    // The agent keeps 128, the probe's among them. A machine that stalls may end more by their time.
+    wait_until(
+        PATIENCE,
+        "an answer, and the end of the oldest only",
+        || {
+            let idle = rig
+                .lab
+                .node_netns()
+                .enter(|| (0..150).map(connect).collect());
+            let idle: Vec<TcpStream> = idle.unwrap();
+            let answer = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
+            assert!(answer.contains("200 OK"), "{answer}");
+            let ended = idle.iter().take_while(|it| !is_open(it)).count();
+            let open = idle.iter().filter(|it| is_open(it)).count();
+            ((ended, open) == (23, 127))
+                .then_some(())
+                .ok_or(format!("{ended} ended, {open} open"))
+        },
+    )
     .unwrap();
 }

@@ -233,12 +233,14 @@ impl Control {
         call.context("the control socket's task has ended")
     }
 
-    /// Tells clients that the agent still waits for its databases, until no more clients can come.
+    /// Tells clients that the agent is still starting, until no more clients can come.
     pub(super) async fn put_off(&mut self) -> anyhow::Error {
         loop {
             match self.next().await {
                 Ok(call) => call.answer(|_| {
-                    anyhow::bail!("it is starting, and waits for a database (its log says which)")
+                    anyhow::bail!(
+                        "it is starting, and waits for a database or for the kernel (see its log)"
+                    )
                 }),
                 Err(error) => return error,
             }

@@ -84,35 +84,37 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let mut host = Host::start(node)?;
     let _http = http::start(&config, &control.caller());
     service::ready();
-    let connect = Databases::connect(&config.connection, minds_static_rows);
-    let (databases, batches) = tokio::select! {
-        connected = connect => connected?,
+    let switch = Switch::new(ovs_run_directory);
+    let start = async {
+        let (databases, batches) =
+            Databases::connect(&config.connection, minds_static_rows).await?;
+        if minds_static_rows && recorded.is_empty() {
+            nodes::remember_orphans(&config.connection, &state).await;
+        }
+        let mut model = Model::default();
+        model.remember(state.sources());
+        for batch in batches {
+            model.apply(&batch.changes);
+        }
+        host::rebuild(&mut model, host.as_mut());
+        if let Err(error) = model.check_bridges() {
+            tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
+        }
+        refuse_managed(&model, &config, &switch).await?;
+        warn_of_drops_in_vain(&model, &config);
+        let mut attachments = Attachments::new(&config);
+        attachments.want(model.topology());
+        attachments.attach_first().await;
+        anyhow::Ok((databases, model, attachments))
+    };
+    // Probes and signals are answered meanwhile.
+    let (databases, model, attachments) = tokio::select! {
+        started = start => started?,
         () = &mut shutdown => return Ok(()),
         error = control.put_off() => return Err(error),
     };
-    if minds_static_rows && recorded.is_empty() {
-        nodes::remember_orphans(&config.connection, &state).await;
-    }
-    let mut model = Model::default();
-    model.remember(state.sources());
-    for batch in &batches {
-        model.apply(&batch.changes);
-    }
-    host::rebuild(&mut model, host.as_mut());
-    if let Err(error) = model.check_bridges() {
-        tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
-    }
-    let switch = Switch::new(ovs_run_directory);
-    let questions = Questions::new(&switch);
-    refuse_managed(&model, &config, &switch).await?;
-    warn_of_drops_in_vain(&model, &config);
-    let mut attachments = Attachments::new(&config);
-    attachments.want(model.topology());
-    tokio::select! {
-        () = attachments.attach_first() => {}
-        () = &mut shutdown => return Ok(()),
-    }
 
+    let questions = Questions::new(&switch);
     let wanted = desired_of(&model, &config, state.paused());
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
     let (statuses, steering) = watch::channel(Statuses::new());

@@ -263,6 +263,11 @@ fn not_ready(status: &Value) -> Option<String> {
     if let Some((name, _)) = lost.next() {
         return Some(format!("database {name} is disconnected"));
     }
+    if let (None, Some(skipped)) = (status["groups"].get(0), status["skipped"].get(0)) {
+        let [object, reason] =
+            ["object", "reason"].map(|key| skipped[key].as_str().unwrap_or_default());
+        return Some(format!("all bridges are left out; {object}: {reason}"));
+    }
     (status["settled"] == false).then(|| "a bridge has not converged".to_owned())
 }
 

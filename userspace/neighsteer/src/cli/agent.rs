@@ -297,12 +297,12 @@ pub(super) async fn run(args: &AgentArgs, output: &mut Output<'_>) -> anyhow::Re
     let reload = async {
         loop {
             hangup.recv().await;
-            let Err(error) = async { dry_run::check(&settings_now()?).await }.await else {
+            let Err(error) = check_settings().await else {
                 tracing::info!("beginning anew with the settings as they are now");
                 return begins_anew.set(true);
             };
             let error = agent::chain(&*error);
-            tracing::error!(%error, "the settings have a fault; going on with the former ones");
+            tracing::error!(%error, "no agent would start with the settings now; going on with the former ones");
         }
     };
     let stop = async {
@@ -350,6 +350,13 @@ fn after_hang() -> anyhow::Result<impl FnOnce() + Send> {
         let _left_to_the_service_manager = this_command().env(HUNG, "1").exec();
         std::process::abort()
     })
+}
+
+/// Fails where an agent with this command line would not start now.
+async fn check_settings() -> anyhow::Result<()> {
+    dry_run::check(&settings_now()?).await?;
+    // That may have taken seconds, and the new agent reads the file again.
+    settings_now().map(drop)
 }
 
 /// The configuration that an agent with this command line would have now.

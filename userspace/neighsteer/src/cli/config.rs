@@ -88,7 +88,7 @@ pub(super) fn variable(
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else {
         return None;
     };
-    let flag = flag.split(' ').next()?;
+    let flag = flag.split([' ', '[']).next()?;
     let is_it = |it: &OsString| it.to_string_lossy().split('=').next() == Some(flag);
     if arguments.iter().any(is_it) {
         return None;
