@@ -31,12 +31,10 @@ fn wait_for_answer(rig: &Rig, path: &str, code: &str) {
 fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() {
     let rig = Rig::start(1, &[]);
     let vsctl = |line: &str| drop(rig.lab.vsctl(line.split(' ')).unwrap());
-    vsctl("remove open . external_ids system-id");
+    vsctl("set open . external_ids:system-id=\"\"");
     vsctl("set bridge br-ex external_ids:bridge-uplink=none");
     let mut agent = rig.agent(&[&STEER[..], &["--http", HTTP]].concat());
-    agent
-        .wait_for_log("for external_ids:system-id", PATIENCE)
-        .unwrap();
+    agent.wait_for_log("for a chassis", PATIENCE).unwrap();
     wait_for_answer(&rig, "/healthz", "200");
     wait_for_answer(&rig, "/readyz", "503");
 
@@ -52,6 +50,11 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
     ));
     steers_and_mirrors(&rig, "172.18.7.7");
     wait_for_answer(&rig, "/readyz", "200");
+
+    // Its service manager starts one for the new chassis.
+    vsctl("set open . external_ids:system-id=another");
+    assert!(!agent.wait(PATIENCE).unwrap().success());
+    assert!(agent.log().contains("is another now"), "{}", agent.log());
 }
 
 #[test]

@@ -2,7 +2,10 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 
 use super::config::{Connection, in_both_folders};
 pub use crate::{
@@ -19,6 +22,9 @@ use crate::{
 
 /// What the agent monitors of a database, bindings aside.
 pub use crate::rows::monitored as request;
+
+/// A start that takes longer watches whether the Open_vSwitch row changes meanwhile.
+const SLOW_START: Duration = Duration::from_secs(1);
 
 /// Why the databases could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +55,9 @@ pub enum DatabaseError {
         /// The key that is missing.
         key: &'static str,
     },
+    /// Monitors and locks are those of another chassis.
+    #[error("external_ids:system-id of the Open_vSwitch row is {0} now: start the agent again")]
+    OtherChassis(Arc<str>),
     /// `ovn-remote` is not a remote.
     #[error("external_ids:ovn-remote of the Open_vSwitch row; give --ovn-sb instead")]
     OvnRemote {
@@ -100,6 +109,12 @@ impl Followed {
             task: tokio::spawn(driver.run()),
             remotes,
         }
+    }
+
+    fn open_vswitch(connection: &Connection) -> Self {
+        let database = Database::OpenVSwitch;
+        let (remotes, tls) = (connection.ovs.clone(), connection.tls.as_ref());
+        Self::start(database, remotes, request(database, ""), tls, false)
     }
 
     /// Looks for the database elsewhere from now on.
@@ -176,17 +191,6 @@ impl Followed {
         }
     }
 
-    /// Waits until the Open_vSwitch row is that of a chassis. On a new node, OVN's start-up makes it one.
-    async fn until_chassis(&mut self, connection: &Connection) -> Result<(), DatabaseError> {
-        loop {
-            if let Event::Synced(batch) | Event::Changes(batch) = self.next().await?
-                && missing_key(&batch, connection).is_none()
-            {
-                return Ok(());
-            }
-        }
-    }
-
     fn remotes(&self) -> String {
         self.remotes
             .iter()
@@ -202,12 +206,27 @@ impl Drop for Followed {
     }
 }
 
-/// A key of the Open_vSwitch row's `external_ids` that is needed, and not in these changes.
-fn missing_key(batch: &Batch, connection: &Connection) -> Option<&'static str> {
-    let ids = external_ids(&batch.changes).unwrap_or_default();
-    let remote = connection.southbound.is_none().then_some("ovn-remote");
-    let mut keys = ["system-id"].into_iter().chain(remote);
-    keys.find(|key| !ids.contains_key(*key))
+/// `system-id` and `ovn-remote`, where these changes have the Open_vSwitch row. An empty one is not set.
+fn chassis_ids(changes: &[Change]) -> Option<[Option<Arc<str>>; 2]> {
+    let ids = external_ids(changes)?;
+    let id = |key: &str| ids.get(key).filter(|it| !it.is_empty()).cloned();
+    Some(["system-id", "ovn-remote"].map(id))
+}
+
+/// Waits until they are others. On a new node, OVN's start-up sets them.
+async fn other_ids(
+    connection: &Connection,
+    ids: [Option<Arc<str>>; 2],
+) -> Result<(), DatabaseError> {
+    sleep(SLOW_START).await;
+    let mut ovs = Followed::open_vswitch(connection);
+    loop {
+        if let Event::Synced(batch) | Event::Changes(batch) = ovs.next().await?
+            && chassis_ids(&batch.changes).is_some_and(|now| now != ids)
+        {
+            return Ok(());
+        }
+    }
 }
 
 fn is_final(error: &SessionError, is_awaited: bool) -> bool {
@@ -251,7 +270,27 @@ impl Databases {
         connection: &Connection,
         writes_static_rows: bool,
     ) -> Result<(Self, [Batch; 3]), DatabaseError> {
-        Self::start(connection, writes_static_rows, true).await
+        let patience = connection.startup_timeout;
+        loop {
+            let mut ovs = Followed::open_vswitch(connection);
+            let batch = ovs.first_snapshot(patience, true).await?;
+            let ids = chassis_ids(&batch.changes).unwrap_or_default();
+            let started = async {
+                let started = Self::start(connection, (ovs, batch), writes_static_rows, true).await;
+                if let Err(
+                    error @ (DatabaseError::NoChassis { .. } | DatabaseError::OvnRemote { .. }),
+                ) = &started
+                {
+                    tracing::warn!(error = %super::chain(error), "waiting up to {patience:?} for a chassis");
+                    sleep(patience).await;
+                }
+                started
+            };
+            tokio::select! {
+                started = started => return started,
+                changed = other_ids(connection, ids) => changed?,
+            }
+        }
     }
 
     /// The same for a command that only reads: it takes any member of a cluster, and does not wait for a
@@ -262,41 +301,29 @@ impl Databases {
     pub async fn connect_to_read(
         connection: &Connection,
     ) -> Result<(Self, [Batch; 3]), DatabaseError> {
-        Self::start(connection, false, false).await
+        let mut ovs = Followed::open_vswitch(connection);
+        let batch = ovs
+            .first_snapshot(connection.startup_timeout, false)
+            .await?;
+        Self::start(connection, (ovs, batch), false, false).await
     }
 
     async fn start(
         connection: &Connection,
+        (ovs, ovs_batch): (Followed, Batch),
         writes_static_rows: bool,
         mirrors: bool,
     ) -> Result<(Self, [Batch; 3]), DatabaseError> {
         let patience = connection.startup_timeout;
         let directory = &connection.ovs_run_directory;
         let tls = connection.tls.as_ref();
-        let follow_ovs = || {
-            let request = request(Database::OpenVSwitch, "");
-            let remotes = connection.ovs.clone();
-            Followed::start(Database::OpenVSwitch, remotes, request, tls, false)
-        };
-        let mut ovs = follow_ovs();
-        let mut ovs_batch = ovs.first_snapshot(patience, mirrors).await?;
-        if mirrors && let Some(key) = missing_key(&ovs_batch, connection) {
-            tracing::warn!(
-                "waiting up to {patience:?} for external_ids:{key} of the Open_vSwitch row"
-            );
-            let waited = timeout(patience, ovs.until_chassis(connection)).await;
-            waited.unwrap_or(Ok(()))?;
-            // A new snapshot has all changes meanwhile.
-            ovs = follow_ovs();
-            ovs_batch = ovs.first_snapshot(patience, mirrors).await?;
-        }
-        let ids = external_ids(&ovs_batch.changes).unwrap_or_default();
-        let id = |key| ids.get(key).ok_or(DatabaseError::NoChassis { key });
-        let chassis = id("system-id")?;
+        let [chassis, remote] = chassis_ids(&ovs_batch.changes).unwrap_or_default();
+        let missing = |key| DatabaseError::NoChassis { key };
+        let chassis = &*chassis.ok_or(missing("system-id"))?;
         let remotes = match &connection.southbound {
             Some(remotes) => remotes.clone(),
             None => {
-                let remotes = Remote::parse_list(id("ovn-remote")?)
+                let remotes = Remote::parse_list(&remote.ok_or(missing("ovn-remote"))?)
                     .map_err(|source| DatabaseError::OvnRemote { source })?;
                 in_both_folders(remotes, directory)
             }
@@ -363,13 +390,22 @@ impl Databases {
     /// The next event of any of them. Cancel-safe.
     ///
     /// # Errors
-    /// Where a task behind one has ended.
+    /// Where a task behind one has ended, or the node has become another chassis.
     pub async fn next(&mut self) -> Result<(Database, Event), DatabaseError> {
         tokio::select! {
             // Bindings first: a packet may be waiting for one.
             biased;
             event = self.southbound.next() => Ok((Database::Southbound, event?)),
-            event = self.ovs.next() => Ok((Database::OpenVSwitch, event?)),
+            event = self.ovs.next() => {
+                let event = event?;
+                if let Event::Synced(batch) | Event::Changes(batch) = &event
+                    && let Some([Some(chassis), _]) = chassis_ids(&batch.changes)
+                    && *chassis != self.chassis
+                {
+                    return Err(DatabaseError::OtherChassis(chassis));
+                }
+                Ok((Database::OpenVSwitch, event))
+            }
             event = self.northbound.next() => Ok((Database::Northbound, event?)),
         }
     }
