@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use neighsteer_tests::lab::{AgentProcess, binary};
+use neighsteer_tests::lab::{AgentProcess, binary, wait_until};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -91,4 +91,18 @@ fn config_show_says_where_each_setting_comes_from() {
     let file = file.display().to_string();
     assert_eq!(setting("disable-udn-arp-ndp-flood"), ["true", &*file]);
     assert_eq!(setting("mirror-rows"), ["40", "default"]);
+}
+
+#[test]
+fn signals_during_a_reload_are_neither_lost_nor_deadly() {
+    let rig = Rig::start(1, &[]);
+    let mut agent = rig.steering_agent();
+    wait_until(PATIENCE, "three reloads", || {
+        hang_up(&agent);
+        assert_eq!(agent.try_wait().unwrap(), None);
+        let reloads = agent.log().matches("beginning anew").count();
+        (reloads >= 3).then_some(()).ok_or(reloads)
+    })
+    .unwrap();
+    assert!(agent.terminate(PATIENCE).unwrap().success());
 }

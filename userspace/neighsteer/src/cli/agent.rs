@@ -1,27 +1,18 @@
 //! `neighsteer agent`: the daemon, or with `--dry-run` what it would write.
 
 mod dry_run;
+mod process;
 
 use std::{
-    cell::Cell,
-    env,
     net::{IpAddr, SocketAddr},
-    os::unix::process::CommandExt as _,
-    process::Command,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
     time::Duration,
 };
 
-use anyhow::Context as _;
 use clap::{
-    Arg, ArgAction, FromArgMatches as _,
+    Arg, ArgAction,
     builder::{BoolishValueParser, RangedU64ValueParser as Ranged},
 };
 use neighsteer_common::Validate;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
     connection::{ConnectionArgs, StateArgs},
@@ -30,7 +21,7 @@ use super::{
     policy::{self, BpffsArgs},
 };
 use crate::{
-    agent::{self, AgentConfig, MirrorTo, NodeConfig},
+    agent::{AgentConfig, MirrorTo, NodeConfig},
     datapath::Hook,
     mirror::{Limits, Settings},
     plan::{GateError, Gates, Install},
@@ -281,90 +272,11 @@ impl AgentSettings {
     }
 }
 
-/// Set for an agent that takes the place of one that hung.
-const HUNG: &str = "_NEIGHSTEER_HUNG";
-
-/// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it begins anew with the settings as they are then, unless they
-/// have a fault. It also begins anew where it hangs.
+/// Runs the daemon, or says what it would write.
 pub(super) async fn run(args: &AgentArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let config = args.settings.config()?;
-    if args.dry_run {
-        return dry_run::dry_run(&config, output).await;
-    }
-    let ended = super::ended()?;
-    let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
-    let begins_anew = Cell::new(false);
-    let reload = async {
-        loop {
-            hangup.recv().await;
-            let Err(error) = check_settings().await else {
-                tracing::info!("beginning anew with the settings as they are now");
-                return begins_anew.set(true);
-            };
-            let error = agent::chain(&*error);
-            tracing::error!(%error, "no agent would start with the settings now; going on with the former ones");
-        }
-    };
-    let stop = async {
-        tokio::select! {
-            () = ended => {}
-            () = reload => {}
-            never = super::log::tell_of_losses() => match never {},
-        }
-    };
-    let follows_hang = env::var_os(HUNG).is_some();
-    let agent = async {
-        if follows_hang {
-            tracing::warn!("the agent hung, and has begun anew");
-        }
-        agent::run(config, stop).await
-    };
-    let watched = agent::watchdog::watched(agent, follows_hang, after_hang()?);
-    watched.await.context("the watchdog does not run")??;
-    if begins_anew.get() {
-        return Err(this_command().env_remove(HUNG).exec()).context("cannot begin anew");
-    }
-    Ok(Finding::Clean)
-}
-
-/// The command of this process. After `exec` it has nothing of this process but its number. The datapath goes on.
-fn this_command() -> Command {
-    let mut arguments = super::config::arguments().into_iter();
-    let mut command = Command::new(arguments.next().unwrap_or_default());
-    command.args(arguments);
-    command
-}
-
-/// What an agent does that hangs: it begins anew, unless it was told to end. It logs nothing, since the thread that hangs
-/// may hold the log.
-fn after_hang() -> anyhow::Result<impl FnOnce() + Send> {
-    let is_ending = Arc::new(AtomicBool::new(false));
-    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
-        signal_hook::flag::register(kind.as_raw_value(), Arc::clone(&is_ending))
-            .context("cannot catch SIGTERM and SIGINT")?;
-    }
-    Ok(move || {
-        if is_ending.load(Ordering::SeqCst) {
-            signal_hook::low_level::exit(0);
-        }
-        let _left_to_the_service_manager = this_command().env(HUNG, "1").exec();
-        std::process::abort()
-    })
-}
-
-/// Fails where an agent with this command line would not start now.
-async fn check_settings() -> anyhow::Result<()> {
-    dry_run::check(&settings_now()?).await?;
-    // That may have taken seconds, and the new agent reads the file again.
-    settings_now().map(drop)
-}
-
-/// The configuration that an agent with this command line would have now.
-fn settings_now() -> anyhow::Result<AgentConfig> {
-    let arguments = super::config::arguments();
-    let matches = super::config::command(&arguments)?.try_get_matches_from(&arguments)?;
-    match super::Cli::from_arg_matches(&matches)?.command {
-        super::Command::Agent(args) => args.settings.config(),
-        _ => anyhow::bail!("this is no agent"),
+    match args.dry_run {
+        true => dry_run::dry_run(&config, output).await,
+        false => process::run(config).await.map(|()| Finding::Clean),
     }
 }
