@@ -15,7 +15,7 @@ use crate::{
     mirror::{Recipients, Settings},
     ovsdb::{Remote, TlsFiles},
     plan::{Gates, Install},
-    sources::SourceConfig,
+    sources::{self, SourceConfig, SourceError},
     statics::{self, Strategy},
     topology::Prefix,
 };
@@ -96,6 +96,20 @@ pub struct NodeConfig {
     pub settings: statics::Settings,
     /// Whether static rows of ours stay while the gate is off.
     pub keep_rows: bool,
+}
+
+impl NodeConfig {
+    /// Tries the configuration of the source of nodes, and asks it nothing. Must be called on a tokio runtime.
+    ///
+    /// # Errors
+    /// Where it cannot work.
+    pub fn check(&self) -> Result<(), SourceError> {
+        self.source
+            .clone()
+            .map(sources::start)
+            .transpose()
+            .map(drop)
+    }
 }
 
 impl Default for NodeConfig {

@@ -69,6 +69,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     if node.mode == NodeMode::DpuHost {
         return observing::run(config, shutdown).await;
     }
+    config.nodes.check()?;
     tokio::pin!(shutdown);
     let ovs_run_directory = &config.connection.ovs_run_directory;
     let mut control = tokio::select! {

@@ -15,7 +15,6 @@ use crate::{
     },
     mirror::{BindingRow, GroupMembers, Limits, Mirror, Now, RowOperation, RowWrite, Settings},
     openflow::Switch,
-    sources,
     topology::Skipped,
 };
 
@@ -78,14 +77,7 @@ pub(super) async fn check(config: &AgentConfig) -> anyhow::Result<()> {
     if config.connection.host.mode == NodeMode::DpuHost {
         return agent::observed_interfaces(&config.connection.host).map(drop);
     }
-    drop(
-        config
-            .nodes
-            .source
-            .clone()
-            .map(sources::start)
-            .transpose()?,
-    );
+    config.nodes.check()?;
     let model = live::model(&config.connection).await?;
     let switch = Switch::new(&config.connection.ovs_run_directory);
     Ok(agent::converge::refuse_managed(&model, config, &switch).await?)
