@@ -199,7 +199,7 @@ fn choose(id: Option<&str>) -> Result<String, LabError> {
         (None, [only]) => Ok(only.clone()),
         (None, []) => Err(LabError::Choice("no lab is up".to_owned())),
         (None, several) => Err(LabError::Choice(format!(
-            "which lab? {} are up",
+            "which lab? {} are up: name one, as in `lab shell --id ID` or `lab down ID`",
             several.join(", ")
         ))),
     }

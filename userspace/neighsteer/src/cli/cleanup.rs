@@ -240,6 +240,15 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
 }
 
 fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
+    let (deleted, kept) = (report.static_bindings_deleted, report.static_bindings_kept);
+    let limits = report.limits_deleted;
+    let changes = report.bridges.len() + report.detached.len() + deleted + kept + limits;
+    if report.dry_run && changes > 0 {
+        writeln!(
+            output,
+            "--dry-run has changed nothing; without it, this would be done:"
+        )?;
+    }
     for BridgeReport {
         bridge,
         flows_deleted,
@@ -256,7 +265,6 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
     for interface in &report.detached {
         writeln!(output, "interface {interface}: detached, pins removed")?;
     }
-    let (deleted, kept) = (report.static_bindings_deleted, report.static_bindings_kept);
     if deleted > 0 {
         writeln!(output, "{deleted} static bindings deleted")?;
     }
@@ -267,7 +275,6 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
              deleted: run `neighsteer cleanup` then"
         )?;
     }
-    let limits = report.limits_deleted;
     if limits > 0 {
         writeln!(output, "scan limits deleted: {limits}")?;
     }
@@ -275,13 +282,6 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
         writeln!(
             output,
             "scan limits and static bindings were not looked for: {reason}"
-        )?;
-    }
-    let changes = report.bridges.len() + report.detached.len() + deleted + kept + limits;
-    if report.dry_run && changes > 0 {
-        writeln!(
-            output,
-            "this is what would be done: --dry-run has changed nothing"
         )?;
     }
     if changes == 0 && report.errors.is_empty() {
