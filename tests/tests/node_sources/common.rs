@@ -22,6 +22,7 @@ pub fn patience() -> Patience {
         },
         answer: Duration::from_secs(10),
         pause: Duration::from_secs(10),
+        whole: Duration::from_secs(300),
         watch: Duration::from_secs(290),
         absent: Duration::from_millis(50),
         busy: Duration::from_secs(60),

@@ -132,6 +132,52 @@ async fn a_server_that_says_nothing_is_given_up() {
 }
 
 #[tokio::test]
+async fn a_list_that_does_not_end_is_given_up() {
+    let server = serving(&["a"]).await;
+    server.fail(NODES, Verb::List, Fault::Silence);
+    let patience = Patience {
+        whole: Duration::from_secs(1),
+        ..patience()
+    };
+    let mut feed = follow_with(&server, patience);
+    has_nodes(&mut feed, &["a"]).await;
+    let error = feed.status().last_error.unwrap();
+    assert!(error.contains("has not ended within 1 s"), "{error}");
+}
+
+#[tokio::test]
+async fn a_credential_plugin_that_hangs_is_given_up() {
+    let server = serving(&["a"]).await;
+    let (path, kept) = (
+        server.kubeconfig(),
+        server.kubeconfig().with_extension("kept"),
+    );
+    std::fs::copy(&path, &kept).unwrap();
+    // It ends with the server's folder.
+    let script = format!("while [ -e {} ]; do sleep 0.1; done", kept.display());
+    let exec = serde_json::json!({"command": "/bin/sh", "args": ["-c", script], "apiVersion": "client.authentication.k8s.io/v1"});
+    let config = serde_json::json!({
+        "current-context": "a",
+        "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        "clusters": [{"name": "a", "cluster": {"server": "https://127.0.0.1:1", "insecure-skip-tls-verify": true}}],
+        "users": [{"name": "a", "user": {"exec": exec}}],
+    });
+    std::fs::write(&path, config.to_string()).unwrap();
+    let patience = Patience {
+        whole: Duration::from_secs(1),
+        ..patience()
+    };
+    let mut feed = follow_with(&server, patience);
+    says(&feed, "why", |status| {
+        let error = status.last_error.as_deref();
+        error.is_some_and(|error| error.contains("credential plugin has not ended"))
+    })
+    .await;
+    std::fs::copy(&kept, &path).unwrap();
+    has_nodes(&mut feed, &["a"]).await;
+}
+
+#[tokio::test]
 async fn a_watch_that_is_dead_is_given_up() {
     let server = serving(&["a"]).await;
     server.fail(NODES, Verb::Watch, Fault::Mute);

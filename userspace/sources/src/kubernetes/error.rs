@@ -35,6 +35,13 @@ impl Failure {
         Self::Lost(format!("the API server has sent nothing for {seconds} s"))
     }
 
+    pub(super) fn slow(what: &str, after: Duration) -> Self {
+        Self::Lost(format!(
+            "{what} has not ended within {} s",
+            after.as_secs_f32()
+        ))
+    }
+
     pub(super) fn unusable(why: impl std::fmt::Display) -> Self {
         Self::Unusable(format!(
             "the answer of the API server cannot be used: {why}"

@@ -6,13 +6,17 @@
 
 use std::{collections::BTreeMap, marker::PhantomData, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use kube::{
     api::ListParams,
     core::{ListMeta, Status},
 };
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::{spawn_blocking, yield_now},
+    time::{Instant, sleep, timeout},
+};
 
 use super::{Patience, access::Access, error::Failure, server::Server};
 use crate::{
@@ -61,6 +65,16 @@ struct List<'a> {
     metadata: ListMeta,
     #[serde(borrow)]
     items: Option<Vec<&'a RawValue>>,
+}
+
+impl List<'_> {
+    /// The metadata of a list, and each of its objects.
+    fn cut(bytes: &Bytes) -> serde_json::Result<(ListMeta, Vec<Bytes>)> {
+        let List { metadata, items } = serde_json::from_slice(bytes)?;
+        let items = items.into_iter().flatten();
+        let items = items.map(|item| bytes.slice_ref(item.get().as_bytes()));
+        Ok((metadata, items.collect()))
+    }
 }
 
 /// An event of a watch.
@@ -135,7 +149,11 @@ impl<'a, T: Object> Follower<'a, T> {
             }
         };
         match self.version.clone() {
-            None => self.list(&server).await,
+            None => {
+                let after = self.patience.whole;
+                let listed = timeout(after, self.list(&server)).await;
+                listed.map_err(|_| Failure::slow("the API server's list", after))?
+            }
             Some(version) => self.watch(&server, version).await,
         }
     }
@@ -155,15 +173,18 @@ impl<'a, T: Object> Follower<'a, T> {
         let version = loop {
             self.publisher.count(T::KIND, |status| status.lists += 1);
             let bytes = server.list(path(T::KIND), &params).await?;
-            let list: List<'_> = serde_json::from_slice(&bytes)?;
-            let version = list.metadata.resource_version.filter(|it| !it.is_empty());
+            // 5,000 nodes come as one page, and take seconds to read: other tasks go on meanwhile.
+            let page = spawn_blocking(move || List::cut(&bytes)).await;
+            let (metadata, items) = page.map_err(Failure::unusable)??;
+            let version = metadata.resource_version.filter(|it| !it.is_empty());
             let version =
                 version.ok_or_else(|| Failure::unusable("a list without resourceVersion"))?;
-            for item in list.items.into_iter().flatten() {
-                let object = serde_json::from_str(item.get()).unwrap_or_default();
+            for item in items {
+                let object = serde_json::from_slice(&item).unwrap_or_default();
                 all.extend(self.read(&object));
+                yield_now().await;
             }
-            params.continue_token = list.metadata.continue_.filter(|it| !it.is_empty());
+            params.continue_token = metadata.continue_.filter(|it| !it.is_empty());
             if params.continue_token.is_none() {
                 break version;
             }

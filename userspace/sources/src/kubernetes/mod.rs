@@ -27,6 +27,8 @@ pub struct Patience {
     pub answer: Duration,
     /// How long an answer may pause.
     pub pause: Duration,
+    /// How long a credential plugin may take, or a list with all its pages.
+    pub whole: Duration,
     /// How long a watch lasts, in whole seconds, less up to a fifth by chance; 290 at most. A silent
     /// connection is given up after that and [`Patience::pause`].
     pub watch: Duration,
@@ -47,6 +49,7 @@ impl Default for Patience {
             },
             answer: Duration::from_secs(30),
             pause: Duration::from_secs(30),
+            whole: Duration::from_secs(300),
             watch: Duration::from_secs(290),
             absent: Duration::from_secs(180),
             busy: Duration::from_secs(60),

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use serde_json::json;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::{Patience, access::Access, error::Failure, server::Server};
 
@@ -40,8 +40,12 @@ impl Reporter {
 
     /// Has an event written soon. Where the server does not keep up, the event is lost.
     pub fn report(&self, event: NodeEvent) {
-        if let Err(error) = self.0.try_send(event) {
-            tracing::debug!(%error, "an event about this node is lost");
+        match self.0.try_send(event) {
+            Ok(()) => {}
+            Err(TrySendError::Full(_)) => tracing::debug!("an event about this node is lost"),
+            Err(TrySendError::Closed(_)) => tracing::error!(
+                "events about this node are lost: their task has ended; restart the agent"
+            ),
         }
     }
 }

@@ -11,7 +11,7 @@ use kube::{
     core::{Request, Status},
 };
 use serde_json::Value;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
 use super::{Patience, access::Access, error::Failure};
 
@@ -21,6 +21,9 @@ const LONGEST_LIST: usize = 128 << 20;
 const LONGEST_EVENT: usize = 16 << 20;
 /// No more is read of a refusal.
 const LONGEST_STATUS: usize = 64 << 10;
+
+/// Threads that make clients. Where a credential plugin hangs, each attempt leaves one behind.
+static MAKERS: Semaphore = Semaphore::const_new(32);
 
 const BROKE_OFF: &str = "the answer of the API server broke off";
 
@@ -44,7 +47,17 @@ impl Server {
     /// Makes a client of the configuration as it is now.
     pub(super) async fn connect(access: &Access, patience: Patience) -> Result<Self, Failure> {
         let access = access.clone();
-        let made = spawn_blocking(move || access.client()).await;
+        let make = async {
+            let thread = MAKERS.acquire().await;
+            let make = move || {
+                let _thread = thread;
+                access.client()
+            };
+            spawn_blocking(make).await
+        };
+        let made = timeout(patience.whole, make).await;
+        let made =
+            made.map_err(|_| Failure::slow("the kubeconfig's credential plugin", patience.whole))?;
         let lost = |error: &dyn std::error::Error| Failure::lost("there is no client", error);
         Ok(Self {
             client: made
