@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use neighsteer::ovsdb::{
-    Backoff, ConnectError, MonitorRequest, Operation, Options, Remote, SessionError, TableRequest,
-    TransactError,
+    Backoff, ConnectError, MonitorCondition, MonitorRequest, Operation, Options, Remote,
+    SessionError, TableRequest, TransactError,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -368,4 +368,27 @@ async fn server_that_answers_echoes_and_no_transaction_is_left() {
         "{:?}",
         peer.errors
     );
+}
+
+#[tokio::test]
+async fn server_that_answers_echoes_and_no_request_for_a_lock_or_other_rows_is_left() {
+    for method in ["lock", "monitor_cond_change"] {
+        let puppet = Puppet::new().await;
+        let mut options = puppet.options();
+        options.snapshot_timeout = Duration::from_secs(2);
+        let mut peer = Peer::connect(options);
+        let ((mut strings, _), ()) =
+            tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+        let lock = (method == "lock").then(|| peer.client.lock("a").unwrap());
+        if lock.is_none() {
+            (peer
+                .client
+                .set_condition("T", MonitorCondition::AnyOf(Vec::new())))
+            .unwrap();
+        }
+        strings.request(method).await;
+        tokio::join!(strings.echo(), peer.until(|peer| !peer.errors.is_empty()));
+        let error = &*peer.errors[0];
+        assert!(matches!(error, SessionError::Unanswered { .. }), "{error}");
+    }
 }

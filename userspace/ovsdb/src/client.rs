@@ -43,7 +43,7 @@ pub struct Options {
     /// How long a connection may take to be made.
     pub connect_timeout: Duration,
     /// How long it may take until a connection is made and the rows have come over it, however busy
-    /// the server keeps it.
+    /// the server keeps it. Also until a request for other conditions or for a lock is answered.
     pub snapshot_timeout: Duration,
     /// How long a transaction may take until its answer, waiting for its turn included.
     pub transact_timeout: Duration,
@@ -58,6 +58,9 @@ pub struct Options {
     pub dedicated_writer: bool,
     /// Between rounds of attempts to connect.
     pub backoff: Backoff,
+    /// Called before each step of reading, with the bytes that this step may look at. A large message keeps the driver's
+    /// thread for seconds: by this a watchdog can tell that from a hang.
+    pub on_step: fn(usize),
 }
 
 /// Sends transactions. Cheap to clone; the driver ends when every clone and the monitor are gone.
@@ -102,6 +105,7 @@ impl Options {
             max_in_flight: 32,
             dedicated_writer: false,
             backoff: Backoff::default(),
+            on_step: |_| {},
         }
     }
 }

@@ -11,6 +11,7 @@ use tokio::{
 use super::{
     error::SessionError,
     remote::Transport,
+    steps::Steps,
     tls::TlsError,
     wire::{
         frame::Framer,
@@ -29,6 +30,7 @@ pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Transport>>,
     writer: WriteHalf<Box<dyn Transport>>,
     framer: Framer,
+    pub(crate) steps: Steps,
     input: BytesMut,
     output: BytesMut,
     /// Bytes of answers among `output`, at most.
@@ -63,6 +65,7 @@ impl Connection {
             reader,
             writer,
             framer: Framer::new(max_message_bytes),
+            steps: Steps::default(),
             input: BytesMut::new(),
             output: BytesMut::new(),
             answers: 0,
@@ -90,7 +93,9 @@ impl Connection {
     /// When the connection has ended or must.
     pub(crate) async fn next(&mut self) -> Result<Incoming, SessionError> {
         loop {
+            self.steps.begin(0);
             while let Some(frame) = self.framer.take(&mut self.input)? {
+                self.steps.begin(frame.len());
                 if let Some(message) =
                     self.sort(Incoming::parse(&frame).map_err(SessionError::Message)?)?
                 {

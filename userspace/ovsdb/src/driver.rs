@@ -15,6 +15,7 @@ use super::{
     remote::{ConnectError, Remote},
     replica::Replica,
     session::{Session, Transaction},
+    steps::Steps,
 };
 
 /// The task behind a [`super::Client`].
@@ -61,6 +62,7 @@ impl Driver {
         } = self;
         let shared = &*shared.0;
         let mut replica = Replica::default();
+        replica.cache.steps = Steps(options.on_step);
         let mut cause = None;
         let mut failures = 0;
         let mut remotes: Arc<[Remote]> = options.remotes.as_slice().into();

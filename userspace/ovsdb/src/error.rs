@@ -41,8 +41,8 @@ pub enum SessionError {
         /// For how long.
         silence: Duration,
     },
-    /// The server lives, but leaves a transaction without an answer.
-    #[error("a transaction was not answered within {} s", after.as_secs_f32())]
+    /// The server lives, but leaves a request without an answer.
+    #[error("a request was not answered within {} s", after.as_secs_f32())]
     Unanswered {
         /// For how long.
         after: Duration,

@@ -10,6 +10,7 @@ use super::{
     error::SessionError,
     remote::{ConnectError, Remote},
     served::{self, Newest, Served, concerns_server},
+    steps::Steps,
     wire::message::{Incoming, ServerError, write_params},
 };
 
@@ -34,6 +35,7 @@ impl Link {
             connection: connect(remote, options).await?,
             served: None,
         };
+        link.connection.steps = Steps(options.on_step);
         let schema = match link
             .call("get_schema", &write_params(&[served::DATABASE]))
             .await?

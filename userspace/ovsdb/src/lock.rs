@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::{pending::Shared, wire::operation::Operation};
 
@@ -158,8 +158,8 @@ pub(crate) struct HeldLocks(BTreeMap<Arc<str>, Asked>);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Asked {
-    /// The request with this id has no answer yet.
-    Pending(u64),
+    /// The request with this id, which was sent then, has no answer yet.
+    Pending(u64, Instant),
     /// It was answered; news may follow.
     Answered,
 }
@@ -181,7 +181,8 @@ impl HeldLocks {
         for name in wanted {
             if !self.0.contains_key(name) {
                 let id = request("lock", name);
-                self.0.insert(Arc::clone(name), Asked::Pending(id));
+                self.0
+                    .insert(Arc::clone(name), Asked::Pending(id, Instant::now()));
             }
         }
     }
@@ -191,9 +192,17 @@ impl HeldLocks {
         let (name, asked) = self
             .0
             .iter_mut()
-            .find(|(_, asked)| **asked == Asked::Pending(id))?;
+            .find(|(_, asked)| matches!(asked, Asked::Pending(it, _) if *it == id))?;
         *asked = Asked::Answered;
         Some(Arc::clone(name))
+    }
+
+    /// When the requests without an answer were sent.
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = Instant> {
+        self.0.values().filter_map(|asked| match asked {
+            Asked::Pending(_, sent) => Some(*sent),
+            Asked::Answered => None,
+        })
     }
 
     /// Whether news of this lock are about our last request for it.

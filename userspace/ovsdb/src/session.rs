@@ -53,8 +53,8 @@ pub(crate) struct Session<'a> {
     remotes: &'a [Remote],
     shared: &'a Shared,
     in_flight: HashMap<u64, Sent>,
-    /// The request that changes conditions, with what they will be.
-    changing: Option<(u64, Conditions)>,
+    /// The request that changes conditions, with what they will be, and when it was sent.
+    changing: Option<(u64, Conditions, Instant)>,
     /// On the connection of the transactions.
     locks: HeldLocks,
 }
@@ -113,7 +113,7 @@ impl<'a> Session<'a> {
         self.change_conditions();
         self.change_locks();
         loop {
-            let overdue = self.oldest().map(|sent| sent + self.patience());
+            let overdue = self.first_deadline();
             let room = self.in_flight.len() < self.options.max_in_flight.max(1);
             tokio::select! {
                 incoming = self.connection.next() => self.receive(incoming?)?,
@@ -122,8 +122,8 @@ impl<'a> Session<'a> {
                     Some(transaction) => self.send(transaction),
                     None => return Ok(()),
                 },
-                () = at(overdue), if overdue.is_some() => {
-                    let after = self.patience();
+                () = at(overdue.map(|(deadline, _)| deadline)) => {
+                    let after = overdue.unzip().1.unwrap_or_default();
                     return Err(SessionError::Unanswered { after });
                 }
                 () = self.shared.wishes_changed() => {
@@ -137,15 +137,17 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// When the oldest transaction without an answer was sent.
-    fn oldest(&self) -> Option<Instant> {
-        self.in_flight.values().map(|sent| sent.at).min()
-    }
-
-    /// For how long a server may leave a transaction unanswered. Its caller has given up
-    /// long before; what is left is its place among those in flight.
-    fn patience(&self) -> Duration {
-        self.options.transact_timeout.saturating_mul(2)
+    /// When the first request without an answer is overdue, and how long it has waited by then.
+    fn first_deadline(&self) -> Option<(Instant, Duration)> {
+        // A transaction's caller has given up long before; what is left is its place among those in flight.
+        let patience = self.options.transact_timeout.saturating_mul(2);
+        let transactions = self.in_flight.values().map(|sent| (sent.at, patience));
+        let changing = self.changing.as_ref().map(|(.., sent)| *sent);
+        let others = self.locks.unanswered().chain(changing);
+        let others = others.map(|sent| (sent, self.options.snapshot_timeout));
+        let all = transactions.chain(others);
+        all.map(|(sent, patience)| (sent + patience, patience))
+            .min()
     }
 
     fn send(&mut self, transaction: Transaction) {
@@ -285,7 +287,8 @@ impl<'a> Session<'a> {
         id: u64,
         result: Result<Bytes, ServerError>,
     ) -> Result<(), SessionError> {
-        let Some((_, conditions)) = self.changing.take_if(|(changing, _)| *changing == id) else {
+        let Some((_, conditions, _)) = self.changing.take_if(|(changing, ..)| *changing == id)
+        else {
             tracing::debug!(id, "reply to nothing that was asked");
             return Ok(());
         };
@@ -322,7 +325,7 @@ impl<'a> Session<'a> {
         }
         let params = write_params(&(MONITOR, MONITOR, changes));
         let id = self.connection.request("monitor_cond_change", &params);
-        self.changing = Some((id, wanted));
+        self.changing = Some((id, wanted, Instant::now()));
     }
 
     fn in_force(&mut self, conditions: Conditions) {

@@ -1,6 +1,6 @@
 //! Keys and certificates out of PEM files.
 
-use std::path::Path;
+use std::{fs, io, path::Path};
 
 use tokio_rustls::rustls::{
     RootCertStore,
@@ -13,7 +13,12 @@ use tokio_rustls::rustls::{
 use super::TlsError;
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|source| TlsError::File {
+    // A FIFO would keep the thread for ever.
+    let read = || match fs::metadata(path)?.is_file() {
+        true => fs::read(path),
+        false => Err(io::Error::other("it is no ordinary file")),
+    };
+    read().map_err(|source| TlsError::File {
         path: path.to_owned(),
         source,
     })

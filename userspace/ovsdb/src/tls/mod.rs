@@ -19,6 +19,9 @@ use tokio_rustls::{
 pub use error::TlsError;
 use verify::AuthorityVerifier;
 
+/// Threads that read files. Where a file system hangs, each attempt to connect leaves one behind.
+static READERS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
+
 /// The files of `ssl:` connections, PEM. They are read again for each connection, so that renewed
 /// ones are taken up by the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +47,12 @@ pub(crate) async fn connect(
         host: host.to_owned(),
     })?;
     let paths = files.clone();
-    let config = tokio::task::spawn_blocking(move || config(&paths))
+    let thread = READERS.acquire().await;
+    let read = move || {
+        let _thread = thread;
+        config(&paths)
+    };
+    let config = tokio::task::spawn_blocking(read)
         .await
         .map_err(|source| TlsError::Io(source.into()))??;
     TlsConnector::from(Arc::new(config))
