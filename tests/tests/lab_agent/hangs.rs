@@ -36,12 +36,13 @@ fn has_begun_anew(agent: u32) -> bool {
     String::from_utf8_lossy(&variables).contains("_NEIGHSTEER_HUNG=")
 }
 
-fn wait_until_begun_anew(agent: &Child, deadline: Duration) {
+fn wait_until_begun_anew(agent: &mut Child, deadline: Duration) {
     let start = Instant::now();
     // A silent agent would begin anew after 30 s in any case.
     wait_until(deadline, "a new agent", || {
         has_begun_anew(agent.id()).then_some(()).ok_or("it hangs")
     })
+    .inspect_err(|_| agent.kill().unwrap())
     .unwrap();
     println!("it began anew after {:?}", start.elapsed());
 }
@@ -76,14 +77,29 @@ const BLOCK: &[u8] = match cfg!(target_arch = "aarch64") {
     false => &[0xb8, 34, 0, 0, 0, 0x0f, 0x05, 0xeb, 0xf7],
 };
 
-/// Replaces `epoll_wait` in the memory of a process with machine code.
-fn make_it_run(process: u32, code: &[u8]) {
+/// `clone` of a thread with `CLONE_VFORK`: the caller waits in the kernel, in state D, until that thread ends.
+const WAIT_IN_THE_KERNEL: &[u8] = match cfg!(target_arch = "aarch64") {
+    true => &[
+        0, 0xe0, 0x89, 0xd2, 0x20, 0, 0xa0, 0xf2, 1, 0, 0x80, 0xd2, 0x88, 0x1b, 0x80, 0xd2, 1, 0,
+        0, 0xd4,
+    ],
+    false => &[
+        0xbf, 0, 0x4f, 1, 0, 0x31, 0xf6, 0xb8, 56, 0, 0, 0, 0x0f, 0x05,
+    ],
+};
+/// What the agent's thread calls at each turn.
+const EACH_TURN: *const () = nix::libc::epoll_wait as *const ();
+/// What a helper thread calls each time that it has read the events of a program.
+const EACH_READING: *const () = nix::libc::munmap as *const ();
+
+/// Replaces a function of libc in the memory of a process with machine code.
+fn make_it_run(process: u32, function: *const (), code: &[u8]) {
     let libc_of = |process: u32| {
         let maps = fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
         let first = maps.lines().find(|it| it.contains("/libc.so")).unwrap();
         u64::from_str_radix(first.split('-').next().unwrap(), 16).unwrap()
     };
-    let offset = nix::libc::epoll_wait as *const () as u64 - libc_of(std::process::id());
+    let offset = function as u64 - libc_of(std::process::id());
     let memory = format!("/proc/{process}/mem");
     let memory = fs::File::options().write(true).open(memory).unwrap();
     memory
@@ -115,7 +131,7 @@ fn an_agent_that_is_blocked_still_ends_at_sigterm() {
     let rig = Rig::start(1, &[]);
     let (mut agent, _log) = with_log(&rig);
     let pid = Pid::from_raw(i32::try_from(agent.id()).unwrap());
-    make_it_run(agent.id(), BLOCK);
+    make_it_run(agent.id(), EACH_TURN, BLOCK);
     // It ends only after another turn of its loop, which it cannot make.
     kill(pid, Signal::SIGTERM).unwrap();
     let ended = wait_until(PATIENCE, "its end", || {
@@ -129,15 +145,30 @@ fn an_agent_that_is_blocked_still_ends_at_sigterm() {
 fn an_agent_that_is_blocked_or_in_an_endless_loop_begins_anew_by_itself_and_says_so() {
     let rig = Rig::start(1, &[]);
     // A loop shares the CPU with other tests.
-    for (code, deadline) in [(BLOCK, PATIENCE / 3), (LOOP, PATIENCE * 2 / 3)] {
+    for (code, deadline) in [
+        (BLOCK, PATIENCE / 3),
+        (&[WAIT_IN_THE_KERNEL, BLOCK].concat(), PATIENCE / 3),
+        (LOOP, PATIENCE * 2 / 3),
+    ] {
         let (mut agent, [log, _]) = with_log(&rig);
-        make_it_run(agent.id(), code);
-        wait_until_begun_anew(&agent, deadline);
+        make_it_run(agent.id(), EACH_TURN, code);
+        wait_until_begun_anew(&mut agent, deadline);
         assert!(is_logged(&log, "the agent hung, and has begun anew"));
         wait_until_steered(&rig);
         agent.kill().unwrap();
         agent.wait().unwrap();
     }
+}
+
+#[test]
+fn an_agent_whose_helper_thread_is_in_an_endless_loop_begins_anew() {
+    let rig = Rig::start(1, &[]);
+    let (mut agent, _log) = with_log(&rig);
+    make_it_run(agent.id(), EACH_READING, LOOP);
+    wait_until_begun_anew(&mut agent, PATIENCE * 2 / 3);
+    wait_until_steered(&rig);
+    agent.kill().unwrap();
+    agent.wait().unwrap();
 }
 
 #[test]

@@ -13,7 +13,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{config::AgentConfig, status::DatapathStatus};
+use super::{config::AgentConfig, status::DatapathStatus, watchdog};
 use crate::{
     datapath::{self, AttachOptions, Attached, DatapathError, Direction, Hook, State, attach},
     topology::Topology,
@@ -223,7 +223,7 @@ impl Attachments {
             if let Some(options) = self.due(&interface) {
                 self.under_way = Some(interface);
                 self.tasks.spawn_blocking(move || {
-                    let result = attach(&options);
+                    let result = watchdog::job(|| attach(&options));
                     (options, result)
                 });
             }

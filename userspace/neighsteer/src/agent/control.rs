@@ -162,7 +162,8 @@ pub enum ControlError {
 pub(super) struct Control {
     calls: mpsc::Receiver<Call>,
     caller: Caller,
-    _serving: JoinSet<()>,
+    /// The tasks that listen for clients. None ends.
+    serving: JoinSet<()>,
     _lock: NodeLock,
 }
 
@@ -217,20 +218,25 @@ impl Control {
         Ok(Self {
             calls,
             caller,
-            _serving: serving,
+            serving,
             _lock: lock,
         })
     }
 
-    /// Asks as a client does.
-    pub(super) fn caller(&self) -> Caller {
-        self.caller.clone()
+    /// Starts another task that listens for clients, and asks in their name.
+    pub(super) fn listen<F>(&mut self, task: impl FnOnce(Caller) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.serving.spawn(task(self.caller.clone()));
     }
 
     /// The next command. Cancel-safe.
     pub(super) async fn next(&mut self) -> anyhow::Result<Call> {
-        let call = self.calls.recv().await;
-        call.context("the control socket's task has ended")
+        tokio::select! {
+            Some(call) = self.calls.recv() => Ok(call),
+            ended = self.serving.join_next() => anyhow::bail!("a task that listens for clients has ended: {ended:?}"),
+        }
     }
 
     /// Tells clients that the agent is still starting, until no more clients can come.

@@ -99,6 +99,7 @@ impl Followed {
             leader_only: writes,
             // A packet that waits for a binding need not wait for the monitor's news of it.
             dedicated_writer: writes,
+            on_step: super::watchdog::step,
             ..Options::new(remotes.clone(), database.name(), request)
         };
         let (client, monitor, driver): (Client, Monitor, Driver) = Client::connect(options);

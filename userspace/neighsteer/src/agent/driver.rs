@@ -83,7 +83,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let recorded = state.static_ports();
     let minds_static_rows = nodes::minds_static_rows(&config, &recorded);
     let mut host = Host::start(node)?;
-    let _http = http::start(&config, &control.caller());
+    http::start(&config, &mut control);
     service::ready();
     let switch = Switch::new(ovs_run_directory);
     let start = async {

@@ -21,13 +21,13 @@ use serde_json::Value;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
-    task::{JoinHandle, JoinSet, yield_now},
+    task::{JoinHandle, yield_now},
     time::{Instant, sleep, timeout},
 };
 
 use super::{
     config::AgentConfig,
-    control::{Caller, Command},
+    control::{Caller, Command, Control},
 };
 use crate::topology::Prefix;
 
@@ -65,8 +65,7 @@ pub(super) enum Audience {
 type Answer = (StatusCode, &'static str, String);
 
 /// Listens on an address, as soon as no other process has the port: nothing waits for it.
-pub(super) fn start(config: &AgentConfig, caller: &Caller) -> JoinSet<()> {
-    let mut serving = JoinSet::new();
+pub(super) fn start(config: &AgentConfig, control: &mut Control) {
     let ports = [
         (config.http, Audience::Machine, Vec::new()),
         (
@@ -77,10 +76,9 @@ pub(super) fn start(config: &AgentConfig, caller: &Caller) -> JoinSet<()> {
     ];
     for (address, audience, from) in ports {
         if let Some(address) = address {
-            serving.spawn(listen(address, audience, from, caller.clone()));
+            control.listen(|caller| listen(address, audience, from, caller));
         }
     }
-    serving
 }
 
 async fn listen(address: SocketAddr, audience: Audience, from: Vec<Prefix>, caller: Caller) {

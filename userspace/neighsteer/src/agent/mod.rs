@@ -63,3 +63,10 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     }
     text
 }
+
+/// Ends the agent where a task has panicked that it cannot do without: the next agent has that task again.
+fn pass_on_panic(error: tokio::task::JoinError) {
+    if let Ok(panic) = error.try_into_panic() {
+        std::panic::resume_unwind(panic);
+    }
+}

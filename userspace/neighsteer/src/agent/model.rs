@@ -68,6 +68,7 @@ impl Model {
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
         for change in changes {
+            super::watchdog::step(0);
             let Some(table) = Table::ALL
                 .into_iter()
                 .find(|table| table.name() == &*change.table)

@@ -34,6 +34,7 @@ use super::{
     metrics::{self, Samples},
     mirroring::Mirrors,
     node_bindings::NodeBindings,
+    watchdog,
 };
 use crate::{
     audit::PortNames,
@@ -50,6 +51,8 @@ use crate::{
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
+/// A reading that takes so many periods is worth a warning.
+const MOST_SKIPPED: u32 = 15;
 /// How long Open vSwitch is left alone before it is asked again what a frame for all gateway routers costs: 20 times as
 /// long as its answer took, within these bounds. It does nothing else while it answers.
 const MEASURE_PAUSES: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(12)];
@@ -141,6 +144,8 @@ pub struct Neighbours {
     clock: Clock,
     tick: Interval,
     reading: JoinSet<Brought>,
+    /// How many readings were due while this one goes on.
+    skipped: u32,
     /// Open vSwitch may take long to answer: counters do not wait for it.
     measuring: JoinSet<Brought>,
     looking: JoinSet<Brought>,
@@ -174,6 +179,7 @@ impl Neighbours {
             clock,
             tick,
             reading: JoinSet::new(),
+            skipped: 0,
             measuring: JoinSet::new(),
             looking: JoinSet::new(),
             dropped: BTreeMap::new(),
@@ -212,7 +218,14 @@ impl Neighbours {
         let bridges: BTreeSet<&Arc<str>> = groups.iter().map(|group| &group.bridge).collect();
         self.networks.retain(|bridge, _| bridges.contains(bridge));
         self.rates.retain(|bridge, _| bridges.contains(bridge));
+        self.skipped += 1;
+        if self.skipped == MOST_SKIPPED {
+            tracing::warn!(
+                "counters and incidents are not up to date: the kernel does not answer; see `dmesg`"
+            );
+        }
         if self.reading.is_empty() {
+            self.skipped = 0;
             let interfaces = groups.iter().map(|group| {
                 let interfaces = std::iter::once(&group.uplink.name).chain(&group.other_ports);
                 let interfaces = interfaces.filter(|_| self.has_datapath).cloned();
@@ -490,15 +503,19 @@ fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path) -> Reading
     };
     let now_ns = read::now_ns();
     let bridges = bridges.into_iter().map(|(bridge, interfaces)| {
-        let interfaces = interfaces.into_iter().filter_map(|it| match read(&it) {
-            Ok(counted) => Some((it, counted)),
-            // `status` says why nothing is attached.
-            Err(error) => {
-                tracing::debug!(interface = %it, %error, "neighbours not read");
-                None
-            }
-        });
-        let host = netlink::neighbours(&bridge).unwrap_or_else(|error| {
+        let interfaces =
+            interfaces
+                .into_iter()
+                .filter_map(|it| match watchdog::job(|| read(&it)) {
+                    Ok(counted) => Some((it, counted)),
+                    // `status` says why nothing is attached.
+                    Err(error) => {
+                        tracing::debug!(interface = %it, %error, "neighbours not read");
+                        None
+                    }
+                });
+        let host = watchdog::job(|| netlink::neighbours(&bridge));
+        let host = host.unwrap_or_else(|error| {
             tracing::debug!(%bridge, %error, "the host's neighbours are not read");
             BTreeMap::new()
         });

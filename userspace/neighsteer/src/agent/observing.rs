@@ -70,7 +70,7 @@ pub(super) async fn run(
         control = Control::start(&config.state_directory, None) => control?,
         () = &mut shutdown => return Ok(()),
     };
-    let _http = http::start(&config, &control.caller());
+    http::start(&config, &mut control);
     let mut watch = LinkWatch::start().context("cannot follow the interfaces")?;
     let mut links = watch.table();
     let mut attachments = Attachments::new(&config);

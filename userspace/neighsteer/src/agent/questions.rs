@@ -105,7 +105,7 @@ impl Questions {
     /// Listens on these bridges and no others.
     pub fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
         self.listeners.retain(|bridge, (listener, _)| {
-            let stays = bridges.contains(bridge) && !listener.is_finished();
+            let stays = bridges.contains(bridge);
             if !stays {
                 listener.abort();
             }
@@ -154,11 +154,7 @@ impl Questions {
                     }
                     return news;
                 }
-                Some(Err(error)) = self.tasks.join_next() => {
-                    if !error.is_cancelled() {
-                        tracing::error!(%error, "a listener ended early; it starts again with the next change of groups");
-                    }
-                }
+                Some(Err(error)) = self.tasks.join_next() => super::pass_on_panic(error),
             }
         }
     }

@@ -282,7 +282,8 @@ impl Shared {
         }
     }
 
-    /// Writes beside the file and renames, so that a crash leaves the old one or the new one.
+    /// Writes beside the file and renames, so that a crash leaves the old one or the new one. It does not wait for a disk:
+    /// the agent has one thread, and the file's usual place does not outlast the machine anyway.
     fn write(&self) -> Result<(), StateError> {
         let temporary = self.path.with_extension("json.new");
         let write = || {
@@ -290,7 +291,6 @@ impl Shared {
             let _not_there = fs::remove_file(&temporary);
             let mut file = fs::File::create_new(&temporary)?;
             file.write_all(&serde_json::to_vec_pretty(&self.state)?)?;
-            file.sync_all()?;
             fs::rename(&temporary, &self.path)
         };
         write().map_err(|source| {

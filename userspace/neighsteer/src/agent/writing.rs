@@ -97,7 +97,7 @@ where
             };
             match ended {
                 Ok(finished) => return Done::Batch(Box::new(finished)),
-                Err(error) => tracing::error!(%error, "a transaction's task ended early"),
+                Err(error) => super::pass_on_panic(error),
             }
         }
     }

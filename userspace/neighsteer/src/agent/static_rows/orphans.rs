@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    agent::{Connection, databases::STATIC_MAC_BINDING, northbound},
+    agent::{Connection, databases::STATIC_MAC_BINDING, northbound, watchdog},
     ovsdb::{MonitorRequest, SnapshotError, TableRequest},
     rows::Table,
 };
@@ -19,13 +19,13 @@ pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>
         .table(TableRequest::new(STATIC_MAC_BINDING, ["logical_port"]))
         .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]));
     let snapshot = northbound::read(connection, request).await?;
-    let texts = |table: &str, column: &str| -> BTreeSet<Arc<str>> {
-        let rows = snapshot.rows(table);
-        rows.filter_map(|(_, row)| row.string(column).ok())
-            .collect()
+    let texts = |table, column| {
+        let rows = snapshot.rows(table).inspect(|_| watchdog::step(0));
+        rows.filter_map(move |(_, row)| row.string(column).ok())
     };
-    let ports = texts(Table::LogicalRouterPort.name(), "name");
-    let mut orphaned = texts(STATIC_MAC_BINDING, "logical_port");
-    orphaned.retain(|port| port.starts_with("rtoe-GR_") && !ports.contains(port));
+    let ports: BTreeSet<Arc<str>> = texts(Table::LogicalRouterPort.name(), "name").collect();
+    let mut orphaned = BTreeSet::new();
+    let named = texts(STATIC_MAC_BINDING, "logical_port");
+    orphaned.extend(named.filter(|port| port.starts_with("rtoe-GR_") && !ports.contains(port)));
     Ok(orphaned)
 }

@@ -1,31 +1,34 @@
 //! Notices from a thread of its own that the agent hangs.
 //!
-//! Silence alone is no hang: an agent that reads 60,000 rows on a busy node is silent for 5 s. The kernel knows the
-//! difference. The threads of a blocked agent never wake up, and an endless loop uses more CPU time than work on all rows.
+//! Silence alone is no hang: an agent on a busy node may wait seconds for a CPU. The kernel knows the difference. The threads
+//! of a blocked agent never wake up, and an endless loop uses more CPU time than any step of its work.
+//!
+//! A task that waits for another program is no hang: each such wait has a deadline of its own.
 
 mod process;
+mod work;
 
 use std::{
-    fs, io,
-    path::Path,
-    sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel},
+    io,
+    sync::{
+        Arc,
+        mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel},
+    },
     thread,
     time::{Duration, Instant},
 };
 
+use self::work::Stretch;
+pub(super) use self::work::{job, step};
 use super::service::Feeding;
 
 const THREAD: &str = "watchdog";
 /// How often the watchdog looks. It counts looks and not time, so a machine that was paused has no hang.
 const PERIOD: Duration = Duration::from_millis(100);
 /// For how many looks a silent agent may sleep on, after one that has found it asleep.
-const BLOCKED: u32 = 4;
+const BLOCKED: u32 = 6;
 /// For how many it may be silent at all.
 const SILENT: u32 = 300;
-/// CPU time that a silent agent may use in any case.
-const LEAST_WORK: Duration = Duration::from_millis(600);
-/// It may also use the time to fill its memory so many times. The longest work, a snapshot of all rows, takes about one.
-const PASSES: u32 = 3;
 
 /// Runs the agent. Where it hangs, another thread calls `hung`, which has to end or replace the process.
 ///
@@ -39,10 +42,10 @@ pub async fn watched<T>(
     hung: impl FnOnce() + Send + 'static,
 ) -> io::Result<T> {
     let (heart, beats) = sync_channel(1);
-    let own = fs::canonicalize("/proc/thread-self").ok();
+    let own = process::this_thread();
     let watchdog = thread::Builder::new().name(THREAD.to_owned());
     let watchdog = watchdog.spawn(move || {
-        if hangs(&beats, own.as_deref(), Silence::new(follows_hang)) {
+        if hangs(&beats, own.as_ref(), Silence::new(follows_hang)) {
             hung();
         }
     })?;
@@ -73,37 +76,37 @@ async fn beat(heart: SyncSender<()>) {
     }
 }
 
-/// Waits until the agent hangs or ends, and says whether it hangs. `agent` is its thread's folder of `/proc`.
-fn hangs(beats: &Receiver<()>, agent: Option<&Path>, mut silence: Silence) -> bool {
+/// Waits until the agent hangs or ends, and says whether it hangs.
+fn hangs(beats: &Receiver<()>, agent: Option<&process::Thread>, mut silence: Silence) -> bool {
     let mut systemd = Feeding::new();
     let time_per_mib = process::time_per_mib();
-    let (mut slept, mut silent_since) = (None, None);
+    let loops = |step: &mut Stretch| time_per_mib.and_then(|it| step.loops(it)) == Some(true);
+    let (mut slept, mut step, mut bytes) = (None, None, 0);
     loop {
         let due = Instant::now() + PERIOD;
         thread::park_timeout(PERIOD);
-        let seen = match beats.try_recv() {
-            Ok(()) => {
-                silent_since = None;
-                Seen::Alive
-            }
+        let is_alive = match beats.try_recv() {
             Err(TryRecvError::Disconnected) => return false,
-            Err(TryRecvError::Empty) => {
-                let mut loops = || {
-                    let now = process::cpu_time(agent?)?;
-                    let (since, mib) = silent_since.get_or_insert((now, 0));
-                    // Work that frees memory keeps its time.
-                    *mib = process::memory()?.max(*mib);
-                    Some(now.checked_sub(*since)? >= longest_work(*mib, time_per_mib?))
-                };
-                let before = std::mem::replace(&mut slept, process::sleeps());
-                if loops() == Some(true) {
-                    Seen::Looping
-                } else if slept.is_some() && slept == before {
-                    Seen::Blocked
-                } else {
-                    Seen::Busy
-                }
-            }
+            beat => beat.is_ok(),
+        };
+        // A step may begin between a sign of life and the look that finds it.
+        let new_step = work::new_step();
+        bytes = new_step.unwrap_or(if is_alive { 0 } else { bytes });
+        if is_alive {
+            step = None;
+        } else if new_step.is_some() || step.is_none() {
+            step = agent.and_then(|it| Stretch::begin(Arc::clone(it), bytes));
+        }
+        let now = (!is_alive).then(process::sleeps).flatten();
+        let before = std::mem::replace(&mut slept, now);
+        let seen = if step.as_mut().is_some_and(loops) || work::any_job(loops) {
+            Seen::Looping
+        } else if is_alive {
+            Seen::Alive
+        } else if slept.is_some() && slept == before {
+            Seen::Blocked
+        } else {
+            Seen::Busy
         };
         if silence.is_hang(seen) {
             return true;
@@ -112,11 +115,6 @@ fn hangs(beats: &Receiver<()>, agent: Option<&Path>, mut silence: Silence) -> bo
             systemd.feed(due.elapsed());
         }
     }
-}
-
-/// The CPU time that a healthy agent with so much data never needs at a stretch.
-fn longest_work(mib: u32, time_per_mib: Duration) -> Duration {
-    LEAST_WORK.max(time_per_mib * mib * PASSES)
 }
 
 /// What one look finds.
@@ -170,18 +168,11 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_agent_hangs_after_half_a_second_and_a_busy_one_after_thirty() {
-        let asleep = [Busy, Blocked, Blocked, Blocked, Blocked];
-        assert_eq!(hangs_after(false, &asleep), Some(500));
+    fn a_blocked_agent_hangs_within_a_second_and_a_busy_one_after_thirty() {
+        let asleep = [Busy, Blocked, Blocked, Blocked, Blocked, Blocked, Blocked];
+        assert_eq!(hangs_after(false, &asleep), Some(700));
         assert_eq!(hangs_after(false, &[Busy, Blocked]), Some(30_000));
         assert_eq!(hangs_after(false, &[Busy, Blocked, Alive]), None);
-    }
-
-    #[test]
-    fn an_agent_with_more_rows_or_on_a_slower_machine_may_compute_for_longer() {
-        let ms = |mib, ms| longest_work(mib, Duration::from_millis(ms)).as_millis();
-        assert_eq!([ms(10, 6), ms(30, 6)], [600, 600]);
-        assert_eq!([ms(120, 6), ms(30, 24)], [2_160, 2_160]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! What the kernel says of this process (`proc_pid_status(5)`, `proc_pid_stat(5)`), and how fast it computes.
 
-use std::{collections::BTreeMap, fs, hint::black_box, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, hint::black_box, path::Path, sync::Arc, time::Duration};
 
 use nix::time::{ClockId, clock_gettime};
 
@@ -13,8 +13,8 @@ fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
     value.split_whitespace().next()
 }
 
-/// How often the other threads have gone to sleep; the agent may wait for any of them. `None` where one wants a CPU or
-/// waits for a disk, or the kernel does not say.
+/// How often the other threads have gone to sleep; the agent may wait for any of them. `None` where one wants a CPU, or
+/// the kernel does not say.
 pub(super) fn sleeps() -> Option<u64> {
     let mut sleeps = 0;
     for thread in fs::read_dir("/proc/self/task").ok()? {
@@ -23,7 +23,7 @@ pub(super) fn sleeps() -> Option<u64> {
         if field("Name:")? == super::THREAD {
             continue;
         }
-        if matches!(field("State:")?, "R" | "D") {
+        if field("State:")? == "R" {
             return None;
         }
         sleeps += field("voluntary_ctxt_switches:")?.parse::<u64>().ok()?;
@@ -31,7 +31,14 @@ pub(super) fn sleeps() -> Option<u64> {
     Some(sleeps)
 }
 
-/// For how long the thread with this folder of `/proc` has had a CPU.
+/// A thread's folder of `/proc`.
+pub(super) type Thread = Arc<Path>;
+
+pub(super) fn this_thread() -> Option<Thread> {
+    fs::canonicalize("/proc/thread-self").ok().map(Arc::from)
+}
+
+/// For how long a thread has had a CPU.
 pub(super) fn cpu_time(thread: &Path) -> Option<Duration> {
     let stat = fs::read_to_string(thread.join("stat")).ok()?;
     let user_and_system = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
