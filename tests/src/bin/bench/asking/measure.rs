@@ -16,6 +16,10 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, GATEWAY_IPV4, Lab, NODE_IPV4, Network},
     report::Times,
 };
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use serde::Serialize;
 
 use super::Meanwhile;
@@ -50,6 +54,9 @@ pub(crate) struct Cell {
     pub(crate) meanwhile: Meanwhile,
     /// To a neighbour that no router knows.
     pub(crate) new: Times,
+    /// OVN's own time for that, ping by ping in turn with it: the default network's pod, while the agent is frozen. Only
+    /// with `asked`: the rows of `all` would slow OVN down.
+    pub(crate) own: Option<Times>,
     /// To one that the source knows.
     pub(crate) known: Option<Times>,
     /// Of a user-defined network to its next hop.
@@ -114,6 +121,7 @@ pub(crate) fn measure(
 #[derive(Default)]
 struct Samples {
     new: Vec<Option<Duration>>,
+    own: Vec<Option<Duration>>,
     known: Vec<Option<Duration>>,
     next_hop: Vec<Option<Duration>>,
     first_known: Vec<Option<Duration>>,
@@ -135,6 +143,7 @@ impl Samples {
             pings: all().count(),
             lost: all().filter(|time| time.is_none()).count(),
             new: times(&self.new),
+            own: if_any(&self.own),
             known: if_any(&self.known),
             next_hop: if_any(&self.next_hop),
             first_known: if_any(&self.first_known),
@@ -187,14 +196,14 @@ impl Bench<'_> {
                     Meanwhile::Scan => control_plane::scan(lab, &stopped),
                     _ => load::run(lab, NEIGHBOURS, &stopped),
                 });
-                let done = self.pings(pod, mirror, meanwhile, pings, samples);
+                let done = self.pings(way, pod, mirror, meanwhile, pings, samples);
                 drop(stop);
                 let load = load.join().map_err(|_| anyhow!("the load has panicked"))?;
                 load.context("the load has failed")?;
                 done
             })?;
         } else {
-            self.pings(pod, mirror, meanwhile, pings, samples)?;
+            self.pings(way, pod, mirror, meanwhile, pings, samples)?;
         }
         if way == Way::Asked && meanwhile == Meanwhile::Nothing {
             for id in others {
@@ -211,6 +220,7 @@ impl Bench<'_> {
 
     fn pings(
         &mut self,
+        way: Way,
         pod: Network,
         mirror: &mut Mirror<'_>,
         meanwhile: Meanwhile,
@@ -222,9 +232,34 @@ impl Bench<'_> {
             if meanwhile.is_scan() && start.elapsed() >= SCAN {
                 break;
             }
-            let host = self.next_host();
-            self.lab.add_external_host(host.into())?;
-            self.rest(mirror, meanwhile)?;
+            if way == Way::Asked && !meanwhile.is_scan() {
+                samples
+                    .own
+                    .push(self.ping_new(Network::DEFAULT, mirror, meanwhile)?);
+            }
+            samples.new.push(self.ping_new(pod, mirror, meanwhile)?);
+            if way != Way::Nobody && meanwhile != Meanwhile::Burst {
+                samples.known.push(self.ping_known(pod, mirror, meanwhile)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Pings a neighbour that no router knows. While the default network's pod does that, nobody mirrors.
+    fn ping_new(
+        &mut self,
+        pod: Network,
+        mirror: &mut Mirror<'_>,
+        meanwhile: Meanwhile,
+    ) -> anyhow::Result<Option<Duration>> {
+        let host = self.next_host();
+        self.lab.add_external_host(host.into())?;
+        self.rest(mirror, meanwhile)?;
+        let frozen = mirror.pid().filter(|_| pod == Network::DEFAULT);
+        let frozen = frozen.map(|pid| Pid::from_raw(pid.cast_signed()));
+        let signal = |signal| frozen.map_or(Ok(()), |pid| kill(pid, signal));
+        signal(Signal::SIGSTOP)?;
+        let ping = || {
             if meanwhile == Meanwhile::Burst {
                 let [.., high, low] = host.octets();
                 self.appear(|number| {
@@ -233,13 +268,12 @@ impl Bench<'_> {
                     (mac, Ipv4Addr::new(172, 18, 128 + low / 2, number))
                 })?;
             }
-            samples.new.push(self.lab.ping(pod, host.into(), PING)?);
-            if !matches!(mirror, Mirror::Nobody) && meanwhile != Meanwhile::Burst {
-                samples.known.push(self.ping_known(pod, mirror, meanwhile)?);
-            }
-            self.lab.remove_external_host(host.into())?;
-        }
-        Ok(())
+            anyhow::Ok(self.lab.ping(pod, host.into(), PING)?)
+        };
+        let time = ping();
+        signal(Signal::SIGCONT)?;
+        self.lab.remove_external_host(host.into())?;
+        time
     }
 
     /// Pings a neighbour that only the default network has talked to.

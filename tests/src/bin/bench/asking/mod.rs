@@ -218,8 +218,9 @@ fn missed(run: &Run) -> Vec<String> {
         if run.udns < MANY {
             continue;
         }
-        if let Some(own) = own {
-            let ratio = |times: &Times| times.median_ms / own.new.median_ms;
+        // A machine's speed changes by half from one second to the next: pings in turn compare best.
+        if let Some(own) = cell.own.as_ref().or(own.map(|it| &it.new)) {
+            let ratio = |times: &Times| times.median_ms / own.median_ms;
             if ratio(&cell.new) > target {
                 miss(format!(
                     "new neighbours {:.2} times OVN's own time",
@@ -261,6 +262,13 @@ fn print(report: &Report) {
                 cell.row_ms.map_or_else(dash, |ms| format!("{ms} ms")),
                 cell.rows,
             );
+            if let Some(own) = &cell.own {
+                let ratio = cell.new.median_ms / own.median_ms;
+                println!(
+                    "    OVN alone, in turn with these pings: {}; ratio {ratio:.2}",
+                    times(own)
+                );
+            }
             if let (Some(first), Some(share)) = (&cell.first_known, &cell.share) {
                 println!(
                     "    a network's very first neighbour, a known one: {}; the agent answers in {:.2} ms (p90 {:.2})",
