@@ -289,7 +289,8 @@ async fn file_that_is_not_what_it_should_be_is_named_and_its_content_is_not() {
     let pem = fs::read_to_string(&ours.certificate).unwrap();
     fs::write(&ours.certificate, &pem[..pem.len() / 2]).unwrap();
     let (error, text) = first_error(options(&server, &ours)).await;
-    assert!(matches!(error, TlsError::Pem { .. }), "{text}");
+    assert!(matches!(error, TlsError::Unusable { .. }), "{text}");
+    assert!(text.contains("is not well-formed PEM"), "{text}");
 }
 
 #[tokio::test]

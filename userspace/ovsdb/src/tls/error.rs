@@ -1,69 +1,24 @@
 //! Why there is no TLS connection.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::PathBuf};
 
-use tokio_rustls::rustls::{self, CertificateError, pki_types::pem};
+use tokio_rustls::rustls::{self, CertificateError};
 
 use super::TlsFiles;
+
+pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why there is no TLS connection.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read.
-    #[error("cannot read {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
+    /// A file cannot be read or is not what it should be, or the remote's host can be in no certificate.
+    #[error("{problem}")]
+    Unusable {
+        /// What is wrong, and with which file or host.
+        problem: String,
         /// Why.
         #[source]
-        source: io::Error,
-    },
-    /// A file is no PEM.
-    #[error("{} is not well-formed PEM", path.display())]
-    Pem {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: pem::Error,
-    },
-    /// A file without what it is for.
-    #[error("{} holds no {wanted}", path.display())]
-    Without {
-        /// The file.
-        path: PathBuf,
-        /// What it should hold.
-        wanted: &'static str,
-    },
-    /// An authority that is none.
-    #[error("{} holds a certificate that cannot be an authority", path.display())]
-    Authority {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: rustls::Error,
-    },
-    /// Key and certificate do not make an identity: they do not belong together, or are of a kind
-    /// that is not supported.
-    #[error("key {} and certificate {} cannot be used together", private_key.display(), certificate.display())]
-    Identity {
-        /// The file of the key.
-        private_key: PathBuf,
-        /// The file of the certificate.
-        certificate: PathBuf,
-        /// Why.
-        #[source]
-        source: rustls::Error,
-    },
-    /// The remote's host can be in no certificate.
-    #[error("{host:?} is neither a host name nor an address")]
-    HostName {
-        /// The host.
-        host: String,
+        source: Option<Cause>,
     },
     /// The server's certificate comes from another authority.
     #[error("the server's certificate is not from an authority of {}", ca_cert.display())]
@@ -108,84 +63,66 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// What a failed handshake with `host` means.
-    pub(super) fn of_handshake(source: io::Error, host: &str, files: &TlsFiles) -> Self {
-        match rustls_error(source) {
-            Ok(error) => Self::of(error, host, &files.ca_cert),
-            Err(source) => Self::Io(source),
-        }
+    pub(super) fn unusable(problem: String, source: Option<Cause>) -> Self {
+        Self::Unusable { problem, source }
     }
 
-    fn of(error: rustls::Error, host: &str, ca_cert: &Path) -> Self {
-        let rustls::Error::InvalidCertificate(certificate) = error else {
-            return match refusal(&error) {
-                Some(reason) => Self::Refused { reason },
-                None => Self::Handshake(error),
-            };
+    /// What a failed handshake with `host` means.
+    pub(super) fn of_handshake(source: io::Error, host: &str, files: &TlsFiles) -> Self {
+        use CertificateError::{
+            BadSignature, Expired, ExpiredContext, NotValidForNameContext, NotValidYet,
+            NotValidYetContext, UnknownIssuer,
+        };
+        let error = match source.downcast() {
+            Ok(error) => error,
+            Err(source) => return Self::Io(source),
+        };
+        let rustls::Error::InvalidCertificate(certificate) = &error else {
+            return Self::of_alert(error);
         };
         match certificate {
-            CertificateError::NotValidForNameContext { presented, .. } => Self::WrongName {
+            NotValidForNameContext { presented, .. } => Self::WrongName {
                 host: host.to_owned(),
-                presented,
+                presented: presented.clone(),
             },
-            certificate => {
-                use CertificateError::{
-                    BadSignature, Expired, ExpiredContext, NotValidYet, NotValidYetContext,
-                    UnknownIssuer,
-                };
-                let error = rustls::Error::InvalidCertificate(certificate.clone());
-                match certificate {
-                    Expired | ExpiredContext { .. } => Self::Expired(error),
-                    NotValidYet | NotValidYetContext { .. } => Self::NotYetValid(error),
-                    // One of the same name with another key looks like a bad signature.
-                    UnknownIssuer | BadSignature => Self::UnknownAuthority {
-                        ca_cert: ca_cert.to_owned(),
-                        source: error,
-                    },
-                    _ => Self::Handshake(error),
-                }
-            }
+            Expired | ExpiredContext { .. } => Self::Expired(error),
+            NotValidYet | NotValidYetContext { .. } => Self::NotYetValid(error),
+            // One of the same name with another key looks like a bad signature.
+            UnknownIssuer | BadSignature => Self::UnknownAuthority {
+                ca_cert: files.ca_cert.clone(),
+                source: error,
+            },
+            _ => Self::Handshake(error),
         }
     }
 
     /// What it means that a connection broke on which nothing was heard yet: with TLS 1.3 the
     /// server judges our certificate when the handshake is over for us.
     pub(crate) fn of_first_read(source: io::Error) -> Self {
-        match rustls_error(source) {
-            Ok(error) => match refusal(&error) {
-                Some(reason) => Self::Refused { reason },
-                None => Self::Handshake(error),
-            },
+        match source.downcast() {
+            Ok(error) => Self::of_alert(error),
             Err(source) => Self::Dropped(Some(source)),
         }
     }
-}
 
-/// The library's error inside an I/O error.
-fn rustls_error(source: io::Error) -> Result<rustls::Error, io::Error> {
-    let inner = source.get_ref().and_then(|inner| inner.downcast_ref());
-    match inner {
-        Some(error) => Ok(rustls::Error::clone(error)),
-        None => Err(source),
+    /// What an alert of the server says against our certificate (RFC 8446, 6.2), if it is one.
+    fn of_alert(error: rustls::Error) -> Self {
+        use rustls::AlertDescription as Alert;
+        let rustls::Error::AlertReceived(alert) = error else {
+            return Self::Handshake(error);
+        };
+        let reason = match alert {
+            Alert::CertificateExpired => "it has expired; renew it",
+            Alert::UnknownCA => "it is from an authority that the server does not know",
+            Alert::CertificateRequired | Alert::NoCertificate => "the server got none",
+            Alert::CertificateRevoked => "it was revoked",
+            Alert::UnsupportedCertificate => "it is of a kind that the server does not support",
+            Alert::BadCertificate | Alert::CertificateUnknown | Alert::AccessDenied => {
+                "it is not valid"
+            }
+            Alert::DecryptError => "its signature does not verify",
+            _ => return Self::Handshake(error),
+        };
+        Self::Refused { reason }
     }
-}
-
-/// What an alert of the server says against our certificate (RFC 8446, 6.2).
-fn refusal(error: &rustls::Error) -> Option<&'static str> {
-    use rustls::AlertDescription as Alert;
-    let rustls::Error::AlertReceived(alert) = error else {
-        return None;
-    };
-    Some(match alert {
-        Alert::CertificateExpired => "it has expired; renew it",
-        Alert::UnknownCA => "it is from an authority that the server does not know",
-        Alert::CertificateRequired | Alert::NoCertificate => "the server got none",
-        Alert::CertificateRevoked => "it was revoked",
-        Alert::UnsupportedCertificate => "it is of a kind that the server does not support",
-        Alert::BadCertificate | Alert::CertificateUnknown | Alert::AccessDenied => {
-            "it is not valid"
-        }
-        Alert::DecryptError => "its signature does not verify",
-        _ => return None,
-    })
 }

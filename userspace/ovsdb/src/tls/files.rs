@@ -10,7 +10,7 @@ use tokio_rustls::rustls::{
     },
 };
 
-use super::TlsError;
+use super::error::{Cause, TlsError};
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     // A FIFO would keep the thread for ever.
@@ -18,17 +18,19 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
         true => fs::read(path),
         false => Err(io::Error::other("it is no ordinary file")),
     };
-    read().map_err(|source| TlsError::File {
-        path: path.to_owned(),
-        source,
+    read().map_err(|source| {
+        let problem = format!("cannot read {}", path.display());
+        TlsError::unusable(problem, Some(source.into()))
     })
 }
 
+/// The error of a file that was read, and is not what it should be.
+fn unfit(path: &Path, problem: &str, source: Option<Cause>) -> TlsError {
+    TlsError::unusable(format!("{} {problem}", path.display()), source)
+}
+
 fn malformed(path: &Path) -> impl FnOnce(pem::Error) -> TlsError {
-    |source| TlsError::Pem {
-        path: path.to_owned(),
-        source,
-    }
+    |source| unfit(path, "is not well-formed PEM", Some(source.into()))
 }
 
 /// The certificates of a file, in its order: at least one.
@@ -37,35 +39,27 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
         .collect::<Result<_, _>>()
         .map_err(malformed(path))?;
     if certificates.is_empty() {
-        return Err(TlsError::Without {
-            path: path.to_owned(),
-            wanted: "certificate",
-        });
+        return Err(unfit(path, "holds no certificate", None));
     }
     Ok(certificates)
 }
 
 /// The private key of a file.
 pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    match PrivateKeyDer::from_pem_slice(&read(path)?) {
-        Err(pem::Error::NoItemsFound) => Err(TlsError::Without {
-            path: path.to_owned(),
-            wanted: "private key, or an encrypted one",
-        }),
-        key => key.map_err(malformed(path)),
-    }
+    PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|error| match error {
+        pem::Error::NoItemsFound => unfit(path, "holds no private key, or an encrypted one", None),
+        error => malformed(path)(error),
+    })
 }
 
 /// The authorities of a file.
 pub(super) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
-        roots
-            .add(certificate)
-            .map_err(|source| TlsError::Authority {
-                path: path.to_owned(),
-                source,
-            })?;
+        roots.add(certificate).map_err(|source| {
+            let problem = "holds a certificate that cannot be an authority";
+            unfit(path, problem, Some(source.into()))
+        })?;
     }
     Ok(roots)
 }

@@ -43,8 +43,9 @@ pub(crate) async fn connect(
     host: &str,
     stream: TcpStream,
 ) -> Result<TlsStream<TcpStream>, TlsError> {
-    let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::HostName {
-        host: host.to_owned(),
+    let name = ServerName::try_from(host.to_owned()).map_err(|_| {
+        let problem = format!("{host:?} is neither a host name nor an address");
+        TlsError::unusable(problem, None)
     })?;
     let paths = files.clone();
     let thread = READERS.acquire().await;
@@ -77,9 +78,10 @@ fn config(paths: &TlsFiles) -> Result<ClientConfig, TlsError> {
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AuthorityVerifier(verifier)))
         .with_client_auth_cert(chain, key)
-        .map_err(|source| TlsError::Identity {
-            private_key: paths.private_key.clone(),
-            certificate: paths.certificate.clone(),
-            source,
+        .map_err(|source| {
+            let (key, certificate) = (paths.private_key.display(), paths.certificate.display());
+            let problem =
+                format!("key {key} and certificate {certificate} cannot be used together");
+            TlsError::unusable(problem, Some(source.into()))
         })
 }
