@@ -96,6 +96,27 @@ impl Atom {
             Self::Uuid(_) => 4,
         }
     }
+
+    fn string(&self) -> Option<Arc<str>> {
+        match self {
+            Self::String(text) => Some(Arc::clone(text)),
+            _ => None,
+        }
+    }
+
+    const fn integer(&self) -> Option<i64> {
+        match self {
+            Self::Integer(number) => Some(*number),
+            _ => None,
+        }
+    }
+
+    const fn uuid(&self) -> Option<Uuid> {
+        match self {
+            Self::Uuid(uuid) => Some(*uuid),
+            _ => None,
+        }
+    }
 }
 
 /// The value of one column.
@@ -124,14 +145,9 @@ impl Datum {
             .into_iter()
             .map(|(key, value)| (key.into(), value.into()))
             .collect();
+        pairs.reverse();
         pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
-        pairs.dedup_by(|later, earlier| {
-            let same = later.0 == earlier.0;
-            if same {
-                std::mem::swap(later, earlier);
-            }
-            same
-        });
+        pairs.dedup_by(|(a, _), (b, _)| a == b);
         Self::Map(pairs)
     }
 }
@@ -209,6 +225,13 @@ pub struct RowError {
     pub wanted: &'static str,
 }
 
+impl RowError {
+    fn new(column: &str, wanted: &'static str) -> Self {
+        let column = column.to_owned();
+        Self { column, wanted }
+    }
+}
+
 impl From<BTreeMap<Arc<str>, Datum>> for Row {
     fn from(row: BTreeMap<Arc<str>, Datum>) -> Self {
         let (columns, values): (Vec<_>, Vec<_>) = row.into_iter().unzip();
@@ -222,17 +245,13 @@ impl Row {
     /// # Errors
     /// Where the lists differ in length.
     pub fn new(columns: Arc<[Arc<str>]>, values: Vec<Datum>) -> Result<Self, RowError> {
-        if columns.len() == values.len() {
-            Ok(Self {
-                columns,
-                values: values.into(),
-            })
-        } else {
-            Err(RowError {
-                column: columns.join(","),
-                wanted: "as many values as columns",
-            })
+        if columns.len() != values.len() {
+            return Err(RowError::new(
+                &columns.join(","),
+                "as many values as columns",
+            ));
         }
+        Ok(Self::from_shared(columns, values.into()))
     }
 
     /// A row whose list of values has, by construction, the length of `columns`.
@@ -260,39 +279,39 @@ impl Row {
         self.values.get(index)
     }
 
-    /// A column of one value, or of at most one: `None` where it is empty.
-    fn optional<'a, T>(
-        &'a self,
-        column: &str,
-        wanted: &'static str,
-        read: impl Fn(&'a Atom) -> Option<T>,
-    ) -> Result<Option<T>, RowError> {
-        let error = || RowError {
-            column: column.to_owned(),
-            wanted,
-        };
-        match self.get(column).ok_or_else(error)? {
-            Datum::Scalar(atom) => read(atom).map(Some).ok_or_else(error),
-            Datum::Set(atoms) => match atoms.as_slice() {
-                [] => Ok(None),
-                [atom] => read(atom).map(Some).ok_or_else(error),
-                _ => Err(error()),
-            },
-            Datum::Map(_) => Err(error()),
+    /// The values of a column that is no map.
+    fn atoms(&self, column: &str) -> Option<&[Atom]> {
+        match self.get(column)? {
+            Datum::Scalar(atom) => Some(std::slice::from_ref(atom)),
+            Datum::Set(atoms) => Some(atoms),
+            Datum::Map(_) => None,
         }
     }
 
-    fn required<'a, T>(
-        &'a self,
+    /// A column of one value, or of at most one: `None` where it is empty.
+    fn optional<T>(
+        &self,
         column: &str,
         wanted: &'static str,
-        read: impl Fn(&'a Atom) -> Option<T>,
+        read: impl Fn(&Atom) -> Option<T>,
+    ) -> Result<Option<T>, RowError> {
+        match self.atoms(column) {
+            Some([]) => Ok(None),
+            _ => self.required(column, wanted, read).map(Some),
+        }
+    }
+
+    fn required<T>(
+        &self,
+        column: &str,
+        wanted: &'static str,
+        read: impl Fn(&Atom) -> Option<T>,
     ) -> Result<T, RowError> {
-        self.optional(column, wanted, read)?
-            .ok_or_else(|| RowError {
-                column: column.to_owned(),
-                wanted,
-            })
+        let value = match self.atoms(column) {
+            Some([atom]) => read(atom),
+            _ => None,
+        };
+        value.ok_or_else(|| RowError::new(column, wanted))
     }
 
     /// A text.
@@ -300,10 +319,7 @@ impl Row {
     /// # Errors
     /// Where the column is missing, empty or of another type.
     pub fn string(&self, column: &str) -> Result<Arc<str>, RowError> {
-        self.required(column, "a string", |atom| match atom {
-            Atom::String(text) => Some(Arc::clone(text)),
-            _ => None,
-        })
+        self.required(column, "a string", Atom::string)
     }
 
     /// A text that may be absent.
@@ -311,10 +327,7 @@ impl Row {
     /// # Errors
     /// Where the column is missing or of another type.
     pub fn optional_string(&self, column: &str) -> Result<Option<Arc<str>>, RowError> {
-        self.optional(column, "an optional string", |atom| match atom {
-            Atom::String(text) => Some(Arc::clone(text)),
-            _ => None,
-        })
+        self.optional(column, "an optional string", Atom::string)
     }
 
     /// A whole number.
@@ -322,10 +335,7 @@ impl Row {
     /// # Errors
     /// Where the column is missing, empty or of another type.
     pub fn integer(&self, column: &str) -> Result<i64, RowError> {
-        self.required(column, "an integer", |atom| match atom {
-            Atom::Integer(number) => Some(*number),
-            _ => None,
-        })
+        self.required(column, "an integer", Atom::integer)
     }
 
     /// A whole number that may be absent.
@@ -333,10 +343,7 @@ impl Row {
     /// # Errors
     /// Where the column is missing or of another type.
     pub fn optional_integer(&self, column: &str) -> Result<Option<i64>, RowError> {
-        self.optional(column, "an optional integer", |atom| match atom {
-            Atom::Integer(number) => Some(*number),
-            _ => None,
-        })
+        self.optional(column, "an optional integer", Atom::integer)
     }
 
     /// `true` or `false`.
@@ -355,10 +362,7 @@ impl Row {
     /// # Errors
     /// Where the column is missing, empty or of another type.
     pub fn uuid(&self, column: &str) -> Result<Uuid, RowError> {
-        self.required(column, "a uuid", |atom| match atom {
-            Atom::Uuid(uuid) => Some(*uuid),
-            _ => None,
-        })
+        self.required(column, "a uuid", Atom::uuid)
     }
 
     /// References to rows: a set, or one.
@@ -366,10 +370,7 @@ impl Row {
     /// # Errors
     /// Where the column is missing or of another type.
     pub fn uuids(&self, column: &str) -> Result<Vec<Uuid>, RowError> {
-        self.set(column, "a set of uuids", |atom| match atom {
-            Atom::Uuid(uuid) => Some(*uuid),
-            _ => None,
-        })
+        self.set(column, "a set of uuids", Atom::uuid)
     }
 
     /// Texts: a set, or one.
@@ -377,10 +378,7 @@ impl Row {
     /// # Errors
     /// Where the column is missing or of another type.
     pub fn strings(&self, column: &str) -> Result<Vec<Arc<str>>, RowError> {
-        self.set(column, "a set of strings", |atom| match atom {
-            Atom::String(text) => Some(Arc::clone(text)),
-            _ => None,
-        })
+        self.set(column, "a set of strings", Atom::string)
     }
 
     fn set<T>(
@@ -389,19 +387,9 @@ impl Row {
         wanted: &'static str,
         read: impl Fn(&Atom) -> Option<T>,
     ) -> Result<Vec<T>, RowError> {
-        let error = || RowError {
-            column: column.to_owned(),
-            wanted,
-        };
-        let atoms = match self.get(column).ok_or_else(error)? {
-            Datum::Scalar(atom) => std::slice::from_ref(atom),
-            Datum::Set(atoms) => atoms.as_slice(),
-            Datum::Map(_) => return Err(error()),
-        };
-        atoms
-            .iter()
-            .map(|atom| read(atom).ok_or_else(error))
-            .collect()
+        let atoms = self.atoms(column);
+        let values = atoms.and_then(|atoms| atoms.iter().map(read).collect());
+        values.ok_or_else(|| RowError::new(column, wanted))
     }
 
     /// A map from text to text, such as `external_ids`.
@@ -409,21 +397,11 @@ impl Row {
     /// # Errors
     /// Where the column is missing or of another type.
     pub fn string_map(&self, column: &str) -> Result<BTreeMap<Arc<str>, Arc<str>>, RowError> {
-        let error = || RowError {
-            column: column.to_owned(),
-            wanted: "a map of strings",
+        let texts = |(key, value): &(Atom, Atom)| key.string().zip(value.string());
+        let map = match self.get(column) {
+            Some(Datum::Map(pairs)) => pairs.iter().map(texts).collect(),
+            _ => None,
         };
-        match self.get(column).ok_or_else(error)? {
-            Datum::Map(pairs) => pairs
-                .iter()
-                .map(|pair| match pair {
-                    (Atom::String(key), Atom::String(value)) => {
-                        Ok((Arc::clone(key), Arc::clone(value)))
-                    }
-                    _ => Err(error()),
-                })
-                .collect(),
-            _ => Err(error()),
-        }
+        map.ok_or_else(|| RowError::new(column, "a map of strings"))
     }
 }

@@ -1,7 +1,5 @@
 //! Applies the difference of a column's value (`modify` of `<table-updates2>`).
 
-use std::cmp::Ordering;
-
 use crate::value::{Atom, Datum};
 
 /// The value that `difference` makes of `old`: for a set the elements that only one of both has;
@@ -9,37 +7,21 @@ use crate::value::{Atom, Datum};
 /// that it changes, and with the keys that it adds. Both must be sorted; a scalar is replaced.
 pub(super) fn apply(old: &Datum, difference: Datum) -> Datum {
     match (old, difference) {
-        (Datum::Set(old), Datum::Set(difference)) => Datum::Set(symmetric(old, difference)),
-        (Datum::Map(old), Datum::Map(difference)) => Datum::Map(merge(old, difference)),
+        (Datum::Set(old), Datum::Set(difference)) => Datum::Set(merge(old, difference, |it| it)),
+        (Datum::Map(old), Datum::Map(difference)) => Datum::Map(merge(old, difference, |it| &it.0)),
         (_, difference) => difference,
     }
 }
 
-fn symmetric(old: &[Atom], difference: Vec<Atom>) -> Vec<Atom> {
+fn merge<T: Clone + Eq>(old: &[T], difference: Vec<T>, key: impl Fn(&T) -> &Atom) -> Vec<T> {
     let mut merged = Vec::with_capacity(old.len() + difference.len());
     let mut old = old.iter().peekable();
-    for atom in difference {
-        while let Some(kept) = old.next_if(|kept| **kept < atom) {
+    for element in difference {
+        while let Some(kept) = old.next_if(|kept| key(kept) < key(&element)) {
             merged.push(kept.clone());
         }
-        if old.next_if(|same| **same == atom).is_none() {
-            merged.push(atom);
-        }
-    }
-    merged.extend(old.cloned());
-    merged
-}
-
-fn merge(old: &[(Atom, Atom)], difference: Vec<(Atom, Atom)>) -> Vec<(Atom, Atom)> {
-    let mut merged = Vec::with_capacity(old.len() + difference.len());
-    let mut old = old.iter().peekable();
-    for (key, value) in difference {
-        while let Some(kept) = old.next_if(|kept| kept.0.cmp(&key) == Ordering::Less) {
-            merged.push(kept.clone());
-        }
-        match old.next_if(|same| same.0 == key) {
-            Some(same) if same.1 == value => {}
-            _ => merged.push((key, value)),
+        if old.next_if(|same| key(same) == key(&element)) != Some(&element) {
+            merged.push(element);
         }
     }
     merged.extend(old.cloned());
