@@ -114,8 +114,9 @@ impl Client {
     /// The handles on a database, and the driver that must run for them to work. Nothing is
     /// connected before [`Driver::run`] is.
     pub fn connect(options: Options) -> (Self, Monitor, Driver) {
-        let (sender, receiver) = mpsc::channel(options.max_in_flight.max(1));
+        let (sender, transactions) = mpsc::channel(options.max_in_flight.max(1));
         let shared = Arc::new(Shared::new(options.monitor.conditions()));
+        shared.want_remotes(options.remotes.clone());
         let options = Arc::new(options);
         let client = Self {
             transactions: sender.clone(),
@@ -126,7 +127,12 @@ impl Client {
             shared: Arc::clone(&shared),
             _transactions: sender,
         };
-        (client, monitor, Driver::new(options, shared, receiver))
+        let driver = Driver {
+            options,
+            shared,
+            transactions,
+        };
+        (client, monitor, driver)
     }
 
     /// Executes operations as one transaction and returns one result for each. Many may be in
@@ -157,15 +163,13 @@ impl Client {
         let params: Vec<_> = params.chain(operations().map(Param::Operation)).collect();
         let (reply, answer) = oneshot::channel();
         let transaction = Transaction {
-            params: write_params(&params).into(),
+            params: write_params(&params),
             operations: operations().count(),
             reply,
         };
         let executed = async {
-            self.transactions
-                .send(transaction)
-                .await
-                .map_err(|_| TransactError::ShutDown)?;
+            let sent = self.transactions.send(transaction).await;
+            sent.map_err(|_| TransactError::ShutDown)?;
             answer.await.map_err(|_| TransactError::ShutDown)?
         };
         let after = self.options.transact_timeout;
@@ -185,15 +189,8 @@ impl Client {
         operations: &[Operation],
     ) -> Result<Vec<OperationResult>, TransactError> {
         match self.execute(Some(lock), operations).await {
-            Ok(results) if results.is_empty() => Ok(results),
-            Ok(mut results) => {
-                results.remove(0);
-                Ok(results)
-            }
-            Err(TransactError::Aborted(mut aborted)) => {
-                if aborted.operations.is_empty() {
-                    return Err(TransactError::Aborted(aborted));
-                }
+            Ok(results) => Ok(results.into_iter().skip(1).collect()),
+            Err(TransactError::Aborted(mut aborted)) if !aborted.operations.is_empty() => {
                 match aborted.operations.remove(0) {
                     Outcome::Failed(_) => Err(TransactError::NotLocked {
                         lock: lock.to_owned(),
@@ -235,13 +232,11 @@ impl Client {
         table: &str,
         condition: MonitorCondition,
     ) -> Result<u64, NotMonitored> {
-        let position = self
-            .options
-            .monitor
-            .position(table)
-            .ok_or_else(|| NotMonitored {
-                table: table.to_owned(),
-            })?;
+        let mut tables = self.options.monitor.tables.iter();
+        let position = tables.position(|entry| &*entry.table == table);
+        let position = position.ok_or_else(|| NotMonitored {
+            table: table.to_owned(),
+        })?;
         Ok(self.shared.want_condition(position, condition))
     }
 }

@@ -1,21 +1,24 @@
-//! One connection: whole messages in and out, echoes and silence looked after.
+//! One connection, for as long as its server is fit for it: whole messages in and out, echoes and
+//! silence looked after.
 
 use std::{io, time::Duration};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
 
 use super::{
+    client::Options,
     error::SessionError,
-    remote::Transport,
+    remote::{ConnectError, Remote, Transport},
+    served::{self, Newest, Served, concerns_server},
     steps::Steps,
     tls::TlsError,
     wire::{
         frame::Framer,
-        message::{Incoming, write_refusal, write_reply, write_request},
+        message::{Incoming, write_params, write_refusal, write_reply, write_request},
     },
 };
 
@@ -30,7 +33,9 @@ pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Transport>>,
     writer: WriteHalf<Box<dyn Transport>>,
     framer: Framer,
-    pub(crate) steps: Steps,
+    steps: Steps,
+    /// `None` for a server that says nothing of itself (before OVS 2.9).
+    served: Option<Served>,
     input: BytesMut,
     output: BytesMut,
     /// Bytes of answers among `output`, at most.
@@ -53,8 +58,47 @@ struct Probe {
 }
 
 impl Connection {
+    /// Connects, and asks the server what it is. To follow rows, it must not be behind `newest`.
+    ///
+    /// # Errors
+    /// When the connection could not be made, has ended or must, or the server is of no use now.
+    pub(crate) async fn open(
+        remote: &Remote,
+        options: &Options,
+        newest: Option<Newest>,
+    ) -> Result<Self, SessionError> {
+        let after = options.connect_timeout;
+        let stream = timeout(after, remote.connect(options.tls.as_ref())).await;
+        let stream = stream.map_err(|_| ConnectError::TimedOut {
+            remote: remote.clone(),
+            after,
+        })??;
+        let probe = options.probe_interval.unwrap_or(match remote {
+            Remote::Unix(_) => Options::LOCAL_PROBE_INTERVAL,
+            _ => Options::PROBE_INTERVAL,
+        });
+        let probe = (!probe.is_zero()).then_some(probe);
+        let mut this = Self::new(stream, options.max_message_bytes, probe, remote.is_tls());
+        this.steps = Steps(options.on_step);
+        let schema = match this.schema(served::DATABASE).await {
+            Err(SessionError::Refused { error, .. }) => {
+                tracing::debug!(%remote, %error, "the server says nothing of itself");
+                return Ok(this);
+            }
+            schema => schema?,
+        };
+        let mut served = Served::new(&schema, remote, options, newest)?;
+        // Then the server cancels monitors where it would end the connection otherwise.
+        this.request("set_db_change_aware", b"[true]");
+        let params = served.monitor_params();
+        let reply = this.call("monitor_cond_since", served::DATABASE, &params);
+        served.reply(&reply.await?)?;
+        this.served = Some(served);
+        Ok(this)
+    }
+
     /// Takes over a stream. Without a probe interval, silence lasts for ever.
-    pub(crate) fn new(
+    fn new(
         stream: Box<dyn Transport>,
         max_message_bytes: usize,
         probe_interval: Option<Duration>,
@@ -66,6 +110,7 @@ impl Connection {
             writer,
             framer: Framer::new(max_message_bytes),
             steps: Steps::default(),
+            served: None,
             input: BytesMut::new(),
             output: BytesMut::new(),
             answers: 0,
@@ -87,10 +132,47 @@ impl Connection {
         self.next_id
     }
 
-    /// The next message that is not about keeping the connection alive. Cancel-safe.
+    /// Sends a request about a database and waits for its answer; only for a connection with nothing
+    /// else in flight.
     ///
     /// # Errors
-    /// When the connection has ended or must.
+    /// When it is refused, or the connection has ended or must.
+    pub(crate) async fn call(
+        &mut self,
+        method: &'static str,
+        database: &str,
+        params: &[u8],
+    ) -> Result<Bytes, SessionError> {
+        let awaited = self.request(method, params);
+        loop {
+            match self.next().await? {
+                Incoming::Reply { id, result } if id == awaited => {
+                    return result.map_err(|error| SessionError::Refused {
+                        method,
+                        database: database.to_owned(),
+                        error,
+                    });
+                }
+                other => tracing::debug!(?other, "message while waiting for a reply"),
+            }
+        }
+    }
+
+    /// The schema of a database, by a [`Connection::call`].
+    pub(crate) async fn schema(&mut self, database: &str) -> Result<Bytes, SessionError> {
+        let params = write_params(&[database]);
+        self.call("get_schema", database, &params).await
+    }
+
+    /// The newest place in the cluster's log that was seen so far.
+    pub(crate) fn newest(&self) -> Newest {
+        self.served.as_ref().map(Served::newest).unwrap_or_default()
+    }
+
+    /// The next message that is about neither the connection nor the server. Cancel-safe.
+    ///
+    /// # Errors
+    /// When the connection has ended or must, or the server has ceased to be of use.
     pub(crate) async fn next(&mut self) -> Result<Incoming, SessionError> {
         loop {
             self.steps.begin(0);
@@ -106,8 +188,15 @@ impl Connection {
         }
     }
 
-    /// Answers what the server asks; hands on the rest.
+    /// Answers what the server asks and takes what it says of itself; hands on the rest.
     fn sort(&mut self, message: Incoming) -> Result<Option<Incoming>, SessionError> {
+        if let Incoming::Notification { method, params } = &message
+            && method == "update3"
+            && concerns_server(params)
+            && let Some(served) = &mut self.served
+        {
+            return served.update(params).map(|()| None);
+        }
         match message {
             Incoming::Request { id, method, params } => {
                 let before = self.output.len();

@@ -9,8 +9,8 @@ use tokio::{
 
 use super::{
     client::Options,
+    connection::Connection,
     error::{SessionError, TransactError},
-    link::Link,
     pending::Shared,
     remote::{ConnectError, Remote},
     replica::Replica,
@@ -22,18 +22,15 @@ use super::{
 #[must_use = "nothing happens until it runs"]
 #[derive(Debug)]
 pub struct Driver {
-    options: Arc<Options>,
-    shared: CloseOnDrop,
-    transactions: mpsc::Receiver<Transaction>,
+    pub(crate) options: Arc<Options>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) transactions: mpsc::Receiver<Transaction>,
 }
 
-/// Tells the consumer that the driver has ended, whatever ended it.
-#[derive(Debug)]
-struct CloseOnDrop(Arc<Shared>);
-
-impl Drop for CloseOnDrop {
+impl Drop for Driver {
+    /// Tells the consumer that the driver has ended, whatever ended it.
     fn drop(&mut self) {
-        self.0.close();
+        self.shared.close();
     }
 }
 
@@ -41,35 +38,16 @@ impl Drop for CloseOnDrop {
 struct Unused;
 
 impl Driver {
-    pub(crate) const fn new(
-        options: Arc<Options>,
-        shared: Arc<Shared>,
-        transactions: mpsc::Receiver<Transaction>,
-    ) -> Self {
-        Self {
-            options,
-            shared: CloseOnDrop(shared),
-            transactions,
-        }
-    }
-
     /// Connects, serves, and connects again, until every handle is gone.
-    pub async fn run(self) {
-        let Self {
-            options,
-            shared,
-            mut transactions,
-        } = self;
-        let shared = &*shared.0;
+    pub async fn run(mut self) {
+        let (options, shared) = (&*self.options, &*self.shared);
+        let transactions = &mut self.transactions;
         let mut replica = Replica::default();
         replica.cache.steps = Steps(options.on_step);
         let mut cause = None;
         let mut failures = 0;
-        let mut remotes: Arc<[Remote]> = options.remotes.as_slice().into();
         loop {
-            if let Some(wanted) = shared.wanted_remotes() {
-                remotes = wanted;
-            }
+            let remotes = shared.wanted_remotes();
             let mut order: Vec<&Remote> = remotes.iter().collect();
             fastrand::shuffle(&mut order);
             for remote in order {
@@ -77,10 +55,10 @@ impl Driver {
                 let connected = async {
                     let wanted = shared.wanted_conditions();
                     let connection = replica
-                        .establish(remote, &options, wanted, &mut changes)
+                        .establish(remote, options, wanted, &mut changes)
                         .await?;
                     let writer = if options.dedicated_writer {
-                        Some(Link::open(remote, &options, None).await?)
+                        Some(Connection::open(remote, options, None).await?)
                     } else {
                         None
                     };
@@ -92,7 +70,7 @@ impl Driver {
                         connected.unwrap_or(Err(SessionError::NoSnapshot { after }))
                     }
                     () = shared.other_remotes(&remotes) => break,
-                    Unused = refuse(&mut transactions, cause.as_ref()) => return,
+                    Unused = refuse(transactions, cause.as_ref()) => return,
                 };
                 let error = match connected {
                     Ok((connection, writer)) => {
@@ -103,20 +81,18 @@ impl Driver {
                             connection,
                             writer,
                             &mut replica,
-                            &options,
+                            options,
                             &remotes,
                             shared,
                         );
-                        match session.run(&mut transactions).await {
-                            None => return,
-                            Some(error) => {
-                                // A server that takes us only to drop us is no better than none.
-                                if since.elapsed() >= options.backoff.longest {
-                                    failures = 0;
-                                }
-                                error
-                            }
+                        let Some(error) = session.run(transactions).await else {
+                            return;
+                        };
+                        // A server that takes us only to drop us is no better than none.
+                        if since.elapsed() >= options.backoff.longest {
+                            failures = 0;
                         }
+                        error
                     }
                     Err(error) => {
                         shared.changed_unsynced(changes);
@@ -138,7 +114,7 @@ impl Driver {
             tokio::select! {
                 () = sleep(wait) => {}
                 () = shared.other_remotes(&remotes) => failures = 0,
-                Unused = refuse(&mut transactions, cause.as_ref()) => return,
+                Unused = refuse(transactions, cause.as_ref()) => return,
             }
         }
     }

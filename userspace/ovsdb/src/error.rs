@@ -8,8 +8,7 @@ use super::{
     tls::TlsError,
     wire::{
         frame::FrameError,
-        message::ServerError,
-        outcome::{Aborted, OutcomeError},
+        outcome::{Aborted, OutcomeError, ServerError},
         schema::SchemaError,
     },
 };
@@ -116,6 +115,14 @@ impl SessionError {
             Self::MonitorCanceled => "monitor_canceled",
             Self::RemotesChanged => "remotes_changed",
         }
+    }
+}
+
+/// The error of rows of this database that cannot be used.
+pub(crate) fn unreadable(database: &str) -> impl Fn(serde_json::Error) -> SessionError {
+    |source| SessionError::Update {
+        database: database.to_owned(),
+        source,
     }
 }
 

@@ -7,7 +7,6 @@ mod connection;
 pub mod details;
 mod driver;
 mod error;
-mod link;
 mod lock;
 mod pending;
 mod remote;
@@ -36,5 +35,5 @@ pub use wire::{
     condition::{Clause, Function},
     monitor::{MonitorCondition, MonitorRequest, TableRequest},
     operation::{Mutator, Operation},
-    outcome::{Aborted, ErrorKind, OperationError, OperationResult, Outcome},
+    outcome::{Aborted, ErrorKind, OperationResult, Outcome, ServerError},
 };

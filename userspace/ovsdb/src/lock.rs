@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::{sync::watch, time::Instant};
 
-use super::{pending::Shared, wire::operation::Operation};
+use super::pending::Shared;
 
 /// What is known of a lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -75,12 +75,6 @@ impl Lock {
         }
         *self.state.borrow_and_update()
     }
-
-    /// Fails a transaction in which it stands unless the lock is held.
-    #[must_use]
-    pub fn assertion(&self) -> Operation {
-        Operation::assert_lock(self.name.to_string())
-    }
 }
 
 impl Drop for Lock {
@@ -137,11 +131,8 @@ impl WantedLocks {
 
     pub(crate) fn set(&self, name: &str, state: LockState) {
         if let Some(wanted) = self.0.get(name) {
-            wanted.state.send_if_modified(|known| {
-                let changed = *known != state;
-                *known = state;
-                changed
-            });
+            let replace = |known: &mut LockState| std::mem::replace(known, state) != state;
+            wanted.state.send_if_modified(replace);
         }
     }
 
@@ -152,17 +143,9 @@ impl WantedLocks {
     }
 }
 
-/// The locks of one connection.
+/// The locks of one connection, each with the id and the time of its request until that is answered.
 #[derive(Debug, Default)]
-pub(crate) struct HeldLocks(BTreeMap<Arc<str>, Asked>);
-
-#[derive(Debug, PartialEq, Eq)]
-enum Asked {
-    /// The request with this id, which was sent then, has no answer yet.
-    Pending(u64, Instant),
-    /// It was answered; news may follow.
-    Answered,
-}
+pub(crate) struct HeldLocks(BTreeMap<Arc<str>, Option<(u64, Instant)>>);
 
 impl HeldLocks {
     /// Asks for the wanted locks, and gives up the others. `request` sends.
@@ -181,33 +164,27 @@ impl HeldLocks {
         for name in wanted {
             if !self.0.contains_key(name) {
                 let id = request("lock", name);
-                self.0
-                    .insert(Arc::clone(name), Asked::Pending(id, Instant::now()));
+                self.0.insert(Arc::clone(name), Some((id, Instant::now())));
             }
         }
     }
 
     /// Which lock the answer with this id is about.
     pub(crate) fn answered(&mut self, id: u64) -> Option<Arc<str>> {
-        let (name, asked) = self
-            .0
-            .iter_mut()
-            .find(|(_, asked)| matches!(asked, Asked::Pending(it, _) if *it == id))?;
-        *asked = Asked::Answered;
+        let mut locks = self.0.iter_mut();
+        let (name, asked) = locks.find(|(_, asked)| asked.is_some_and(|(it, _)| it == id))?;
+        *asked = None;
         Some(Arc::clone(name))
     }
 
     /// When the requests without an answer were sent.
     pub(crate) fn unanswered(&self) -> impl Iterator<Item = Instant> {
-        self.0.values().filter_map(|asked| match asked {
-            Asked::Pending(_, sent) => Some(*sent),
-            Asked::Answered => None,
-        })
+        self.0.values().flatten().map(|(_, sent)| *sent)
     }
 
     /// Whether news of this lock are about our last request for it.
     pub(crate) fn knows(&self, name: &str) -> bool {
-        self.0.get(name) == Some(&Asked::Answered)
+        self.0.get(name) == Some(&None)
     }
 }
 

@@ -63,8 +63,8 @@ struct State {
     wanted: Conditions,
     /// The locks that are wanted.
     locks: WantedLocks,
-    /// The servers that are wanted, where others than at first.
-    remotes: Option<Arc<[Remote]>>,
+    /// The servers that are wanted.
+    remotes: Arc<[Remote]>,
     /// The driver has ended.
     closed: bool,
     /// The consumer has gone.
@@ -107,17 +107,13 @@ impl Queue {
             self.places = places.map(|(place, change)| (key(change), place)).collect();
         }
         for change in changes {
-            let key = key(&change);
-            match self
+            let place = *self
                 .places
-                .get(&key)
-                .and_then(|place| self.changes.get_mut(*place))
-            {
+                .entry(key(&change))
+                .or_insert(self.changes.len());
+            match self.changes.get_mut(place) {
                 Some(waiting) => waiting.new = change.new,
-                None => {
-                    self.places.insert(key, self.changes.len());
-                    self.changes.push(change);
-                }
+                None => self.changes.push(change),
             }
         }
     }
@@ -202,11 +198,8 @@ impl Shared {
 
     /// Rows changed, but their connection ended before all were known: they wait for the next.
     pub(crate) fn changed_unsynced(&self, changes: Vec<Change>) {
-        if changes.is_empty() {
-            return;
-        }
         let mut state = self.lock();
-        if !state.unread {
+        if !state.unread && !changes.is_empty() {
             state.queue.add(changes);
             state.queue.partial = true;
         }
@@ -317,27 +310,18 @@ impl Shared {
 
     /// Wants other servers.
     pub(crate) fn want_remotes(&self, remotes: Vec<Remote>) {
-        self.lock().remotes = Some(remotes.into());
+        self.lock().remotes = remotes.into();
         self.wishes.notify_one();
     }
 
-    /// The servers that are wanted, where others than at first.
-    pub(crate) fn wanted_remotes(&self) -> Option<Arc<[Remote]>> {
-        self.lock().remotes.clone()
-    }
-
-    /// Whether other servers are wanted than these.
-    pub(crate) fn wants_others_than(&self, present: &[Remote]) -> bool {
-        let state = self.lock();
-        state
-            .remotes
-            .as_ref()
-            .is_some_and(|wanted| **wanted != *present)
+    /// The servers that are wanted.
+    pub(crate) fn wanted_remotes(&self) -> Arc<[Remote]> {
+        Arc::clone(&self.lock().remotes)
     }
 
     /// Waits until other servers are wanted than these.
     pub(crate) async fn other_remotes(&self, present: &[Remote]) {
-        while !self.wants_others_than(present) {
+        while *self.wanted_remotes() == *present {
             self.wishes_changed().await;
         }
     }

@@ -36,17 +36,13 @@ pub enum Remote {
 /// A remote that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
-    /// Of no known kind.
-    #[error("remote {text:?} is none of unix:<path>, tcp:<host>[:<port>] and ssl:<host>[:<port>]")]
-    UnknownKind {
+    /// Of no known kind, or with a host or port that is none.
+    #[error("remote {text:?} {problem}")]
+    Invalid {
         /// What was given.
         text: String,
-    },
-    /// A host or port that is none.
-    #[error("remote {text:?} has no valid host and port")]
-    HostOrPort {
-        /// What was given.
-        text: String,
+        /// What is wrong with it.
+        problem: &'static str,
     },
     /// Nothing was given.
     #[error("no remote was given")]
@@ -139,12 +135,6 @@ impl Remote {
         Ok(remotes)
     }
 
-    /// Whether the server is on this machine, behind a socket that cannot half-open.
-    #[must_use]
-    pub const fn is_local(&self) -> bool {
-        matches!(self, Self::Unix(_))
-    }
-
     /// Whether the connection is over TLS.
     #[must_use]
     pub const fn is_tls(&self) -> bool {
@@ -206,15 +196,17 @@ impl FromStr for Remote {
     type Err = RemoteError;
 
     fn from_str(text: &str) -> Result<Self, RemoteError> {
-        if let Some(path) = text.strip_prefix("unix:").filter(|path| !path.is_empty()) {
-            return Ok(Self::Unix(path.into()));
-        }
-        let (rest, is_tls) = match (text.strip_prefix("tcp:"), text.strip_prefix("ssl:")) {
-            (Some(rest), _) => (rest, false),
-            (None, Some(rest)) => (rest, true),
-            (None, None) => return Err(RemoteError::UnknownKind { text: text.into() }),
+        const NO_KIND: &str = "is none of unix:<path>, tcp:<host>[:<port>] and ssl:<host>[:<port>]";
+        let error = |problem| RemoteError::Invalid {
+            text: text.into(),
+            problem,
         };
-        let invalid = || RemoteError::HostOrPort { text: text.into() };
+        let (kind, rest) = match text.split_once(':') {
+            Some(("unix", path)) if !path.is_empty() => return Ok(Self::Unix(path.into())),
+            Some(parts @ ("tcp" | "ssl", _)) => parts,
+            _ => return Err(error(NO_KIND)),
+        };
+        let invalid = || error("has no valid host and port");
         let (host, port) = if let Some(rest) = rest.strip_prefix('[') {
             let (host, port) = rest.split_once(']').ok_or_else(invalid)?;
             host.parse::<std::net::Ipv6Addr>().map_err(|_| invalid())?;
@@ -228,19 +220,13 @@ impl FromStr for Remote {
                 Some((host, port)) => (host, Some(port)),
             }
         };
-        let port = match port {
-            None => DEFAULT_PORT,
-            Some(port) => port
-                .parse()
-                .ok()
-                .filter(|port| *port != 0)
-                .ok_or_else(invalid)?,
-        };
-        if host.is_empty() {
+        let port = port.map_or(Ok(DEFAULT_PORT), str::parse);
+        let port = port.map_err(|_| invalid())?;
+        if host.is_empty() || port == 0 {
             return Err(invalid());
         }
         let host = host.to_owned();
-        Ok(if is_tls {
+        Ok(if kind == "ssl" {
             Self::Ssl { host, port }
         } else {
             Self::Tcp { host, port }

@@ -3,8 +3,8 @@
 use super::{
     cache::{Cache, Change},
     client::Options,
-    error::SessionError,
-    link::Link,
+    connection::Connection,
+    error::{SessionError, unreadable},
     remote::Remote,
     served::Newest,
     value::Uuid,
@@ -49,35 +49,26 @@ impl Replica {
         options: &Options,
         wanted: Conditions,
         changes: &mut Vec<Change>,
-    ) -> Result<Link, SessionError> {
-        let mut link = Link::open(remote, options, Some(self.newest)).await?;
-        let refused = |method, error| SessionError::Refused {
-            method,
-            database: options.database.to_string(),
-            error,
-        };
-        let schema = link
-            .call("get_schema", &write_params(&[&options.database]))
-            .await?
-            .map_err(|error| refused("get_schema", error))?;
-        let layouts = schema::layouts(&schema, &options.database, &options.monitor)?;
+    ) -> Result<Connection, SessionError> {
+        let database = &*options.database;
+        let mut connection = Connection::open(remote, options, Some(self.newest)).await?;
+        let schema = connection.schema(database).await?;
+        let layouts = schema::layouts(&schema, database, &options.monitor)?;
         drop(schema);
         // Differences are only good for rows of the same columns, chosen by the same conditions.
         if self.cache.set_layouts(layouts) || self.conditions.tables != wanted.tables {
             self.last_transaction = Uuid::NIL;
         }
         let requests = requests(self.cache.layouts(), &wanted.tables);
-        let params = write_params(&(&options.database, MONITOR, requests, self.last_transaction));
-        let result = link
-            .call("monitor_cond_since", &params)
-            .await?
-            .map_err(|error| refused("monitor_cond_since", error))?;
+        let params = write_params(&(database, MONITOR, requests, self.last_transaction));
+        let result = connection.call("monitor_cond_since", database, &params);
+        let result = result.await?;
         self.conditions = wanted;
         // After a failure, the cache belongs to no known transaction.
         self.last_transaction = Uuid::NIL;
         let last_transaction = self.cache.monitor_reply(&result, changes);
-        self.last_transaction = last_transaction.map_err(unreadable(options))?;
-        Ok(link)
+        self.last_transaction = last_transaction.map_err(unreadable(database))?;
+        Ok(connection)
     }
 
     /// Applies an `update3`; `changes` receives what that changed, also where it fails half-way.
@@ -93,15 +84,8 @@ impl Replica {
         let last_transaction = std::mem::replace(&mut self.last_transaction, Uuid::NIL);
         let updated = self.cache.update3(params, MONITOR, changes);
         self.last_transaction = updated
-            .map_err(unreadable(options))?
+            .map_err(unreadable(&options.database))?
             .unwrap_or(last_transaction);
         Ok(())
-    }
-}
-
-fn unreadable(options: &Options) -> impl Fn(serde_json::Error) -> SessionError {
-    |source| SessionError::Update {
-        database: options.database.to_string(),
-        source,
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::{
     cache::Cache,
     client::Options,
-    error::SessionError,
+    error::{SessionError, unreadable},
     remote::Remote,
-    value::{Row, Uuid},
+    value::Uuid,
     wire::{
         condition::Clause,
         message::write_params,
@@ -120,8 +120,8 @@ impl Served {
     /// Where it cannot be read, or the server is of no use.
     pub(crate) fn reply(&mut self, result: &[u8]) -> Result<(), SessionError> {
         let reply = self.cache.monitor_reply(result, &mut Vec::new());
-        reply.map_err(unreadable)?;
-        self.check()
+        reply.map_err(unreadable(DATABASE))?;
+        Ok(self.check()?)
     }
 
     /// Takes the params of an `update3` that [`concerns_server`].
@@ -130,8 +130,8 @@ impl Served {
     /// Where it cannot be read, or the server has ceased to be of use.
     pub(crate) fn update(&mut self, params: &[u8]) -> Result<(), SessionError> {
         let update = self.cache.update3(params, MONITOR, &mut Vec::new());
-        update.map_err(unreadable)?;
-        self.check()
+        update.map_err(unreadable(DATABASE))?;
+        Ok(self.check()?)
     }
 
     /// The newest place in the log that was seen so far.
@@ -139,16 +139,11 @@ impl Served {
         self.newest
     }
 
-    fn check(&mut self) -> Result<(), SessionError> {
+    fn check(&mut self) -> Result<(), UnfitServer> {
         // A database that is not served at all is told by the answer to its own requests.
-        let row = self.cache.rows(0).next().map(|(_, row)| row.clone());
-        match row {
-            Some(row) => Ok(self.check_row(&row)?),
-            None => Ok(()),
-        }
-    }
-
-    fn check_row(&mut self, row: &Row) -> Result<(), UnfitServer> {
+        let Some((_, row)) = self.cache.rows(0).next() else {
+            return Ok(());
+        };
         let model = match row.string("model").as_deref() {
             Ok("clustered") => "cluster",
             Ok("relay") => "relay source",
@@ -164,10 +159,9 @@ impl Served {
                 model,
             });
         }
-        if let (Ok([cluster]), Ok(Some(index))) =
+        if let (Ok(&[cluster]), Ok(Some(index))) =
             (row.uuids("cid").as_deref(), row.optional_integer("index"))
         {
-            let cluster = *cluster;
             if self.newest.cluster == Some(cluster) && index < self.newest.index {
                 let (remote, database) = named();
                 return Err(UnfitServer::Behind {
@@ -187,13 +181,6 @@ impl Served {
             return Err(UnfitServer::NotLeader { remote, database });
         }
         Ok(())
-    }
-}
-
-fn unreadable(source: serde_json::Error) -> SessionError {
-    SessionError::Update {
-        database: DATABASE.to_owned(),
-        source,
     }
 }
 

@@ -10,49 +10,41 @@ use tokio::{
 
 use super::{
     client::Options,
-    connection::at,
+    connection::{Connection, at},
     error::{SessionError, TransactError},
-    link::Link,
     lock::{HeldLocks, LockState},
     pending::Shared,
     remote::Remote,
     replica::{Conditions, MONITOR, Replica},
     value::Uuid,
     wire::{
-        message::{Incoming, ServerError, write_params},
+        message::{Incoming, write_params},
         monitor::condition_changes,
-        outcome::{OperationResult, parse_outcome},
+        outcome::{OperationResult, ServerError, parse_outcome},
     },
 };
 
 /// A transaction on its way.
 pub(crate) struct Transaction {
     /// The params of `transact`, as JSON.
-    pub(crate) params: Bytes,
+    pub(crate) params: Vec<u8>,
     /// How many operations they hold.
     pub(crate) operations: usize,
     pub(crate) reply: oneshot::Sender<Result<Vec<OperationResult>, TransactError>>,
 }
 
-/// One that was sent.
-struct Sent {
-    operations: usize,
-    reply: oneshot::Sender<Result<Vec<OperationResult>, TransactError>>,
-    /// When.
-    at: Instant,
-}
-
 /// Serves one connection.
 pub(crate) struct Session<'a> {
-    connection: Link,
+    connection: Connection,
     /// The connection of the transactions, where they have their own.
-    writer: Option<Link>,
+    writer: Option<Connection>,
     replica: &'a mut Replica,
     options: &'a Options,
     /// Where the server may be for this connection to go on.
     remotes: &'a [Remote],
     shared: &'a Shared,
-    in_flight: HashMap<u64, Sent>,
+    /// The transactions without an answer, and when they were sent.
+    in_flight: HashMap<u64, (Transaction, Instant)>,
     /// The request that changes conditions, with what they will be, and when it was sent.
     changing: Option<(u64, Conditions, Instant)>,
     /// On the connection of the transactions.
@@ -61,8 +53,8 @@ pub(crate) struct Session<'a> {
 
 impl<'a> Session<'a> {
     pub(crate) fn new(
-        connection: Link,
-        writer: Option<Link>,
+        connection: Connection,
+        writer: Option<Connection>,
         replica: &'a mut Replica,
         options: &'a Options,
         remotes: &'a [Remote],
@@ -90,7 +82,7 @@ impl<'a> Session<'a> {
         let served = self.serve(transactions).await;
         self.replica.newest = self.connection.newest();
         let error = Arc::new(served.err()?);
-        for sent in self.in_flight.into_values() {
+        for (sent, _) in self.in_flight.into_values() {
             // The receiver is gone where the caller gave up waiting.
             let _gone = sent.reply.send(Err(TransactError::ConnectionLost {
                 cause: Arc::clone(&error),
@@ -107,17 +99,16 @@ impl<'a> Session<'a> {
         &mut self,
         transactions: &mut mpsc::Receiver<Transaction>,
     ) -> Result<(), SessionError> {
-        if self.shared.wants_others_than(self.remotes) {
-            return Err(SessionError::RemotesChanged);
-        }
-        self.change_conditions();
-        self.change_locks();
+        self.follow_wishes()?;
         loop {
             let overdue = self.first_deadline();
             let room = self.in_flight.len() < self.options.max_in_flight.max(1);
             tokio::select! {
                 incoming = self.connection.next() => self.receive(incoming?)?,
-                incoming = next(self.writer.as_mut()) => self.receive_written(incoming?),
+                incoming = next(self.writer.as_mut()) => match incoming? {
+                    Incoming::Reply { id, result } => self.settle(id, result),
+                    other => self.lock_news(&other),
+                },
                 transaction = transactions.recv(), if room => match transaction {
                     Some(transaction) => self.send(transaction),
                     None => return Ok(()),
@@ -126,22 +117,28 @@ impl<'a> Session<'a> {
                     let after = overdue.unzip().1.unwrap_or_default();
                     return Err(SessionError::Unanswered { after });
                 }
-                () = self.shared.wishes_changed() => {
-                    if self.shared.wants_others_than(self.remotes) {
-                        return Err(SessionError::RemotesChanged);
-                    }
-                    self.change_conditions();
-                    self.change_locks();
-                }
+                () = self.shared.wishes_changed() => self.follow_wishes()?,
             }
         }
+    }
+
+    /// Asks for the conditions and locks that are wanted, unless other servers are.
+    fn follow_wishes(&mut self) -> Result<(), SessionError> {
+        if *self.shared.wanted_remotes() != *self.remotes {
+            return Err(SessionError::RemotesChanged);
+        }
+        self.change_conditions();
+        let connection = self.writer.as_mut().unwrap_or(&mut self.connection);
+        let request = |method, name: &str| connection.request(method, &write_params(&[name]));
+        self.locks.reconcile(&self.shared.wanted_locks(), request);
+        Ok(())
     }
 
     /// When the first request without an answer is overdue, and how long it has waited by then.
     fn first_deadline(&self) -> Option<(Instant, Duration)> {
         // A transaction's caller has given up long before; what is left is its place among those in flight.
         let patience = self.options.transact_timeout.saturating_mul(2);
-        let transactions = self.in_flight.values().map(|sent| (sent.at, patience));
+        let transactions = self.in_flight.values().map(|(_, at)| (*at, patience));
         let changing = self.changing.as_ref().map(|(.., sent)| *sent);
         let others = self.locks.unanswered().chain(changing);
         let others = others.map(|sent| (sent, self.options.snapshot_timeout));
@@ -150,24 +147,14 @@ impl<'a> Session<'a> {
             .min()
     }
 
-    fn send(&mut self, transaction: Transaction) {
-        let Transaction {
-            params,
-            operations,
-            reply,
-        } = transaction;
-        if reply.is_closed() {
+    fn send(&mut self, mut transaction: Transaction) {
+        if transaction.reply.is_closed() {
             // The caller gave up waiting: it was never sent, and so it stays.
             return;
         }
         let connection = self.writer.as_mut().unwrap_or(&mut self.connection);
-        let id = connection.request("transact", &params);
-        let sent = Sent {
-            operations,
-            reply,
-            at: Instant::now(),
-        };
-        self.in_flight.insert(id, sent);
+        let id = connection.request("transact", &std::mem::take(&mut transaction.params));
+        self.in_flight.insert(id, (transaction, Instant::now()));
     }
 
     fn receive(&mut self, incoming: Incoming) -> Result<(), SessionError> {
@@ -183,40 +170,22 @@ impl<'a> Session<'a> {
                 self.replica.last_transaction = Uuid::NIL;
                 Err(SessionError::MonitorCanceled)
             }
-            // The ids of the two connections have nothing to do with each other.
-            Incoming::Reply { id, result } => match self.writer {
-                None => match self.settle(id, result) {
-                    Some(result) => self.changed_conditions(id, result),
-                    None => Ok(()),
-                },
-                Some(_) => self.changed_conditions(id, result),
-            },
+            Incoming::Reply { id, result } => {
+                if let Some((_, conditions, _)) = self.changing.take_if(|(it, ..)| *it == id) {
+                    return self.changed_conditions(conditions, result);
+                }
+                // The ids of the two connections have nothing to do with each other.
+                match self.writer {
+                    None => self.settle(id, result),
+                    Some(_) => tracing::debug!(id, "reply to nothing that was asked"),
+                }
+                Ok(())
+            }
             other => {
                 self.lock_news(&other);
                 Ok(())
             }
         }
-    }
-
-    /// What came over the connection of the transactions.
-    fn receive_written(&mut self, incoming: Incoming) {
-        match incoming {
-            Incoming::Reply { id, result } => {
-                if self.settle(id, result).is_some() {
-                    tracing::debug!(id, "reply to nothing that was asked");
-                }
-            }
-            other => self.lock_news(&other),
-        }
-    }
-
-    /// Asks for the locks that are wanted.
-    fn change_locks(&mut self) {
-        let connection = self.writer.as_mut().unwrap_or(&mut self.connection);
-        self.locks
-            .reconcile(&self.shared.wanted_locks(), |method, name| {
-                connection.request(method, &write_params(&[name]))
-            });
     }
 
     /// The answer to a request for a lock.
@@ -238,17 +207,14 @@ impl<'a> Session<'a> {
 
     /// A lock that came or went without our doing.
     fn lock_news(&self, news: &Incoming) {
-        let Incoming::Notification { method, params } = news else {
-            tracing::debug!(?news, "message passed over");
-            return;
-        };
-        let state = match &**method {
-            "locked" => LockState::Held,
-            "stolen" => LockState::Stolen,
-            _ => {
-                tracing::debug!(?news, "message passed over");
-                return;
+        let (state, params) = match news {
+            Incoming::Notification { method, params } if method == "locked" => {
+                (LockState::Held, params)
             }
+            Incoming::Notification { method, params } if method == "stolen" => {
+                (LockState::Stolen, params)
+            }
+            _ => return tracing::debug!(?news, "message passed over"),
         };
         if let Ok((name,)) = serde_json::from_slice::<(String,)>(params)
             && self.locks.knows(&name)
@@ -257,18 +223,13 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Hands a transaction its outcome; the result comes back where it is not a transaction's.
-    fn settle(
-        &mut self,
-        id: u64,
-        result: Result<Bytes, ServerError>,
-    ) -> Option<Result<Bytes, ServerError>> {
-        let Some(sent) = self.in_flight.remove(&id) else {
-            if let Some(name) = self.locks.answered(id) {
-                self.locked(&name, result);
-                return None;
-            }
-            return Some(result);
+    /// Hands a transaction or a lock the answer to its request.
+    fn settle(&mut self, id: u64, result: Result<Bytes, ServerError>) {
+        let Some((sent, _)) = self.in_flight.remove(&id) else {
+            return match self.locks.answered(id) {
+                Some(name) => self.locked(&name, result),
+                None => tracing::debug!(id, "reply to nothing that was asked"),
+            };
         };
         let outcome = match result {
             Err(error) => Err(TransactError::Refused(error)),
@@ -278,20 +239,14 @@ impl<'a> Session<'a> {
             },
         };
         let _gone = sent.reply.send(outcome);
-        None
     }
 
     /// The answer to a change of conditions.
     fn changed_conditions(
         &mut self,
-        id: u64,
+        conditions: Conditions,
         result: Result<Bytes, ServerError>,
     ) -> Result<(), SessionError> {
-        let Some((_, conditions, _)) = self.changing.take_if(|(changing, ..)| *changing == id)
-        else {
-            tracing::debug!(id, "reply to nothing that was asked");
-            return Ok(());
-        };
         result.map_err(|error| SessionError::Refused {
             method: "monitor_cond_change",
             database: self.options.database.to_string(),
@@ -335,7 +290,7 @@ impl<'a> Session<'a> {
 }
 
 /// The next message of a connection; without one, never.
-async fn next(connection: Option<&mut Link>) -> Result<Incoming, SessionError> {
+async fn next(connection: Option<&mut Connection>) -> Result<Incoming, SessionError> {
     match connection {
         Some(connection) => connection.next().await,
         None => std::future::pending().await,

@@ -6,6 +6,8 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::Error as _};
 use serde_json::value::RawValue;
 
+use super::outcome::ServerError;
+
 /// A message from the server; the parts are slices of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
@@ -34,27 +36,17 @@ pub enum Incoming {
     },
 }
 
-/// An error that the server reports for a whole request.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{error}{}", self.details.as_deref().map(|text| format!(": {text}")).unwrap_or_default())]
-pub struct ServerError {
-    /// In a few words, such as `unknown database`.
-    pub error: String,
-    /// For people.
-    pub details: Option<String>,
-}
-
 #[derive(Deserialize)]
 struct Envelope<'a> {
-    #[serde(borrow, default)]
+    #[serde(borrow)]
     id: Option<&'a RawValue>,
-    #[serde(borrow, default)]
+    #[serde(borrow)]
     method: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
+    #[serde(borrow)]
     params: Option<&'a RawValue>,
-    #[serde(borrow, default)]
+    #[serde(borrow)]
     result: Option<&'a RawValue>,
-    #[serde(borrow, default)]
+    #[serde(borrow)]
     error: Option<&'a RawValue>,
 }
 
@@ -63,26 +55,17 @@ struct Envelope<'a> {
 enum WrittenError {
     Object {
         error: String,
-        #[serde(default)]
         details: Option<String>,
     },
     Text(String),
 }
 
-impl ServerError {
-    /// Reads an `<error>`; one of another shape is taken as it is.
-    pub(crate) fn parse(raw: &RawValue) -> Self {
-        match serde_json::from_str(raw.get()) {
-            Ok(WrittenError::Object { error, details }) => Self { error, details },
-            Ok(WrittenError::Text(error)) => Self {
-                error,
-                details: None,
-            },
-            Err(_) => Self {
-                error: raw.get().to_owned(),
-                details: None,
-            },
-        }
+/// Reads an `<error>`; one of another shape is taken as it is.
+fn server_error(raw: &RawValue) -> ServerError {
+    match serde_json::from_str(raw.get()) {
+        Ok(WrittenError::Object { error, details }) => ServerError::new(error, details),
+        Ok(WrittenError::Text(error)) => ServerError::new(error, None),
+        Err(_) => ServerError::new(raw.get().to_owned(), None),
     }
 }
 
@@ -114,7 +97,7 @@ impl Incoming {
         Ok(Self::Reply {
             id: id.ok_or_else(|| serde_json::Error::custom("neither a request nor a reply"))?,
             result: match envelope.error {
-                Some(error) => Err(ServerError::parse(error)),
+                Some(error) => Err(server_error(error)),
                 None => Ok(part(envelope.result)),
             },
         })

@@ -18,8 +18,8 @@ pub struct MonitorRequest {
 pub struct TableRequest {
     /// The table.
     pub table: Arc<str>,
-    /// Columns that must exist, then those that may be missing in older schemas.
-    columns: Vec<(Arc<str>, bool)>,
+    /// The columns, each with whether it must exist: others may be missing in older schemas.
+    pub(super) columns: Vec<(Arc<str>, bool)>,
     /// Which rows.
     pub condition: MonitorCondition,
 }
@@ -53,11 +53,6 @@ impl MonitorRequest {
         let conditions = self.tables.iter().map(|table| table.condition.clone());
         conditions.collect()
     }
-
-    /// The place of a table in the request.
-    pub(crate) fn position(&self, table: &str) -> Option<usize> {
-        self.tables.iter().position(|entry| &*entry.table == table)
-    }
 }
 
 impl TableRequest {
@@ -85,13 +80,6 @@ impl TableRequest {
     pub fn filter(mut self, condition: MonitorCondition) -> Self {
         self.condition = condition;
         self
-    }
-
-    /// The columns, each with whether it must exist.
-    pub(crate) fn columns(&self) -> impl Iterator<Item = (&Arc<str>, bool)> {
-        self.columns
-            .iter()
-            .map(|(column, required)| (column, *required))
     }
 }
 

@@ -26,7 +26,7 @@ pub enum Outcome {
     /// It alone would have been fine.
     Undone(OperationResult),
     /// It failed.
-    Failed(OperationError),
+    Failed(ServerError),
     /// It was not tried, since one before it failed.
     Skipped,
 }
@@ -39,16 +39,16 @@ pub struct Aborted {
     pub operations: Vec<Outcome>,
     /// What failed when all operations together were to be committed: the extra last element of
     /// the result, such as a duplicate in an index.
-    pub commit: Option<OperationError>,
+    pub commit: Option<ServerError>,
 }
 
-/// Why an operation, or the commit of all, failed.
+/// Why the server refused a request, an operation, or the commit of all operations.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{}", self.error, self.details.as_deref().map(|text| format!(": {text}")).unwrap_or_default())]
-pub struct OperationError {
+pub struct ServerError {
     /// Which kind.
     pub kind: ErrorKind,
-    /// The server's word for it.
+    /// The server's word for it, such as `unknown database`.
     pub error: String,
     /// For people.
     pub details: Option<String>,
@@ -92,20 +92,25 @@ pub struct OutcomeError {
     pub source: serde_json::Error,
 }
 
-impl ErrorKind {
-    fn parse(error: &str) -> Self {
-        match error {
-            "constraint violation" => Self::ConstraintViolation,
-            "referential integrity violation" => Self::ReferentialIntegrity,
-            "timed out" => Self::TimedOut,
-            "resources exhausted" => Self::NoResources,
-            "I/O error" => Self::InputOutput,
-            "not leader" | "cluster error" => Self::NotLeader,
-            "not owner" => Self::NotOwner,
-            "aborted" => Self::Aborted,
-            "duplicate uuid" | "duplicate uuid-name" => Self::DuplicateUuid,
-            "syntax error" | "unknown column" | "unknown table" => Self::Syntax,
-            _ => Self::Other,
+impl ServerError {
+    pub(super) fn new(error: String, details: Option<String>) -> Self {
+        let kind = match &*error {
+            "constraint violation" => ErrorKind::ConstraintViolation,
+            "referential integrity violation" => ErrorKind::ReferentialIntegrity,
+            "timed out" => ErrorKind::TimedOut,
+            "resources exhausted" => ErrorKind::NoResources,
+            "I/O error" => ErrorKind::InputOutput,
+            "not leader" | "cluster error" => ErrorKind::NotLeader,
+            "not owner" => ErrorKind::NotOwner,
+            "aborted" => ErrorKind::Aborted,
+            "duplicate uuid" | "duplicate uuid-name" => ErrorKind::DuplicateUuid,
+            "syntax error" | "unknown column" | "unknown table" => ErrorKind::Syntax,
+            _ => ErrorKind::Other,
+        };
+        Self {
+            kind,
+            error,
+            details,
         }
     }
 }
@@ -113,7 +118,7 @@ impl ErrorKind {
 impl Aborted {
     /// The first failure, with the place of its operation; `None` for that of the commit.
     #[must_use]
-    pub fn cause(&self) -> Option<(Option<usize>, &OperationError)> {
+    pub fn cause(&self) -> Option<(Option<usize>, &ServerError)> {
         self.operations
             .iter()
             .enumerate()
@@ -189,23 +194,12 @@ struct Element {
 impl From<Element> for Outcome {
     fn from(element: Element) -> Self {
         if let Some(error) = element.error {
-            return Self::Failed(OperationError {
-                kind: ErrorKind::parse(&error),
-                error,
-                details: element.details,
-            });
+            return Self::Failed(ServerError::new(error, element.details));
         }
-        Self::Undone(match element {
-            Element {
-                uuid: Some((_, uuid)),
-                ..
-            } => OperationResult::Inserted(uuid),
-            Element {
-                count: Some(count), ..
-            } => OperationResult::Count(count),
-            Element {
-                rows: Some(rows), ..
-            } => OperationResult::Rows(rows.into_iter().map(Row::from).collect()),
+        Self::Undone(match (element.uuid, element.count, element.rows) {
+            (Some((_, uuid)), ..) => OperationResult::Inserted(uuid),
+            (_, Some(count), _) => OperationResult::Count(count),
+            (.., Some(rows)) => OperationResult::Rows(rows.into_iter().map(Row::from).collect()),
             _ => OperationResult::Done,
         })
     }

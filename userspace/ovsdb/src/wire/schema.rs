@@ -60,26 +60,9 @@ pub enum SchemaError {
         #[source]
         source: serde_json::Error,
     },
-    /// A table is not there.
-    #[error("database {database} (schema {version}) has no table {table}: is it too old?")]
-    NoTable {
-        /// The database.
-        database: String,
-        /// Its schema's version.
-        version: String,
-        /// The table.
-        table: String,
-    },
-    /// A column is not there.
-    #[error("table {table} (schema {version}) has no column {column}: is the database too old?")]
-    NoColumn {
-        /// The schema's version.
-        version: String,
-        /// The table.
-        table: String,
-        /// The column.
-        column: String,
-    },
+    /// A table or a column is not there; the text says which.
+    #[error("{0}")]
+    Missing(String),
     /// A column's type is not one of RFC 7047.
     #[error("column {column} of table {table} has the unknown type {kind}")]
     UnknownType {
@@ -146,10 +129,8 @@ impl ColumnType {
         let key = self.key.default_atom();
         match self.value {
             None if self.is_scalar() => Datum::Scalar(key),
-            _ if self.min == 0 => match self.value {
-                None => Datum::Set(Vec::new()),
-                Some(_) => Datum::Map(Vec::new()),
-            },
+            None if self.min == 0 => Datum::Set(Vec::new()),
+            Some(_) if self.min == 0 => Datum::Map(Vec::new()),
             None => Datum::Set(vec![key]),
             Some(value) => Datum::Map(vec![(key, value.default_atom())]),
         }
@@ -231,16 +212,11 @@ enum WrittenBase {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged)]
-enum WrittenMax {
-    Number(u64),
-    Word(Unlimited),
-}
-
-#[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Unlimited {
+enum WrittenMax {
     Unlimited,
+    #[serde(untagged)]
+    Number(u64),
 }
 
 impl From<WrittenBase> for AtomicType {
@@ -268,7 +244,7 @@ impl From<WrittenType> for ColumnType {
             max: match max {
                 None => 1,
                 Some(WrittenMax::Number(number)) => number,
-                Some(WrittenMax::Word(Unlimited::Unlimited)) => u64::MAX,
+                Some(WrittenMax::Unlimited) => u64::MAX,
             },
         }
     }
@@ -291,27 +267,23 @@ pub fn layouts(
     let schema: WrittenSchema<'_> = serde_json::from_slice(schema).map_err(malformed)?;
     let mut layouts = Vec::with_capacity(request.tables.len());
     for wanted in &request.tables {
-        let table = schema
-            .tables
-            .get(&*wanted.table)
-            .ok_or_else(|| SchemaError::NoTable {
-                database: database.to_owned(),
-                version: schema.version.clone(),
-                table: wanted.table.to_string(),
-            })?;
+        let (name, version) = (&wanted.table, &schema.version);
+        let Some(table) = schema.tables.get(&**name) else {
+            return Err(SchemaError::Missing(format!(
+                "database {database} (schema {version}) has no table {name}: is it too old?"
+            )));
+        };
         let table: WrittenTable<'_> = serde_json::from_str(table.get()).map_err(malformed)?;
         let mut columns = Vec::new();
         let mut types = Vec::new();
-        for (column, required) in wanted.columns() {
+        for (column, required) in &wanted.columns {
             let Some(written) = table.columns.get(&**column) else {
                 if !required {
                     continue;
                 }
-                return Err(SchemaError::NoColumn {
-                    version: schema.version.clone(),
-                    table: wanted.table.to_string(),
-                    column: column.to_string(),
-                });
+                return Err(SchemaError::Missing(format!(
+                    "table {name} (schema {version}) has no column {column}: is the database too old?"
+                )));
             };
             let kind = serde_json::from_str::<WrittenType>(written.kind.get());
             let kind = kind.map_err(|_| SchemaError::UnknownType {
