@@ -23,6 +23,16 @@ pub enum Protocol {
     Icmp6,
 }
 
+impl Protocol {
+    pub(crate) const fn ethertype(self) -> u16 {
+        match self {
+            Self::Arp => 0x0806,
+            Self::Ip => 0x0800,
+            Self::Ipv6 | Self::Icmp6 => 0x86dd,
+        }
+    }
+}
+
 impl fmt::Display for Protocol {
     /// The keyword in the syntax of ovs-ofctl(8).
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -68,6 +78,15 @@ impl Match {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+}
+
+/// Puts a value into the field of a match, unless that has one; whether it did.
+pub(crate) fn set<T>(field: &mut Option<T>, value: Option<T>) -> bool {
+    let known = value.is_some() && field.is_none();
+    if known {
+        *field = value;
+    }
+    known
 }
 
 impl fmt::Display for Match {

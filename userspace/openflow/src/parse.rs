@@ -7,7 +7,7 @@ pub(crate) mod tests;
 use std::str::FromStr;
 
 use super::{Action, Cookie, Flow, InstalledFlow, LearnReply, Match, Port, Protocol};
-use crate::OfPort;
+use crate::{OfPort, matching::set};
 
 /// The priority of a flow that names none (OpenFlow's default), which `dump-flows` leaves out.
 const DEFAULT_PRIORITY: u16 = 32768;
@@ -140,32 +140,22 @@ fn parse_port(text: &str) -> Option<Port> {
 /// example a masked address, is kept as text.
 fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
     let mut matches = Match::default();
-    let protocol = fields.iter().find_map(|&(name, value, _)| {
-        let ethernet_type = || read_number::<u16>(value);
-        match name {
-            "arp" => Some(Protocol::Arp),
-            "ip" => Some(Protocol::Ip),
-            "ipv6" => Some(Protocol::Ipv6),
-            "icmp6" => Some(Protocol::Icmp6),
-            "dl_type" | "eth_type" => match ethernet_type()? {
-                0x0806 => Some(Protocol::Arp),
-                0x0800 => Some(Protocol::Ip),
-                0x86dd => Some(Protocol::Ipv6),
-                _ => None,
-            },
-            _ => None,
-        }
+    let is_type = |value, protocol: Protocol| read_number(value) == Some(protocol.ethertype());
+    let protocol = fields.iter().find_map(|&(name, value, _)| match name {
+        "arp" => Some(Protocol::Arp),
+        "ip" => Some(Protocol::Ip),
+        "ipv6" => Some(Protocol::Ipv6),
+        "icmp6" => Some(Protocol::Icmp6),
+        "dl_type" | "eth_type" => [Protocol::Arp, Protocol::Ip, Protocol::Ipv6]
+            .into_iter()
+            .find(|it| is_type(value, *it)),
+        _ => None,
     });
     matches.protocol = protocol;
     for &(name, value, token) in fields {
         let known = match name {
             "arp" | "ip" | "ipv6" | "icmp6" if value.is_empty() => true,
-            "dl_type" | "eth_type" => matches!(
-                (read_number(value), protocol),
-                (Some(0x0806u16), Some(Protocol::Arp))
-                    | (Some(0x0800), Some(Protocol::Ip))
-                    | (Some(0x86dd), Some(Protocol::Ipv6 | Protocol::Icmp6))
-            ),
+            "dl_type" | "eth_type" => protocol.is_some_and(|it| is_type(value, it)),
             "in_port" => set(&mut matches.in_port, parse_port(value)),
             "pkt_mark" => set(&mut matches.pkt_mark, read_number(value)),
             "dl_vlan" => set(&mut matches.dl_vlan, read_number(value)),
@@ -185,14 +175,6 @@ fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
         }
     }
     matches
-}
-
-fn set<T>(field: &mut Option<T>, value: Option<T>) -> bool {
-    let known = value.is_some() && field.is_none();
-    if known {
-        *field = value;
-    }
-    known
 }
 
 fn parse_actions(text: &str) -> Vec<Action> {
@@ -220,19 +202,14 @@ fn parse_resubmit(text: &str) -> Option<Action> {
 }
 
 fn parse_action(text: &str) -> Action {
-    let with_arguments = parse_controller(text)
-        .or_else(|| LearnReply::parse(text).map(Action::Learn))
-        .or_else(|| parse_resubmit(text));
-    if let Some(action) = with_arguments {
-        return action;
-    }
-    let output = text.strip_prefix("output:").unwrap_or(text);
-    if let Some(port) = parse_port(output) {
-        return Action::Output(port);
-    }
-    match output {
-        _ if output.eq_ignore_ascii_case("NORMAL") => Action::Normal,
-        _ if output.eq_ignore_ascii_case("FLOOD") => Action::Flood,
-        _ => Action::Other(text.into()),
+    match text.strip_prefix("output:").unwrap_or(text) {
+        output if output.eq_ignore_ascii_case("NORMAL") => Action::Normal,
+        output if output.eq_ignore_ascii_case("FLOOD") => Action::Flood,
+        output => parse_port(output)
+            .map(Action::Output)
+            .or_else(|| parse_controller(text))
+            .or_else(|| LearnReply::parse(text).map(Action::Learn))
+            .or_else(|| parse_resubmit(text))
+            .unwrap_or_else(|| Action::Other(text.into())),
     }
 }

@@ -113,8 +113,7 @@ pub struct UnixCtl {
 /// One open connection, for many commands in a row.
 #[derive(Debug)]
 pub struct UnixCtlSession {
-    socket: PathBuf,
-    timeout: Duration,
+    control: UnixCtl,
     stream: UnixStream,
     next_id: u64,
 }
@@ -176,42 +175,21 @@ impl UnixCtl {
         self
     }
 
-    /// Where the socket is.
-    #[must_use]
-    pub fn socket(&self) -> &Path {
-        &self.socket
-    }
-
     /// Opens a connection for several commands.
     ///
     /// # Errors
     /// Where the socket is missing, refuses, or takes too long.
     pub async fn connect(&self) -> Result<UnixCtlSession, UnixCtlError> {
         let connected = timeout(self.timeout, UnixStream::connect(&self.socket)).await;
-        let stream = match connected {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(source)) if source.kind() == io::ErrorKind::NotFound => {
-                return Err(UnixCtlError::SocketMissing {
-                    socket: self.socket.clone(),
-                });
+        let stream = match connected.map_err(|_| self.timed_out("connect"))? {
+            Err(source) if source.kind() == io::ErrorKind::NotFound => {
+                let socket = self.socket.clone();
+                return Err(UnixCtlError::SocketMissing { socket });
             }
-            Ok(Err(source)) => {
-                return Err(UnixCtlError::Connection {
-                    socket: self.socket.clone(),
-                    source,
-                });
-            }
-            Err(_) => {
-                return Err(UnixCtlError::Timeout {
-                    socket: self.socket.clone(),
-                    command: "connect".to_owned(),
-                    after: self.timeout,
-                });
-            }
+            stream => stream.map_err(|source| self.broken(source))?,
         };
         Ok(UnixCtlSession {
-            socket: self.socket.clone(),
-            timeout: self.timeout,
+            control: self.clone(),
             stream,
             next_id: 0,
         })
@@ -223,6 +201,29 @@ impl UnixCtl {
     /// As [`UnixCtl::connect`] and [`UnixCtlSession::call`].
     pub async fn call(&self, command: &str, arguments: &[&str]) -> Result<String, UnixCtlError> {
         self.connect().await?.call(command, arguments).await
+    }
+
+    fn malformed(&self, command: &str, reply: impl ToString) -> UnixCtlError {
+        UnixCtlError::Malformed {
+            socket: self.socket.clone(),
+            command: command.to_owned(),
+            reply: reply.to_string(),
+        }
+    }
+
+    fn broken(&self, source: io::Error) -> UnixCtlError {
+        UnixCtlError::Connection {
+            socket: self.socket.clone(),
+            source,
+        }
+    }
+
+    fn timed_out(&self, command: &str) -> UnixCtlError {
+        UnixCtlError::Timeout {
+            socket: self.socket.clone(),
+            command: command.to_owned(),
+            after: self.timeout,
+        }
     }
 }
 
@@ -237,15 +238,8 @@ impl UnixCtlSession {
         command: &str,
         arguments: &[&str],
     ) -> Result<String, UnixCtlError> {
-        let after = self.timeout;
-        match timeout(after, self.exchange(command, arguments)).await {
-            Ok(result) => result,
-            Err(_) => Err(UnixCtlError::Timeout {
-                socket: self.socket.clone(),
-                command: command.to_owned(),
-                after,
-            }),
-        }
+        let reply = timeout(self.control.timeout, self.exchange(command, arguments)).await;
+        reply.map_err(|_| self.control.timed_out(command))?
     }
 
     async fn exchange(
@@ -260,13 +254,15 @@ impl UnixCtlSession {
             params: arguments,
             id,
         };
-        let request = serde_json::to_vec(&request)
-            .map_err(|error| self.malformed(command, error.to_string()))?;
+        let request =
+            serde_json::to_vec(&request).map_err(|error| self.control.malformed(command, error))?;
         let written = self.stream.write_all(&request).await;
-        written.map_err(|source| self.broken(source))?;
+        written.map_err(|source| self.control.broken(source))?;
         let reply = self.reply(command).await?;
         if reply.id != Some(id) {
-            return Err(self.malformed(command, "the reply to another command".to_owned()));
+            return Err(self
+                .control
+                .malformed(command, "the reply to another command"));
         }
         match reply.error {
             // A command without output replies with an empty string, or with null.
@@ -284,9 +280,9 @@ impl UnixCtlSession {
         loop {
             received.reserve(64 << 10);
             let read = self.stream.read_buf(&mut received).await;
-            if read.map_err(|source| self.broken(source))? == 0 {
+            if read.map_err(|source| self.control.broken(source))? == 0 {
                 return Err(UnixCtlError::Closed {
-                    socket: self.socket.clone(),
+                    socket: self.control.socket.clone(),
                     command: command.to_owned(),
                 });
             }
@@ -294,27 +290,12 @@ impl UnixCtlSession {
             if received.trim_ascii_end().ends_with(b"}") {
                 match serde_json::from_slice(&received) {
                     Err(error) if error.is_eof() => {}
-                    reply => return reply.map_err(|e| self.malformed(command, e.to_string())),
+                    reply => return reply.map_err(|e| self.control.malformed(command, e)),
                 }
             }
             if received.len() > REPLY_LIMIT {
-                return Err(self.malformed(command, "more than 64 MiB".to_owned()));
+                return Err(self.control.malformed(command, "more than 64 MiB"));
             }
-        }
-    }
-
-    fn malformed(&self, command: &str, reply: String) -> UnixCtlError {
-        UnixCtlError::Malformed {
-            socket: self.socket.clone(),
-            command: command.to_owned(),
-            reply,
-        }
-    }
-
-    fn broken(&self, source: io::Error) -> UnixCtlError {
-        UnixCtlError::Connection {
-            socket: self.socket.clone(),
-            source,
         }
     }
 
@@ -352,7 +333,7 @@ impl UnixCtlSession {
     pub async fn fdb_show(&mut self, bridge: &str) -> Result<Vec<FdbEntry>, UnixCtlError> {
         const COMMAND: &str = "fdb/show";
         let text = self.call(COMMAND, &[bridge]).await?;
-        parse_fdb(&text).map_err(|line| self.malformed(COMMAND, format!("{line:?}")))
+        parse_fdb(&text).map_err(|line| self.control.malformed(COMMAND, format!("{line:?}")))
     }
 
     /// `ofproto/trace`: which flows a frame with these fields takes, for example

@@ -88,19 +88,13 @@ impl Switch {
             _ => None,
         };
         let mut flows = Vec::new();
-        let mut pending = VecDeque::new();
+        let mut watch = Watch::new(session, events);
         for event in parts.into_iter().filter_map(events).flatten() {
             match event {
                 FlowEvent::Added(flow) => flows.push(flow),
-                event => pending.push_back(event),
+                event => watch.pending.push_back(event),
             }
         }
-        let watch = Watch {
-            session,
-            pending,
-            events,
-            ignored: 0,
-        };
         Ok((flows, watch))
     }
 
@@ -123,12 +117,8 @@ impl Switch {
             Message::PortEvents(events) => Some(events),
             _ => None,
         };
-        let watch = Watch {
-            session,
-            pending: parts.into_iter().filter_map(events).flatten().collect(),
-            events,
-            ignored: 0,
-        };
+        let mut watch = Watch::new(session, events);
+        watch.pending = parts.into_iter().filter_map(events).flatten().collect();
         Ok((ports, watch))
     }
 
@@ -145,16 +135,10 @@ impl Switch {
         if let Some((_, error)) = session.settle(Request::Barrier).await? {
             return Err(session.rejected("to send frames", &error));
         }
-        let events = |message| match message {
+        Ok(Watch::new(session, |message| match message {
             Message::Frame(frame) => Some(vec![frame]),
             _ => None,
-        };
-        Ok(Watch {
-            session,
-            pending: VecDeque::new(),
-            events,
-            ignored: 0,
-        })
+        }))
     }
 }
 
@@ -178,6 +162,15 @@ impl FrameWatch {
 }
 
 impl<E> Watch<E> {
+    fn new(session: Session, events: fn(Message) -> Option<Vec<E>>) -> Self {
+        Self {
+            session,
+            pending: VecDeque::new(),
+            events,
+            ignored: 0,
+        }
+    }
+
     /// The next event, whenever it comes. Can be cancelled without loss. What is not asked for
     /// waits in the socket, and with it the bridge's echo requests: ask again within seconds.
     ///

@@ -97,7 +97,7 @@ fn the_socket_of_vswitchd_is_found_by_its_pid_file() {
     let pid_file = directory.path().join("ovs-vswitchd.pid");
     std::fs::write(&pid_file, "4711\n").unwrap();
     let ctl = UnixCtl::of_vswitchd(directory.path()).unwrap();
-    assert_eq!(ctl.socket(), directory.path().join("ovs-vswitchd.4711.ctl"));
+    assert_eq!(ctl.socket, directory.path().join("ovs-vswitchd.4711.ctl"));
 
     std::fs::write(&pid_file, "").unwrap();
     let error = UnixCtl::of_vswitchd(directory.path()).unwrap_err();

@@ -12,7 +12,7 @@ use super::{
     reader::{Reader, WireError},
     request::{Unwritable, with_length},
 };
-use crate::{Mac, Match, OfPort, Port, Protocol};
+use crate::{Mac, Match, OfPort, Port, Protocol, matching::set};
 
 /// The kind of match that consists of fields.
 const MATCH_OXM: u16 = 1;
@@ -88,11 +88,7 @@ pub(super) fn put_match(matches: &Match, to: &mut BytesMut) -> Result<u16, Unwri
     if let Some(part) = matches.other.first() {
         return Err(Unwritable(part.to_string()));
     }
-    let ethertype = matches.protocol.map(|protocol| match protocol {
-        Protocol::Arp => [0x08, 0x06],
-        Protocol::Ip => [0x08, 0x00],
-        Protocol::Ipv6 | Protocol::Icmp6 => [0x86, 0xdd],
-    });
+    let ethertype = matches.protocol.map(Protocol::ethertype);
     let vlan = matches.dl_vlan.map(|vlan| VLAN_PRESENT | vlan);
     let is_icmpv6 = matches.protocol == Some(Protocol::Icmp6);
     let length = with_length(to, 2, |to| {
@@ -103,7 +99,7 @@ pub(super) fn put_match(matches: &Match, to: &mut BytesMut) -> Result<u16, Unwri
         put(to, PKT_MARK, matches.pkt_mark.map(u32::to_be_bytes));
         put(to, ETH_DST, matches.dl_dst.map(|mac| mac.0));
         put(to, ETH_SRC, matches.dl_src.map(|mac| mac.0));
-        put(to, ETH_TYPE, ethertype);
+        put(to, ETH_TYPE, ethertype.map(u16::to_be_bytes));
         put(to, VLAN_VID, vlan.map(u16::to_be_bytes));
         put(to, IP_PROTO, is_icmpv6.then_some([58]));
         put(to, ARP_OP, matches.arp_op.map(u16::to_be_bytes));
@@ -199,12 +195,7 @@ impl<'a> Field<'a> {
         part: &mut Option<T>,
         read: impl Fn([u8; N]) -> Option<T>,
     ) -> bool {
-        let value = self.payload.try_into().ok().and_then(read);
-        let known = value.is_some() && part.is_none();
-        if known {
-            *part = value;
-        }
-        known
+        set(part, self.payload.try_into().ok().and_then(read))
     }
 
     /// The value of `set_field:…->vlan_vid`, which is in decimal.

@@ -90,29 +90,25 @@ impl Received {
         let bytes = stream.split_to(length.into());
         let mut body = Reader::new(malformed.what, &bytes);
         body.skip(HEADER.into())?;
+        let mut more = false;
         let version = match version {
             _ if kind == HELLO => {
                 let message = Message::Hello(versions(version, body));
-                return Ok(Some(Self::single(xid, message)));
+                return Ok(Some(Self { xid, more, message }));
             }
             1 => Version::V1_0,
             4 => Version::V1_3,
             _ => return Err(malformed),
         };
-        if let (Version::V1_0, MULTIPART_REPLY_1_0) | (Version::V1_3, MULTIPART_REPLY_1_3) =
-            (version, kind)
-        {
-            let (list, flags) = (body.u16()?, body.u16()?);
-            return Ok(Some(Self {
-                xid,
-                more: flags & 1 == 1,
-                message: part(version, list, body)?,
-            }));
-        }
         let message = match (version, kind) {
             (_, ERROR) => Message::Error(error_names::name(version, body)?),
             (_, ECHO_REQUEST) => Message::EchoRequest(body.rest().to_vec()),
             (_, ECHO_REPLY) => Message::EchoReply,
+            (Version::V1_0, MULTIPART_REPLY_1_0) | (Version::V1_3, MULTIPART_REPLY_1_3) => {
+                let list = body.u16()?;
+                more = body.u16()? & 1 == 1;
+                part(version, list, body)?
+            }
             (Version::V1_0, PORT_STATUS) => port_status(body)?,
             (Version::V1_0, PACKET_IN) => frame(body)?,
             (Version::V1_3, EXPERIMENTER) => match (body.u32(), body.u32()) {
@@ -124,15 +120,7 @@ impl Received {
             },
             _ => Message::Other,
         };
-        Ok(Some(Self::single(xid, message)))
-    }
-
-    const fn single(xid: u32, message: Message) -> Self {
-        Self {
-            xid,
-            more: false,
-            message,
-        }
+        Ok(Some(Self { xid, more, message }))
     }
 }
 
