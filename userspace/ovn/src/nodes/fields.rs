@@ -92,14 +92,13 @@ pub(super) fn first_entries<T>(
         let problem = format!("{what} has {count} entries: only the first {MOST} count");
         problems.push(Problem::Other(problem));
     }
-    let mut found = Vec::new();
-    for entry in entries.iter().take(MOST) {
-        match read(entry, what) {
-            Ok(entry) => found.push(entry),
-            Err(problem) => problems.push(problem),
-        }
-    }
-    found
+    let read = entries.iter().take(MOST).map(|entry| read(entry, what));
+    read.filter_map(|entry| noted(entry, problems)).collect()
+}
+
+/// What was read; otherwise the problem is noted.
+pub(super) fn noted<T>(read: Result<T, Problem>, problems: &mut Vec<Problem>) -> Option<T> {
+    read.map_err(|problem| problems.push(problem)).ok()
 }
 
 /// A MAC that a node can have.
@@ -117,18 +116,12 @@ pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Prob
 
 /// An address with its prefix length.
 pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Problem> {
-    let text = entry.as_str();
     // A missing length would be taken as that of a single address.
-    text.filter(|text| text.contains('/'))
-        .and_then(|text| text.parse::<Prefix>().ok())
+    let text = entry.as_str().filter(|text| text.contains('/'));
+    let problem = || format!("{} is no node address with a prefix length", quoted(entry));
+    text.and_then(|text| text.parse::<Prefix>().ok())
         .filter(|prefix| is_node_address(prefix.address))
-        .ok_or_else(|| {
-            let entry = quoted(entry);
-            unreadable(
-                what,
-                format!("{entry} is no node address with a prefix length"),
-            )
-        })
+        .ok_or_else(|| unreadable(what, problem()))
 }
 
 /// An address that a node can have.

@@ -75,12 +75,8 @@ impl Manifest {
     }
 
     fn add_items(&mut self, list: &Value, listed: Option<Kind>) {
-        for item in list
-            .get("items")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-        {
+        let items = list.get("items").and_then(Value::as_array);
+        for item in items.into_iter().flatten() {
             self.add_as(item, listed);
         }
     }

@@ -11,7 +11,6 @@ mod node;
 mod proptests;
 #[cfg(test)]
 mod tests;
-mod uplink;
 
 pub use fields::ObjectError;
 
@@ -58,17 +57,6 @@ pub struct Gateway {
     pub mac: Mac,
     /// The node's addresses on the external network, with its prefix lengths.
     pub networks: Vec<Prefix>,
-    /// How traffic leaves the node.
-    pub mode: GatewayMode,
-}
-
-/// `mode` of the annotation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GatewayMode {
-    /// `shared`.
-    Shared,
-    /// `local`.
-    Local,
 }
 
 /// An UplinkState (`k8s.ovn.org/v1alpha1`): an uplink as one node has it.

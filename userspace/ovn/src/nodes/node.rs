@@ -1,14 +1,14 @@
-//! The fields of a Node object.
+//! The fields of Node and `UplinkState` objects.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use serde_json::Value;
 
 use super::{
-    Gateway, GatewayMode, Node, ObjectError, Problem,
+    Gateway, Node, ObjectError, Problem, UplinkState,
     fields::{
-        MOST, address, entries, first_entries, json, mac, name, prefix, quoted, shorten, text,
-        unreadable,
+        MOST, address, entries, first_entries, json, mac, name, name_at, noted, prefix, quoted,
+        shorten, text, unreadable,
     },
 };
 use crate::topology::Prefix;
@@ -44,14 +44,8 @@ impl Node {
             None if gateway.is_ok() => Err(Problem::Missing(CHASSIS)),
             chassis => Ok(chassis.map(Arc::from)),
         });
-        let chassis = chassis.unwrap_or_else(|problem| {
-            problems.push(problem);
-            None
-        });
-        let dpu_host = dpu_host(annotation(object, DPU_HOST)).unwrap_or_else(|problem| {
-            problems.push(problem);
-            None
-        });
+        let chassis = noted(chassis, &mut problems).flatten();
+        let dpu_host = noted(dpu_host(annotation(object, DPU_HOST)), &mut problems).flatten();
         let node = Self {
             chassis,
             internal_ips,
@@ -61,6 +55,45 @@ impl Node {
             problems,
         };
         Ok((name, node))
+    }
+}
+
+impl UplinkState {
+    /// Reads an `UplinkState` as the API gives it; lists leave out `kind` and `apiVersion`. An unreadable
+    /// field costs only itself.
+    ///
+    /// # Errors
+    /// When it has no name, or names no uplink or node.
+    pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
+        let name = name(object)?;
+        let missing = |field| ObjectError::Missing {
+            name: Arc::clone(&name),
+            field,
+        };
+        let uplink = name_at(object, "/spec/uplinkName");
+        let node = name_at(object, "/spec/nodeName");
+        let status = |field| object.pointer("/status")?.get(field);
+        let mut problems = Vec::new();
+        let next_hops = status("defaultGateways");
+        let what = "status.defaultGateways";
+        let next_hops = first_entries(next_hops, what, &mut problems, address);
+        let addresses = status("ipAddresses");
+        let what = "status.ipAddresses";
+        let mut addresses = first_entries(addresses, what, &mut problems, prefix);
+        addresses.sort();
+        addresses.dedup();
+        let bridge = object.pointer("/status/ovsBridge/name");
+        let bridge = bridge.and_then(Value::as_str).filter(|it| !it.is_empty());
+        let state = Self {
+            uplink: uplink.ok_or_else(|| missing("spec.uplinkName"))?,
+            node: node.ok_or_else(|| missing("spec.nodeName"))?,
+            bridge: bridge.map(Arc::from),
+            mac: mac(status("macAddress"), "status.macAddress"),
+            addresses,
+            next_hops: next_hops.into_iter().collect(),
+            problems,
+        };
+        Ok((name, state))
     }
 }
 
@@ -77,13 +110,9 @@ fn internal_ips(
 ) -> BTreeSet<IpAddr> {
     let entries = entries(object.pointer("/status/addresses"), ADDRESSES, problems).iter();
     let entries = entries.filter(|it| it.get("type").and_then(Value::as_str) == Some("InternalIP"));
-    let (mut listed, mut bad) = (Vec::new(), Vec::new());
-    for entry in entries {
-        match address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES) {
-            Ok(address) => listed.push(address),
-            Err(problem) => bad.push(problem),
-        }
-    }
+    let mut bad = Vec::new();
+    let listed = entries.map(|it| address(it.get("address").unwrap_or(&Value::Null), ADDRESSES));
+    let listed: Vec<_> = listed.filter_map(|it| noted(it, &mut bad)).collect();
     if listed.is_empty() && bad.is_empty() {
         problems.push(Problem::Missing("an InternalIP in status.addresses"));
     }
@@ -158,15 +187,14 @@ fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Probl
         let problem = format!("{} is no configuration", quoted(config));
         return Err(unreadable(GATEWAY, problem));
     }
-    let mode = match text(config.get("mode"), MODE)? {
+    match text(config.get("mode"), MODE)? {
         None | Some("") => return Err(Problem::GatewayDisabled),
-        Some("shared") => GatewayMode::Shared,
-        Some("local") => GatewayMode::Local,
+        Some("shared" | "local") => {}
         Some(other) => {
             let problem = format!("{} is neither shared nor local", shorten(other));
             return Err(unreadable(MODE, problem));
         }
-    };
+    }
     let mac = mac(
         config.get("mac-address"),
         "mac-address of k8s.ovn.org/l3-gateway-config",
@@ -175,10 +203,7 @@ fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Probl
     // Written for one address only, and by older versions instead of the list.
     let single = config.get("ip-address").filter(|it| !it.is_null());
     if let (true, Some(entry)) = (networks.is_empty(), single) {
-        match prefix(entry, NETWORKS) {
-            Ok(prefix) => networks.push(prefix),
-            Err(problem) => problems.push(problem),
-        }
+        networks.extend(noted(prefix(entry, NETWORKS), problems));
     }
     networks.sort();
     networks.dedup();
@@ -187,9 +212,5 @@ fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Probl
             "a valid address in ip-addresses of k8s.ovn.org/l3-gateway-config",
         ));
     }
-    Ok(Gateway {
-        mac,
-        networks,
-        mode,
-    })
+    Ok(Gateway { mac, networks })
 }

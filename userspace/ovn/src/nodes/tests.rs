@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use serde_json::{Value, json};
 
 use super::{
-    Gateway, GatewayMode, Node, ObjectError, Problem, UplinkState,
+    Gateway, Node, ObjectError, Problem, UplinkState,
     manifest::{Kind, Manifest},
 };
 
@@ -28,11 +28,10 @@ fn with_config(config: &Value) -> Node {
     )
 }
 
-fn gateway(mac: &str, networks: &[&str], mode: GatewayMode) -> Gateway {
+fn gateway(mac: &str, networks: &[&str]) -> Gateway {
     Gateway {
         mac: mac.parse().unwrap(),
         networks: networks.iter().map(|text| text.parse().unwrap()).collect(),
-        mode,
     }
 }
 
@@ -69,7 +68,7 @@ fn a_node_of_both_families_is_read_wholly() {
         Node {
             chassis: Some("1d5f5e3b-0b0c-4f8e-9d8a-6c8f3b6a2f11".into()),
             internal_ips: addressed.map(|text| text.parse().unwrap()).into(),
-            gateway: Ok(gateway(MAC, &networks, GatewayMode::Shared)),
+            gateway: Ok(gateway(MAC, &networks)),
             next_hops: ips(&["10.89.0.1", "fc00:f853:ccd:e793::1"]),
             dpu_host: None,
             problems: vec![],
@@ -121,11 +120,7 @@ fn a_configuration_that_is_not_by_network_is_the_default_networks() {
     let read = with_config(&json!({
         "mode": "local", "mac-address": "10:22:33:44:55:66", "ip-addresses": ["192.168.1.10/24"],
     }));
-    let wanted = gateway(
-        "10:22:33:44:55:66",
-        &["192.168.1.10/24"],
-        GatewayMode::Local,
-    );
+    let wanted = gateway("10:22:33:44:55:66", &["192.168.1.10/24"]);
     assert_eq!(read.gateway, Ok(wanted));
 }
 
@@ -207,7 +202,7 @@ fn of_ten_thousand_addresses_of_a_node_a_handful_counts() {
 fn a_single_address_counts_where_there_is_no_list() {
     let single =
         json!({"default": {"mode": "shared", "mac-address": MAC, "ip-address": "10.1.1.10/24"}});
-    let wanted = gateway(MAC, &["10.1.1.10/24"], GatewayMode::Shared);
+    let wanted = gateway(MAC, &["10.1.1.10/24"]);
     assert_eq!(with_config(&single).gateway, Ok(wanted.clone()));
     let beside = json!({"default": {
         "mode": "shared", "mac-address": MAC, "ip-addresses": ["10.1.1.10/24"],
@@ -317,10 +312,7 @@ fn a_bad_entry_costs_itself_only() {
         "mode": "shared", "mac-address": MAC,
         "ip-addresses": ["10.1.1.10/33", 7, "10.1.1.10", "fd00::1/64", "fd00::1/64", "0.0.0.0/0"],
     }}));
-    assert_eq!(
-        read.gateway,
-        Ok(gateway(MAC, &["fd00::1/64"], GatewayMode::Shared))
-    );
+    assert_eq!(read.gateway, Ok(gateway(MAC, &["fd00::1/64"])));
     assert_eq!(read.problems.len(), 4);
     let read = node(
         json!({"k8s.ovn.org/node-chassis-id": 5}),

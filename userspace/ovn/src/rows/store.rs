@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Bridge, Database, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,
+    Bridge, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,
     LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute, Table, types,
 };
 use crate::ovsdb::{Row, RowError, Uuid};
@@ -85,32 +85,6 @@ impl Rows {
                 Applied::Skipped(error)
             }
         }
-    }
-
-    /// Forgets every row of a database.
-    pub fn clear(&mut self, database: Database) {
-        match database {
-            Database::OpenVSwitch => {
-                self.open_vswitch.clear();
-                self.bridges.clear();
-                self.ports.clear();
-                self.interfaces.clear();
-            }
-            Database::Northbound => {
-                self.nb_global.clear();
-                self.routers.clear();
-                self.router_ports.clear();
-                self.routes.clear();
-                self.switches.clear();
-                self.switch_ports.clear();
-            }
-            Database::Southbound => {
-                self.port_bindings.clear();
-                self.datapath_bindings.clear();
-            }
-        }
-        self.unreadable
-            .retain(|(table, _), _| table.database() != database);
     }
 }
 

@@ -56,23 +56,6 @@ fn the_same_row_again_is_no_change() {
 }
 
 #[test]
-fn a_database_that_is_cleared_takes_only_its_own_rows() {
-    let mut rows = Rows::default();
-    for table in Table::ALL {
-        rows.apply(table, uuid(1), Some(&row(table, &[])));
-        rows.apply(table, uuid(2), Some(&row(Table::Interface, &[])));
-    }
-    rows.clear(Database::Northbound);
-    assert!(rows.routers.is_empty() && rows.switch_ports.is_empty());
-    assert!(!rows.bridges.is_empty() && !rows.port_bindings.is_empty());
-    assert!(
-        rows.unreadable
-            .keys()
-            .all(|(table, _)| table.database() != Database::Northbound)
-    );
-}
-
-#[test]
 fn an_ofport_of_minus_one_and_an_empty_one_are_no_port() {
     for ofport in [Datum::Set(Vec::new()), number(-1), number(65534)] {
         let mut rows = Rows::default();

@@ -6,7 +6,7 @@ use super::{Bench, MAC_A, MAC_B};
 use crate::{
     fixtures::{Network, Node as Rows},
     ids::Mac,
-    nodes::{Gateway, GatewayMode, Inventory, Node, Problem, UplinkState},
+    nodes::{Gateway, Inventory, Node, Problem, UplinkState},
     statics::{
         BridgeBindings, Masquerade, OwnNode, Settings, Strategy, Wanted, WantedBindings, Warning,
         targets, wanted,
@@ -28,7 +28,6 @@ fn node(addresses: &[&str], mac: Result<Mac, Problem>) -> Node {
         gateway: mac.map(|mac| Gateway {
             mac,
             networks: Vec::new(),
-            mode: GatewayMode::Shared,
         }),
         next_hops: BTreeSet::new(),
         dpu_host: None,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Bench, MAC_A, MAC_B};
 use crate::{
     fixtures::{Network, Node as Rows},
-    nodes::{Gateway, GatewayMode, Inventory, Node, UplinkState},
+    nodes::{Gateway, Inventory, Node, UplinkState},
     statics::{Masquerade, Mode, OwnNode, Settings, targets, wanted},
 };
 
@@ -128,7 +128,6 @@ fn inventory() -> Inventory {
         let gateway = Gateway {
             mac: MAC_A,
             networks: Vec::new(),
-            mode: GatewayMode::Shared,
         };
         let node = Node {
             chassis: chassis.map(Into::into),
