@@ -45,7 +45,7 @@ use super::{
 };
 use crate::{
     audit::Neighbour,
-    book::News,
+    book::Incident,
     openflow::Switch,
     ovsdb::{Batch, Event},
     rows::Database,
@@ -495,7 +495,7 @@ impl Driver {
     }
 
     /// Writes incidents that begin or end as events of this node.
-    fn report(&self, news: &[News]) {
+    fn report(&self, news: &[Incident]) {
         let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes) else {
             return;
         };

@@ -40,7 +40,7 @@ use crate::{
     audit::PortNames,
     book::{
         Book, Cause, Claimed, Evidence, Forwarding, Incident, Incidents, KernelTable, Listed,
-        MeterDrops, News, Place, examine, list,
+        MeterDrops, Place, examine, list,
     },
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     ids::Mac,
@@ -300,7 +300,7 @@ impl Neighbours {
     }
 
     /// Takes the counters, and looks for what is wrong. Returns the incidents that were told.
-    pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<News> {
+    pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
         let now = self.clock.now();
         for (bridge, reading_of) in reading.bridges {
             let network = self.networks.entry(Arc::clone(&bridge)).or_default();
@@ -352,8 +352,7 @@ impl Neighbours {
     }
 
     /// Whether an incident is told: not where too many of its cause were within a minute.
-    fn is_told(&mut self, news: &News, now: Millis) -> bool {
-        let (News::Opened(incident) | News::Over(incident)) = news;
+    fn is_told(&mut self, incident: &Incident, now: Millis) -> bool {
         let cause = incident.issue.cause;
         let told = self.told.entry(cause).or_default();
         while told.front().is_some_and(|at| now.since(*at) >= 60_000) {
@@ -364,7 +363,7 @@ impl Neighbours {
             told.push_back(now);
             if told.len() == TOLD {
                 tracing::warn!(
-                    cause = cause.name(),
+                    cause = cause.to_string(),
                     "there may be more of these within a minute: see `neighsteer incidents`"
                 );
             }

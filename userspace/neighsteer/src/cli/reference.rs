@@ -94,7 +94,12 @@ pub(super) fn markdown() -> String {
         &mut text,
         format_args!(
             "* Causes of incidents: {}",
-            Cause::ALL.map(Cause::name).join(", ")
+            Vec::from_iter(
+                <Cause as clap::ValueEnum>::value_variants()
+                    .iter()
+                    .map(Cause::to_string)
+            )
+            .join(", ")
         ),
     );
     text.push_str(METRICS);

@@ -62,7 +62,7 @@ impl Evidence<'_> {
     /// The network of a gateway router, by its external port.
     #[must_use]
     pub fn network(&self, port: &str) -> Arc<str> {
-        let mut routers = std::iter::once(&self.group.source).chain(&self.group.followers);
+        let mut routers = self.group.routers();
         match routers.find(|router| *router.external_port == *port) {
             Some(router) => match &router.network {
                 Some(network) => format!("network {network}").into(),
@@ -76,14 +76,12 @@ impl Evidence<'_> {
 /// Everything that is wrong on a bridge at this moment.
 #[must_use]
 pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
-    let issues = Examiner { evidence, now };
-    let mut found = Vec::new();
-    found.extend(issues.flood());
-    found.extend(issues.fan_out());
-    issues.forwarding(&mut found);
-    issues.addresses(&mut found);
-    issues.questions(&mut found);
-    found.extend(issues.mirror_full());
+    let mut found = Vec::from_iter(evidence.flood());
+    found.extend(evidence.fan_out());
+    evidence.ports(&mut found);
+    evidence.addresses(&mut found, now);
+    evidence.questions(&mut found, now);
+    found.extend(evidence.mirror_full());
     found.sort_by_key(|issue| issue.cause);
     // A next hop concerns all pods that leave by it: nothing hides it.
     let is_vital = |issue: &Issue| {
@@ -116,16 +114,11 @@ fn merged(issues: &[Issue]) -> Vec<Issue> {
     }]
 }
 
-pub(super) struct Examiner<'a> {
-    pub(super) evidence: Evidence<'a>,
-    pub(super) now: Now,
-}
-
-impl Examiner<'_> {
+impl Evidence<'_> {
     pub(super) fn issue(&self, cause: Cause, subject: impl ToString) -> Issue {
         Issue {
             cause,
-            bridge: Some(Arc::clone(&self.evidence.group.bridge)),
+            bridge: Some(Arc::clone(&self.group.bridge)),
             subject: subject.to_string(),
             what: String::new(),
             effect: String::new(),
@@ -133,31 +126,27 @@ impl Examiner<'_> {
         }
     }
 
-    /// Whether the group's routers are on the network of a place.
-    fn is_own(&self, place: &Place) -> bool {
-        place.vlan == self.evidence.group.gateway_vlan.unwrap_or_default()
-    }
-
     /// What is known of an address on the group's own network.
     fn neighbour(&self, address: IpAddr) -> Option<&Neighbour> {
-        let vlan = self.evidence.group.gateway_vlan.unwrap_or_default();
-        self.evidence.book.get(Place { vlan, address })
+        let vlan = self.group.gateway_vlan.unwrap_or_default();
+        self.book.get(Place { vlan, address })
     }
 
-    fn addresses(&self, found: &mut Vec<Issue>) {
-        let Evidence { group, book, .. } = self.evidence;
-        for (place, neighbour) in book.neighbours().filter(|(place, _)| self.is_own(place)) {
+    fn addresses(&self, found: &mut Vec<Issue>, now: Now) {
+        let Evidence { group, book, .. } = self;
+        let vlan = group.gateway_vlan.unwrap_or_default();
+        for (place, neighbour) in book.neighbours().filter(|(place, _)| place.vlan == vlan) {
             if group.node_addresses.contains(&place.address) {
-                found.extend(self.taken(place, neighbour));
-            } else if neighbour.is_disputed(self.now.at) {
+                found.extend(self.taken(place, neighbour, now));
+            } else if neighbour.is_disputed(now.at) {
                 let macs: BTreeSet<Mac> = neighbour.claims.iter().map(|it| it.mac).collect();
                 found.push(self.disputed(place.address, macs));
             } else {
-                found.extend(self.old_mac(place, neighbour));
+                found.extend(self.old_mac(place, neighbour, now));
             }
         }
         // Where no program counts, the source's row tells.
-        let moving = self.evidence.mirror.map(|mirror| mirror.moving(self.now));
+        let moving = self.mirror.map(|mirror| mirror.moving(now));
         for Moving { ip, macs, .. } in moving.unwrap_or_default() {
             if self.neighbour(ip).is_none() {
                 found.push(self.disputed(ip, macs));
@@ -166,10 +155,10 @@ impl Examiner<'_> {
     }
 
     /// Another host claims an address of this node.
-    fn taken(&self, place: &Place, neighbour: &Neighbour) -> Option<Issue> {
-        let own = self.evidence.group.bridge_mac;
+    fn taken(&self, place: &Place, neighbour: &Neighbour, now: Now) -> Option<Issue> {
+        let own = self.group.bridge_mac;
         let mut claims = neighbour.claims.iter();
-        let other = claims.find(|it| it.mac != own && self.now.at.since(it.last) < CLAIM_MS)?;
+        let other = claims.find(|it| it.mac != own && now.at.since(it.last) < CLAIM_MS)?;
         let (address, mac) = (place.address, other.mac);
         Some(Issue {
             what: format!("{mac} claims {address}, which is this node's address ({own})"),
@@ -184,7 +173,7 @@ impl Examiner<'_> {
     /// Several hosts have one address.
     fn disputed(&self, address: IpAddr, macs: impl IntoIterator<Item = Mac>) -> Issue {
         let macs = names(macs);
-        let role = match self.evidence.group.on_link.is_next_hop(address) {
+        let role = match self.group.on_link.is_next_hop(address) {
             true => ", the next hop of gateway routers",
             false => "",
         };
@@ -197,11 +186,10 @@ impl Examiner<'_> {
     }
 
     /// The neighbour moved, and routers have not followed.
-    fn old_mac(&self, place: &Place, neighbour: &Neighbour) -> Option<Issue> {
-        let since = neighbour
-            .changed
-            .or(neighbour.claims.first().map(|it| it.first))?;
-        if self.now.at.since(since) < FOLLOW_MS {
+    fn old_mac(&self, place: &Place, neighbour: &Neighbour, now: Now) -> Option<Issue> {
+        let first = neighbour.claims.first().map(|it| it.first);
+        let since = neighbour.changed.or(first)?;
+        if now.at.since(since) < FOLLOW_MS {
             return None;
         }
         // Open vSwitch and OVN drop frames from a multicast MAC: no router learns from them.
@@ -210,33 +198,24 @@ impl Examiner<'_> {
         let address = place.address;
         let mac = holder.mac;
         // Of two hosts that claimed it at nearly the same time, either may be the last.
-        let is_old = |mac: Mac| {
-            let claim = neighbour.claims.iter().find(|claim| claim.mac == mac);
-            claim.is_none_or(|claim| holder.last.since(claim.last) >= SAME_MS)
+        let is_old = |other: Mac| {
+            let claim = neighbour.claims.iter().find(|claim| claim.mac == other);
+            other != mac && claim.is_none_or(|claim| holder.last.since(claim.last) >= SAME_MS)
         };
-        let host = self.evidence.host.get(&address).copied();
-        let beside = [
-            (host, HOST),
-            (self.evidence.node_mac(address), "its Node object"),
-        ];
-        let beside = beside
-            .into_iter()
-            .filter_map(|(it, name)| Some((it?, name)));
-        let beside: Vec<_> = beside.filter(|(it, _)| *it != mac && is_old(*it)).collect();
-        let mirror = self.evidence.mirror;
+        let host = self.host.get(&address).copied();
+        let beside = [(host, HOST), (self.node_mac(address), "its Node object")].into_iter();
+        let beside = beside.filter_map(|(it, name)| Some((it?, name)));
+        let beside: Vec<_> = beside.filter(|(it, _)| is_old(*it)).collect();
+        let mirror = self.mirror;
         // The source hears ports that no program counts, too: what it learnt later counts more.
-        let claimed_ms = self.now.wall_ms_of(holder.last);
-        if mirror
-            .and_then(|mirror| mirror.source_learnt(address))
-            .is_some_and(|at| at > claimed_ms + 1_000)
-        {
+        let claimed_ms = now.wall_ms_of(holder.last);
+        let learnt_ms = mirror.and_then(|mirror| mirror.source_learnt(address));
+        if learnt_ms.is_some_and(|at| at > claimed_ms + 1_000) {
             return None;
         }
         let routers = mirror.iter().flat_map(|mirror| mirror.beliefs(address));
-        let routers: Vec<_> = routers
-            .filter(|(_, it)| *it != mac && is_old(*it))
-            .collect();
-        let refused = mirror.and_then(|mirror| mirror.refuses(address, self.now));
+        let routers: Vec<_> = routers.filter(|(_, it)| is_old(*it)).collect();
+        let refused = mirror.and_then(|mirror| mirror.refuses(address, now));
         if refused == Some(Skip::NoPlace) {
             // There are many of these: `mirror-full` speaks for all.
             return None;
@@ -252,7 +231,7 @@ impl Examiner<'_> {
             ),
             (true, Some((_, HOST))) => (
                 format!("this node itself cannot reach {address}"),
-                format!("`ip neigh del {address} dev {}` has the kernel ask anew", self.evidence.group.bridge),
+                format!("`ip neigh del {address} dev {}` has the kernel ask anew", self.group.bridge),
             ),
             (true, Some(_)) => (
                 format!("gateway routers with a static row send to {address} in vain"),
@@ -262,7 +241,7 @@ impl Examiner<'_> {
         };
         let macs = routers.iter().map(|(_, mac)| *mac);
         let macs: BTreeSet<Mac> = macs.chain(beside.iter().map(|(mac, _)| *mac)).collect();
-        let believers = routers.iter().map(|(port, _)| self.evidence.network(port));
+        let believers = routers.iter().map(|(port, _)| self.network(port));
         let believers = believers.chain(beside.iter().map(|(_, name)| (*name).into()));
         Some(Issue {
             what: format!(
@@ -277,12 +256,12 @@ impl Examiner<'_> {
     }
 
     /// What routers ask for and do not learn.
-    fn questions(&self, found: &mut Vec<Issue>) {
-        let Some(mirror) = self.evidence.mirror else {
+    fn questions(&self, found: &mut Vec<Issue>, now: Now) {
+        let Some(mirror) = self.mirror else {
             return;
         };
         let mut by_address = BTreeMap::<IpAddr, Vec<(Arc<str>, u64)>>::new();
-        for (address, port, waited) in mirror.unanswered(self.now) {
+        for (address, port, waited) in mirror.unanswered(now) {
             if waited >= ANSWER_MS {
                 by_address.entry(address).or_default().push((port, waited));
             }
@@ -300,36 +279,20 @@ impl Examiner<'_> {
         for (address, asked) in by_address {
             let is_of_scan = matches!(&*asked, [(port, _)] if alone.contains_key(port));
             if !is_of_scan {
-                let waited = asked
-                    .iter()
-                    .map(|(_, waited)| *waited)
-                    .max()
-                    .unwrap_or_default();
-                let cause = self.why_unanswered(address, waited);
-                let networks: Vec<_> = asked
-                    .iter()
-                    .map(|(port, _)| self.evidence.network(port))
-                    .collect();
-                found.push(self.unanswered(cause, address, &networks));
+                let waited = asked.iter().map(|(_, waited)| *waited).max();
+                let networks = names(asked.iter().map(|(port, _)| self.network(port)));
+                found.push(self.unanswered(address, &networks, waited.unwrap_or_default(), now));
             }
         }
     }
 
-    /// Whether the neighbour has answered since the router asked.
-    fn why_unanswered(&self, address: IpAddr, waited: u64) -> Cause {
-        let last = self
-            .neighbour(address)
-            .and_then(|it| it.claims.first())
-            .and_then(|claim| claim.last_answer);
-        match last {
-            Some(last) if self.now.at.since(last) + 1_000 < waited => Cause::AnswerLost,
-            _ => Cause::NoAnswer,
-        }
-    }
-
-    fn unanswered(&self, cause: Cause, address: IpAddr, networks: &[Arc<str>]) -> Issue {
+    fn unanswered(&self, address: IpAddr, networks: &str, waited: u64, now: Now) -> Issue {
         let known = self.neighbour(address);
-        let networks = names(networks);
+        // Whether the neighbour has answered since the router asked.
+        let cause = match known.and_then(|it| it.claims.first()?.last_answer) {
+            Some(last) if now.at.since(last) + 1_000 < waited => Cause::AnswerLost,
+            _ => Cause::NoAnswer,
+        };
         let (what, advice) = match (cause, known.and_then(Neighbour::mac)) {
             (Cause::AnswerLost, Some(mac)) => (
                 format!("{address} ({mac}) answers, but {networks} learn nothing from it"),
@@ -356,7 +319,7 @@ impl Examiner<'_> {
 
     /// A router asks for many neighbours in vain.
     fn scan(&self, port: &str, asked: &[IpAddr]) -> Issue {
-        let network = self.evidence.network(port);
+        let network = self.network(port);
         let count = asked.len();
         let addresses = names(asked);
         Issue {
@@ -375,13 +338,10 @@ impl Examiner<'_> {
 /// Names in a sentence: the first ones, and how many there are besides.
 pub(crate) fn names<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     let mut names = names.into_iter();
-    let first: Vec<String> = names
-        .by_ref()
-        .take(NAMES)
-        .map(|name| name.to_string())
-        .collect();
+    let first = names.by_ref().take(NAMES).map(|name| name.to_string());
+    let first = first.collect::<Vec<_>>().join(", ");
     match names.count() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
+        0 => first,
+        more => format!("{first} and {more} more"),
     }
 }

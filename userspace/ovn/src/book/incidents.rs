@@ -2,9 +2,11 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    fmt,
     sync::Arc,
 };
 
+use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::mirror::{Millis, Now};
@@ -17,7 +19,7 @@ const MOST_OVER: usize = 20;
 const QUIET_MS: u64 = 10_000;
 
 /// What is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
     /// Another host claims an address of this node.
@@ -50,44 +52,10 @@ pub enum Cause {
     KernelTableFull,
 }
 
-impl Cause {
-    /// Every cause.
-    pub const ALL: [Self; 14] = [
-        Self::NodeAddressTaken,
-        Self::AddressDisputed,
-        Self::OldMac,
-        Self::NoAnswer,
-        Self::AnswerLost,
-        Self::Scan,
-        Self::Flood,
-        Self::LookupLimit,
-        Self::MacMoves,
-        Self::NotLearnt,
-        Self::ForwardingTableFull,
-        Self::RateLimit,
-        Self::MirrorFull,
-        Self::KernelTableFull,
-    ];
-
-    /// The name in output and metrics.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::NodeAddressTaken => "node-address-taken",
-            Self::AddressDisputed => "address-disputed",
-            Self::OldMac => "old-mac",
-            Self::NoAnswer => "no-answer",
-            Self::AnswerLost => "answer-lost",
-            Self::Scan => "scan",
-            Self::Flood => "flood",
-            Self::LookupLimit => "lookup-limit",
-            Self::MacMoves => "mac-moves",
-            Self::NotLearnt => "not-learnt",
-            Self::ForwardingTableFull => "forwarding-table-full",
-            Self::RateLimit => "rate-limit",
-            Self::MirrorFull => "mirror-full",
-            Self::KernelTableFull => "kernel-table-full",
-        }
+impl fmt::Display for Cause {
+    /// The same name as in JSON.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
     }
 }
 
@@ -126,15 +94,6 @@ pub struct Incident {
     seen: Millis,
 }
 
-/// A change that is worth a line in the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
-    /// It is new.
-    Opened(Incident),
-    /// It is over.
-    Over(Incident),
-}
-
 /// Cause, bridge and subject.
 type Key = (Cause, Option<Arc<str>>, String);
 
@@ -150,8 +109,8 @@ pub struct Incidents {
 }
 
 impl Incidents {
-    /// Takes everything that is wrong at this moment.
-    pub fn take(&mut self, issues: Vec<Issue>, now: Now) -> Vec<News> {
+    /// Takes everything that is wrong at this moment. Returns the incidents that have begun or ended.
+    pub fn take(&mut self, issues: Vec<Issue>, now: Now) -> Vec<Incident> {
         let mut news = Vec::new();
         self.left_out = 0;
         for issue in issues {
@@ -171,7 +130,7 @@ impl Incidents {
                     is_over: false,
                     seen: now.at,
                 };
-                news.push(News::Opened(incident.clone()));
+                news.push(incident.clone());
                 self.open.insert(key, incident);
             } else {
                 self.left_out += 1;
@@ -180,7 +139,7 @@ impl Incidents {
         let is_over = |_: &Key, it: &mut Incident| now.at.since(it.seen) >= QUIET_MS;
         for (_, mut incident) in self.open.extract_if(.., is_over) {
             incident.is_over = true;
-            news.push(News::Over(incident.clone()));
+            news.push(incident.clone());
             let over = self.over.iter().enumerate();
             let mut same = over.filter(|(_, it)| it.issue.cause == incident.issue.cause);
             if let Some((oldest, _)) = same.next()

@@ -1,9 +1,6 @@
 //! Tables that are full, and limits that cut off.
 
-use super::{
-    Cause, Evidence, Issue, Rate,
-    examine::{Examiner, names},
-};
+use super::{Cause, Evidence, Issue, Rate, names};
 
 /// So many ARP and NDP frames a second are a flood. Busy networks have some hundred.
 const FLOOD: u64 = 1_000;
@@ -25,19 +22,15 @@ impl KernelTable {
     /// The table, where it is nearly full.
     #[must_use]
     pub fn issue(&self) -> Option<Issue> {
-        let Self {
-            family,
-            entries,
-            most,
-        } = self;
-        let gate = match *family {
+        let (family, entries, most) = (self.family, self.entries, self.most);
+        let gate = match family {
             "IPv4" => "net.ipv4.neigh.default.gc_thresh3",
             _ => "net.ipv6.neigh.default.gc_thresh3",
         };
         (entries * 100 >= most * FULL).then(|| Issue {
             cause: Cause::KernelTableFull,
             bridge: None,
-            subject: (*family).to_owned(),
+            subject: family.to_owned(),
             what: format!("the host's {family} neighbour table has {entries} of {most} entries"),
             effect: "neither this node nor its pods can reach new neighbours: all network namespaces share this table".to_owned(),
             advice: format!("raise {gate}"),
@@ -74,9 +67,9 @@ impl MeterDrops {
     }
 }
 
-impl Examiner<'_> {
+impl Evidence<'_> {
     pub(super) fn flood(&self) -> Option<Issue> {
-        let Rate { frames, most } = self.evidence.book.rate();
+        let Rate { frames, most } = self.book.rate();
         (frames >= FLOOD).then(|| Issue {
             what: match most.filter(|(_, most)| most * 2 >= frames) {
                 Some((mac, most)) => format!("{mac} sends {most} ARP and NDP frames a second"),
@@ -89,9 +82,9 @@ impl Examiner<'_> {
     }
 
     pub(super) fn fan_out(&self) -> Option<Issue> {
-        let Evidence { group, missed, .. } = self.evidence;
+        let Evidence { group, missed, .. } = self;
         let (count, all) = (missed.len(), group.followers.len() + 1);
-        let networks = names(missed.iter().map(|port| self.evidence.network(port)));
+        let networks = names(missed.iter().map(|port| self.network(port)));
         (count > 0).then(|| Issue {
             what: format!(
                 "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 lookups: {networks}"
@@ -104,10 +97,8 @@ impl Examiner<'_> {
     }
 
     /// By which ports the bridge sends.
-    pub(super) fn forwarding(&self, found: &mut Vec<Issue>) {
-        let Evidence {
-            group, forwarding, ..
-        } = self.evidence;
+    pub(super) fn ports(&self, found: &mut Vec<Issue>) {
+        let (group, forwarding) = (self.group, self.forwarding);
         let bridge = &group.bridge;
         let (entries, most) = forwarding.size();
         let is_full = entries * 100 >= most * FULL && most > 0;
@@ -143,7 +134,7 @@ impl Examiner<'_> {
     }
 
     pub(super) fn mirror_full(&self) -> Option<Issue> {
-        let (left_out, most) = self.evidence.mirror?.left_out();
+        let (left_out, most) = self.mirror?.left_out();
         (left_out > 0).then(|| Issue {
             what: format!("{left_out} neighbours are not mirrored: there are more than {most}"),
             effect: "other networks than the default one resolve these neighbours themselves"

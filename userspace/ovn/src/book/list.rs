@@ -88,21 +88,12 @@ pub struct ListedClaim {
 /// All neighbours of a bridge, by VLAN and address.
 #[must_use]
 pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
-    let Evidence {
-        group,
-        book,
-        mirror,
-        forwarding,
-        host,
-        ..
-    } = evidence;
+    let (group, book, mirror) = (evidence.group, evidence.book, evidence.mirror);
     let own_vlan = group.gateway_vlan.unwrap_or_default();
     let mut asked = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
     for (address, port, _) in mirror.iter().flat_map(|mirror| mirror.unanswered(now)) {
-        asked
-            .entry(address)
-            .or_default()
-            .push(evidence.network(&port));
+        let network = evidence.network(&port);
+        asked.entry(address).or_default().push(network);
     }
     let own = |address| Place {
         vlan: own_vlan,
@@ -140,17 +131,17 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
                 .map(|claim| ListedClaim {
                     mac: claim.mac,
                     port: claim.port.clone(),
-                    asked: claim.asked,
-                    answered: claim.answered,
-                    announced: claim.announced,
+                    asked: claim.frames[0],
+                    answered: claim.frames[1],
+                    announced: claim.frames[2],
                     first_ms: now.wall_ms_of(claim.first),
                     last_ms: now.wall_ms_of(claim.last),
                 })
                 .collect(),
             is_disputed: neighbour.is_some_and(|it| it.is_disputed(now.at)),
             source,
-            host: host.get(&address).copied().filter(|_| is_own),
-            port: mac.and_then(|mac| forwarding.port((vlan, mac)).cloned()),
+            host: evidence.host.get(&address).copied().filter(|_| is_own),
+            port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
             routers,
             others: beliefs().count() - routers,
             asked_by: match is_own {

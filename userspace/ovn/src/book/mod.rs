@@ -16,7 +16,7 @@ mod tests;
 pub(crate) use examine::names;
 pub use examine::{Evidence, examine};
 pub use forwarding::{Forwarding, Look, Station};
-pub use incidents::{Cause, Incident, Incidents, Issue, News};
+pub use incidents::{Cause, Incident, Incidents, Issue};
 pub use limits::{KernelTable, MeterDrops};
 pub use list::{Listed, ListedClaim, Role, list};
 pub use neighbours::{Book, Claim, Claimed, Neighbour, Place, Rate};

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     iter::repeat_n,
     net::IpAddr,
+    ops::Deref,
     sync::Arc,
 };
 
@@ -62,24 +63,8 @@ pub struct Claimed {
 /// A MAC address that claims a neighbour's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The MAC address.
-    pub mac: Mac,
-    /// Whether its frames come from another MAC address.
-    pub is_proxied: bool,
-    /// The port that its frames come in by; `None` where they come from this node.
-    pub port: Option<Arc<str>>,
-    /// Frames that asked for a neighbour.
-    pub asked: u64,
-    /// Frames that answered one host.
-    pub answered: u64,
-    /// Frames that announced the address to all.
-    pub announced: u64,
-    /// The first frame.
-    pub first: Millis,
-    /// The last frame.
-    pub last: Millis,
-    /// When it last answered one host.
-    pub last_answer: Option<Millis>,
+    /// All readings together: the frames go on where the program has counted from zero again.
+    total: Claimed,
     /// What the program had counted at the last reading.
     counted: [u64; 3],
     /// What it has counted since then.
@@ -87,7 +72,7 @@ pub struct Claim {
 }
 
 /// A neighbour on the wire.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
     /// The MAC addresses that claim it, the one that did so last in front.
     pub claims: Vec<Claim>,
@@ -117,19 +102,18 @@ pub struct Book {
     rate: Rate,
 }
 
+impl Deref for Claim {
+    type Target = Claimed;
+
+    fn deref(&self) -> &Claimed {
+        &self.total
+    }
+}
+
 impl Claim {
     fn of(claimed: &Claimed) -> Self {
-        let [asked, answered, announced] = claimed.frames;
         Self {
-            mac: claimed.mac,
-            is_proxied: claimed.is_proxied,
-            port: claimed.port.clone(),
-            asked,
-            answered,
-            announced,
-            first: claimed.first,
-            last: claimed.last,
-            last_answer: claimed.last_answer,
+            total: claimed.clone(),
             counted: claimed.frames,
             new: claimed.frames,
         }
@@ -145,12 +129,11 @@ impl Claim {
                 .zip(before)
                 .for_each(|(new, before)| *new -= before);
         }
-        let [asked, answered, announced] = new;
-        self.asked += asked;
-        self.answered += answered;
-        self.announced += announced;
-        self.last = claimed.last;
-        self.last_answer = claimed.last_answer.or(self.last_answer);
+        for (total, new) in self.total.frames.iter_mut().zip(new) {
+            *total += new;
+        }
+        self.total.last = claimed.last;
+        self.total.last_answer = claimed.last_answer.or(self.last_answer);
         self.new = new;
         new.iter().sum()
     }
@@ -268,15 +251,7 @@ impl Book {
 
     /// Takes one claim. Returns the frames since the last reading.
     fn note(&mut self, claimed: &Claimed) -> u64 {
-        let neighbour = self
-            .neighbours
-            .entry(claimed.place)
-            .or_insert_with(|| Neighbour {
-                claims: Vec::new(),
-                changed: None,
-                speakers: [None; 3],
-                turns: VecDeque::new(),
-            });
+        let neighbour = self.neighbours.entry(claimed.place).or_default();
         // What came in by one port goes out by another: it is the same frame.
         let is_forwarded = |claim: &Claim| {
             claim.mac == claimed.mac
@@ -308,16 +283,12 @@ impl Book {
         if self.neighbours.len() <= MOST_NEIGHBOURS {
             return;
         }
-        let mut places: Vec<_> = self.neighbours.iter().collect();
-        places.sort_by_key(|(_, neighbour)| (neighbour.lifetime(), neighbour.last()));
+        let places = self.neighbours.iter();
+        let mut places = Vec::from_iter(places.map(|(at, it)| (it.lifetime(), it.last(), *at)));
+        places.sort_unstable();
         // A tenth more, so that not every reading sorts.
         let excess = places.len() - MOST_NEIGHBOURS * 9 / 10;
-        let places: Vec<Place> = places
-            .into_iter()
-            .take(excess)
-            .map(|(place, _)| *place)
-            .collect();
-        for place in &places {
+        for (_, _, place) in places.iter().take(excess) {
             self.neighbours.remove(place);
         }
     }
@@ -335,12 +306,10 @@ impl Book {
 
     /// The hosts outside this node that were heard within the last seconds, each with the last time.
     pub fn heard(&self, now: Millis) -> impl Iterator<Item = (Station, Millis)> {
-        let neighbours = self.neighbours.iter();
-        let claims = neighbours.flat_map(|(place, it)| it.claims.iter().map(|it| (place.vlan, it)));
+        let claims = self.neighbours.values().flat_map(|it| &it.claims);
         claims
-            .filter(move |(_, it)| !it.is_proxied && now.since(it.last) < HEARD_MS)
-            .filter(|(_, it)| it.port.is_some())
-            .map(|(vlan, claim)| ((vlan, claim.mac), claim.last))
+            .filter(move |it| !it.is_proxied && it.port.is_some() && now.since(it.last) < HEARD_MS)
+            .map(|claim| ((claim.place.vlan, claim.mac), claim.last))
     }
 
     /// The hosts outside this node that one address was heard of at two ports just now, these ports, and when it was

@@ -96,7 +96,7 @@ impl Segment {
     }
 
     /// So many periods pass. Returns what was said in the log.
-    fn pass(&mut self, periods: u64) -> Vec<News> {
+    fn pass(&mut self, periods: u64) -> Vec<Incident> {
         let mut news = Vec::new();
         for _ in 0..periods {
             self.now.at = self.now.at.after(PERIOD);
@@ -143,7 +143,7 @@ fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_cl
     );
     segment.answer("172.18.0.9", B, 1);
     let news = segment.pass(13);
-    assert!(matches!(&*news, [News::Over(_)]), "{news:?}");
+    assert!(matches!(&*news, [incident] if incident.is_over), "{news:?}");
     assert_eq!(segment.open(), []);
     assert_eq!(segment.incidents.over().count(), 1);
 }
@@ -421,7 +421,7 @@ fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
     let place = claimed.place;
     let claim = |book: &Book| {
         let claim = &book.get(place).unwrap().claims[0];
-        (claim.asked, claim.answered, claim.announced)
+        <(u64, u64, u64)>::from(claim.frames)
     };
     assert_eq!(claim(&book), (1, 13, 2));
     assert_eq!(book.rate().frames, 3);
@@ -503,7 +503,10 @@ fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
     let mut read = |claimed: Vec<Claimed>, at| {
         book.read(claimed, 0, Millis(at));
         let claim = &book.get(place).unwrap().claims[0];
-        (claim.port.as_deref().map(ToOwned::to_owned), claim.answered)
+        (
+            claim.port.as_deref().map(ToOwned::to_owned),
+            claim.frames[1],
+        )
     };
     let both = vec![claimed(Some("veth1"), 5, 100), claimed(None, 5, 100)];
     assert_eq!(read(both, 1_000), (Some("veth1".to_owned()), 5));

@@ -144,6 +144,11 @@ impl BridgeGroup {
         Some((found, advice))
     }
 
+    /// All gateway routers, the source first.
+    pub fn routers(&self) -> impl Iterator<Item = &GatewayRouter> {
+        std::iter::once(&self.source).chain(&self.followers)
+    }
+
     /// The ports by which ARP and NDP reach the bridge from outside OVN's gateway routers, the
     /// uplink first.
     pub fn ingress_ports(&self) -> impl Iterator<Item = &IngressPort> {

@@ -1,5 +1,7 @@
 //! Gathers the metrics.
 
+use clap::ValueEnum as _;
+
 use super::Driver;
 use crate::{
     agent::metrics::{self, Samples},
@@ -48,11 +50,12 @@ impl Driver {
             samples.add(metrics::UNANSWERED, bridge, mirror.unanswered as f64);
         }
         self.neighbours.sample(&mut samples);
-        for cause in Cause::ALL {
+        for &cause in Cause::value_variants() {
+            let name = cause.to_string();
             let open = status.incidents.iter().filter(|it| it.issue.cause == cause);
-            samples.add(metrics::INCIDENTS, [cause.name()], open.count() as f64);
+            samples.add(metrics::INCIDENTS, [&name], open.count() as f64);
             let opened = self.neighbours.opened(cause);
-            samples.add(metrics::INCIDENTS_OPENED, [cause.name()], opened as f64);
+            samples.add(metrics::INCIDENTS_OPENED, [&name], opened as f64);
         }
         samples
     }

@@ -1,7 +1,7 @@
 //! Incidents as the log and Kubernetes tell them.
 
 use crate::{
-    book::{Incident, Issue, News},
+    book::{Incident, Issue},
     one_line::on_one_line,
     sources::NodeEvent,
 };
@@ -19,13 +19,11 @@ fn sentence(issue: &Issue) -> String {
 
 /// An incident that begins or ends, as an event of a node.
 #[must_use]
-pub fn event_of(news: &News, node: &str) -> NodeEvent {
-    let (Incident { issue, .. }, is_warning) = match news {
-        News::Opened(incident) => (incident, true),
-        News::Over(incident) => (incident, false),
-    };
+pub fn event_of(incident: &Incident, node: &str) -> NodeEvent {
+    let (issue, is_warning) = (&incident.issue, !incident.is_over);
+    let cause = issue.cause.to_string();
     // As Kubernetes writes reasons: AddressDisputed.
-    let words = issue.cause.name().split('-').map(|word| {
+    let words = cause.split('-').map(|word| {
         let (first, rest) = word.split_at(1);
         first.to_ascii_uppercase() + rest
     });
@@ -42,27 +40,14 @@ pub fn event_of(news: &News, node: &str) -> NodeEvent {
 }
 
 /// Tells the log.
-pub(super) fn say(news: &News) {
-    match news {
-        News::Opened(Incident { issue, .. }) => {
-            let (bridge, cause) = (issue.bridge.as_deref(), issue.cause.name());
-            tracing::warn!(bridge, cause, "{}", sentence(issue));
-        }
-        News::Over(Incident {
-            issue,
-            since_ms,
-            last_ms,
-            ..
-        }) => {
-            let (bridge, cause) = (issue.bridge.as_deref(), issue.cause.name());
-            let seconds = (last_ms - since_ms) / 1_000;
-            tracing::info!(
-                bridge,
-                cause,
-                subject = issue.subject,
-                seconds,
-                "incident is over"
-            );
-        }
+pub(super) fn say(incident: &Incident) {
+    let issue = &incident.issue;
+    let (bridge, cause) = (issue.bridge.as_deref(), issue.cause.to_string());
+    if incident.is_over {
+        let subject = &issue.subject;
+        let seconds = (incident.last_ms - incident.since_ms) / 1_000;
+        tracing::info!(bridge, cause, subject, seconds, "incident is over");
+    } else {
+        tracing::warn!(bridge, cause, "{}", sentence(issue));
     }
 }

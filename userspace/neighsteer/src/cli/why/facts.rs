@@ -178,9 +178,7 @@ pub(super) async fn disturbance(
     let disturbs = |incident: &&Value| {
         let subject = text(incident, "subject");
         let is_here = incident["bridge"].is_null() || incident["bridge"] == *group.bridge;
-        let cause = Cause::ALL
-            .into_iter()
-            .find(|cause| incident["cause"] == cause.name());
+        let cause = clap::ValueEnum::from_str(&text(incident, "cause"), false).ok();
         is_here
             && match cause {
                 Some(
