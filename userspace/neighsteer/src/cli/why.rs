@@ -103,7 +103,7 @@ pub(super) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     output.report(&report, |output| {
         for step in &report.steps {
             let mark = if step.is_right { "ok" } else { "WRONG" };
-            writeln!(output, "{mark:<7}{:<12}{}", step.part.name(), step.found)?;
+            writeln!(output, "{mark:<7}{:<12}{}", step.part, step.found)?;
             if let Some(advice) = &step.advice {
                 writeln!(output, "{:<19}to do: {advice}", "")?;
             }

@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{net::IpAddr, sync::Arc};
+use std::{fmt, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
@@ -30,8 +30,8 @@ pub struct Facts<'a> {
     pub source_mac: Option<Mac>,
     /// The neighbour's MAC and the port to which the bridge sends frames for it, where it knows one.
     pub port: Option<(Mac, Arc<str>)>,
-    /// What the bridge does with a packet of the router for the neighbour.
-    pub outward: Outward,
+    /// Whether a packet of the router for the neighbour leaves by an external port.
+    pub leaves: bool,
     /// The routers that an answer of the neighbour reaches.
     pub answer: Answer,
 }
@@ -43,15 +43,6 @@ pub struct Wire {
     pub is_asked: bool,
     /// The MAC addresses that answered, or else those that the agent saw last.
     pub macs: Vec<Mac>,
-}
-
-/// What the bridge does with a packet of the router.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outward {
-    /// It leaves by an external port.
-    Leaves,
-    /// It does not.
-    Stays,
 }
 
 /// Which routers an answer reaches.
@@ -99,19 +90,10 @@ pub enum Part {
     Incident,
 }
 
-impl Part {
-    /// The name in text output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Route => "route",
-            Self::Wire => "wire",
-            Self::Binding => "binding",
-            Self::Forwarding => "forwarding",
-            Self::Flows => "flows",
-            Self::Answer => "answer",
-            Self::Incident => "incident",
-        }
+impl fmt::Display for Part {
+    /// The same name as in JSON.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
     }
 }
 
@@ -139,147 +121,125 @@ impl Step {
     }
 }
 
+/// What was found on one part of the way; where that is wrong, with the advice.
+type Found = Result<String, (String, &'static str)>;
+
 /// Follows the neighbour. The last step is the first one that is wrong, if any is.
 #[must_use]
 pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
-    let parts = [
-        Facts::wire,
-        Facts::binding,
-        Facts::forwarding,
-        Facts::flows,
-        Facts::answer,
-    ];
     let mut steps = Vec::new();
-    for part in parts {
-        let step = part(facts);
-        let is_right = step.is_right;
-        steps.push(step);
-        if !is_right {
-            break;
+    for (part, found) in [
+        (Part::Wire, facts.wire()),
+        (Part::Binding, facts.binding()),
+        (Part::Forwarding, facts.forwarding()),
+        (Part::Flows, facts.flows()),
+        (Part::Answer, facts.answer()),
+    ] {
+        match found {
+            Ok(found) => steps.push(Step::right(part, found)),
+            Err((found, advice)) => {
+                steps.push(Step::wrong(part, found, advice));
+                break;
+            }
         }
     }
     steps
 }
 
 impl Facts<'_> {
-    fn wire(&self) -> Step {
-        let (part, ip, Wire { is_asked, macs }) = (Part::Wire, self.neighbour, &self.wire);
+    fn wire(&self) -> Found {
+        let (ip, Wire { is_asked, macs }) = (self.neighbour, &self.wire);
         match (macs.as_slice(), is_asked) {
-            ([mac], true) => Step::right(part, format!("{ip} answers from {mac}")),
-            ([mac, ..], false) => Step::right(
-                part,
-                format!("{ip} was seen last at {mac}; it was not asked"),
-            ),
-            ([], false) => Step::right(part, format!("{ip} was neither seen nor asked")),
-            ([], true) => Step::wrong(
-                part,
+            ([mac], true) => Ok(format!("{ip} answers from {mac}")),
+            ([mac, ..], false) => Ok(format!("{ip} was seen last at {mac}; it was not asked")),
+            ([], false) => Ok(format!("{ip} was neither seen nor asked")),
+            ([], true) => Err((
                 format!("no host answers for {ip}"),
                 "look whether the address is right, the host is up, and its switch port is in this network",
-            ),
+            )),
             (macs, true) => {
                 let macs: Vec<_> = macs.iter().map(ToString::to_string).collect();
-                Step::wrong(
-                    part,
-                    format!("{} hosts answer for {ip}: {}", macs.len(), macs.join(", ")),
-                    "give each host an address of its own",
-                )
+                let found = format!("{} hosts answer for {ip}: {}", macs.len(), macs.join(", "));
+                Err((found, "give each host an address of its own"))
             }
         }
     }
 
-    fn binding(&self) -> Step {
-        let (part, ip, router) = (Part::Binding, self.neighbour, &self.router);
-        let on_wire = self.wire.macs.first().copied();
-        let (mac, table) = match (self.static_mac, self.learnt_mac) {
-            (Some(mac), _) => (mac, "Static_MAC_Binding"),
-            (None, Some(mac)) => (mac, "MAC_Binding"),
+    fn binding(&self) -> Found {
+        let (ip, router) = (self.neighbour, &self.router);
+        let (mac, table, advice) = match (self.static_mac, self.learnt_mac) {
+            (Some(mac), _) => (
+                mac,
+                "Static_MAC_Binding",
+                "correct the row: the agent does so by the node's object, with --nodes",
+            ),
+            (None, Some(mac)) => (
+                mac,
+                "MAC_Binding",
+                "run the agent, which corrects this row; or delete it, and the router asks anew",
+            ),
             (None, None) => {
-                let found = match self.source_mac {
-                    Some(mac) => format!(
-                        "{router} has no MAC for {ip} yet, and asks when a pod sends; the source has {mac}"
-                    ),
-                    None => format!("{router} has no MAC for {ip} yet, and asks when a pod sends"),
-                };
-                return Step::right(part, found);
+                let found = format!("{router} has no MAC for {ip} yet, and asks when a pod sends");
+                let source = self.source_mac.map(|mac| format!("; the source has {mac}"));
+                return Ok(found + &source.unwrap_or_default());
             }
         };
-        match on_wire {
-            Some(on_wire) if on_wire != mac => Step::wrong(
-                part,
+        match self.wire.macs.first() {
+            Some(on_wire) if *on_wire != mac => Err((
                 format!("{router} sends to {mac} ({table}), but {ip} is at {on_wire}"),
-                match table {
-                    "MAC_Binding" => {
-                        "run the agent, which corrects this row; or delete it, and the router asks anew"
-                    }
-                    _ => "correct the row: the agent does so by the node's object, with --nodes",
-                },
-            ),
-            _ => Step::right(part, format!("{router} has {mac} for {ip} ({table})")),
+                advice,
+            )),
+            _ => Ok(format!("{router} has {mac} for {ip} ({table})")),
         }
     }
 
-    fn forwarding(&self) -> Step {
-        let (part, bridge) = (Part::Forwarding, &self.group.bridge);
+    fn forwarding(&self) -> Found {
+        let (ip, bridge) = (self.neighbour, &self.group.bridge);
         let Some((mac, port)) = &self.port else {
-            let neighbour = self.neighbour;
-            return Step::right(
-                part,
-                format!("{bridge} knows no port for the MAC of {neighbour}, and floods"),
-            );
+            return Ok(format!(
+                "{bridge} knows no port for the MAC of {ip}, and floods"
+            ));
         };
         let mut external = self.group.ingress_ports();
         if external.any(|it| it.name == *port) || self.group.other_ports.contains(port) {
-            return Step::right(part, format!("{bridge} sends to {mac} by {port}"));
+            return Ok(format!("{bridge} sends to {mac} by {port}"));
         }
-        Step::wrong(
-            part,
+        Err((
             format!("{bridge} has learnt {mac} on {port}, which does not lead outside"),
             "a pod or the host itself has sent with this MAC: find it. The entry goes when the neighbour sends again",
-        )
+        ))
     }
 
-    fn flows(&self) -> Step {
-        let (part, router, bridge) = (Part::Flows, &self.router, &self.group.bridge);
-        match self.outward {
-            Outward::Leaves => Step::right(
-                part,
-                format!("packets of {router} leave {bridge} by an external port"),
-            ),
-            Outward::Stays => Step::wrong(
-                part,
-                format!(
-                    "packets of {router} for {} do not leave {bridge}",
-                    self.neighbour
-                ),
-                "`neighsteer audit` names flows that differ; ovnkube-node writes those of its gateway routers",
-            ),
+    fn flows(&self) -> Found {
+        let (ip, router, bridge) = (self.neighbour, &self.router, &self.group.bridge);
+        if self.leaves {
+            return Ok(format!(
+                "packets of {router} leave {bridge} by an external port"
+            ));
         }
+        Err((
+            format!("packets of {router} for {ip} do not leave {bridge}"),
+            "`neighsteer audit` names flows that differ; ovnkube-node writes those of its gateway routers",
+        ))
     }
 
-    fn answer(&self) -> Step {
-        let (part, router, source) = (Part::Answer, &self.router, &self.group.source.name);
-        let Answer {
-            router: reaches,
-            source: reaches_source,
-            is_over_limit,
-        } = self.answer;
-        if reaches {
-            return Step::right(part, format!("its answers reach {router}"));
+    fn answer(&self) -> Found {
+        let (router, source) = (&self.router, &self.group.source.name);
+        if self.answer.router {
+            return Ok(format!("its answers reach {router}"));
         }
-        if reaches_source && !is_over_limit {
-            return Step::right(
-                part,
-                format!("its answers reach {source}, and {router} when it has asked"),
-            );
+        if self.answer.source && !self.answer.is_over_limit {
+            return Ok(format!(
+                "its answers reach {source}, and {router} when it has asked"
+            ));
         }
-        let limit = match is_over_limit {
+        let limit = match self.answer.is_over_limit {
             true => ": Open vSwitch gives up at 4,096 lookups",
             false => "",
         };
-        Step::wrong(
-            part,
+        Err((
             format!("its answers do not reach {router}{limit}"),
             "steer this bridge: run the agent with both of its gates on",
-        )
+        ))
     }
 }

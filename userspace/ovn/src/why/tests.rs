@@ -21,7 +21,7 @@ fn followed(change: impl FnOnce(&mut Facts<'_>)) -> Vec<Step> {
         learnt_mac: Some(A),
         source_mac: Some(A),
         port: Some((A, Arc::clone(&group.uplink.name))),
-        outward: Outward::Leaves,
+        leaves: true,
         answer: Answer {
             router: false,
             source: true,
@@ -58,9 +58,7 @@ fn the_first_thing_that_is_wrong_ends_the_way() {
         (Part::Forwarding, "on pod7", |it| {
             it.port = Some((A, "pod7".into()))
         }),
-        (Part::Flows, "do not leave", |it| {
-            it.outward = Outward::Stays
-        }),
+        (Part::Flows, "do not leave", |it| it.leaves = false),
         (Part::Answer, "do not reach", |it| it.answer.source = false),
         (Part::Answer, "4,096", |it| it.answer.is_over_limit = true),
     ];

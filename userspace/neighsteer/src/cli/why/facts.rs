@@ -25,7 +25,7 @@ use crate::{
     },
     rows::Rows,
     topology::{BridgeGroup, GatewayRouter},
-    why::{Answer, Facts, Outward, Part, Step, Wire},
+    why::{Answer, Facts, Part, Step, Wire},
 };
 
 /// The agent reads its programs' counters every two seconds.
@@ -135,10 +135,7 @@ pub(super) async fn gather<'a>(
         learnt_mac,
         source_mac,
         port,
-        outward: match leaves {
-            true => Outward::Leaves,
-            false => Outward::Stays,
-        },
+        leaves,
         answer: Answer {
             router: reaches(&router.name),
             source: reaches(&group.source.name),
