@@ -8,7 +8,7 @@ const TYPE_VLAN: u16 = 0x8100;
 const TYPE_ARP: u16 = 0x0806;
 const TYPE_IPV6: u16 = 0x86dd;
 const PROTOCOL_ICMPV6: u8 = 58;
-const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+pub(super) const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// The kinds of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,9 +105,7 @@ impl Neighbour {
         let (destination, body) = match self.message {
             Message::NeighborSolicitation => {
                 let [.., a, b, c] = to.octets();
-                let mut group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0).octets();
-                let [.., x, y, z] = &mut group;
-                (*x, *y, *z) = (a, b, c);
+                let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c];
                 (group.into(), self.target(135, 0, to, 1))
             }
             Message::RouterAdvertisement => {
@@ -161,16 +159,11 @@ impl Neighbour {
 
 /// Fills in the checksum of ICMPv6 (RFC 4443, 2.3), whose two bytes are zero so far.
 fn with_checksum(mut body: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
-    let pseudo = [from.octets(), to.octets()].concat();
     let length = u32::try_from(body.len()).unwrap_or_default();
-    let words = pseudo
-        .chunks(2)
-        .chain(body.chunks(2))
-        .map(|pair| match pair {
-            [high, low] => u32::from(u16::from_be_bytes([*high, *low])),
-            [high] => u32::from(*high) << 8,
-            _ => 0,
-        });
+    // Each message has a multiple of eight bytes.
+    let bytes = [&from.octets()[..], &to.octets(), &body].concat();
+    let pairs = bytes.as_chunks().0.iter();
+    let words = pairs.map(|pair| u32::from(u16::from_be_bytes(*pair)));
     let mut sum = words.sum::<u32>() + length + u32::from(PROTOCOL_ICMPV6);
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);

@@ -28,6 +28,7 @@ pub use reach::TrafficKind;
 pub use sight::{Disagreement, Question, Sight, disagreements, sights};
 pub use translation::{DatapathPorts, LOOKUP_LIMIT, Step, Translation, Visit};
 
+use self::frame::ALL_NODES;
 use crate::{
     ids::Mac,
     plan::{BridgePlan, is_steering},
@@ -133,46 +134,27 @@ pub fn is_steered(observed: &Observed) -> bool {
 /// Neighbor Advertisement, an ARP announcement to all, a Neighbor Advertisement to all nodes.
 #[must_use]
 pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
-    let all_nodes = IpAddr::from([0xff02, 0, 0, 0, 0, 0, 0, 1]);
+    let mut probes = Vec::new();
     let address = |is_v4| (group.node_addresses.iter()).find(|it| it.is_ipv4() == is_v4);
-    let of_family = [true, false]
-        .into_iter()
-        .filter_map(address)
-        .flat_map(|node| {
-            let (node, ip) = (*node, neighbour_of(*node));
-            match node {
-                IpAddr::V4(_) => [
-                    (TrafficKind::UnicastArp, Message::ArpReply, ip, node),
-                    (TrafficKind::BroadcastArp, Message::ArpRequest, ip, ip),
-                ],
-                IpAddr::V6(_) => [
-                    (
-                        TrafficKind::UnicastNa,
-                        Message::NeighborAdvertisement,
-                        ip,
-                        node,
-                    ),
-                    (
-                        TrafficKind::MulticastNa,
-                        Message::NeighborAdvertisement,
-                        ip,
-                        all_nodes,
-                    ),
-                ],
-            }
-        });
+    if let Some(&node) = address(true) {
+        let ip = neighbour_of(node);
+        probes.push((TrafficKind::UnicastArp, Message::ArpReply, ip, node));
+        probes.push((TrafficKind::BroadcastArp, Message::ArpRequest, ip, ip));
+    }
+    if let Some(&node) = address(false) {
+        let (ip, message) = (neighbour_of(node), Message::NeighborAdvertisement);
+        probes.push((TrafficKind::UnicastNa, message, ip, node));
+        probes.push((TrafficKind::MulticastNa, message, ip, ALL_NODES.into()));
+    }
     let frame = |(kind, message, ip, to)| {
         let neighbour = Neighbour {
             message,
-            mac: PROBE_MAC,
-            ip,
-            node_mac: group.bridge_mac,
             to,
-            vlan: group.gateway_vlan,
+            ..Neighbour::answer(group, ip, PROBE_MAC)
         };
         Some((kind, neighbour.to_frame().ok()?))
     };
-    of_family.filter_map(frame).collect()
+    probes.into_iter().filter_map(frame).collect()
 }
 
 /// An address beside the node's, in any network that has more than the node.

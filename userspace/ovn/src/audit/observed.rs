@@ -29,7 +29,8 @@ pub struct Observed {
 pub struct PortNames {
     bridge: Arc<str>,
     names: BTreeMap<Arc<str>, BTreeMap<OfPort, Arc<str>>>,
-    patches: BTreeSet<OfPort>,
+    /// The numbers of patch ports.
+    pub(super) patches: BTreeSet<OfPort>,
     /// The port on this bridge, by the name of the other bridge's end of the same patch.
     peers: BTreeMap<Arc<str>, Arc<str>>,
 }
@@ -66,11 +67,11 @@ impl PortNames {
                 }
             }
         }
-        let peers = elsewhere.into_iter();
-        let peers = peers.filter_map(|(localnet, name)| Some((name, here.get(&**localnet)?)));
-        found.peers = peers
-            .map(|(name, own)| (Arc::clone(name), Arc::clone(own)))
-            .collect();
+        for (localnet, name) in elsewhere {
+            if let Some(own) = here.get(&**localnet) {
+                found.peers.insert(Arc::clone(name), Arc::clone(own));
+            }
+        }
         found
     }
 
@@ -106,12 +107,6 @@ impl PortNames {
         let number = || names.iter().find(|(port, _)| port.to_string() == text);
         let (port, _) = named.or_else(number)?;
         Some(Port::Number(*port))
-    }
-
-    /// The numbers of patch ports.
-    #[must_use]
-    pub const fn patches(&self) -> &BTreeSet<OfPort> {
-        &self.patches
     }
 
     /// The port on this bridge whose other end has this name on another bridge.

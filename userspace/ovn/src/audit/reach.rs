@@ -6,6 +6,8 @@ use std::{
     fmt,
 };
 
+use clap::ValueEnum;
+
 use super::{FanOut, Observed, leads::leads, region::Region};
 use crate::{
     ids::{Mac, OfPort},
@@ -15,7 +17,7 @@ use crate::{
 };
 
 /// A kind of neighbour or multicast traffic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrafficKind {
     /// ARP to the shared address.
@@ -39,18 +41,6 @@ pub enum TrafficKind {
 }
 
 impl TrafficKind {
-    const ALL: [Self; 9] = [
-        Self::UnicastArp,
-        Self::UnicastNs,
-        Self::UnicastNa,
-        Self::UnicastRa,
-        Self::BroadcastArp,
-        Self::MulticastNs,
-        Self::MulticastNa,
-        Self::MulticastRa,
-        Self::OtherMulticast,
-    ];
-
     /// Whether it goes to a group.
     #[must_use]
     pub const fn is_multicast(self) -> bool {
@@ -119,7 +109,7 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> 
     // Each patch port that is not of a secondary localnet network has a gateway router behind it, whether
     // or not it is in the group.
     let secondary: BTreeSet<OfPort> = group.secondary.iter().map(|it| it.ofport).collect();
-    let routers = observed.names.patches() - &secondary;
+    let routers = &observed.names.patches - &secondary;
     let source = group.source.ofport;
     let is_dead = |port: &PortDescription| port.ofport == source && port.no_flood;
     let flooded = Some(source).filter(|_| !observed.ports.iter().any(is_dead));
@@ -179,18 +169,17 @@ fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region
     inner.insert(host_port(&group.host));
     inner.insert(group.source.ofport.into());
     inner.extend(group.followers.first().map(|it| Port::from(it.ofport)));
-    let kinds = || TrafficKind::ALL.into_iter().filter(has_family);
-    let outside = ingress
-        .iter()
-        .flat_map(|port| kinds().map(move |kind| (kind, *port)));
-    let inside = inner.difference(&ingress).flat_map(|port| {
+    let all = TrafficKind::value_variants();
+    let kinds = || all.iter().copied().filter(has_family);
+    let mut traffic = Vec::new();
+    for port in &ingress {
+        traffic.extend(kinds().map(|kind| (kind, kind.region(group, *port))));
+    }
+    for port in inner.difference(&ingress) {
         let kinds = kinds().filter(|it| it.is_multicast() && *it != TrafficKind::OtherMulticast);
-        kinds.map(move |kind| (kind, *port))
-    });
-    outside
-        .chain(inside)
-        .map(|(kind, port)| (kind, kind.region(group, port)))
-        .collect()
+        traffic.extend(kinds.map(|kind| (kind, kind.region(group, *port))));
+    }
+    traffic
 }
 
 /// A flow, and which ports get its frames.

@@ -43,7 +43,7 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     for flow in installed.into_values().filter(|flow| is_steering(flow)) {
         let is_other_router = |action: &Action| match action {
             Action::Output(Port::Number(port)) => {
-                *port != group.source.ofport && observed.names.patches().contains(port)
+                *port != group.source.ofport && observed.names.patches.contains(port)
             }
             _ => false,
         };
@@ -74,7 +74,7 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
         let mut ports = observed.ports.iter();
         ports.find(|it| it.ofport == ofport).map(|it| it.no_flood)
     };
-    let routers = std::iter::once(&group.source).chain(&group.followers);
+    let routers = group.routers();
     let routers = routers.map(|it| (Some(&it.name), &it.patch_port, it.ofport));
     let ingress = group.ingress_ports().map(|it| (None, &it.name, it.ofport));
     let findings = routers.chain(ingress).filter_map(|(router, port, ofport)| {
@@ -124,8 +124,7 @@ pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option
 pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
     let bridge = group.mac_trouble().into_iter();
     let bridge = bridge.map(|(trouble, advice)| Finding::OtherAddress { trouble, advice });
-    let routers = std::iter::once(&group.source).chain(&group.followers);
-    let routers = routers.filter_map(|router| {
+    let routers = group.routers().filter_map(|router| {
         let mac = router.external_mac?;
         (mac != group.bridge_mac).then(|| Finding::MacDiffers {
             router: Arc::clone(&router.name),

@@ -32,7 +32,6 @@ pub fn sights(group: &BridgeGroup, names: &PortNames, translation: &Translation)
     let mut sights: Vec<Sight> = Vec::new();
     let mut inside = false;
     for visit in &translation.visits {
-        let goes_on = visit.steps.len() > 1;
         if visit.depth != 1 {
             // Further bridges behind the first are part of the same way.
             if let (true, true, Some(sight)) = (inside, visit.depth > 1, sights.last_mut()) {
@@ -42,8 +41,8 @@ pub fn sights(group: &BridgeGroup, names: &PortNames, translation: &Translation)
             }
             continue;
         }
-        inside = goes_on;
-        if !goes_on {
+        inside = visit.steps.len() > 1;
+        if !inside {
             continue;
         }
         let peer = visit.in_port.as_deref().unwrap_or("?");
@@ -51,8 +50,7 @@ pub fn sights(group: &BridgeGroup, names: &PortNames, translation: &Translation)
             || format!("{} of {}", peer, visit.bridge).into(),
             Arc::clone,
         );
-        let mut routers = std::iter::once(&group.source).chain(&group.followers);
-        let router = routers.find(|router| router.patch_port == port);
+        let router = group.routers().find(|router| router.patch_port == port);
         sights.push(Sight {
             router: router.map(|it| Arc::clone(&it.name)),
             is_source: router.is_some_and(|it| it.name == group.source.name),
@@ -127,9 +125,7 @@ pub fn disagreements(
     translation: &Translation,
     sights: &[Sight],
 ) -> Vec<Disagreement> {
-    let Question {
-        group, decision, ..
-    } = question;
+    let (group, decision) = (question.group, question.decision);
     let mut ingress = group.ingress_ports();
     if !ingress.any(|port| question.in_port == Port::Number(port.ofport)) {
         return Vec::new();

@@ -119,12 +119,40 @@ impl Translation {
             }
         }
         translation.lookups = translation.lookups.max(lookups);
-        translation.over_limit = text.contains("resubmit actions <<<<")
-            || translation
-                .failures
-                .iter()
-                .any(|it| it.contains("resubmits"));
+        let mut failures = translation.failures.iter();
+        translation.over_limit =
+            text.contains("resubmit actions <<<<") || failures.any(|it| it.contains("resubmits"));
         translation
+    }
+
+    /// Puts names in the place of port numbers. `ofproto/trace --names` does it too, and takes
+    /// seconds for it on a node with hundreds of ports.
+    #[must_use]
+    pub fn with_names(mut self, names: &PortNames, datapath: &DatapathPorts) -> Self {
+        for visit in &mut self.visits {
+            let named = |port: &str| names.printed(&visit.bridge, port);
+            if let Some(port) = &mut visit.in_port
+                && let Some(name) = named(port)
+            {
+                *port = name.to_string();
+            }
+            for step in &mut visit.steps {
+                let fields = step.matched.split(',').map(|field| {
+                    let name = field.strip_prefix("in_port=").and_then(named);
+                    name.map_or_else(|| field.to_owned(), |name| format!("in_port={name}"))
+                });
+                step.matched = fields.collect::<Vec<_>>().join(",");
+                for action in &mut step.actions {
+                    if let Some(name) = action.strip_prefix("output:").and_then(named) {
+                        *action = format!("output:{name}");
+                    }
+                }
+            }
+        }
+        for actions in &mut self.datapath_actions {
+            *actions = datapath.name(actions);
+        }
+        self
     }
 }
 
@@ -159,38 +187,6 @@ impl DatapathPorts {
         });
         let named = parts.map(|part| self.0.get(part).map_or(part, String::as_str));
         named.collect::<Vec<_>>().join(",")
-    }
-}
-
-impl Translation {
-    /// Puts names in the place of port numbers. `ofproto/trace --names` does it too, and takes
-    /// seconds for it on a node with hundreds of ports.
-    #[must_use]
-    pub fn with_names(mut self, names: &PortNames, datapath: &DatapathPorts) -> Self {
-        for visit in &mut self.visits {
-            let named = |port: &str| names.printed(&visit.bridge, port);
-            if let Some(port) = &mut visit.in_port
-                && let Some(name) = named(port)
-            {
-                *port = name.to_string();
-            }
-            for step in &mut visit.steps {
-                let fields = step.matched.split(',').map(|field| {
-                    let name = field.strip_prefix("in_port=").and_then(named);
-                    name.map_or_else(|| field.to_owned(), |name| format!("in_port={name}"))
-                });
-                step.matched = fields.collect::<Vec<_>>().join(",");
-                for action in &mut step.actions {
-                    if let Some(name) = action.strip_prefix("output:").and_then(named) {
-                        *action = format!("output:{name}");
-                    }
-                }
-            }
-        }
-        for actions in &mut self.datapath_actions {
-            *actions = datapath.name(actions);
-        }
-        self
     }
 }
 
@@ -254,8 +250,7 @@ fn lookup(text: &str) -> Option<Step> {
 }
 
 fn in_port(matched: &str) -> Option<String> {
-    let port = matched
-        .split(',')
-        .find_map(|it| it.strip_prefix("in_port="))?;
+    let mut fields = matched.split(',');
+    let port = fields.find_map(|it| it.strip_prefix("in_port="))?;
     Some(port.trim_matches('"').to_owned())
 }
