@@ -19,8 +19,8 @@ use crate::{
     ids::OfPort,
     openflow::{FlowChanges, Switch},
     plan::{
-        self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, ManagerFlows, is_steered_by_others,
-        is_steering, manager_flows,
+        self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, is_steered_by_others, is_steering,
+        manager_flows,
     },
 };
 
@@ -33,7 +33,7 @@ pub struct Managed {
     /// The bridge.
     pub bridge: String,
     /// The manager's flows.
-    pub flows: ManagerFlows,
+    pub flows: String,
 }
 
 /// Refuses the complete set of flows at start if OVN-Kubernetes manages a bridge. If a bridge does not
@@ -73,7 +73,7 @@ pub struct Difference {
     /// Whether another program steers the bridge.
     taken_over: bool,
     /// The manager's flows on a bridge that should have no other manager.
-    managed: Option<ManagerFlows>,
+    managed: Option<String>,
     /// The record of our changes after this pass.
     record: BridgeState,
 }

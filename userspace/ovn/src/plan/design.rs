@@ -51,11 +51,11 @@ const STEERED_ICMPV6_TYPES: [u8; 3] = [
     ROUTER_ADVERTISEMENT,
 ];
 
-/// A flow of ours.
-pub(super) fn flow(table: u8, priority: u16, matches: Match, actions: Vec<Action>) -> Flow {
+/// A flow of ours in the first table.
+pub(super) fn flow(priority: u16, matches: Match, actions: Vec<Action>) -> Flow {
     Flow {
         cookie: COOKIE,
-        table,
+        table: 0,
         priority,
         matches,
         actions,
@@ -101,7 +101,7 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
     arp.into_iter().chain(ndp).map(move |matches| {
         let asker = Action::Resubmit(REPLIES_TABLE);
         let actions = vec![asker, source.clone(), Action::Normal];
-        flow(0, STEERING_PRIORITY, matches, actions)
+        flow(STEERING_PRIORITY, matches, actions)
     })
 }
 
@@ -113,7 +113,7 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
 /// multicast NDP reaches the catch-all by itself.
 pub(super) fn shadows(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
     announcements(group, ingress)
-        .map(|matches| flow(0, SHADOW_PRIORITY, matches, vec![Action::Normal]))
+        .map(|matches| flow(SHADOW_PRIORITY, matches, vec![Action::Normal]))
 }
 
 /// Broadcast ARP and multicast NA by one ingress port, of the families that the group has.
@@ -151,12 +151,8 @@ pub(super) fn questions(
                 id: CONTROLLER_ID,
                 max_len: COPIED_BYTES,
             };
-            flow(
-                0,
-                QUESTION_PRIORITY,
-                matches,
-                vec![learn, copy, Action::Normal],
-            )
+            let actions = vec![learn, copy, Action::Normal];
+            flow(QUESTION_PRIORITY, matches, actions)
         };
         let arp = group.ipv4.then(|| Match {
             arp_op: Some(ARP_REQUEST),
@@ -185,24 +181,13 @@ pub(super) fn egress_validation(
             ..from_patch.clone()
         };
         [
-            flow(0, EGRESS_PRIORITY, valid, vec![Action::Normal]),
-            flow(0, EGRESS_DROP_PRIORITY, from_patch, Vec::new()),
+            flow(EGRESS_PRIORITY, valid, vec![Action::Normal]),
+            flow(EGRESS_DROP_PRIORITY, from_patch, Vec::new()),
         ]
     })
 }
 
 /// Everything else is switched.
 pub(super) fn catch_all() -> Flow {
-    flow(
-        0,
-        CATCH_ALL_PRIORITY,
-        Match::default(),
-        vec![Action::Normal],
-    )
-}
-
-/// Whether a flow is the catch-all, whichever program installed it. A new bridge has one.
-pub(super) fn is_catch_all(flow: &Flow) -> bool {
-    let wanted = catch_all();
-    flow.key() == wanted.key() && flow.actions == wanted.actions
+    flow(CATCH_ALL_PRIORITY, Match::default(), vec![Action::Normal])
 }

@@ -35,18 +35,13 @@ pub(super) fn fan_out(group: &BridgeGroup, followers: &BTreeSet<OfPort>) -> Vec<
     } else {
         all_routers(source, followers).collect()
     };
-    let mut flows = vec![flow(
-        0,
-        FAN_OUT_PRIORITY,
-        Match {
-            dl_vlan: group.gateway_vlan,
-            dl_dst: Some(group.bridge_mac),
-            ..Match::default()
-        },
-        all_routers(source, followers)
-            .chain([Action::Normal])
-            .collect(),
-    )];
+    let to_bridge = Match {
+        dl_vlan: group.gateway_vlan,
+        dl_dst: Some(group.bridge_mac),
+        ..Match::default()
+    };
+    let outputs = all_routers(source, followers).chain([Action::Normal]);
+    let mut flows = vec![flow(FAN_OUT_PRIORITY, to_bridge, outputs.collect())];
     if is_default(group) {
         flows.extend(announcements(group, &user_defined));
         flows.extend(node_addresses(group));
@@ -75,7 +70,7 @@ fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<
     let matches = design::announcements(group, &group.uplink);
     matches
         .filter(|_| !user_defined.is_empty())
-        .map(move |matches| flow(0, ANNOUNCEMENT_PRIORITY, matches, actions.clone()))
+        .map(move |matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))
 }
 
 /// By any port, and to any Ethernet address.
@@ -99,7 +94,7 @@ fn node_addresses(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
             _ => return None,
         };
         let actions = vec![output(group.source.ofport), Action::Normal];
-        Some(flow(0, NODE_ADDRESS_PRIORITY, matches, actions))
+        Some(flow(NODE_ADDRESS_PRIORITY, matches, actions))
     })
 }
 
@@ -108,6 +103,7 @@ fn untracked(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item
     let types = [ROUTER_ADVERTISEMENT, NEIGHBOR_ADVERTISEMENT].into_iter();
     types.filter(|_| group.ipv6).map(move |icmpv6_type| {
         let matches = icmpv6(&Match::default(), icmpv6_type);
-        flow(1, UNTRACKED_PRIORITY, matches, actions.clone())
+        let flow = flow(UNTRACKED_PRIORITY, matches, actions.clone());
+        Flow { table: 1, ..flow }
     })
 }

@@ -2,20 +2,19 @@
 //! group and the gates in, flows, port flags and a forwarding entry out.
 
 mod design;
-mod gates;
-mod install;
 mod legacy;
 mod others;
 mod ports;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
 
 pub use design::{CONTROLLER_ID, STEERING_PRIORITY};
-pub use gates::{GateError, Gates};
-pub use install::Install;
-pub use others::{MANAGER_COOKIE, ManagerFlows, foreign_gate, is_steered_by_others, manager_flows};
+pub use others::{MANAGER_COOKIE, foreign_gate, is_steered_by_others, manager_flows};
 pub use ports::{PortChanges, StaticFdb, host_port, port_changes};
 
 use crate::{
@@ -28,6 +27,62 @@ use crate::{
 /// OVN-Kubernetes' cookies (0xdeff105, 0x0304, 0x0305, 0xe745ecf105 and hashes of services), and
 /// deletion is limited to it.
 pub const COOKIE: Cookie = Cookie(0x6e65_6967_6873_7472);
+
+/// Which feature gates are on, named as OVN-Kubernetes names them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gates {
+    disable_udn_arp_ndp_flood: bool,
+}
+
+/// Gates that contradict each other: steering without networks to steer for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("disable-udn-arp-ndp-flood needs enable-network-segmentation: turn on both or neither")]
+pub struct GateError;
+
+impl Gates {
+    /// Reads `enable-network-segmentation` and `disable-udn-arp-ndp-flood`.
+    ///
+    /// # Errors
+    /// Where the second is on without the first.
+    pub const fn new(
+        network_segmentation: bool,
+        disable_udn_arp_ndp_flood: bool,
+    ) -> Result<Self, GateError> {
+        if disable_udn_arp_ndp_flood && !network_segmentation {
+            return Err(GateError);
+        }
+        Ok(Self {
+            disable_udn_arp_ndp_flood,
+        })
+    }
+
+    /// Whether unicast ARP and NDP are steered to the source and its bindings mirrored.
+    #[must_use]
+    pub const fn steering(self) -> bool {
+        self.disable_udn_arp_ndp_flood
+    }
+}
+
+/// Which flows are installed, always under our own cookie.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Install {
+    /// Flows above those of a manager that keeps its own, as ovnkube-node does: the steering flows, and
+    /// flows that shadow the fan-out of broadcast ARP and multicast NA, which is not ours to delete. With
+    /// the gate off, nothing.
+    #[default]
+    Overlay,
+    /// The whole ARP and NDP part of the design, for bridges without another manager: with the gate on
+    /// steering, validation of what comes from OVN, and the catch-all; with the gate off today's fan-out.
+    Complete,
+}
+
+impl fmt::Display for Install {
+    /// The same name as in JSON.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
 
 /// The desired state of one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -136,7 +191,10 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
 #[must_use]
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     let mut changes = openflow::diff(COOKIE, desired, installed.iter().map(|it| &it.flow));
-    changes.foreign.retain(|flow| !design::is_catch_all(flow));
+    // A new bridge has one.
+    let catch_all = design::catch_all();
+    let is_catch_all = |it: &Flow| it.key() == catch_all.key() && it.actions == catch_all.actions;
+    changes.foreign.retain(|flow| !is_catch_all(flow));
     changes
 }
 

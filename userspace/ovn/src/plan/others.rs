@@ -1,6 +1,6 @@
 //! Flows of other programs that concern ours.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
 use super::{BridgePlan, COOKIE, diff, is_steering};
 use crate::openflow::{Cookie, InstalledFlow};
@@ -17,38 +17,23 @@ const MANAGER_COOKIES: [Cookie; 4] = [
     Cookie(0xe7_45ec_f105),
 ];
 
-/// Flows of OVN-Kubernetes on a bridge, counted by cookie. There is at least one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ManagerFlows {
-    /// How many flows have which cookie.
-    pub by_cookie: BTreeMap<Cookie, usize>,
-}
-
-impl fmt::Display for ManagerFlows {
-    /// `130 flows with cookie 0xdeff105, 2 with 0x304`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (cookie, count)) in self.by_cookie.iter().rev().enumerate() {
-            match (index, count) {
-                (0, 1) => write!(f, "1 flow with cookie {cookie}")?,
-                (0, _) => write!(f, "{count} flows with cookie {cookie}")?,
-                _ => write!(f, ", {count} with {cookie}")?,
-            }
-        }
-        Ok(())
-    }
-}
-
-/// The flows of OVN-Kubernetes among those of a bridge, which then has a manager:
-/// [`Install::Complete`](super::Install::Complete) is not for it.
+/// The flows of OVN-Kubernetes among those of a bridge, such as `130 flows with cookie 0xdeff105, 2 with 0x304`. With
+/// any, the bridge has a manager: [`Install::Complete`](super::Install::Complete) is not for it.
 #[must_use]
-pub fn manager_flows(installed: &[InstalledFlow]) -> Option<ManagerFlows> {
+pub fn manager_flows(installed: &[InstalledFlow]) -> Option<String> {
     let mut by_cookie = BTreeMap::new();
     for InstalledFlow { flow, .. } in installed {
         if MANAGER_COOKIES.contains(&flow.cookie) {
-            *by_cookie.entry(flow.cookie).or_insert(0) += 1;
+            *by_cookie.entry(flow.cookie).or_insert(0_usize) += 1;
         }
     }
-    (!by_cookie.is_empty()).then_some(ManagerFlows { by_cookie })
+    let first = match by_cookie.pop_last()? {
+        (cookie, 1) => format!("1 flow with cookie {cookie}"),
+        (cookie, count) => format!("{count} flows with cookie {cookie}"),
+    };
+    let others = by_cookie.iter().rev();
+    let others = others.map(|(cookie, count)| format!(", {count} with {cookie}"));
+    Some(std::iter::once(first).chain(others).collect())
 }
 
 /// Whether another program steers a bridge with these flows. It mirrors there, too.

@@ -24,10 +24,7 @@ pub(super) fn group(change: impl Fn(&mut Network), secondary: &[i64]) -> BridgeG
 
 #[test]
 fn the_second_gate_needs_the_first() {
-    assert_eq!(
-        Gates::new(false, true),
-        Err(GateError::NeedsNetworkSegmentation)
-    );
+    assert_eq!(Gates::new(false, true), Err(GateError));
     assert!(Gates::new(true, true).unwrap().steering());
     assert!(!Gates::new(true, false).unwrap().steering());
     assert!(!Gates::new(false, false).unwrap().steering());
@@ -165,7 +162,7 @@ fn a_bridge_with_flows_of_ovn_kubernetes_has_a_manager() {
     ]))
     .unwrap();
     assert_eq!(
-        managed.to_string(),
+        managed,
         "1 flow with cookie 0xe745ecf105, 2 with 0xdeff105, 1 with 0x304"
     );
 }

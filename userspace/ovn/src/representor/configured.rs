@@ -11,11 +11,6 @@ pub struct HostRepresentor {
     pub name: Arc<str>,
 }
 
-/// A text that names no representor.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is neither an interface nor <bridge>=<interface>")]
-pub struct ParseHostRepresentorError(pub String);
-
 /// Whether the kernel accepts this name for an interface (`dev_valid_name`). A row of the database may
 /// hold any text.
 #[must_use]
@@ -25,7 +20,7 @@ pub fn is_interface_name(text: &str) -> bool {
 }
 
 impl FromStr for HostRepresentor {
-    type Err = ParseHostRepresentorError;
+    type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (bridge, name) = match text.split_once('=') {
@@ -34,7 +29,9 @@ impl FromStr for HostRepresentor {
         };
         let is_name = |text: &str| is_interface_name(text) && !text.contains(['=', ',']);
         if !is_name(name) || !bridge.is_none_or(is_name) {
-            return Err(ParseHostRepresentorError(text.to_owned()));
+            return Err(format!(
+                "{text:?} is neither an interface nor <bridge>=<interface>"
+            ));
         }
         Ok(Self {
             bridge: bridge.map(Arc::from),

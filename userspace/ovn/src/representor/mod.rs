@@ -13,5 +13,5 @@ mod port_name;
 mod tests;
 
 pub use choose::{Reading, Representors, SwitchPort};
-pub use configured::{Configured, HostRepresentor, ParseHostRepresentorError, is_interface_name};
+pub use configured::{Configured, HostRepresentor, is_interface_name};
 pub use port_name::{LeadsTo, PortName};

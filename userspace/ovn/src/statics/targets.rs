@@ -167,11 +167,5 @@ fn treatment(place: &Place, topology: &Topology, reason: Option<&SkipReason>) ->
 /// Whether the northbound database says that a router is no follower (any more). A contradictory or
 /// incomplete answer does not count.
 const fn has_left(reason: &SkipReason) -> bool {
-    matches!(
-        reason,
-        SkipReason::NotPrimary(_)
-            | SkipReason::NoExternalSwitch(_)
-            | SkipReason::NoLocalnetPort(_)
-            | SkipReason::OtherVlan { .. }
-    )
+    matches!(reason, SkipReason::NoFollower(_))
 }

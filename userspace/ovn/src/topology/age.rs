@@ -7,10 +7,12 @@ use super::Prefix;
 /// `Logical_Router.options:mac_binding_age_threshold` (ovn-nb(5)): seconds, or with OVN ≥ 24.03 a
 /// list `[CIDR:]seconds;…` in which the longest prefix wins and an entry without a prefix is for all
 /// other addresses. 0 means that bindings do not expire, and so does a text that OVN cannot read.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[serde(transparent)]
 pub struct AgeThreshold {
     text: Option<Arc<str>>,
     /// The longest prefix first, entries without one last.
+    #[serde(skip)]
     entries: Vec<(Option<Prefix>, u32)>,
 }
 
@@ -35,12 +37,6 @@ impl AgeThreshold {
         let default = || self.entries.last().filter(|(prefix, _)| prefix.is_none());
         let (_, seconds) = covering.or_else(default)?;
         (*seconds != 0).then(|| Duration::from_secs((*seconds).into()))
-    }
-}
-
-impl serde::Serialize for AgeThreshold {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.text.serialize(serializer)
     }
 }
 

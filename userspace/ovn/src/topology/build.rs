@@ -113,12 +113,11 @@ impl<'a> Builder<'a> {
             self.skip("Open_vSwitch", SkipReason::Other(reason.to_owned()));
             Vec::new()
         };
-        let mut offload = self
-            .root()
-            .filter_map(|root| root.other_config.get("hw-offload"));
+        let offload =
+            |root: &OpenVSwitch| root.other_config.get("hw-offload") == Some(&"true".into());
         Topology {
             chassis,
-            hardware_offload: offload.any(|value| &**value == "true"),
+            hardware_offload: self.root().any(offload),
             groups,
             skipped: self.skipped.into_iter().collect(),
         }
@@ -213,7 +212,9 @@ impl<'a> Builder<'a> {
         let role = router.external_ids.get("k8s.ovn.org/role");
         if network.is_some() && role.map(|role| &**role) != Some("primary") {
             let role = role.cloned().unwrap_or_default();
-            return Err(SkipReason::NotPrimary(role));
+            return Err(SkipReason::NoFollower(format!(
+                "its network has the role {role:?}: only primary networks have gateway routers"
+            )));
         }
         let (_, external) = self.external_port(router)?;
         let localnet = self.localnet_port(&external.name)?;
@@ -282,17 +283,22 @@ impl<'a> Builder<'a> {
         &self,
         external: &Arc<str>,
     ) -> Result<&'a LogicalSwitchPort, SkipReason> {
-        let switch = self.switches.get(&**external);
-        let switch = switch.ok_or_else(|| SkipReason::NoExternalSwitch(Arc::clone(external)))?;
+        let Some(switch) = self.switches.get(&**external) else {
+            let reason =
+                format!("no switch port of type router leads to its external port {external}");
+            return Err(SkipReason::NoFollower(reason));
+        };
         let ports = switch.ports.iter();
         let ports = ports.filter_map(|uuid| self.rows.switch_ports.get(uuid));
         let localnets: Vec<_> = ports.filter(|port| &*port.kind == "localnet").collect();
+        let name = &switch.name;
         match localnets.as_slice() {
-            [] => Err(SkipReason::NoLocalnetPort(Arc::clone(&switch.name))),
+            [] => Err(SkipReason::NoFollower(format!(
+                "its external switch {name} has no localnet port"
+            ))),
             [only] => Ok(only),
             several => Err(SkipReason::Other(format!(
-                "its external switch {} has {} localnet ports: one is expected",
-                switch.name,
+                "its external switch {name} has {} localnet ports: one is expected",
                 several.len()
             ))),
         }

@@ -115,10 +115,11 @@ impl Builder<'_> {
                     "router {source} is the default network's gateway router on this bridge already"
                 ))
             } else if other.vlan != source.vlan {
-                SkipReason::OtherVlan {
-                    own: other.vlan,
-                    group: source.vlan,
-                }
+                let text = |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
+                let (own, group) = (text(other.vlan), text(source.vlan));
+                SkipReason::NoFollower(format!(
+                    "it is in {own}, and its bridge's source in {group}"
+                ))
             } else {
                 followers.push(other.router);
                 continue;
