@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use clap::{Arg, CommandFactory as _};
+use clap::{Arg, CommandFactory as _, ValueEnum as _};
 use neighsteer_common::{Check, Decision, Kind};
 
 use super::{Cli, EXIT_CODES};
@@ -90,17 +90,10 @@ pub(super) fn markdown() -> String {
         &mut text,
         format_args!("* Failed checks: {}", checks.join(", ")),
     );
+    let causes = Vec::from_iter(Cause::value_variants().iter().map(Cause::to_string));
     add(
         &mut text,
-        format_args!(
-            "* Causes of incidents: {}",
-            Vec::from_iter(
-                <Cause as clap::ValueEnum>::value_variants()
-                    .iter()
-                    .map(Cause::to_string)
-            )
-            .join(", ")
-        ),
+        format_args!("* Causes of incidents: {}", causes.join(", ")),
     );
     text.push_str(METRICS);
     for metric in metrics::ALL {
