@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use clap::{Arg, CommandFactory as _};
+use clap::{Arg, CommandFactory as _, ValueEnum as _};
 use neighsteer_common::{Check, Decision, Kind};
 
 use super::{Cli, EXIT_CODES};
@@ -90,12 +90,10 @@ pub(super) fn markdown() -> String {
         &mut text,
         format_args!("* Failed checks: {}", checks.join(", ")),
     );
+    let causes = Vec::from_iter(Cause::value_variants().iter().map(Cause::to_string));
     add(
         &mut text,
-        format_args!(
-            "* Causes of incidents: {}",
-            Cause::ALL.map(Cause::name).join(", ")
-        ),
+        format_args!("* Causes of incidents: {}", causes.join(", ")),
     );
     text.push_str(METRICS);
     for metric in metrics::ALL {
