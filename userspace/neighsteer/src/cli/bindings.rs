@@ -66,11 +66,10 @@ pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
     let agent = NotMirrored::ask(&args.state).await;
-    let addresses = args.node_address.iter().copied().collect();
     // Sources of other bridges, too: what they know tells which rows a router brought along from there.
     let all = model.topology().groups.iter();
     let members: BTreeMap<&str, GroupMembers> = all
-        .map(|group| (&*group.bridge, agent.members(group, &addresses)))
+        .map(|group| (&*group.bridge, agent.members(group, &args.node_address)))
         .collect();
     let rows = live::binding_rows(&connection, &model, members.values()).await?;
     let rows: Vec<&BindingRow> = rows.iter().collect();
@@ -84,11 +83,9 @@ pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         let is_default = group.source.network.is_none();
         let others = OtherSources::of(&others, &rows).for_the_default_router(is_default);
         let members = members.get(bridge)?;
-        let report = report(bridge, members, &rows, &others, &Settings::default(), now);
-        Some(BindingsReport {
-            left_out: agent.waiting(bridge),
-            ..report
-        })
+        let mut report = report(bridge, members, &rows, &others, &Settings::default(), now);
+        report.left_out = agent.waiting(bridge);
+        Some(report)
     });
     let reports: Vec<BindingsReport> = reports.collect();
     output.report(&reports, |output| table::print(&reports, args.all, output))?;
@@ -294,34 +291,28 @@ fn source_bindings(
     };
     let mut rows: Vec<_> = rows.iter().filter(|row| row.port == source.port).collect();
     rows.sort_by_key(|row| (row.mac.is_some(), row.timestamp));
-    rows.into_iter()
-        .map(|row| {
-            let binding = SourceBinding {
-                ip: row.ip,
-                mac: row.mac,
-                age_ms: age(row, now),
-                node: members.node_ips.contains(&row.ip),
-                refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
-                learned_on: others.copied(row).map(str::to_owned),
-                followers: Tally::default(),
-            };
-            (row.ip, binding)
-        })
-        .collect()
+    let bindings = rows.into_iter().map(|row| SourceBinding {
+        ip: row.ip,
+        mac: row.mac,
+        age_ms: age(row, now),
+        node: members.node_ips.contains(&row.ip),
+        refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
+        learned_on: others.copied(row).map(str::to_owned),
+        followers: Tally::default(),
+    });
+    bindings.map(|binding| (binding.ip, binding)).collect()
 }
 
 fn difference(compared: &Compared<'_>, now: Now) -> Option<Difference> {
-    let state = compared.state;
-    let is_as_it_should_be = matches!(
-        state,
-        RowState::Right | RowState::Expiring | RowState::Unasked
-    );
-    (!is_as_it_should_be).then(|| Difference {
-        ip: compared.ip,
-        state,
-        mac: compared.row.and_then(|row| row.mac),
-        age_ms: compared.row.and_then(|row| age(row, now)),
-    })
+    match compared.state {
+        RowState::Right | RowState::Expiring | RowState::Unasked => None,
+        state => Some(Difference {
+            ip: compared.ip,
+            state,
+            mac: compared.row.and_then(|row| row.mac),
+            age_ms: compared.row.and_then(|row| age(row, now)),
+        }),
+    }
 }
 
 fn age(row: &BindingRow, now: Now) -> Option<i64> {

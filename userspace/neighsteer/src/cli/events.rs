@@ -2,19 +2,21 @@
 
 mod pcapng;
 
-use std::{fs::File, io::BufWriter, net::Ipv6Addr, path::PathBuf, time::Duration};
+use std::{fs::File, io::BufWriter, net::Ipv6Addr, path::PathBuf, pin::pin, time::Duration};
 
 use anyhow::Context as _;
 use jiff::Timestamp;
 use neighsteer_common::{Act, Bytes, Recognised};
 use serde_json::Value;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use self::pcapng::Pcapng;
 use super::{
+    answer::items,
     connection::StateArgs,
     output::{Finding, Output},
     terminal::say,
+    watch::dismissed,
 };
 use crate::{
     agent::control::{Command, request},
@@ -47,19 +49,16 @@ pub(super) struct EventsArgs {
 
 /// Prints frames until SIGTERM, SIGINT or the end of the reader.
 pub(super) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let mut file = match &args.write {
-        Some(path) => {
-            let file = File::create(path).and_then(|file| Pcapng::new(BufWriter::new(file)));
-            Some(file.with_context(|| format!("cannot write {}", path.display()))?)
-        }
-        None => None,
+    let create = |path: &PathBuf| {
+        let file = File::create(path).and_then(|file| Pcapng::new(BufWriter::new(file)));
+        file.with_context(|| format!("cannot write {}", path.display()))
     };
-    let ended = super::ended()?;
-    tokio::pin!(ended);
+    let mut file = args.write.as_ref().map(create).transpose()?;
+    let mut dismissed = pin!(dismissed()?);
     let mut last = 0;
     loop {
         let answer = request(&args.state.state_dir, Command::Events(last)).await?;
-        for event in answer.as_array().into_iter().flatten() {
+        for event in items(&answer) {
             last = event["number"].as_u64().unwrap_or(last);
             let (bytes, text) = describe(event);
             output.record(event, |output| writeln!(output, "{text}"))?;
@@ -75,16 +74,11 @@ pub(super) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
         if let Some(file) = &mut file {
             file.flush().context("cannot write the frames")?;
         }
-        if args.recent {
-            if last == 0 {
-                say("the agent has seen no frame of note yet");
-            }
-            return Ok(Finding::Clean);
+        if args.recent && last == 0 {
+            say("the agent has seen no frame of note yet");
         }
-        tokio::select! {
-            () = &mut ended => return Ok(Finding::Clean),
-            () = super::watch::reader_left() => return Ok(Finding::Clean),
-            () = sleep(POLL) => {}
+        if args.recent || timeout(POLL, &mut dismissed).await.is_ok() {
+            return Ok(Finding::Clean);
         }
     }
 }
@@ -96,9 +90,8 @@ fn describe(event: &Value) -> (Vec<u8>, String) {
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let bytes: Vec<u8> = digits.map_while(byte).collect();
     let at = Timestamp::from_millisecond(event["at_ms"].as_i64().unwrap_or_default());
-    let at = at
-        .map(|at| at.strftime("%H:%M:%S%.3f").to_string())
-        .unwrap_or_default();
+    let at = at.map(|at| at.strftime("%H:%M:%S%.3f").to_string());
+    let at = at.unwrap_or_default();
     let (interface, kind, decision) = (text("interface"), text("kind"), text("decision"));
     let way = match text("direction") {
         "egress" => "out by",
@@ -108,10 +101,8 @@ fn describe(event: &Value) -> (Vec<u8>, String) {
     let frame = Bytes::from(&*bytes);
     let recognised = Recognised::in_frame(&frame);
     if let Some(sender) = recognised.sender(&frame) {
-        let (mac, address) = (
-            Mac(sender.mac),
-            Ipv6Addr::from(sender.address).to_canonical(),
-        );
+        let mac = Mac(sender.mac);
+        let address = Ipv6Addr::from(sender.address).to_canonical();
         line += &match (sender.act, recognised.asks_for(&frame)) {
             (_, Some(wanted)) if address.is_unspecified() => format!(": {mac} asks for {wanted}"),
             (_, Some(wanted)) => format!(": {address} ({mac}) asks for {wanted}"),
@@ -123,18 +114,13 @@ fn describe(event: &Value) -> (Vec<u8>, String) {
     if decision != "undecided" {
         line += &format!("; {decision}");
     }
-    let notes = event["notes"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str);
-    let notes: Vec<&str> = notes.collect();
+    let notes = items(&event["notes"]).iter();
+    let notes: Vec<&str> = notes.filter_map(Value::as_str).collect();
     if !notes.is_empty() {
         line += &format!(" ({})", notes.join(", "));
     }
-    match event["lost"].as_u64() {
-        None | Some(0) => {}
-        Some(lost) => line += &format!("; {lost} frames before it were lost"),
+    if let Some(lost @ 1..) = event["lost"].as_u64() {
+        line += &format!("; {lost} frames before it were lost");
     }
     (bytes, line)
 }

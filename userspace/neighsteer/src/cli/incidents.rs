@@ -5,6 +5,7 @@ use std::io;
 use serde_json::Value;
 
 use super::{
+    answer::{fill, items},
     connection::StateArgs,
     datapath::age_ms,
     output::{Finding, Output},
@@ -40,33 +41,27 @@ pub(super) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         report.remove("over");
     }
     let report = &report;
-    let is_any_open = report["open"]
-        .as_array()
-        .is_some_and(|open| !open.is_empty());
+    let is_any_open = !items(&report["open"]).is_empty();
     let now_ms = Clock::start().now().wall_ms;
     output.report(report, |output| {
-        let incidents = ["open", "over"]
-            .into_iter()
-            .filter_map(|state| report[state].as_array());
-        for incident in incidents.flatten() {
+        for incident in items(&report["open"]).iter().chain(items(&report["over"])) {
             print(incident, now_ms, output)?;
         }
         if !is_any_open {
             writeln!(output, "no incident is open")?;
         }
-        match report["left_out"].as_u64() {
-            None | Some(0) => Ok(()),
-            Some(more) => writeln!(
+        if let Some(more @ 1..) = report["left_out"].as_u64() {
+            writeln!(
                 output,
                 "{more} more were not followed: there are too many at a time"
-            ),
+            )?;
         }
+        Ok(())
     })?;
     Ok(Finding::if_any(is_any_open))
 }
 
 fn print(incident: &Value, now_ms: i64, output: &mut Output<'_>) -> io::Result<()> {
-    let text = |key: &str| incident[key].as_str().unwrap_or_default();
     let when = |key: &str| age_ms(now_ms, incident[key].as_i64().unwrap_or(now_ms));
     let state = match incident["is_over"] == true {
         true => format!("over since {}", when("last_ms")),
@@ -75,16 +70,11 @@ fn print(incident: &Value, now_ms: i64, output: &mut Output<'_>) -> io::Result<(
         }
         false => format!("began {}", when("since_ms")),
     };
-    let bridge = incident["bridge"]
-        .as_str()
-        .map(|bridge| format!("{bridge}: "))
-        .unwrap_or_default();
-    writeln!(
-        output,
-        "{bridge}{} ({}, {state})",
-        text("what"),
-        text("cause")
-    )?;
-    writeln!(output, "  effect: {}", text("effect"))?;
-    writeln!(output, "  to do:  {}", text("advice"))
+    let head = match incident["bridge"].is_string() {
+        true => "{bridge}: {what} ({cause}",
+        false => "{what} ({cause}",
+    };
+    writeln!(output, "{}, {state})", fill(head, incident))?;
+    let more = ["effect: {effect}", "to do:  {advice}"];
+    output.lines("  ", more.map(|line| fill(line, incident)))
 }

@@ -17,6 +17,7 @@ use crate::{
         model::Model,
     },
     mirror::{BindingRow, GroupMembers},
+    openflow::unixctl::{UnixCtl, UnixCtlSession},
     ovsdb::{
         Change, Clause, MonitorCondition, MonitorRequest, Options, Remote, Snapshot, TableRequest,
     },
@@ -85,10 +86,15 @@ async fn read(
     Ok(model)
 }
 
+/// Connects to the control socket of ovs-vswitchd.
+pub(super) async fn control(connection: &Connection) -> anyhow::Result<UnixCtlSession> {
+    let socket = UnixCtl::of_vswitchd(&connection.ovs_run_directory)?;
+    Ok(socket.connect().await?)
+}
+
 /// One of the `external_ids` of the Open_vSwitch row.
 pub(super) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
-    let mut roots = model.rows().open_vswitch.values();
-    let root = roots.next();
+    let root = model.rows().open_vswitch.values().next();
     let root = root.context("the Open_vSwitch database has no Open_vSwitch row")?;
     let id = root.external_ids.get(key).cloned();
     id.with_context(|| format!("external_ids:{key} of the Open_vSwitch row is not set"))

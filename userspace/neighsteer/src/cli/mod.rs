@@ -1,6 +1,7 @@
 //! The command line: arguments in, text or JSON out.
 
 mod agent;
+mod answer;
 mod audit;
 pub mod bindings;
 mod capture;
@@ -45,15 +46,6 @@ use self::{
 /// How long threads that read files may go on after a command has ended: a file or a credential plugin that
 /// hangs must not keep it.
 const SHUTDOWN: Duration = Duration::from_secs(1);
-/// The exit codes and what they mean.
-const EXIT_CODES: [(u8, &str); 3] = [
-    (0, "done, and nothing was found"),
-    (
-        1,
-        "done, and something was found: a difference, a missing binding, a bad frame",
-    ),
-    (2, "not done: standard error says why in one line"),
-];
 
 /// Steers ARP and NDP to one OVN gateway router and mirrors its bindings to the others
 #[derive(Debug, Parser)]
@@ -195,28 +187,25 @@ enum Command {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = config::arguments();
-    let (cli, matches) = match config::command(&arguments) {
-        Ok(command) => {
-            let matches = command.clone().try_get_matches_from(&arguments);
-            match matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it))) {
-                Ok(parsed) => parsed,
-                Err(error) => {
-                    if let Some(variable) = config::variable(&error, &command, &arguments) {
-                        say(&format!("the environment variable {variable} is at fault:"));
-                    }
-                    error.exit()
-                }
-            }
-        }
+    let command = match config::command(&arguments) {
+        Ok(command) => command,
         Err(error) => return failed(&error),
     };
+    let matches = command.clone().try_get_matches_from(&arguments);
+    let parsed = matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it)));
+    let (cli, matches) = parsed.unwrap_or_else(|error| {
+        if let Some(variable) = config::variable(&error, &command, &arguments) {
+            say(&format!("the environment variable {variable} is at fault:"));
+        }
+        error.exit()
+    });
     let mut stdout = Terminal::new(std::io::stdout());
     let result = log::start(&cli).and_then(|()| {
         let mut output = Output {
             format: cli.output,
             writer: &mut stdout,
         };
-        let finding = run(&cli.command, &matches, &mut output)?;
+        let finding = run(&cli, &matches, &mut output)?;
         output.writer.flush()?;
         Ok(finding)
     });
@@ -234,12 +223,8 @@ fn failed(error: &anyhow::Error) -> ExitCode {
     ExitCode::from(2)
 }
 
-fn run(
-    command: &Command,
-    matches: &ArgMatches,
-    output: &mut Output<'_>,
-) -> anyhow::Result<Finding> {
-    match command {
+fn run(cli: &Cli, matches: &ArgMatches, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    match &cli.command {
         Command::Agent(args) => block_on(agent::run(args, output)),
         Command::Status(args) => block_on(status::run(args, output)),
         Command::Pause(args) => block_on(pause::run(args, true, output)),
@@ -264,7 +249,7 @@ fn run(
         Command::Version => version(output),
         Command::Manual(args) => manual::write(args).map(|()| Finding::Clean),
         Command::Reference => {
-            output.writer.write_all(reference::markdown().as_bytes())?;
+            output.writer.write_all(reference::markdown()?.as_bytes())?;
             Ok(Finding::Clean)
         }
     }

@@ -1,15 +1,17 @@
 //! `neighsteer neighbors`: who is who on the external network.
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, pin::pin, time::Duration};
 
 use clap::builder::TypedValueParser as _;
 use serde_json::Value;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::{
+    answer::{items, last_claim, shown},
     connection::StateArgs,
     datapath::age_ms,
     output::{Finding, Output},
+    watch::dismissed,
 };
 use crate::{
     agent::{
@@ -57,13 +59,10 @@ enum Wanted {
 }
 
 impl Wanted {
-    fn parse(text: String) -> Result<Self, String> {
-        if let Ok(address) = text.parse() {
-            return Ok(Self::Address(address));
-        }
-        text.parse()
-            .map(Self::Mac)
-            .map_err(|_| "neither an IP address nor a MAC address".to_owned())
+    fn parse(text: String) -> Result<Self, &'static str> {
+        let address = text.parse().map(Self::Address);
+        let wanted = address.or_else(|_| text.parse().map(Self::Mac));
+        wanted.map_err(|_| "neither an IP address nor a MAC address")
     }
 
     fn is(self, neighbour: &Value) -> bool {
@@ -71,7 +70,7 @@ impl Wanted {
             Self::Address(address) => neighbour["address"] == address.to_string(),
             Self::Mac(mac) => {
                 let mac = mac.to_string();
-                let mut claims = neighbour["claims"].as_array().into_iter().flatten();
+                let mut claims = items(&neighbour["claims"]).iter();
                 neighbour["source"] == mac || claims.any(|claim| claim["mac"] == mac)
             }
         }
@@ -88,11 +87,8 @@ pub(super) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
     output.report(&neighbours, |output| {
         let rows: Vec<_> = neighbours.iter().flat_map(|it| rows(it, now_ms)).collect();
         if rows.is_empty() {
-            let such = if args.only.is_some() || args.bridge.is_some() {
-                "such "
-            } else {
-                ""
-            };
+            let is_filtered = args.only.is_some() || args.bridge.is_some();
+            let such = if is_filtered { "such " } else { "" };
             return writeln!(output, "no {such}neighbour was seen");
         }
         let header =
@@ -104,7 +100,7 @@ pub(super) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
 
 async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Value>> {
     let neighbours = request(&args.state.state_dir, Command::Neighbours).await?;
-    let neighbours = neighbours.as_array().into_iter().flatten();
+    let neighbours = items(&neighbours).iter();
     let is_wanted = |it: &&Value| {
         let bridge = args.bridge.as_ref();
         args.only.is_none_or(|only| only.is(it))
@@ -115,8 +111,7 @@ async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Value>> {
 
 /// Prints neighbours that are new, that get another MAC, and that begin or cease to be in dispute.
 async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let ended = super::ended()?;
-    tokio::pin!(ended);
+    let mut dismissed = pin!(dismissed()?);
     let mut known: Option<BTreeMap<[String; 3], Seen>> = None;
     loop {
         let neighbours = fetch(args).await?;
@@ -133,10 +128,8 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
             output.writer.flush()?;
         }
         known = Some(neighbours.iter().map(Seen::of).collect());
-        tokio::select! {
-            () = &mut ended => return Ok(Finding::Clean),
-            () = super::watch::reader_left() => return Ok(Finding::Clean),
-            () = sleep(PERIOD) => {}
+        if timeout(PERIOD, &mut dismissed).await.is_ok() {
+            return Ok(Finding::Clean);
         }
     }
 }
@@ -151,18 +144,11 @@ struct Seen {
 impl Seen {
     /// The neighbour's bridge, VLAN and address, and what is to be remembered.
     fn of(neighbour: &Value) -> ([String; 3], Self) {
-        let claims = neighbour["claims"].as_array();
-        let last = claims.and_then(|claims| claims.first());
         let seen = Self {
-            mac: last
-                .and_then(|claim| claim["mac"].as_str())
-                .map(ToOwned::to_owned),
+            mac: last_claim(neighbour)["mac"].as_str().map(str::to_owned),
             is_disputed: neighbour["is_disputed"] == true,
         };
-        let place = ["bridge", "vlan", "address"].map(|key| match &neighbour[key] {
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        });
+        let place = ["bridge", "vlan", "address"].map(|key| shown(&neighbour[key]));
         (place, seen)
     }
 
@@ -184,57 +170,42 @@ impl Seen {
 
 /// A line for each MAC that claims the address; one without a claim where only routers know it.
 fn rows(neighbour: &Value, now_ms: i64) -> Vec<[String; 12]> {
-    let text = |value: &Value| match value {
-        Value::String(text) => text.clone(),
-        Value::Null => "-".to_owned(),
-        other => other.to_string(),
-    };
-    let role = neighbour["role"]
-        .as_str()
-        .map(|role| role.replace('-', " "));
+    let role = neighbour["role"].as_str().map(|it| it.replace('-', " "));
     let disputed = (neighbour["is_disputed"] == true).then(|| "disputed".to_owned());
-    let askers = neighbour["asked_by"].as_array().map_or(0, Vec::len);
+    let askers = items(&neighbour["asked_by"]).len();
     let asked = (askers > 0).then(|| format!("asked by {askers}"));
     let notes: Vec<_> = role.into_iter().chain(disputed).chain(asked).collect();
-    let row = |claim: &Value, is_first: bool| {
-        let of_first = |value: &Value| if is_first { text(value) } else { String::new() };
-        let last = claim["last_ms"].as_i64();
+    let row = |(position, claim): (usize, &Value)| {
+        let once = |text| if position == 0 { text } else { String::new() };
+        let (mac, port) = match claim.is_null() {
+            true => (&neighbour["source"], "-"),
+            false => (&claim["mac"], claim["port"].as_str().unwrap_or("this node")),
+        };
         [
-            of_first(&neighbour["bridge"]),
-            of_first(&neighbour["vlan"]),
-            of_first(&neighbour["address"]),
-            text(if claim.is_null() {
-                &neighbour["source"]
-            } else {
-                &claim["mac"]
-            }),
-            match claim["port"].as_str() {
-                Some(port) => port.to_owned(),
-                None if claim.is_null() => "-".to_owned(),
-                None => "this node".to_owned(),
-            },
-            text(&claim["asked"]),
-            text(&claim["answered"]),
-            text(&claim["announced"]),
-            last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last)),
-            of_first(&neighbour["routers"]),
-            of_first(&neighbour["others"]),
-            if is_first {
-                notes.join(", ")
-            } else {
-                String::new()
-            },
+            once(shown(&neighbour["bridge"])),
+            once(shown(&neighbour["vlan"])),
+            once(shown(&neighbour["address"])),
+            shown(mac),
+            port.to_owned(),
+            shown(&claim["asked"]),
+            shown(&claim["answered"]),
+            shown(&claim["announced"]),
+            last_seen(claim, now_ms),
+            once(shown(&neighbour["routers"])),
+            once(shown(&neighbour["others"])),
+            once(notes.join(", ")),
         ]
     };
-    let claims = neighbour["claims"].as_array().into_iter().flatten();
-    let rows: Vec<_> = claims
-        .enumerate()
-        .map(|(position, claim)| row(claim, position == 0))
-        .collect();
-    match rows.is_empty() {
-        true => vec![row(&Value::Null, true)],
-        false => rows,
+    match items(&neighbour["claims"]) {
+        [] => vec![row((0, &Value::Null))],
+        claims => claims.iter().enumerate().map(row).collect(),
     }
+}
+
+/// How long ago the last frame of a claim came.
+pub(super) fn last_seen(claim: &Value, now_ms: i64) -> String {
+    let last = claim["last_ms"].as_i64();
+    last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))
 }
 
 #[cfg(test)]

@@ -1,11 +1,6 @@
 //! The flags about the cluster's nodes, and what is known of these.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 
 use clap::builder::RangedU64ValueParser as Ranged;
 use serde::Deserialize;
@@ -15,7 +10,7 @@ use super::{connection::StateArgs, live};
 use crate::{
     agent::{
         NodeConfig,
-        control::{Command, request},
+        control::{Command, ControlError, request},
         node_bindings::NodeIps,
     },
     mirror::{GroupMembers, Recipients},
@@ -67,8 +62,6 @@ pub(super) struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// The configuration.
-    #[must_use]
     pub(super) fn config(&self) -> NodeConfig {
         let source = self.nodes.clone().map(|source| match source.to_str() {
             Some("kubernetes") => SourceConfig::Kubernetes {
@@ -96,15 +89,12 @@ impl NodeArgs {
 /// The nodes that a source knows, looked at once.
 pub(super) async fn inventory(source: SourceConfig) -> anyhow::Result<Arc<Inventory>> {
     let mut feed = sources::start(source)?;
-    match timeout(live::PATIENCE, feed.changed()).await {
-        Ok(inventory) => Ok(inventory?),
-        Err(_) => {
-            let status = feed.status();
-            let error = status.last_error;
-            let error = error.unwrap_or_else(|| "it does not answer".to_owned());
-            anyhow::bail!("no node is known from {}: {error}", status.source)
-        }
+    if let Ok(inventory) = timeout(live::PATIENCE, feed.changed()).await {
+        return Ok(inventory?);
     }
+    let status = feed.status();
+    let error = status.last_error.as_deref().unwrap_or("it does not answer");
+    anyhow::bail!("no node is known from {}: {error}", status.source)
 }
 
 /// What the running agent does not mirror; nothing without an agent.
@@ -129,12 +119,10 @@ impl NotMirrored {
     pub(super) async fn ask(state: &StateArgs) -> Self {
         let ask = async |command| {
             let answer = request(&state.state_dir, command).await;
-            answer.inspect_err(
-                |error| tracing::debug!(%error, "the agent does not say what it mirrors"),
-            )
+            let log = |error: &ControlError| tracing::debug!(%error, "the agent does not say what it mirrors");
+            answer.inspect_err(log).unwrap_or_default()
         };
-        let nodes = ask(Command::Nodes).await.unwrap_or_default();
-        let mut status = ask(Command::Status).await.unwrap_or_default();
+        let (nodes, mut status) = (ask(Command::Nodes).await, ask(Command::Status).await);
         let mirrors = status.get_mut("mirror").map(serde_json::Value::take);
         Self {
             nodes: serde_json::from_value(nodes).unwrap_or_default(),
@@ -143,12 +131,13 @@ impl NotMirrored {
     }
 
     /// A group as the agent mirrors it; `others` are further addresses that it leaves alone.
-    pub(super) fn members(&self, group: &BridgeGroup, others: &BTreeSet<IpAddr>) -> GroupMembers {
-        let known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
+    pub(super) fn members(&self, group: &BridgeGroup, others: &[IpAddr]) -> GroupMembers {
+        let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
+        known.not_mirrored.extend(others);
         GroupMembers {
             nodes: Arc::new(known.asked),
             recipients: self.mirror(&group.bridge).recipients,
-            ..GroupMembers::of(group, Arc::new(&known.not_mirrored | others))
+            ..GroupMembers::of(group, Arc::new(known.not_mirrored))
         }
     }
 

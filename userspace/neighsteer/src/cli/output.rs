@@ -69,6 +69,16 @@ impl Output<'_> {
         }
     }
 
+    /// Prints each item as a line, with `prefix` in front.
+    pub(super) fn lines(
+        &mut self,
+        prefix: &str,
+        items: impl IntoIterator<Item = impl fmt::Display>,
+    ) -> io::Result<()> {
+        let mut items = items.into_iter();
+        items.try_for_each(|item| writeln!(self, "{prefix}{item}"))
+    }
+
     /// Prints rows below a header, whose titles `|` separates. The columns in `numbers` are aligned to the right.
     pub(super) fn table<const N: usize>(
         &mut self,

@@ -1,11 +1,14 @@
 //! `docs/reference.md`: every command with its flags, from the command line itself.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Write as _},
+};
 
 use clap::{Arg, CommandFactory as _};
 use neighsteer_common::{Check, Decision, Kind};
 
-use super::{Cli, EXIT_CODES};
+use super::Cli;
 use crate::{agent::metrics, book::Cause};
 
 const HEAD: &str = "\
@@ -15,6 +18,9 @@ const HEAD: &str = "\
 
 | exit code | meaning |
 | --- | --- |
+| 0 | done, and nothing was found |
+| 1 | done, and something was found: a difference, a missing binding, a bad frame |
+| 2 | not done: standard error says why in one line |
 ";
 const METRICS: &str = "
 ## Metrics
@@ -28,13 +34,10 @@ address, a MAC or a tenant's network.
 const FLAGS: &str = "\n| flag or argument | default | environment | |\n| --- | --- | --- | --- |\n";
 
 /// The reference as Markdown.
-pub(super) fn markdown() -> String {
+pub(super) fn markdown() -> Result<String, fmt::Error> {
     let mut cli = Cli::command();
     cli.build();
     let mut text = HEAD.to_owned();
-    for (code, meaning) in EXIT_CODES {
-        add(&mut text, format_args!("| {code} | {meaning} |"));
-    }
     // Rows that were printed, and the command that has them.
     let mut known = BTreeMap::new();
     let commands = cli.get_subcommands();
@@ -43,11 +46,8 @@ pub(super) fn markdown() -> String {
         let name = command.get_name();
         let about = command.get_long_about().or(command.get_about());
         let usage = command.clone().render_usage();
-        add(
-            &mut text,
-            format_args!("\n## {name}\n\n{}\n", about.cloned().unwrap_or_default()),
-        );
-        add(&mut text, format_args!("```text\n{usage}\n```"));
+        let about = about.cloned().unwrap_or_default();
+        writeln!(text, "\n## {name}\n\n{about}\n\n```text\n{usage}\n```")?;
         let (mut rows, mut shared) = (String::new(), BTreeMap::<&str, Vec<String>>::new());
         for arg in command.get_arguments() {
             let row = row(arg);
@@ -61,58 +61,35 @@ pub(super) fn markdown() -> String {
             }
         }
         if !rows.is_empty() {
-            text.push_str(FLAGS);
-            text.push_str(&rows);
+            write!(text, "{FLAGS}{rows}")?;
         }
         for (first, flags) in shared {
-            let flags = flags.join(", ");
-            add(
-                &mut text,
-                format_args!("\nAs in [{first}](#{first}): {flags}."),
-            );
+            writeln!(text, "\nAs in [{first}](#{first}): {}.", flags.join(", "))?;
         }
         if let Some(help) = command.get_after_help() {
-            add(&mut text, format_args!("\n```text\n{help}\n```"));
+            writeln!(text, "\n```text\n{help}\n```")?;
         }
     }
     text.push_str("\n## Words in the output\n\n");
-    let (kinds, decisions) = (Kind::ALL.map(Kind::name), Decision::ALL.map(Decision::name));
     let checks = Check::ALL.map(|check| check.to_string());
-    add(
-        &mut text,
-        format_args!("* Kinds of frames: {}", kinds.join(", ")),
-    );
-    add(
-        &mut text,
-        format_args!("* Decisions: {}", decisions.join(", ")),
-    );
-    add(
-        &mut text,
-        format_args!("* Failed checks: {}", checks.join(", ")),
-    );
-    add(
-        &mut text,
-        format_args!(
-            "* Causes of incidents: {}",
-            Cause::ALL.map(Cause::name).join(", ")
+    for (what, words) in [
+        ("Kinds of frames", Kind::ALL.map(Kind::name).join(", ")),
+        ("Decisions", Decision::ALL.map(Decision::name).join(", ")),
+        ("Failed checks", checks.join(", ")),
+        (
+            "Causes of incidents",
+            Cause::ALL.map(Cause::name).join(", "),
         ),
-    );
+    ] {
+        writeln!(text, "* {what}: {words}")?;
+    }
     text.push_str(METRICS);
     for metric in metrics::ALL {
         let suffix = if metric.is_counter { "_total" } else { "" };
-        let labels = metric.labels.join("`, `");
-        let labels = if labels.is_empty() {
-            labels
-        } else {
-            format!("`{labels}`")
-        };
-        let (name, help) = (metric.name, metric.help);
-        add(
-            &mut text,
-            format_args!("| `{name}{suffix}` | {labels} | {help} |"),
-        );
+        let (name, labels, help) = (metric.name, code(&metric.labels.join("`, `")), metric.help);
+        writeln!(text, "| `{name}{suffix}` | {labels} | {help} |")?;
     }
-    text
+    Ok(text)
 }
 
 /// A flag's row.
@@ -126,28 +103,18 @@ fn row(arg: &Arg) -> String {
     let defaults = arg.get_default_values().iter();
     let defaults = defaults.map(|it| it.to_string_lossy());
     let defaults: Vec<_> = defaults.filter(|it| it != "false").collect();
-    let env = arg.get_env().map(|env| env.to_string_lossy());
-    let [flag, default, env] = [
-        arg.to_string(),
-        defaults.join(" "),
-        env.unwrap_or_default().into(),
-    ]
-    .map(|cell| {
-        if cell.is_empty() {
-            cell
-        } else {
-            format!("`{cell}`")
-        }
-    });
-    format!(
-        "| {} | {default} | {env} | {help} |\n",
-        flag.replace('|', "\\|")
-    )
+    let flag = code(&arg.to_string()).replace('|', "\\|");
+    let default = code(&defaults.join(" "));
+    let env = code(&arg.get_env().unwrap_or_default().to_string_lossy());
+    format!("| {flag} | {default} | {env} | {help} |\n")
 }
 
-fn add(text: &mut String, line: std::fmt::Arguments<'_>) {
-    // Writing to a String does not fail.
-    let _ = writeln!(text, "{line}");
+/// A cell as code, unless it is empty.
+fn code(cell: &str) -> String {
+    match cell {
+        "" => String::new(),
+        cell => format!("`{cell}`"),
+    }
 }
 
 #[cfg(test)]
@@ -157,7 +124,7 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference.md");
         let committed = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
-            committed == super::markdown(),
+            committed == super::markdown().unwrap(),
             "docs/reference.md is out of date: run `cargo run -p neighsteer -- reference > docs/reference.md`"
         );
     }

@@ -7,6 +7,7 @@ use std::io;
 use serde_json::Value;
 
 use super::{
+    answer::{fill, items, shown},
     connection::StateArgs,
     output::{Finding, Output},
 };
@@ -34,8 +35,7 @@ pub(super) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     let problems = problems(&status);
     output.report(&status, |output| {
         print(&status, output)?;
-        let mut problems = problems.iter();
-        problems.try_for_each(|problem| writeln!(output, "problem: {problem}"))
+        output.lines("problem: ", &problems)
     })?;
     Ok(Finding::if_any(!problems.is_empty()))
 }
@@ -45,25 +45,8 @@ fn objects<'a>(status: &'a Value, key: &str) -> impl Iterator<Item = (&'a str, &
     let value = &status[key];
     let map = value.as_object().into_iter().flatten();
     let map = map.map(|(name, value)| (name.as_str(), value));
-    let list = value.as_array().into_iter().flatten();
+    let list = items(value).iter();
     map.chain(list.map(|value| (value["bridge"].as_str().unwrap_or_default(), value)))
-}
-
-/// Puts values in the place of their keys in braces: a text as it is, the length of a list, `-` where there is
-/// none.
-fn fill(template: &str, values: &Value) -> String {
-    let mut text = String::new();
-    for (position, part) in template.split(['{', '}']).enumerate() {
-        match &values[part] {
-            _ if position % 2 == 0 => text.push_str(part),
-            Value::String(value) => text.push_str(value),
-            Value::Null => text.push('-'),
-            Value::Bool(is_so) => text.push_str(if *is_so { "yes" } else { "no" }),
-            Value::Array(list) => text.push_str(&list.len().to_string()),
-            other => text.push_str(&other.to_string()),
-        }
-    }
-    text
 }
 
 /// What is not as it should be.
@@ -102,10 +85,8 @@ pub(super) fn problems(status: &Value) -> Vec<String> {
         && status["paused"] != true
         && objects(status, "groups").next().is_none()
     {
-        problems.push(
-            "no bridge is steered: no gateway routers of this node share one, or something is missing (see `left out`)"
-                .to_owned(),
-        );
+        let problem = "no bridge is steered: no gateway routers of this node share one, or something is missing (see `left out`)";
+        problems.push(problem.to_owned());
     }
     problems.extend(lock_problem("mirror", &status["mirror_lock"]));
     for (bridge, mirror) in objects(status, "mirror") {
@@ -116,13 +97,8 @@ pub(super) fn problems(status: &Value) -> Vec<String> {
             ));
         }
     }
-    for (_, datapath) in objects(status, "datapath") {
-        if !datapath["error"].is_null() {
-            problems.push(fill(
-                "interface {interface} is not attached: {error}",
-                datapath,
-            ));
-        }
+    for (_, it) in objects(status, "datapath").filter(|(_, it)| !it["error"].is_null()) {
+        problems.push(fill("interface {interface} is not attached: {error}", it));
     }
     problems.extend(nodes::problems(status));
     for (_, incident) in objects(status, "incidents") {
@@ -185,21 +161,15 @@ fn print(status: &Value, output: &mut Output<'_>) -> io::Result<()> {
         }
     }
     for (bridge, mirror) in objects(status, "mirror") {
-        let counts = "{bindings} bindings of {source}, {followers} followers, {rows} rows known, lag {lag_ms} ms";
-        writeln!(output, "mirror {bridge}: {}", fill(counts, mirror))?;
-        let counters = &mirror["counters"];
-        let (asked, answers) = (&counters["questions"], &counters["answer"]);
-        writeln!(
-            output,
-            "mirror {bridge}: gateway routers asked {asked} times, {}; {}",
-            fill("{unanswered} questions wait", mirror),
-            fill(
-                "{count} had a row, median after {p50} ms, p99 {p99} ms",
-                answers
-            )
-        )?;
+        for template in [
+            "{bindings} bindings of {source}, {followers} followers, {rows} rows known, lag {lag_ms} ms",
+            "gateway routers asked {counters.questions} times, {unanswered} questions wait; {counters.answer.count} had a row, \
+             median after {counters.answer.p50} ms, p99 {counters.answer.p99} ms",
+        ] {
+            writeln!(output, "mirror {bridge}: {}", fill(template, mirror))?;
+        }
         for (_, moving) in objects(mirror, "moving") {
-            let macs = moving["macs"].as_array().into_iter().flatten();
+            let macs = items(&moving["macs"]).iter();
             let macs: Vec<&str> = macs.filter_map(Value::as_str).collect();
             let (ip, macs) = (fill("{ip}", moving), macs.join(" and "));
             writeln!(output, "mirror {bridge}: {ip} moves between {macs}")?;
@@ -211,18 +181,14 @@ fn print(status: &Value, output: &mut Output<'_>) -> io::Result<()> {
             "limited: {router} has asked in vain too often, and may ask {RATE} times a second"
         )?;
     }
-    for line in nodes::lines(status) {
-        writeln!(output, "{line}")?;
-    }
+    output.lines("", nodes::lines(status))?;
     writeln!(
         output,
-        "{}",
-        fill("unreadable bindings: {bad_bindings}", status)
+        "unreadable bindings: {}",
+        shown(&status["bad_bindings"])
     )?;
-    for (_, skipped) in objects(status, "skipped") {
-        writeln!(output, "{}", fill("left out: {object}: {reason}", skipped))?;
-    }
-    Ok(())
+    let skipped = objects(status, "skipped").map(|(_, it)| fill("{object}: {reason}", it));
+    output.lines("left out: ", skipped)
 }
 
 #[cfg(test)]

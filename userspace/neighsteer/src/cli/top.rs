@@ -1,6 +1,7 @@
 //! `neighsteer top`: the external network at a glance, as long as it is looked at.
 
 use std::{
+    cmp::Reverse,
     io::IsTerminal as _,
     path::Path,
     time::{Duration, Instant},
@@ -11,15 +12,16 @@ use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyModifiers},
     layout::{Constraint, Layout},
-    style::{Modifier, Style},
+    style::Style,
     text::Line,
     widgets::{Block, Paragraph, Row, Sparkline, Table, TableState, Wrap},
 };
 use serde_json::Value;
 
 use super::{
+    answer::{items, last_claim, shown},
     connection::StateArgs,
-    datapath::age_ms,
+    neighbors::last_seen,
     output::{Finding, Output},
 };
 use crate::{
@@ -70,32 +72,28 @@ pub(super) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
         loop {
             terminal.draw(|frame| view.draw(frame))?;
             // Nothing else runs in this process: it may wait for keys.
-            if event::poll(due.saturating_duration_since(Instant::now()))? {
-                match event::read()? {
-                    Event::Key(key) if key.code == KeyCode::Char('q') => return Ok(()),
-                    Event::Key(key)
-                        if key.code == KeyCode::Char('c')
-                            && key.modifiers.contains(KeyModifiers::CONTROL) =>
-                    {
-                        return Ok(());
-                    }
-                    Event::Key(key) if key.code == KeyCode::Down => view.table.select_next(),
-                    Event::Key(key) if key.code == KeyCode::Up => view.table.select_previous(),
-                    _ => {}
-                }
-            } else {
+            if !event::poll(due.saturating_duration_since(Instant::now()))? {
                 view.update(&args.state.state_dir).await?;
                 due = Instant::now() + PERIOD;
+            } else if let Event::Key(key) = event::read()? {
+                match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
+                    (KeyCode::Char('q'), _) | (KeyCode::Char('c'), true) => {
+                        return Ok(Finding::Clean);
+                    }
+                    (KeyCode::Down, _) => view.table.select_next(),
+                    (KeyCode::Up, _) => view.table.select_previous(),
+                    _ => {}
+                }
             }
         }
     };
-    let result: anyhow::Result<()> = result.await;
+    let result = result.await;
     ratatui::restore();
-    result.map(|()| Finding::Clean)
+    result
 }
 
 fn frames(neighbour: &Value) -> u64 {
-    let claims = neighbour["claims"].as_array().into_iter().flatten();
+    let claims = items(&neighbour["claims"]).iter();
     let counts =
         claims.flat_map(|claim| ["asked", "answered", "announced"].map(|key| claim[key].as_u64()));
     counts.flatten().sum()
@@ -105,20 +103,17 @@ impl View {
     async fn update(&mut self, directory: &Path) -> anyhow::Result<()> {
         self.status = request(directory, Command::Status).await?;
         self.rates = request(directory, Command::Rates).await?;
-        let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let status = &self.status;
-        self.incidents = list(&status["incidents"]);
-        self.neighbours = list(&request(directory, Command::Neighbours).await?);
-        self.neighbours
-            .sort_by_key(|it| std::cmp::Reverse((it["is_disputed"] == true, frames(it))));
+        self.incidents = items(&status["incidents"]).to_vec();
+        self.neighbours = items(&request(directory, Command::Neighbours).await?).to_vec();
+        let order = |it: &Value| Reverse((it["is_disputed"] == true, frames(it)));
+        self.neighbours.sort_by_key(order);
         self.now_ms = Clock::start().now().wall_ms;
         Ok(())
     }
 
     fn draw(&mut self, frame: &mut Frame<'_>) {
-        let incidents = u16::try_from(self.incidents.len() * 2)
-            .unwrap_or(8)
-            .clamp(1, 8);
+        let incidents = u16::try_from(self.incidents.len() * 2).map_or(8, |it| it.clamp(1, 8));
         let [head, rates, wrong, who] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(4),
@@ -128,42 +123,27 @@ impl View {
         .areas(frame.area());
         frame.render_widget(Paragraph::new(self.head()), head);
 
-        let rates_of = self.rates.as_object().into_iter().flatten();
-        let bridges: Vec<_> = rates_of.collect();
+        let bridges: Vec<_> = self.rates.as_object().into_iter().flatten().collect();
         let areas = Layout::horizontal(bridges.iter().map(|_| Constraint::Fill(1))).split(rates);
         for ((bridge, points), area) in bridges.into_iter().zip(areas.iter()) {
-            let points = points.as_array().into_iter().flatten();
+            let points = items(points).iter();
             let points: Vec<u64> = points.filter_map(|point| point[1].as_u64()).collect();
             let width = usize::from(area.width.saturating_sub(2));
-            let last = points
-                .get(points.len().saturating_sub(width)..)
-                .unwrap_or_default();
+            let (_, last) = points.split_at(points.len().saturating_sub(width));
             let now = points.last().copied().unwrap_or_default();
             let title = format!("{}: {now} ARP and NDP frames a second", on_one_line(bridge));
-            frame.render_widget(
-                Sparkline::default()
-                    .data(last)
-                    .block(Block::bordered().title(title)),
-                *area,
-            );
+            let block = Block::bordered().title(title);
+            frame.render_widget(Sparkline::default().data(last).block(block), *area);
         }
 
+        let line = |it: &Value| format!("! {}", on_one_line(&shown(&it["what"]))).into();
         let lines: Vec<Line<'_>> = match self.incidents.as_slice() {
             [] => vec!["none".into()],
-            incidents => {
-                let text =
-                    |it: &Value| on_one_line(it["what"].as_str().unwrap_or_default()).into_owned();
-                incidents
-                    .iter()
-                    .map(|it| format!("! {}", text(it)).into())
-                    .collect()
-            }
+            incidents => incidents.iter().map(line).collect(),
         };
         let block = Block::bordered().title(format!("Incidents: {}", self.incidents.len()));
-        frame.render_widget(
-            Paragraph::new(lines).wrap(Wrap { trim: true }).block(block),
-            wrong,
-        );
+        let paragraph = Paragraph::new(lines).wrap(Wrap { trim: true });
+        frame.render_widget(paragraph.block(block), wrong);
 
         let rows = self.neighbours.iter().map(|it| self.row(it));
         let widths = [
@@ -174,10 +154,10 @@ impl View {
             Constraint::Length(7),
             Constraint::Length(12),
         ];
-        let bold = Style::new().add_modifier(Modifier::BOLD);
+        let bold = Style::new().bold();
         let table = Table::new(rows, widths)
             .header(Row::new(["address", "mac", "frames", "last seen", "routers", ""]).style(bold))
-            .row_highlight_style(Style::new().add_modifier(Modifier::REVERSED))
+            .row_highlight_style(Style::new().reversed())
             .block(Block::bordered().title(format!("Neighbours: {}", self.neighbours.len())));
         frame.render_stateful_widget(table, who, &mut self.table);
     }
@@ -190,35 +170,23 @@ impl View {
             (false, false) => "steering and mirroring",
         };
         let lags = status["mirror"].as_object().into_iter().flatten();
-        let lag = lags
-            .filter_map(|(_, mirror)| mirror["lag_ms"].as_u64())
-            .max();
-        let lag = lag
-            .map(|ms| format!(", mirror {ms} ms behind"))
-            .unwrap_or_default();
+        let lag = lags.filter_map(|(_, it)| it["lag_ms"].as_u64()).max();
+        let lag = lag.map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
         format!("neighsteer: {doing}{lag}; q ends")
     }
 
     fn row(&self, neighbour: &Value) -> Row<'static> {
-        let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-        let first = neighbour["claims"].get(0).unwrap_or(&Value::Null);
-        let mac = if first.is_null() {
-            &neighbour["source"]
-        } else {
-            &first["mac"]
-        };
-        let seen = first["last_ms"]
-            .as_i64()
-            .map(|last| age_ms(self.now_ms, last));
+        let first = last_claim(neighbour);
+        let mac = first.get("mac").unwrap_or(&neighbour["source"]);
         let note = match (neighbour["is_disputed"] == true, neighbour["role"].as_str()) {
             (true, _) => "disputed".to_owned(),
             (false, role) => role.unwrap_or_default().replace('-', " "),
         };
         Row::new([
-            text(&neighbour["address"]),
-            text(mac),
+            shown(&neighbour["address"]),
+            shown(mac),
             frames(neighbour).to_string(),
-            seen.unwrap_or_else(|| "not seen".to_owned()),
+            last_seen(first, self.now_ms),
             neighbour["routers"].to_string(),
             note,
         ])

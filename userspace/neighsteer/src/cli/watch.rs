@@ -2,9 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    future::pending,
     io,
-    net::IpAddr,
     os::fd::AsFd as _,
     sync::Arc,
     time::Duration,
@@ -40,8 +38,7 @@ const GATHER: Duration = Duration::from_millis(100);
 /// Watches until SIGTERM, SIGINT or the end of the reader.
 pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     tokio::select! {
-        () = super::ended()? => Ok(Finding::Clean),
-        () = reader_left() => Ok(Finding::Clean),
+        () = dismissed()? => Ok(Finding::Clean),
         error = watch(args, output) => error,
     }
 }
@@ -54,14 +51,13 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
     }
     let (databases, batches) = Databases::connect_to_read(&connection).await?;
     let mut watcher = Watcher {
+        args,
         databases,
         model: Model::default(),
         host: HostSide::of(&connection.host),
         watch: Watch::new(Settings::default()),
         clock: Clock::start(),
-        bridge: args.bridge.clone(),
         agent: NotMirrored::ask(&args.state).await,
-        node_addresses: args.node_address.iter().copied().collect(),
         groups: BTreeMap::new(),
         covered: CoveredPorts::of(MAC_BINDING),
         due: None,
@@ -73,7 +69,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
     host_side::rebuild(&mut watcher.model, watcher.host.as_mut());
     watcher.regroup()?;
     if watcher.groups.is_empty() {
-        let name = watcher.bridge.as_deref().unwrap_or("a bridge");
+        let name = args.bridge.as_deref().unwrap_or("a bridge");
         say(&format!("no gateway routers of this node share {name} yet"));
     }
     loop {
@@ -81,19 +77,16 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
     }
 }
 
-struct Watcher {
+struct Watcher<'a> {
+    args: &'a BindingsArgs,
     databases: Databases,
     model: Model,
     /// What is known of the host, on its DPU.
     host: Option<HostSide>,
     watch: Watch,
     clock: Clock,
-    /// The only bridge to watch.
-    bridge: Option<String>,
     /// What the agent did not mirror at the start.
     agent: NotMirrored,
-    /// Further addresses that are not mirrored.
-    node_addresses: BTreeSet<IpAddr>,
     /// The groups that are wanted; the watch has them once the rows of their ports are known.
     groups: BTreeMap<Arc<str>, GroupMembers>,
     covered: CoveredPorts,
@@ -103,12 +96,12 @@ struct Watcher {
     lost: BTreeSet<&'static str>,
 }
 
-impl Watcher {
+impl Watcher<'_> {
     async fn step(&mut self, output: &mut Output<'_>) -> anyhow::Result<()> {
         tokio::select! {
             // However many changes come: what is due is printed.
             biased;
-            () = due(self.due) => self.print(output)?,
+            () = sleep_until(self.due.unwrap_or_else(Instant::now)), if self.due.is_some() => self.print(output)?,
             event = self.databases.next() => {
                 let (database, event) = event?;
                 self.event(database, event)?;
@@ -150,10 +143,7 @@ impl Watcher {
 
     fn bindings_changed(&mut self, batch: &Batch, live: bool) {
         let now = self.clock.now();
-        for change in &batch.changes {
-            if &*change.table != MAC_BINDING {
-                continue;
-            }
+        for change in batch.changes.iter().filter(|it| &*it.table == MAC_BINDING) {
             let row = change.new.as_ref();
             // The mirror ignores rows without an address, and on a DPU rows of IPv6.
             match row.map(|row| BindingRow::parse(change.uuid, row)) {
@@ -170,11 +160,11 @@ impl Watcher {
     /// Takes the groups as they are now, and asks for the rows of their routers.
     fn regroup(&mut self) -> anyhow::Result<()> {
         let groups = self.model.topology().groups.iter();
-        let wanted = |bridge: &str| self.bridge.as_ref().is_none_or(|it| it == bridge);
+        let wanted = |bridge: &str| self.args.bridge.as_ref().is_none_or(|it| it == bridge);
         self.groups = groups
             .filter(|group| wanted(&group.bridge))
             .map(|group| {
-                let members = self.agent.members(group, &self.node_addresses);
+                let members = self.agent.members(group, &self.args.node_address);
                 (Arc::clone(&group.bridge), members)
             })
             .collect();
@@ -201,15 +191,19 @@ impl Watcher {
     }
 }
 
-async fn due(at: Option<Instant>) {
-    match at {
-        Some(at) => sleep_until(at).await,
-        None => pending().await,
-    }
+/// Ready at SIGTERM, SIGINT or the end of the reader.
+pub(super) fn dismissed() -> anyhow::Result<impl Future<Output = ()>> {
+    let ended = super::ended()?;
+    Ok(async {
+        tokio::select! {
+            () = ended => {}
+            () = reader_left() => {}
+        }
+    })
 }
 
 /// Ready once standard output has no reader. While nothing is printed, no write tells.
-pub(super) async fn reader_left() {
+async fn reader_left() {
     let stdout = io::stdout();
     loop {
         // `poll` tells of a closed pipe, socket or terminal in any case. A file is never closed.

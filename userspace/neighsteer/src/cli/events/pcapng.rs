@@ -5,6 +5,7 @@ use std::io::{self, Write};
 const SECTION: u32 = 0x0a0d_0d0a;
 const INTERFACE: u32 = 1;
 const ENHANCED_PACKET: u32 = 6;
+const END_OF_OPTIONS: u16 = 0;
 const COMMENT: u16 = 1;
 /// Whether the frame was received (1) or sent (2).
 const FLAGS: u16 = 2;
@@ -43,8 +44,7 @@ impl<W: Write> Pcapng<W> {
         // Microseconds, the upper half first.
         let [h0, h1, h2, h3, low @ ..] = (at_ms * 1_000).to_be_bytes();
         let [high, low] = [[h0, h1, h2, h3], low].map(u32::from_be_bytes);
-        let size = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
-        let captured = size(bytes.len());
+        let captured = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let length = u32::try_from(length).unwrap_or(u32::MAX).max(captured);
         let mut body = Vec::with_capacity(bytes.len() + comment.len() + 48);
         for word in [0, high, low, captured, length] {
@@ -52,21 +52,9 @@ impl<W: Write> Pcapng<W> {
         }
         body.extend(bytes);
         pad(&mut body);
-        let comment = comment.as_bytes();
-        let comment = comment.get(..usize::from(u16::MAX)).unwrap_or(comment);
-        body.extend(COMMENT.to_le_bytes());
-        body.extend(
-            u16::try_from(comment.len())
-                .unwrap_or_default()
-                .to_le_bytes(),
-        );
-        body.extend(comment);
-        pad(&mut body);
-        body.extend(FLAGS.to_le_bytes());
-        body.extend(4_u16.to_le_bytes());
-        body.extend((1 + u32::from(is_leaving)).to_le_bytes());
-        // The end of the options.
-        body.extend([0; 4]);
+        option(&mut body, COMMENT, comment.as_bytes());
+        option(&mut body, FLAGS, &(1 + u32::from(is_leaving)).to_le_bytes());
+        option(&mut body, END_OF_OPTIONS, &[]);
         self.block(ENHANCED_PACKET, body)
     }
 
@@ -75,12 +63,18 @@ impl<W: Write> Pcapng<W> {
     }
 
     fn block(&mut self, kind: u32, body: Vec<u8>) -> io::Result<()> {
-        let length = u32::try_from(body.len() + 12)
-            .unwrap_or_default()
-            .to_le_bytes();
+        let length = u32::try_from(body.len() + 12).map_or([0; 4], u32::to_le_bytes);
         let block = [&kind.to_le_bytes()[..], &length, &body, &length].concat();
         self.0.write_all(&block)
     }
+}
+
+/// Adds an option, with as much of its value as an option holds.
+fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
+    let length = u16::try_from(value.len()).unwrap_or(u16::MAX);
+    body.extend([code, length].into_iter().flat_map(u16::to_le_bytes));
+    body.extend(value.iter().take(length.into()));
+    pad(body);
 }
 
 /// Fills up to a multiple of four bytes.

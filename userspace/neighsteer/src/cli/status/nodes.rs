@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{fill, lock_problem};
+use super::{fill, items, lock_problem};
 
 /// How followers know node IPs, and why.
 pub(in crate::cli) fn sentence(strategy: &str, why: &str) -> String {
@@ -21,20 +21,15 @@ pub(super) fn lines(status: &Value) -> Vec<String> {
     let first = if nodes.is_null() {
         return Vec::new();
     } else if !source.is_null() {
-        let known = [&source["nodes"], &source["uplink_states"]].map(|it| fill("{known}", it));
-        let [nodes, uplinks] = known;
-        format!(
-            "nodes: {nodes} of {}, {uplinks} UplinkStates",
-            fill("{source}", source)
-        )
+        "nodes: {nodes.known} of {source}, {uplink_states.known} UplinkStates"
     } else if is_kept {
-        "nodes: no source; static bindings of an earlier run stay (--keep-rows)".to_owned()
+        "nodes: no source; static bindings of an earlier run stay (--keep-rows)"
     } else if nodes["withdraws"] == true {
-        "nodes: no source; static bindings of an earlier run are deleted".to_owned()
+        "nodes: no source; static bindings of an earlier run are deleted"
     } else if rows["ours"] == 0 {
         return Vec::new();
     } else {
-        "nodes: no source; static bindings that no record names as ours stay".to_owned()
+        "nodes: no source; static bindings that no record names as ours stay"
     };
     let is_off = status["steering_gate"] == false || status["paused"] == true;
     let second = match nodes["strategy"].as_str() {
@@ -44,15 +39,9 @@ pub(super) fn lines(status: &Value) -> Vec<String> {
         _ if is_off => Some("node IPs: no bindings, since steering is off or paused".to_owned()),
         strategy => strategy.map(|strategy| sentence(strategy, &fill("{why}", nodes))),
     };
-    let third = format!(
-        "{}; since the start {}",
-        fill(
-            "static bindings: {ours} of ours among {rows} rows known",
-            rows
-        ),
-        fill("{transactions} transactions", &rows["counters"])
-    );
-    [first].into_iter().chain(second).chain([third]).collect()
+    let third = "static bindings: {ours} of ours among {rows} rows known; since the start {counters.transactions} transactions";
+    let lines = [Some(fill(first, source)), second, Some(fill(third, rows))];
+    lines.into_iter().flatten().collect()
 }
 
 /// What is not as it should be about nodes.
@@ -62,23 +51,17 @@ pub(super) fn problems(status: &Value) -> Vec<String> {
     let known = &source["nodes"];
     let mut problems = Vec::new();
     if source["synced"] == false {
-        problems.push(fill(
-            "no node is known yet, so followers have no bindings of nodes: {last_error}",
-            source,
-        ));
+        let text = "no node is known yet, so followers have no bindings of nodes: {last_error}";
+        problems.push(fill(text, source));
     } else if known["current"] == false {
-        problems.push(fill(
-            "nodes may have changed; the agent keeps what was known: {last_error}",
-            source,
-        ));
+        let text = "nodes may have changed; the agent keeps what was known: {last_error}";
+        problems.push(fill(text, source));
     }
     let bad = [known, &source["uplink_states"]].map(|it| it["bad_objects"].as_u64());
     let bad: u64 = bad.into_iter().flatten().sum();
     if bad > 0 {
-        problems.push(format!(
-            "{bad} objects have no readable name: {}",
-            fill("{last_error}", source)
-        ));
+        let error = fill("{last_error}", source);
+        problems.push(format!("{bad} objects have no readable name: {error}"));
     }
     for (key, template) in [
         (
@@ -94,7 +77,7 @@ pub(super) fn problems(status: &Value) -> Vec<String> {
             problems.push(fill(template, rows));
         }
     }
-    let warnings = nodes["warnings"].as_array().into_iter().flatten();
+    let warnings = items(&nodes["warnings"]).iter();
     problems.extend(warnings.filter_map(|it| Some(it.as_str()?.to_owned())));
     if nodes["state_error"].is_string() {
         problems.push(fill("no static binding is written: {state_error}", nodes));

@@ -16,13 +16,14 @@ use crate::{
     },
     audit::{DatapathPorts, Fields, Neighbour, PortNames, Translation},
     book::Cause,
-    cli::{live, terminal::say},
+    cli::{
+        answer::{fill, items, last_claim, shown},
+        live,
+        terminal::say,
+    },
     ids::Mac,
     mirror::GroupMembers,
-    openflow::{
-        Port,
-        unixctl::{FdbEntry, UnixCtl},
-    },
+    openflow::{Port, unixctl::FdbEntry},
     rows::Rows,
     topology::{BridgeGroup, GatewayRouter},
     why::{Answer, Facts, Outward, Part, Step, Wire},
@@ -45,10 +46,8 @@ pub(super) fn neighbours(
     let routes = rows.routes.values();
     let own = routes.filter(|route| route.output_port.as_deref() == Some(&*router.external_port));
     let hops = own.filter_map(|route| route.next_hop.parse::<IpAddr>().ok());
-    let hops: BTreeSet<IpAddr> = hops
-        .filter(|hop| hop.is_ipv4() == address.is_ipv4())
-        .collect();
-    hops.into_iter().collect()
+    let hops = hops.filter(|hop| hop.is_ipv4() == address.is_ipv4());
+    BTreeSet::from_iter(hops).into_iter().collect()
 }
 
 /// Everything about one neighbour of a router.
@@ -61,25 +60,18 @@ pub(super) async fn gather<'a>(
     neighbour: IpAddr,
 ) -> anyhow::Result<Facts<'a>> {
     let mut members = GroupMembers::of(group, Arc::default());
-    members
-        .followers
-        .retain(|member| member.port == router.external_port);
+    let port = &router.external_port;
+    members.followers.retain(|member| member.port == *port);
     let rows = live::binding_rows(connection, model, [&members]).await?;
-    let learnt = |port: &Arc<str>| {
-        let mut rows = rows.iter();
-        rows.find(|row| row.port == *port && row.ip == neighbour)?
-            .mac
-    };
-    let (learnt_mac, source_mac) = (
-        learnt(&router.external_port),
-        learnt(&group.source.external_port),
-    );
-    let port = std::iter::once(&router.external_port);
-    let statics = live::static_rows(connection, model, port).await?;
-    let static_mac = statics
-        .iter()
-        .find(|row| row.ip == Some(neighbour))
-        .and_then(|row| row.mac);
+    let [learnt_mac, source_mac] = [port, &group.source.external_port].map(|port| {
+        let row = rows
+            .iter()
+            .find(|it| it.port == *port && it.ip == neighbour);
+        row?.mac
+    });
+    let statics = live::static_rows(connection, model, [port].into_iter()).await?;
+    let static_row = statics.iter().find(|row| row.ip == Some(neighbour));
+    let static_mac = static_row.and_then(|row| row.mac);
     let asked_ms = Clock::start().now().wall_ms;
     let answers = match args.passive {
         true => None,
@@ -98,18 +90,14 @@ pub(super) async fn gather<'a>(
     };
     let mac = wire.macs.first().copied().or(static_mac).or(learnt_mac);
 
-    let mut control = UnixCtl::of_vswitchd(&connection.ovs_run_directory)?
-        .connect()
-        .await?;
+    let mut control = live::control(connection).await?;
     let names = &PortNames::of(model.rows(), &group.bridge);
     let datapath = DatapathPorts::parse(&control.call("dpif/show", &[]).await?);
     let vlan = group.gateway_vlan.unwrap_or_default();
     let entries = control.fdb_show(&group.bridge).await?;
     let is_its = |entry: &&FdbEntry| Some(entry.mac) == mac && entry.vlan == vlan;
-    let port = entries.iter().find(is_its).and_then(|entry| {
-        let port = names.name(entry.port?);
-        Some((entry.mac, port))
-    });
+    let entry = entries.iter().find(is_its);
+    let port = entry.and_then(|entry| Some((entry.mac, names.name(entry.port?))));
 
     let host = mac.unwrap_or(Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]));
     let fields = echo_request(group, neighbour, host);
@@ -174,15 +162,12 @@ pub(super) async fn disturbance(
 ) -> Option<Step> {
     let report = request(&args.state.state_dir, Command::Incidents).await;
     let report = report.ok()?;
-    let text = |incident: &Value, key| incident[key].as_str().unwrap_or_default().to_owned();
     let disturbs = |incident: &&Value| {
-        let subject = text(incident, "subject");
+        let subject = shown(&incident["subject"]);
         let is_here = incident["bridge"].is_null() || incident["bridge"] == *group.bridge;
-        let cause = Cause::ALL
-            .into_iter()
-            .find(|cause| incident["cause"] == cause.name());
+        let mut causes = Cause::ALL.into_iter();
         is_here
-            && match cause {
+            && match causes.find(|cause| incident["cause"] == cause.name()) {
                 Some(
                     Cause::NodeAddressTaken
                     | Cause::Flood
@@ -197,32 +182,24 @@ pub(super) async fn disturbance(
                 _ => false,
             }
     };
-    let open = report.get("open")?.as_array()?;
-    let incident = open.iter().find(disturbs)?;
-    let what = format!("{}; {}", text(incident, "what"), text(incident, "effect"));
-    Some(Step::wrong(Part::Incident, what, text(incident, "advice")))
+    let incident = items(report.get("open")?).iter().find(disturbs)?;
+    let [what, advice] = ["{what}; {effect}", "{advice}"].map(|it| fill(it, incident));
+    Some(Step::wrong(Part::Incident, what, advice))
 }
 
 /// The MAC addresses that the running agent has seen for a neighbour; none without an agent.
 async fn seen(args: &WhyArgs, group: &BridgeGroup, neighbour: IpAddr, since_ms: i64) -> Vec<Mac> {
     let listed = request(&args.state.state_dir, Command::Neighbours).await;
     let listed = listed.unwrap_or_default();
-    let mut listed = listed.as_array().into_iter().flatten();
     let vlan = group.gateway_vlan.unwrap_or_default();
-    let entry = listed.find(|it| {
+    let entry = items(&listed).iter().find(|it| {
         it["bridge"] == *group.bridge
             && it["vlan"] == vlan
             && it["address"] == neighbour.to_string()
     });
-    let claims = entry
-        .and_then(|it| it["claims"].as_array())
-        .into_iter()
-        .flatten();
-    let last = claims
-        .take(1)
-        .filter(|claim| claim["last_ms"].as_i64() >= Some(since_ms))
-        .filter_map(|claim| claim["mac"].as_str()?.parse().ok());
-    last.collect()
+    let last = entry.map(last_claim);
+    let last = last.filter(|claim| claim["last_ms"].as_i64() >= Some(since_ms));
+    Vec::from_iter(last.and_then(|claim| claim["mac"].as_str()?.parse().ok()))
 }
 
 /// The fields of a ping that a gateway router sends to a neighbour.
@@ -233,10 +210,8 @@ fn echo_request(group: &BridgeGroup, neighbour: IpAddr, mac: Mac) -> Fields {
         IpAddr::V4(_) => ("icmp", "nw_src", "nw_dst", "icmp_type=8"),
         IpAddr::V6(_) => ("icmp6", "ipv6_src", "ipv6_dst", "icmpv6_type=128"),
     };
-    let vlan = group
-        .gateway_vlan
-        .map(|vlan| format!(",dl_vlan={vlan}"))
-        .unwrap_or_default();
+    let vlan = group.gateway_vlan.map(|vlan| format!(",dl_vlan={vlan}"));
+    let vlan = vlan.unwrap_or_default();
     let bridge_mac = group.bridge_mac;
     Fields {
         text: format!(
