@@ -161,16 +161,13 @@ pub(super) struct AgentSettings {
 }
 
 /// A port that only this machine reaches: the answers name networks and addresses of tenants.
-fn loopback(text: &str) -> Result<SocketAddr, String> {
-    let address: SocketAddr = text
-        .parse()
-        .map_err(|_| "not ADDRESS:PORT, such as 127.0.0.1:9477")?;
-    match address.ip().is_loopback() {
-        true => Ok(address),
-        false => Err(
-            "others could read it: use 127.0.0.1 or [::1], and a proxy with authentication"
-                .to_owned(),
-        ),
+fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
+    match text.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_loopback() => Ok(address),
+        Ok(_) => {
+            Err("others could read it: use 127.0.0.1 or [::1], and a proxy with authentication")
+        }
+        Err(_) => Err("not ADDRESS:PORT, such as 127.0.0.1:9477"),
     }
 }
 
@@ -216,7 +213,6 @@ pub(super) enum HookArg {
 }
 
 impl AgentSettings {
-    /// The feature gates.
     pub(super) const fn gates(&self) -> Result<Gates, GateError> {
         Gates::new(
             self.enable_network_segmentation,
@@ -224,7 +220,6 @@ impl AgentSettings {
         )
     }
 
-    /// The configuration.
     pub(super) fn config(&self) -> anyhow::Result<AgentConfig> {
         anyhow::ensure!(
             self.tag.is_none() || self.datapath == HookArg::Tc,

@@ -12,14 +12,12 @@ use super::{
 };
 use crate::{
     agent::{
-        Connection,
         clock::Clock,
         lookups::{measure, observe},
-        model::Model,
     },
     audit::{self, BridgeAudit, LOOKUP_LIMIT},
-    mirror::{BindingRow, GroupMembers},
-    openflow::{Switch, unixctl::UnixCtl},
+    mirror::GroupMembers,
+    openflow::Switch,
     plan::{Gates, Install, is_steered_by_others, plan},
     topology::{BridgeGroup, Topology},
 };
@@ -44,21 +42,16 @@ pub(super) struct AuditArgs {
 pub(super) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::PATIENCE)?;
     let model = live::model(&connection).await?;
-    let is_meant = |audit: &BridgeAudit| {
-        let named = args.bridge.as_deref();
-        named.is_none_or(|name| *audit.bridge == *name)
-    };
+    let named = args.bridge.as_deref();
     let mut left_out = audit::left_out(model.topology(), model.rows());
-    left_out.retain(is_meant);
-    let groups = match chosen(model.topology(), args.bridge.as_deref()) {
+    left_out.retain(|audit| named.is_none_or(|name| *audit.bridge == *name));
+    let groups = match chosen(model.topology(), named) {
         // The findings say why there is no group.
         Err(_) if !left_out.is_empty() => Vec::new(),
         chosen => chosen?,
     };
     let switch = Switch::new(&connection.ovs_run_directory);
-    let mut control = UnixCtl::of_vswitchd(&connection.ovs_run_directory)?
-        .connect()
-        .await?;
+    let mut control = live::control(&connection).await?;
     let gates = Gates::new(true, true)?;
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
@@ -69,8 +62,14 @@ pub(super) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         let plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &plan, &observed, lookups);
         if is_steered_by_others(&observed.flows) {
-            let rows = mirrored(&connection, &model, group).await?;
-            audit.findings.extend(rows);
+            // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
+            let members = GroupMembers::of(group, Arc::default());
+            let rows = live::binding_rows(&connection, &model, [&members]).await?;
+            let ports = group.followers.iter().map(|it| &it.external_port);
+            let statics = live::static_rows(&connection, &model, ports).await?;
+            let (rows, now) = (Vec::from_iter(&rows), Clock::start().now());
+            let mirrored = audit::mirrored(group, &rows, &statics, now);
+            audit.findings.extend(mirrored);
         }
         audits.push(audit);
     }
@@ -78,25 +77,6 @@ pub(super) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     output.report(&audits, |output| print(&audits, output))?;
     let found = audits.iter().any(|audit| !audit.findings.is_empty());
     Ok(Finding::if_any(found))
-}
-
-/// What another program has mirrored. `neighsteer bindings` looks at our own rows.
-async fn mirrored(
-    connection: &Connection,
-    model: &Model,
-    group: &BridgeGroup,
-) -> anyhow::Result<Vec<audit::Finding>> {
-    let members = GroupMembers::of(group, Arc::default());
-    let rows = live::binding_rows(connection, model, [&members]).await?;
-    let ports = group.followers.iter().map(|it| &it.external_port);
-    let statics = live::static_rows(connection, model, ports).await?;
-    let rows: Vec<&BindingRow> = rows.iter().collect();
-    Ok(audit::mirrored(
-        group,
-        &rows,
-        &statics,
-        Clock::start().now(),
-    ))
 }
 
 /// The group of the named bridge, or all of them.
@@ -130,9 +110,7 @@ fn print(audits: &[BridgeAudit], output: &mut Output<'_>) -> io::Result<()> {
             1 => writeln!(output, "bridge {bridge}: 1 finding")?,
             count => writeln!(output, "bridge {bridge}: {count} findings")?,
         }
-        for finding in &audit.findings {
-            writeln!(output, "  {finding}")?;
-        }
+        output.lines("  ", &audit.findings)?;
         if audit.lookups.is_empty() {
             continue;
         }

@@ -285,7 +285,7 @@ impl<R: Read> Capture<R> {
         match self.record.len() {
             left if (1..needed).contains(&left) => Err(CaptureError::File(format!(
                 "the {} file is cut short: the record at offset {} needs {needed} bytes, {left} are left",
-                self.format.name(),
+                self.name(),
                 self.offset
             ))),
             left => Ok(left > 0),
@@ -305,11 +305,7 @@ impl<R: Read> Capture<R> {
 
     /// The record, for errors.
     fn this_record(&self) -> String {
-        format!(
-            "the {} record at offset {}",
-            self.format.name(),
-            self.offset
-        )
+        format!("the {} record at offset {}", self.name(), self.offset)
     }
 
     fn malformed(&self, problem: &str) -> CaptureError {
@@ -336,14 +332,13 @@ impl<R: Read> Capture<R> {
             self.this_record()
         ))
     }
-}
 
-impl Format {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Pcap(_) => "pcap",
-            Self::Pcapng => "pcapng",
-            Self::Hex => "hex",
+    /// The name of the format.
+    const fn name(&self) -> &'static str {
+        match self.format {
+            Format::Pcap(_) => "pcap",
+            Format::Pcapng => "pcapng",
+            Format::Hex => "hex",
         }
     }
 }

@@ -116,22 +116,13 @@ fn print_all(
 }
 
 fn print(line: &Line, verdict: Verdict, output: &mut Output<'_>) -> io::Result<()> {
-    let Verdict {
-        kind,
-        decision,
-        notes,
-    } = verdict;
-    let notes = match notes.is_empty() {
+    let (index, kind, decision) = (line.index, verdict.kind, verdict.decision);
+    let mut notes = match verdict.notes.is_empty() {
         true => "-".to_owned(),
-        false => notes.to_string(),
+        false => verdict.notes.to_string(),
     };
-    let (index, captured, length) = (line.index, line.captured, line.length);
-    let cut = match captured < length {
-        true => format!("  ({captured} of {length} bytes captured)"),
-        false => String::new(),
-    };
-    writeln!(
-        output,
-        "{index:>6}  {kind:<22}  {decision:<9}  {notes}{cut}"
-    )
+    if line.captured < line.length {
+        notes += &format!("  ({} of {} bytes captured)", line.captured, line.length);
+    }
+    writeln!(output, "{index:>6}  {kind:<22}  {decision:<9}  {notes}")
 }

@@ -136,9 +136,8 @@ pub(super) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     }
     if has_switch {
         static_rows::clean(args, &mut report).await;
-        let deleted = clean_limits(args)
-            .await
-            .context("could not delete scan limits");
+        let deleted = clean_limits(args).await;
+        let deleted = deleted.context("could not delete scan limits");
         // The report says already that the database was not read.
         if deleted.is_ok() || report.static_bindings_unknown.is_none() {
             report.limits_deleted = report.take(deleted).unwrap_or_default();
@@ -149,14 +148,14 @@ pub(super) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
         true => "; if this is the host of a DPU, which has no Open vSwitch, use --mode dpu-host",
         false => "",
     };
-    match report.errors.len() {
-        0 => Ok(Finding::Clean),
-        failed => Err(anyhow::anyhow!(
-            "{failed} of the parts could not be {}: {}{hint}",
-            if args.dry_run { "looked at" } else { "cleaned" },
-            report.errors.join("; ")
-        )),
-    }
+    anyhow::ensure!(
+        report.errors.is_empty(),
+        "{} of the parts could not be {}: {}{hint}",
+        report.errors.len(),
+        if args.dry_run { "looked at" } else { "cleaned" },
+        report.errors.join("; ")
+    );
+    Ok(Finding::Clean)
 }
 
 async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Result<()> {
@@ -249,17 +248,11 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
             "--dry-run has changed nothing; without it, this would be done:"
         )?;
     }
-    for BridgeReport {
-        bridge,
-        flows_deleted,
-        no_flood_flags_restored,
-        static_fdb_entries_deleted,
-    } in &report.bridges
-    {
+    for it in &report.bridges {
         writeln!(
             output,
-            "bridge {bridge}: {flows_deleted} flows deleted, {no_flood_flags_restored} no-flood flags restored, \
-             {static_fdb_entries_deleted} static FDB entries deleted"
+            "bridge {}: {} flows deleted, {} no-flood flags restored, {} static FDB entries deleted",
+            it.bridge, it.flows_deleted, it.no_flood_flags_restored, it.static_fdb_entries_deleted
         )?;
     }
     for interface in &report.detached {
@@ -278,12 +271,8 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
     if limits > 0 {
         writeln!(output, "scan limits deleted: {limits}")?;
     }
-    if let Some(reason) = &report.static_bindings_unknown {
-        writeln!(
-            output,
-            "scan limits and static bindings were not looked for: {reason}"
-        )?;
-    }
+    let unknown = "scan limits and static bindings were not looked for: ";
+    output.lines(unknown, &report.static_bindings_unknown)?;
     if changes == 0 && report.errors.is_empty() {
         writeln!(output, "nothing of ours was found on this node")?;
     }

@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     env,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     io,
     path::{Path, PathBuf},
 };
@@ -58,21 +58,14 @@ pub(super) fn command(arguments: &[OsString]) -> anyhow::Result<clap::Command> {
     let command = Cli::command();
     let early = command.clone().ignore_errors(true);
     let early = early.try_get_matches_from(arguments).ok();
-    let named = early
-        .as_ref()
-        .and_then(|it| it.get_one::<PathBuf>("config"));
     let verb = early.as_ref().and_then(ArgMatches::subcommand_name);
-    match read(named.map(PathBuf::as_path), &command) {
+    match read(early.as_ref(), &command) {
         Ok(settings) => Ok(with(command, &settings)),
-        Err(error) if verb.is_some_and(|it| ["agent", "config", "doctor"].contains(&it)) => {
-            Err(error)
-        }
+        Err(error) if matches!(verb, Some("agent" | "config" | "doctor")) => Err(error),
         Err(error) => {
             if verb.is_some() {
-                say(&format!(
-                    "warning: settings are left out: {}",
-                    chain(&*error)
-                ));
+                let error = chain(&*error);
+                say(&format!("warning: settings are left out: {error}"));
             }
             Ok(command)
         }
@@ -101,8 +94,9 @@ pub(super) fn variable(
     Some(variable.to_string_lossy().into_owned())
 }
 
-fn read(named: Option<&Path>, command: &clap::Command) -> anyhow::Result<Settings> {
-    let path = named.unwrap_or(Path::new(DEFAULT_FILE));
+fn read(given: Option<&ArgMatches>, command: &clap::Command) -> anyhow::Result<Settings> {
+    let named = given.and_then(|it| it.get_one::<PathBuf>("config"));
+    let path = named.map_or(Path::new(DEFAULT_FILE), PathBuf::as_path);
     let text = match plain_file::read_text(path, LONGEST) {
         Err(error) if named.is_none() && error.kind() == io::ErrorKind::NotFound => {
             return Ok(Settings::default());
@@ -158,10 +152,8 @@ fn check(key: &str, value: &toml::Value, agent: &clap::Command) -> Result<Vec<St
         };
     }
     let given = texts.iter().map(|text| format!("--{key}={text}"));
-    let tried = agent
-        .clone()
-        .try_get_matches_from(["agent".to_owned()].into_iter().chain(given));
-    match tried {
+    let line = ["agent".to_owned()].into_iter().chain(given);
+    match agent.clone().try_get_matches_from(line) {
         // What it needs beside it may be on the command line.
         Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => {
             let error = error.to_string();
@@ -179,9 +171,8 @@ fn with(command: clap::Command, settings: &Settings) -> clap::Command {
     let command = command.mut_args(|arg| {
         let name = arg
             .get_long()
-            .filter(|name| !is_cleanup || *name != "keep-rows");
-        let values = name.and_then(|name| settings.values.get(name));
-        match values.cloned() {
+            .filter(|it| !is_cleanup || *it != "keep-rows");
+        match name.and_then(|name| settings.values.get(name)).cloned() {
             Some(values) => arg.default_values(values),
             None => arg,
         }
@@ -202,18 +193,14 @@ struct Shown {
 /// # Errors
 /// Where an agent with these settings would not start.
 pub(super) fn show(
-    ConfigArgs {
-        verb: Verb::Show(settings),
-    }: &ConfigArgs,
+    args: &ConfigArgs,
     matches: &ArgMatches,
     output: &mut Output<'_>,
 ) -> anyhow::Result<()> {
+    let Verb::Show(settings) = &args.verb;
     settings.config()?;
     let command = Cli::command();
-    let settings = read(
-        matches.get_one::<PathBuf>("config").map(PathBuf::as_path),
-        &command,
-    )?;
+    let settings = read(Some(matches), &command)?;
     let given = matches.subcommand_matches("config");
     let given = given.and_then(|matches| matches.subcommand_matches("show"));
     let given = given.context("there is nothing to show")?;
@@ -237,10 +224,7 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, settings: &Settings) -> Option<Sho
         return None;
     }
     let values = given.try_get_raw(id).ok()?;
-    let values = values.map(|values| {
-        let values = values.map(|value| value.to_string_lossy());
-        values.collect::<Vec<_>>().join(",")
-    });
+    let values = values.map(|it| Vec::from_iter(it.map(OsStr::to_string_lossy)).join(","));
     let from = match given.value_source(id) {
         Some(ValueSource::CommandLine) => "command line".to_owned(),
         Some(ValueSource::EnvVariable) => {

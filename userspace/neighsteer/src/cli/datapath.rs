@@ -102,11 +102,8 @@ pub(super) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
             (false, true) => "; kept the counters of an earlier program",
             (false, false) => "",
         };
-        let (interface, mode, id) = (&attached.interface, attached.mode, attached.program_id);
-        writeln!(
-            output,
-            "attached to {interface}: {mode}, program {id}{earlier}"
-        )
+        let (name, mode, id) = (&attached.interface, attached.mode, attached.program_id);
+        writeln!(output, "attached to {name}: {mode}, program {id}{earlier}")
     })?;
     Ok(Finding::Clean)
 }

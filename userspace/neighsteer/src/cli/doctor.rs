@@ -17,8 +17,11 @@ use super::{
 };
 use crate::{
     agent::{
-        AgentConfig, Connection, HostConfig, NodeMode, chain, control::ControlError, model::Model,
-        observed_interfaces, static_rows::orphans::orphaned_ports,
+        AgentConfig, Connection, HostConfig, NodeMode, chain,
+        control::{Command, ControlError, request},
+        model::Model,
+        observed_interfaces,
+        static_rows::orphans::orphaned_ports,
     },
     openflow::unixctl::UnixCtl,
     plan::Gates,
@@ -48,16 +51,13 @@ pub(super) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     let config = flags(&mut report, settings);
     system::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
     let directory = &settings.state.state_dir;
-    let agent = running::ask(directory).await;
+    let agent = request(directory, Command::Status).await;
     if connection.host.mode == NodeMode::DpuHost {
         interfaces(&mut report, &connection.host);
     } else {
+        let gate = settings.gates().is_ok_and(Gates::steering);
         let asked = Asked {
-            steering: running::steers(
-                &agent,
-                directory,
-                settings.gates().is_ok_and(Gates::steering),
-            ),
+            steering: running::steers(&agent, directory, gate),
             is_running: !matches!(agent, Err(ControlError::Connect { .. })),
             install: settings.flows,
         };
@@ -71,18 +71,14 @@ pub(super) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
 
 /// Whether the agent starts with these flags, and what its mode does not do.
 fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
-    let config = match settings.config() {
-        Ok(config) => Some(config),
+    let config = settings.config();
+    match config.as_ref().map(|config| config.gates.steering()) {
+        Ok(true) => report.ok("gates", "on: the agent steers and mirrors"),
+        Ok(false) => report.ok("gates", "off: the agent observes"),
         Err(error) => {
             let advice = "change the flags: the agent does not start with them";
             report.error("flags", format!("{error:#}"), advice);
-            None
         }
-    };
-    match config.as_ref().map(|config| config.gates.steering()) {
-        Some(true) => report.ok("gates", "on: the agent steers and mirrors"),
-        Some(false) => report.ok("gates", "off: the agent observes"),
-        None => {}
     }
     match settings.connection.host.mode {
         NodeMode::Full => report.ok("mode", "full: the host is behind the bridge's own port"),
@@ -97,16 +93,13 @@ fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
             "dpu-host: the agent attaches and counts; it opens no database and installs no flow",
         ),
     }
-    config
+    config.ok()
 }
 
 fn interfaces(report: &mut Report, host: &HostConfig) {
     let names = match observed_interfaces(host) {
         Ok(names) => names,
-        Err(error) => {
-            report.error("interface", chain(&*error), "use --host-interface");
-            return;
-        }
+        Err(error) => return report.error("interface", chain(&*error), "use --host-interface"),
     };
     for name in names {
         match nix::net::if_::if_nametoindex(&*name) {
@@ -132,13 +125,10 @@ async fn node(
         Ok(control) => control.call("version", &[]).await,
         Err(error) => Err(error),
     };
+    let advice = "start Open vSwitch, or correct --ovs-rundir";
     match control {
         Ok(version) => report.ok("ovs-vswitchd", format!("answers: {}", version.trim())),
-        Err(error) => report.unreached(
-            "ovs-vswitchd",
-            &chain(&error),
-            "start Open vSwitch, or correct --ovs-rundir",
-        ),
+        Err(error) => report.unreached("ovs-vswitchd", &chain(&error), advice),
     }
     let model = databases(report, connection).await?;
     northd::check(report, connection, &model).await;

@@ -102,14 +102,11 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
     let BridgeFlows { bridge, flows, .. } = shown;
     let Some(changes) = &shown.changes else {
         writeln!(output, "# bridge {bridge}, {} flows", flows.len())?;
-        let mut flows = flows.iter();
-        return flows.try_for_each(|flow| writeln!(output, "{flow}"));
+        return output.lines("", flows);
     };
     writeln!(output, "--- {bridge}, installed")?;
     writeln!(output, "+++ {bridge}, desired")?;
-    for flow in &changes.delete {
-        writeln!(output, "-{flow}")?;
-    }
+    output.lines("-", &changes.delete)?;
     for flow in flows {
         let key = flow.key();
         let there = shown.installed.iter().find(|it| it.flow.key() == key);

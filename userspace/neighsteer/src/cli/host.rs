@@ -70,10 +70,10 @@ impl HostArgs {
     }
 }
 
-fn interface(text: &str) -> Result<Arc<str>, String> {
+fn interface(text: &str) -> Result<Arc<str>, &'static str> {
     match is_interface_name(text) {
         true => Ok(text.into()),
-        false => Err("not a valid interface name".to_owned()),
+        false => Err("not a valid interface name"),
     }
 }
 

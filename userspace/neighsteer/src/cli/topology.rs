@@ -106,10 +106,8 @@ fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
     }
     lines.extend(elsewhere.into_iter().map(|(chassis, routers)| {
         let plural = if routers == 1 { "" } else { "s" };
-        [
-            format!("{routers} router{plural}"),
-            format!("pinned to chassis {chassis}"),
-        ]
+        let why = format!("pinned to chassis {chassis}");
+        [format!("{routers} router{plural}"), why]
     }));
     lines
 }

@@ -19,10 +19,7 @@ use super::{
 use crate::{
     agent::lookups::{observe, translate},
     audit::{DatapathPorts, Fields, Observed, Question, disagreements, is_steered},
-    openflow::{
-        Port, Switch,
-        unixctl::{UnixCtl, UnixCtlSession},
-    },
+    openflow::{Port, Switch, unixctl::UnixCtlSession},
     topology::BridgeGroup,
 };
 
@@ -75,9 +72,7 @@ pub(super) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
         None => vec![args.frame.message_to(group)?],
     };
     let switch = Switch::new(&connection.ovs_run_directory);
-    let mut control = UnixCtl::of_vswitchd(&connection.ovs_run_directory)?
-        .connect()
-        .await?;
+    let mut control = live::control(&connection).await?;
     let observed = observe(group, model.rows(), &switch, &mut control).await?;
     let in_port = match &args.in_port {
         None => Port::Number(group.uplink.ofport),

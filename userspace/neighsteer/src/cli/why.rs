@@ -3,7 +3,7 @@
 mod ask;
 mod facts;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
@@ -57,14 +57,11 @@ struct Report {
 
 /// Follows the way to the address; [`Finding::Found`] where something on it is wrong.
 pub(super) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let is_of_a_host = match args.address {
-        IpAddr::V4(it) => !(it.is_loopback() || it.is_broadcast()),
-        IpAddr::V6(it) => !it.is_loopback(),
-    };
+    let address = args.address;
+    let is_of_no_host = address.is_loopback() || address.is_multicast() || address.is_unspecified();
     ensure!(
-        is_of_a_host && !args.address.is_multicast() && !args.address.is_unspecified(),
-        "{} is no address of another host",
-        args.address
+        !is_of_no_host && address != Ipv4Addr::BROADCAST,
+        "{address} is no address of another host"
     );
     let connection = args.connection.parse(live::PATIENCE)?;
     let model = live::model(&connection).await?;
@@ -73,12 +70,12 @@ pub(super) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         None => args.from.clone(),
     };
     let (group, router) = find(model.topology(), &from)?;
-    let is_own = group.node_addresses.contains(&args.address);
+    let is_own = group.node_addresses.contains(&address);
     let neighbours = match is_own {
-        true => vec![args.address],
-        false => facts::neighbours(group, router, model.rows(), args.address),
+        true => vec![address],
+        false => facts::neighbours(group, router, model.rows(), address),
     };
-    let mut steps = vec![route(router, group, args.address, &neighbours)];
+    let mut steps = vec![route(router, group, address, &neighbours)];
     let mut subjects: Vec<String> = neighbours.iter().map(ToString::to_string).collect();
     let mut is_asked = true;
     // To itself the node needs no wire.
@@ -96,7 +93,7 @@ pub(super) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     }
     let report = Report {
         router: router.name.clone(),
-        address: args.address,
+        address,
         steps,
     };
     let is_wrong = report.steps.iter().any(|step| !step.is_right);
@@ -108,13 +105,10 @@ pub(super) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
                 writeln!(output, "{:<19}to do: {advice}", "")?;
             }
         }
+        let router = &router.name;
         match (is_wrong, is_asked) {
             (true, _) => Ok(()),
-            (false, true) => writeln!(
-                output,
-                "nothing is wrong between {} and the wire",
-                report.router
-            ),
+            (false, true) => writeln!(output, "nothing is wrong between {router} and the wire"),
             (false, false) => writeln!(
                 output,
                 "nothing is wrong on this node; whether the neighbour answers was not asked"
@@ -146,22 +140,17 @@ fn find<'a>(
     let first = found.next().with_context(|| {
         format!("no gateway router of this node shares a bridge and belongs to {name}; see `neighsteer topology`")
     })?;
-    match found.next() {
-        Some((_, other)) => anyhow::bail!(
-            "{name} may be {} or {}: give the router",
-            first.1.name,
-            other.name
-        ),
-        None => Ok(first),
+    if let Some((_, other)) = found.next() {
+        let (one, other) = (&first.1.name, &other.name);
+        anyhow::bail!("{name} may be {one} or {other}: give the router");
     }
+    Ok(first)
 }
 
 /// Whether OVN's name of a network is `cluster_udn_NAME` or `NAMESPACE_NAME`.
 fn is_same_network(network: &str, name: &str) -> bool {
-    let short = network
-        .strip_prefix("cluster_udn_")
-        .or_else(|| Some(network.split_once('_')?.1));
-    short == Some(name)
+    let short = network.strip_prefix("cluster_udn_");
+    short.or_else(|| Some(network.split_once('_')?.1)) == Some(name)
 }
 
 fn route(
@@ -171,28 +160,21 @@ fn route(
     neighbours: &[IpAddr],
 ) -> Step {
     let (router, bridge) = (&router.name, &group.bridge);
-    match neighbours {
-        [] => Step::wrong(
-            Part::Route,
-            format!("{router} has no route to {address}"),
-            "look at the network's and the node's routes: ovnkube-node copies the node's next hops",
-        ),
-        [_] if group.node_addresses.contains(&address) => {
-            Step::right(Part::Route, format!("{address} is this node"))
+    let found = match neighbours {
+        [] => {
+            let found = format!("{router} has no route to {address}");
+            let advice = "look at the network's and the node's routes: ovnkube-node copies the node's next hops";
+            return Step::wrong(Part::Route, found, advice);
         }
-        [one] if *one == address => Step::right(
-            Part::Route,
-            format!("{address} is a neighbour of {router} on {bridge}"),
-        ),
+        [_] if group.node_addresses.contains(&address) => format!("{address} is this node"),
+        [one] if *one == address => format!("{address} is a neighbour of {router} on {bridge}"),
         hops => {
             let hops: Vec<_> = hops.iter().map(ToString::to_string).collect();
             let hops = hops.join(", ");
-            Step::right(
-                Part::Route,
-                format!("{router} reaches {address} through {hops} on {bridge}"),
-            )
+            format!("{router} reaches {address} through {hops} on {bridge}")
         }
-    }
+    };
+    Step::right(Part::Route, found)
 }
 
 #[cfg(test)]

@@ -141,14 +141,13 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         if !steering || left_to_others.contains(&group.bridge) {
             continue;
         }
-        let mut addresses = config.node_addresses.clone();
-        let nodes = report.nodes.iter();
-        addresses.extend(nodes.flat_map(|nodes| nodes.node_ips(&group.bridge)));
         let nodes = report.nodes.as_ref();
+        let ips = nodes.and_then(|nodes| nodes.node_ips(&group.bridge));
+        let (not_mirrored, asked) = ips.unwrap_or_default();
         let members = GroupMembers {
-            nodes: Arc::new(nodes.map(|it| it.asked(&group.bridge)).unwrap_or_default()),
+            nodes: Arc::new(asked),
             recipients: config.mirror_to.recipients(true),
-            ..GroupMembers::of(group, Arc::new(addresses))
+            ..GroupMembers::of(group, Arc::new(&config.node_addresses | &not_mirrored))
         };
         let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
         let (writes, left_out) = mirrored(members, rows, config.mirror, Clock::start().now());
@@ -156,19 +155,17 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         if let Some(bridge) = bridges.find(|it| it.bridge == group.bridge) {
             bridge.neighbours_left_out = left_out;
         }
-        report.bindings.extend(writes.into_iter().map(|write| {
-            let change = match write.write {
+        let changes = writes.into_iter().map(|write| BindingChange {
+            bridge: Arc::clone(&group.bridge),
+            logical_port: write.port,
+            ip: write.ip,
+            change: match write.write {
                 RowWrite::Insert { .. } => "insert",
                 RowWrite::Update { mac: Some(_), .. } => "correct",
                 RowWrite::Update { mac: None, .. } => "refresh",
-            };
-            BindingChange {
-                bridge: Arc::clone(&group.bridge),
-                logical_port: write.port,
-                ip: write.ip,
-                change,
-            }
-        }));
+            },
+        });
+        report.bindings.extend(changes);
     }
     Ok(report)
 }
@@ -211,9 +208,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
     if report.paused {
         writeln!(output, "the agent is paused: `neighsteer resume` ends that")?;
     }
-    for interface in &report.attach {
-        writeln!(output, "attach the datapath to {interface}")?;
-    }
+    output.lines("attach the datapath to ", &report.attach)?;
     for bridge in &report.bridges {
         let name = &bridge.bridge;
         if bridge.standing_down {
@@ -226,9 +221,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             ("", &bridge.no_flood),
             ("", &bridge.static_fdb),
         ] {
-            for change in changes {
-                writeln!(output, "{name}: {verb}{change}")?;
-            }
+            output.lines(&format!("{name}: {verb}"), changes)?;
         }
         if bridge.neighbours_left_out > 0 {
             let left_out = bridge.neighbours_left_out;
@@ -238,20 +231,12 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             )?;
         }
     }
-    for BindingChange {
-        bridge,
-        logical_port,
-        ip,
-        change,
-    } in &report.bindings
-    {
-        writeln!(output, "{bridge}: {change} {ip} of {logical_port}")?;
+    for it in &report.bindings {
+        let (bridge, change, ip, port) = (&it.bridge, it.change, it.ip, &it.logical_port);
+        writeln!(output, "{bridge}: {change} {ip} of {port}")?;
     }
-    for left_out in &report.left_out {
-        writeln!(output, "left out: {left_out}")?;
-    }
-    let mut lines = report.nodes.iter().flat_map(PlannedNodes::lines);
-    lines.try_for_each(|line| writeln!(output, "{line}"))
+    output.lines("left out: ", &report.left_out)?;
+    output.lines("", report.nodes.iter().flat_map(PlannedNodes::lines))
 }
 
 #[cfg(test)]

@@ -39,11 +39,9 @@ impl<'a> OtherSources<'a> {
     /// The same for the bridge of the default network's gateway router. This router is never a follower: it
     /// has learned its rows by itself, whatever the timestamps say.
     #[must_use]
-    pub fn for_the_default_router(self, is_default: bool) -> Self {
-        Self {
-            is_first: is_default,
-            ..self
-        }
+    pub fn for_the_default_router(mut self, is_default: bool) -> Self {
+        self.is_first = is_default;
+        self
     }
 
     /// The bridge on which a follower's row was learned: the source there knows the same MAC, and its row is

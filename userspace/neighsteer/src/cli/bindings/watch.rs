@@ -18,7 +18,7 @@ use std::{
 use super::Tally;
 use crate::{
     ids::Mac,
-    mirror::{BindingRow, GroupMembers, Now, ServerClock, Settings, compare},
+    mirror::{BindingRow, GroupMembers, Member, Now, ServerClock, Settings, compare},
     ovsdb::Uuid,
 };
 
@@ -97,9 +97,7 @@ impl Watch {
         let bridges: BTreeSet<_> = groups.keys().chain(self.groups.keys()).collect();
         for bridge in bridges {
             if groups.get(bridge) != self.groups.get(bridge) {
-                self.regrouped
-                    .entry(Arc::clone(bridge))
-                    .or_insert(now.wall_ms);
+                self.regrouped.entry(bridge.clone()).or_insert(now.wall_ms);
             }
         }
         self.groups = groups;
@@ -136,12 +134,13 @@ impl Watch {
                     None => told.remove(&ip),
                 };
                 let at = regrouped.or_else(|| changed.get(&ip).copied());
-                let is_told = match event_of(before, after) {
-                    Some(Event::Refreshed | Event::Followers) => regrouped.is_none(),
+                let event = event_of(before, after).filter(|event| match event {
+                    Event::Refreshed | Event::Followers => regrouped.is_none(),
                     _ => regrouped.is_none() || !is_new,
-                };
-                if let Some((event, at)) = event_of(before, after).zip(at).filter(|_| is_told) {
-                    neighbours.extend(self.record(bridge, ip, event, before, after, at));
+                });
+                if let Some((event, at)) = event.zip(at) {
+                    let about = self.about(bridge, ip, before, after);
+                    neighbours.extend(about.map(|about| Record::new(at, bridge, event, about)));
                 }
             }
             records.extend(regrouped.map(|at| self.bridge_record(bridge, &told, at)));
@@ -177,8 +176,7 @@ impl Watch {
     /// How a neighbour stands on a bridge now, if its source knows it.
     fn look(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
         let members = self.groups.get(bridge)?;
-        let rows = self.rows.get(&ip).into_iter().flat_map(BTreeMap::values);
-        let rows: Vec<&BindingRow> = rows.collect();
+        let rows: Vec<&BindingRow> = self.rows_of(ip).collect();
         let source = members.source.as_ref()?;
         let (row, mac) = (rows.iter())
             .filter(|row| row.belongs_to(source))
@@ -196,26 +194,18 @@ impl Watch {
         })
     }
 
-    fn record(
+    fn about(
         &self,
-        bridge: &Arc<str>,
+        bridge: &str,
         ip: IpAddr,
-        event: Event,
         before: Option<Neighbour>,
         after: Option<Neighbour>,
-        at: i64,
-    ) -> Option<Record> {
+    ) -> Option<About> {
         let members = self.groups.get(bridge)?;
         let neighbour = after.or(before)?;
-        let keeps = |port: &Arc<str>| {
-            let mut rows = self.rows.get(&ip).into_iter().flat_map(BTreeMap::values);
-            rows.any(|row| row.port == *port)
-        };
-        let keeping = || {
-            let followers = members.followers.iter();
-            followers.filter(|it| keeps(&it.port)).count()
-        };
-        let about = About::Neighbour {
+        let keeps = |it: &&Member| self.rows_of(ip).any(|row| row.port == it.port);
+        let keeping = || members.followers.iter().filter(keeps).count();
+        Some(About::Neighbour {
             ip,
             mac: neighbour.mac,
             former_mac: before.map(|it| it.mac).filter(|mac| *mac != neighbour.mac),
@@ -225,8 +215,11 @@ impl Watch {
                 rows: after.map(|it| it.followers).unwrap_or_default(),
                 keeping: after.is_none().then(keeping),
             },
-        };
-        Some(Record::new(at, bridge, event, about))
+        })
+    }
+
+    fn rows_of(&self, ip: IpAddr) -> impl Iterator<Item = &BindingRow> {
+        self.rows.get(&ip).into_iter().flat_map(BTreeMap::values)
     }
 }
 

@@ -31,11 +31,8 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
             report.static_bindings_deleted = deleted;
             report.static_bindings_kept = kept;
             // Those that are kept are an agent's again that is started later.
-            let forgotten = state
-                .filter(|_| kept == 0 && !args.dry_run)
-                .map(|state| state.set_static_ports([].into()));
-            if let Some(Err(error)) = forgotten {
-                report.errors.push(chain(&error));
+            if let Some(state) = state.filter(|_| kept == 0 && !args.dry_run) {
+                report.take(state.set_static_ports([].into()));
             }
         }
         Err(error) if recorded.is_some_and(|ports| ports.is_empty()) => {
@@ -68,12 +65,10 @@ async fn delete(
             Err(SwitchError::SocketMissing { .. } | SwitchError::Refused { .. }) => false,
             Err(error) => return Err(error).context("static bindings of node IPs stay"),
         };
-        if is_theirs {
-            let theirs = |it: &&mut Target| it.bridge.as_ref() == Some(&group.bridge);
-            targets
-                .iter_mut()
-                .filter(theirs)
-                .for_each(Target::leave_alone);
+        for target in &mut targets {
+            if is_theirs && target.bridge.as_ref() == Some(&group.bridge) {
+                target.leave_alone();
+            }
         }
     }
     if args.keep_rows {
@@ -90,22 +85,15 @@ async fn delete(
 /// Deletes our rows, and every row of a port that no router has: such a row is of no use and stops
 /// northd before OVN 25.03.
 fn deletions(rows: &[StaticRow], targets: &[Target], masquerade: &Masquerade) -> Vec<Operation> {
-    let gone = targets.iter().filter(|target| {
-        let is_gone = target.treatment == Treatment::Gone;
-        is_gone && target.port_row.is_none()
-    });
-    let gone: BTreeSet<&str> = gone.map(|target| &*target.port).collect();
+    let is_gone = |it: &&Target| it.treatment == Treatment::Gone && it.port_row.is_none();
+    let gone: BTreeSet<&str> = targets.iter().filter(is_gone).map(|it| &*it.port).collect();
     let (orphaned, others): (Vec<_>, Vec<_>) =
         rows.iter().partition(|row| gone.contains(&*row.port));
     let ours = recompute(others, targets, None, Mode::Withdraw, masquerade);
-    let orphaned = orphaned.into_iter().map(|row| {
-        let delete = Operation::delete(STATIC_MAC_BINDING);
-        delete.by_uuid(row.uuid).into()
-    });
-    ours.iter()
-        .map(RowOperation::operation)
-        .chain(orphaned)
-        .collect()
+    let delete = |row: &StaticRow| Operation::delete(STATIC_MAC_BINDING).by_uuid(row.uuid);
+    let orphaned = orphaned.into_iter().map(|row| delete(row).into());
+    let ours = ours.iter().map(RowOperation::operation);
+    ours.chain(orphaned).collect()
 }
 
 #[cfg(test)]

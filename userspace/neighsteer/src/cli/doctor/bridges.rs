@@ -36,18 +36,14 @@ pub(super) async fn check(
         }
     }
     if topology.groups.is_empty() && !report.has_errors() {
-        report.error(
-            "bridges",
-            "no gateway routers of this node share a bridge",
-            "`neighsteer topology` says what was left out",
-        );
+        let found = "no gateway routers of this node share a bridge";
+        let advice = "`neighsteer topology` says what was left out";
+        report.error("bridges", found, advice);
     }
     for bridge in model.unknown_bridges() {
-        report.error(
-            format!("bridge {bridge}"),
-            "--host-representor names it, and it does not exist",
-            "correct --host-representor",
-        );
+        let check = format!("bridge {bridge}");
+        let found = "--host-representor names it, and it does not exist";
+        report.error(check, found, "correct --host-representor");
     }
     let switch = Switch::new(&connection.ovs_run_directory);
     for group in &topology.groups {
@@ -57,13 +53,10 @@ pub(super) async fn check(
             report.error(check, reason, "use --datapath xdp, or --validate count");
         }
         let check = format!("steering on {}", group.bridge);
+        let advice = "check ovs-vswitchd and the bridge's management socket";
         match switch.dump_flows(&group.bridge, None).await {
             Ok(flows) => owner(report, &check, group, &flows, asked),
-            Err(error) => report.error(
-                &check,
-                chain(&error),
-                "check ovs-vswitchd and the bridge's management socket",
-            ),
+            Err(error) => report.error(&check, chain(&error), advice),
         }
     }
 }
@@ -73,35 +66,28 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
         HostEndpoint::Local => "its own port".to_owned(),
         HostEndpoint::Representor { name, ofport } => format!("representor {name} (port {ofport})"),
     };
-    report.ok(
-        format!("bridge {}", group.bridge),
-        format!(
-            "uplink {}, host behind {host}, address {}, source {}, {} followers",
-            group.uplink.name,
-            group.bridge_mac,
-            group.source.name,
-            group.followers.len()
-        ),
+    let check = &format!("bridge {}", group.bridge);
+    let (uplink, mac, source) = (&group.uplink.name, group.bridge_mac, &group.source.name);
+    let found = format!(
+        "uplink {uplink}, host behind {host}, address {mac}, source {source}, {} followers",
+        group.followers.len()
     );
+    report.ok(check, found);
     if let Some((found, advice)) = group.mac_trouble() {
-        report.error(format!("bridge {}", group.bridge), found, advice);
+        report.error(check, found, advice);
     }
-    let interfaces = std::iter::once(&group.uplink.name).chain(group.host.representor());
-    for interface in interfaces {
+    for interface in std::iter::once(uplink).chain(group.host.representor()) {
         if nix::net::if_::if_nametoindex(&**interface).is_err() {
             report.warn(
-                format!("bridge {}", group.bridge),
+                check,
                 format!("interface {interface} is not in this network namespace: no program can be attached to it"),
                 "bring it back, or run this in the network namespace of Open vSwitch",
             );
         }
     }
     if !group.ipv4 && mode == NodeMode::Dpu {
-        report.error(
-            format!("bridge {}", group.bridge),
-            "its gateway has no IPv4 address: nothing is steered on it in mode dpu",
-            "give the node an IPv4 address on its network",
-        );
+        let found = "its gateway has no IPv4 address: nothing is steered on it in mode dpu";
+        report.error(check, found, "give the node an IPv4 address on its network");
     }
 }
 
@@ -150,10 +136,8 @@ pub(super) fn owner(
             "if the agent has `--flows complete`, use it here, too; otherwise see `neighsteer status`",
         )
     } else if foreign > 0 {
-        return report.ok(
-            check,
-            format!("{foreign} flows of another program steer{manager}"),
-        );
+        let found = format!("{foreign} flows of another program steer{manager}");
+        return report.ok(check, found);
     } else {
         return report.ok(check, format!("{ours} flows of ours{manager}"));
     };

@@ -52,16 +52,13 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
         ),
         Northd::Unknown => {
             let names = directories.iter().map(|it| it.display().to_string());
-            let names: Vec<String> = names.collect();
-            report.warn(
-                DAEMON,
-                format!(
-                    "its state is not known: it has no pid file in {}, and no change shows whether it copies \
-                     the northbound options",
-                    names.join(" or ")
-                ),
-                "run `ovn-appctl -t ovn-northd status` where it runs",
+            let found = format!(
+                "its state is not known: it has no pid file in {}, and no change shows whether it copies \
+                 the northbound options",
+                names.collect::<Vec<_>>().join(" or ")
             );
+            let advice = "run `ovn-appctl -t ovn-northd status` where it runs";
+            report.warn(DAEMON, found, advice);
         }
     }
 }
@@ -76,8 +73,7 @@ fn directories(connection: &Connection) -> BTreeSet<PathBuf> {
     });
     let directories = beside.chain([connection.ovs_run_directory.clone()]);
     // Two names of one folder, as pods have them, are looked at once.
-    let directories = directories.map(|it| it.canonicalize().unwrap_or(it));
-    directories.collect()
+    BTreeSet::from_iter(directories.map(|it| it.canonicalize().unwrap_or(it)))
 }
 
 async fn look(directories: &BTreeSet<PathBuf>, connection: &Connection, model: &Model) -> Northd {
@@ -103,10 +99,7 @@ fn answered(status: Result<String, UnixCtlError>) -> Northd {
 
 /// The state of northd, from the options that it copies from one database to the other. `now` is in seconds.
 fn copied_to(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
-    let missing = wanted
-        .iter()
-        .find(|(key, value)| copied.get(*key) != Some(value));
-    if let Some((key, _)) = missing {
+    if let Some((key, _)) = wanted.iter().find(|(key, it)| copied.get(*key) != Some(it)) {
         return Northd::Fails(format!(
             "it has not copied NB_Global.options:{key} to the southbound database"
         ));

@@ -85,21 +85,15 @@ impl Report {
     }
 
     pub(super) fn has_errors(&self) -> bool {
-        let mut checks = self.checks.iter();
-        checks.any(|check| check.verdict == Verdict::Error)
+        self.checks.iter().any(|it| it.verdict == Verdict::Error)
     }
 
     pub(super) fn print(&self, output: &mut Output<'_>) -> io::Result<()> {
         output.report(self, |output| {
-            for Check {
-                check,
-                verdict,
-                found,
-                advice,
-            } in &self.checks
-            {
-                let advice = advice.iter().map(|advice| format!("; to do: {advice}"));
+            for it in &self.checks {
+                let advice = it.advice.iter().map(|advice| format!("; to do: {advice}"));
                 let advice: String = advice.collect();
+                let (verdict, check, found) = (it.verdict, &it.check, &it.found);
                 writeln!(output, "{verdict:<8}{check}: {found}{advice}")?;
             }
             Ok(())

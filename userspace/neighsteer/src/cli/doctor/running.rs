@@ -6,21 +6,12 @@ use serde_json::Value;
 
 use super::report::Report;
 use crate::{
-    agent::{
-        chain,
-        control::{Command, ControlError, request},
-        lock,
-        state::StateFile,
-    },
+    agent::{chain, control::ControlError, lock, state::StateFile},
     cli::{agent::AgentSettings, status},
 };
 
 /// The agent's status.
 pub(super) type Answer = Result<Value, ControlError>;
-
-pub(super) async fn ask(directory: &Path) -> Answer {
-    request(directory, Command::Status).await
-}
 
 /// Whether bridges are to be steered now: as the running agent was told, else as was asked.
 pub(super) fn steers(agent: &Answer, directory: &Path, asked: bool) -> bool {
@@ -77,12 +68,8 @@ fn differences(report: &mut Report, status: &Value, settings: &AgentSettings) {
         report.warn("agent", found, format!("use --mode {mode} here"));
     }
     if other_gate && is_on {
-        let flags = "--enable-network-segmentation --disable-udn-arp-ndp-flood";
-        report.warn(
-            "agent",
-            "it runs with the gate on",
-            format!("use {flags} here"),
-        );
+        let advice = "use --enable-network-segmentation --disable-udn-arp-ndp-flood here";
+        report.warn("agent", "it runs with the gate on", advice);
     } else if other_gate {
         let advice = "leave the gates out here, or start the agent with them";
         report.warn("agent", "it runs with the gate off", advice);

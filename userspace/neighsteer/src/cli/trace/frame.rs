@@ -66,9 +66,7 @@ pub(super) struct FrameArgs {
 /// The sender of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sender {
-    /// Its IP address.
     ip: IpAddr,
-    /// Its Ethernet address.
     mac: Mac,
 }
 

@@ -38,12 +38,8 @@ impl Report {
         if !self.unsaid.is_empty() {
             line("not traced", &self.unsaid.join("; "))?;
         }
-        let Classified {
-            kind,
-            decision,
-            notes,
-        } = &self.classifier;
-        let notes = match notes.as_slice() {
+        let Classified { kind, decision, .. } = self.classifier;
+        let notes = match self.classifier.notes.as_slice() {
             [] => String::new(),
             notes => format!(" ({})", notes.join(", ")),
         };
@@ -51,19 +47,13 @@ impl Report {
         let translation = &self.translation;
         let first = translation.visits.first();
         let first = first.and_then(|visit| visit.steps.first());
-        line(
-            "flow table",
-            &first.map_or_else(|| "no lookup was made".to_owned(), brief),
-        )?;
+        let decides = first.map_or_else(|| "no lookup was made".to_owned(), brief);
+        line("flow table", &decides)?;
         for disagreement in &self.disagreements {
             line("DISAGREE", &disagreement.to_string())?;
         }
-        let over = if translation.over_limit {
-            ": over the limit"
-        } else {
-            ""
-        };
-        let lookups = translation.lookups;
+        let (lookups, is_over) = (translation.lookups, translation.over_limit);
+        let over = if is_over { ": over the limit" } else { "" };
         line("lookups", &format!("{lookups} of {LOOKUP_LIMIT}{over}"))?;
         for failure in &translation.failures {
             line("failed", failure)?;
@@ -92,23 +82,17 @@ impl Report {
             )?;
         }
         writeln!(output, "flows")?;
-        let mut visits = translation.visits.iter();
-        visits.try_for_each(|visit| match all || visit.depth == 0 {
-            true => print_visit(visit, output),
-            false => Ok(()),
-        })
+        let mut visits = translation.visits.iter().filter(|it| all || it.depth == 0);
+        visits.try_for_each(|visit| print_visit(visit, output))
     }
 }
 
 /// Priority and owner of the flow that decides.
 fn brief(step: &Step) -> String {
+    let (cookie, actions) = (cookie(step.cookie), actions(step));
     match step.priority {
-        Some(priority) => format!(
-            "priority {priority}, cookie {}: {}",
-            cookie(step.cookie),
-            actions(step)
-        ),
-        None => format!("no flow matches: {}", actions(step)),
+        Some(priority) => format!("priority {priority}, cookie {cookie}: {actions}"),
+        None => format!("no flow matches: {actions}"),
     }
 }
 
@@ -122,15 +106,11 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
             "" => "any",
             matched => matched,
         };
-        let priority = step
-            .priority
-            .map_or_else(|| "-".to_owned(), |priority| priority.to_string());
+        let priority = step.priority.map_or("-".to_owned(), |it| it.to_string());
+        let (table, cookie, actions) = (step.table, cookie(step.cookie), actions(step));
         writeln!(
             output,
-            "{indent}  table {}, priority {priority}, cookie {}, {matched}: {}",
-            step.table,
-            cookie(step.cookie),
-            actions(step)
+            "{indent}  table {table}, priority {priority}, cookie {cookie}, {matched}: {actions}"
         )?;
     }
     Ok(())

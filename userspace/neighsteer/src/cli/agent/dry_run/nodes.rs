@@ -72,13 +72,8 @@ pub(super) async fn plan(
         }
         let version = northd_version(rows).map(|version| &**version);
         let needed = rows_wanted(&targets, &wanted);
-        let (strategy, why) = strategy(
-            config.nodes.bindings,
-            version,
-            needed,
-            config.nodes.static_rows,
-            None,
-        );
+        let (asked_for, most) = (config.nodes.bindings, config.nodes.static_rows);
+        let (strategy, why) = strategy(asked_for, version, needed, most, None);
         if steering && strategy == Strategy::Static {
             mode = Mode::Write;
         }
@@ -106,21 +101,10 @@ pub(super) async fn plan(
 }
 
 impl PlannedNodes {
-    /// The addresses that a bridge's mirror leaves alone.
-    pub(super) fn node_ips(&self, bridge: &str) -> BTreeSet<IpAddr> {
-        let wanted = self.wanted.as_ref().zip(self.strategy);
-        let ips = wanted.and_then(|(wanted, strategy)| {
-            Some(wanted.bridges.get(bridge)?.not_mirrored(strategy))
-        });
-        ips.unwrap_or_default()
-    }
-
-    /// The addresses that routers ask for themselves.
-    pub(super) fn asked(&self, bridge: &str) -> BTreeSet<IpAddr> {
-        let wanted = self.wanted.as_ref().zip(self.strategy);
-        let asked =
-            wanted.and_then(|(wanted, strategy)| Some(wanted.bridges.get(bridge)?.asked(strategy)));
-        asked.unwrap_or_default()
+    /// The addresses that a bridge's mirror leaves alone, and those that routers ask for themselves.
+    pub(super) fn node_ips(&self, bridge: &str) -> Option<(BTreeSet<IpAddr>, BTreeSet<IpAddr>)> {
+        let (wanted, strategy) = (self.wanted.as_ref()?.bridges.get(bridge)?, self.strategy?);
+        Some((wanted.not_mirrored(strategy), wanted.asked(strategy)))
     }
 
     /// For people.
