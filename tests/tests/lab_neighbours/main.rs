@@ -439,7 +439,7 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
     assert_eq!(rig::packets(&rig, "arp-reply", "steer-arp"), expected);
 
     let uplink = rig.lab.uplink();
-    let pin = Pins::new(rig.bpffs(), &uplink).counters();
+    let pin = Pins::new(rig.bpffs(), &uplink).map("counters");
     let dumped = Command::new("bpftool")
         .args(["-j", "map", "dump", "pinned"])
         .arg(pin)

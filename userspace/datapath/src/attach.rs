@@ -13,10 +13,11 @@ use serde::Serialize;
 
 use super::{
     bpffs,
-    error::{DatapathError, cannot},
-    filter,
+    error::{DatapathError, cannot, cannot_list},
     links::{self, Pinned},
-    load, owners,
+    load,
+    netlink::filter,
+    owners,
     pins::{Pins, own_version},
     renamed,
 };
@@ -181,14 +182,10 @@ pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached,
     bpffs::ensure(&options.bpffs)?;
     renamed::follow(&options.bpffs, interface)?;
     let pins = Pins::new(&options.bpffs, interface);
-    let others =
-        owners::of_interface(&options.bpffs, interface, |it| it != own_version()).map_err(
-            cannot(format!("list the pins in {}", options.bpffs.display())),
-        )?;
-    let [earlier, leaving] = [
-        Earlier::find(interface_index, &pins, &others, TcAttachType::Ingress)?,
-        Earlier::find(interface_index, &pins, &others, TcAttachType::Egress)?,
-    ];
+    let others = owners::of_interface(&options.bpffs, interface, |it| it != own_version());
+    let others = others.map_err(cannot_list(&options.bpffs))?;
+    let earlier = Earlier::find(interface_index, &pins, &others, TcAttachType::Ingress)?;
+    let leaving = Earlier::find(interface_index, &pins, &others, TcAttachType::Egress)?;
     let kept = kept(object, &pins, &others);
     let settings = Settings::new(
         options.direction,
@@ -209,11 +206,12 @@ pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached,
         warnings: Vec::new(),
         pins: &pins,
         others,
+        maps,
         made: Vec::new(),
     };
     let (mode, program_id) = match options.hook {
-        Hook::Tc => attempt.tc(&mut ebpf, &maps, earlier, leaving)?,
-        Hook::Xdp => attempt.xdp(&mut ebpf, &maps, earlier, leaving)?,
+        Hook::Tc => attempt.tc(&mut ebpf, earlier, leaving)?,
+        Hook::Xdp => attempt.xdp(&mut ebpf, earlier, leaving)?,
     };
     Ok(Attached {
         interface: interface.clone(),
@@ -239,14 +237,6 @@ fn kept(object: &[u8], pins: &Pins, others: &[Pins]) -> Vec<(&'static str, PathB
     kept.collect()
 }
 
-/// Where the link of a direction is pinned.
-fn place(pins: &Pins, way: TcAttachType) -> PathBuf {
-    match way {
-        TcAttachType::Egress => pins.egress_link(),
-        _ => pins.link(),
-    }
-}
-
 /// What an earlier process left attached to an interface, for one direction.
 struct Earlier {
     link: Option<Pinned>,
@@ -261,24 +251,18 @@ impl Earlier {
         way: TcAttachType,
     ) -> Result<Self, DatapathError> {
         let mut link = None;
-        for path in [pins].into_iter().chain(others).map(|it| place(it, way)) {
+        for path in [pins].into_iter().chain(others).map(|it| it.link(way)) {
             let opened = links::open(&path).map_err(cannot(format!("use {}", path.display())))?;
-            match opened {
-                Some(found) if found.is_on(interface_index) => {
-                    link.get_or_insert(found);
-                }
-                Some(Pinned {
-                    interface_index: Some(interface_index),
-                    ..
-                }) => {
-                    return Err(DatapathError::AttachedElsewhere {
-                        path,
-                        interface_index,
-                    });
-                }
-                // The interface of a former link is gone; its pin gives way to the new one.
-                Some(_) | None => {}
+            let Some(found) = opened else { continue };
+            if found.is_on(interface_index) {
+                link.get_or_insert(found);
+            } else if let Some(interface_index) = found.interface_index {
+                return Err(DatapathError::AttachedElsewhere {
+                    path,
+                    interface_index,
+                });
             }
+            // Otherwise the interface of a former link is gone; its pin gives way to the new one.
         }
         let program =
             filter::program_id(interface_index, way).map_err(cannot("list the tc filters"))?;

@@ -42,15 +42,8 @@ fn mount_at(path: &Path) -> nix::Result<()> {
     let none: Option<&Path> = None;
     // Keeps the new mount from spreading to other mount namespaces; a path that is no mount point
     // is made one first.
-    let private = || {
-        mount(
-            Some("none"),
-            path,
-            none,
-            MsFlags::MS_PRIVATE | MsFlags::MS_REC,
-            none,
-        )
-    };
+    let flags = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
+    let private = || mount(Some("none"), path, none, flags, none);
     match private() {
         Err(Errno::EINVAL) => {
             mount(Some(path), path, Some("none"), MsFlags::MS_BIND, none)?;
@@ -58,11 +51,6 @@ fn mount_at(path: &Path) -> nix::Result<()> {
         }
         result => result?,
     }
-    mount(
-        Some("bpf"),
-        path,
-        Some("bpf"),
-        MsFlags::empty(),
-        Some("mode=0700"),
-    )
+    let bpf = Some("bpf");
+    mount(bpf, path, bpf, MsFlags::empty(), Some("mode=0700"))
 }

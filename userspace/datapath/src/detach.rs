@@ -6,9 +6,11 @@ use aya::programs::TcAttachType;
 use nix::net::if_::if_nametoindex;
 
 use super::{
-    error::{DatapathError, cannot},
-    filter, links, load, owners,
-    pins::Pins,
+    error::{DatapathError, cannot, cannot_list},
+    links, load,
+    netlink::filter,
+    owners,
+    pins::{Pins, WAYS},
     renamed,
 };
 
@@ -25,24 +27,21 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     let interface_index = if_nametoindex(interface).ok();
     let filters = interface_index
         .into_iter()
-        .flat_map(|index| filter::WAYS.map(|way| detach_filter(interface, index, way)));
+        .flat_map(|index| WAYS.map(|way| detach_filter(interface, index, way)));
     let mut parts: Vec<_> = filters.collect();
     let mut links = Vec::new();
-    {
-        let _lock = renamed::lock(bpffs);
-        let all = owners::of_interface(bpffs, interface, |_| true);
-        let all = all.map_err(cannot(format!("list the pins in {}", bpffs.display())));
-        match all {
-            Ok(all) => {
-                for pins in all {
-                    let opened = pins.links().map(|pin| links::open(&pin).ok().flatten());
-                    links.extend(opened.into_iter().flatten());
-                    parts.push(pins.remove_all());
-                }
+    let lock = renamed::lock(bpffs);
+    match owners::of_interface(bpffs, interface, |_| true) {
+        Ok(all) => {
+            for pins in all {
+                let open = |way| links::open(&pins.link(way)).ok().flatten();
+                links.extend(WAYS.into_iter().filter_map(open));
+                parts.push(pins.remove_all());
             }
-            Err(error) => parts.push(Err(error)),
         }
+        Err(error) => parts.push(Err(cannot_list(bpffs)(error))),
     }
+    drop(lock);
     if let Some(interface_index) = interface_index {
         for link in links {
             parts.push(match link.wait_until_gone(interface_index) {

@@ -3,8 +3,8 @@
 use std::{
     error::Error,
     fmt::{self, Display},
-    io,
-    path::PathBuf,
+    io, iter,
+    path::{Path, PathBuf},
 };
 
 use neighsteer_common::abi;
@@ -139,15 +139,16 @@ pub(crate) fn cannot<E: Into<BoxedError>>(action: impl Display) -> impl FnOnce(E
     }
 }
 
+/// [`cannot`] list the pins.
+pub(crate) fn cannot_list(bpffs: &Path) -> impl FnOnce(io::Error) -> DatapathError {
+    cannot(format!("list the pins in {}", bpffs.display()))
+}
+
 /// The error number at the bottom of an error, if there is one.
 pub(crate) fn errno_of(error: &(dyn Error + 'static)) -> Option<Errno> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        let io = error.downcast_ref::<io::Error>();
-        if let Some(number) = io.and_then(io::Error::raw_os_error) {
-            return Some(Errno::from_raw(number));
-        }
-        next = error.source();
-    }
-    None
+    let causes = iter::successors(Some(error), |&error| error.source());
+    let mut io_errors = causes.filter_map(|error| error.downcast_ref::<io::Error>());
+    io_errors
+        .find_map(io::Error::raw_os_error)
+        .map(Errno::from_raw)
 }

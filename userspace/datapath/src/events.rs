@@ -2,20 +2,13 @@
 
 use std::path::Path;
 
-use aya::maps::{MapData, RingBuf};
+use aya::maps::RingBuf;
 use neighsteer_common::{
     OuterTag, Verdict,
     abi::{self, Direction},
 };
 
-use super::{
-    error::{DatapathError, cannot},
-    pins::Pins,
-    read,
-};
-
-/// What stands before the frame's bytes in an [`abi::FrameEvent`], bytes.
-const HEADER: usize = size_of::<abi::FrameEvent>() - abi::EVENT_BYTES;
+use super::{error::DatapathError, read};
 
 /// A frame of note: the first one of a neighbour, or one that failed a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,37 +31,28 @@ pub struct Event {
 
 impl Event {
     /// Reads an [`abi::FrameEvent`]; `None` where a later version wrote what this one does not know.
-    fn read(event: &[u8]) -> Option<Self> {
-        let (header, bytes) = event.split_first_chunk::<HEADER>()?;
-        let (at_ns, rest) = header.split_first_chunk::<8>()?;
-        let mut words = rest.chunks_exact(4).filter_map(|word| word.try_into().ok());
-        let mut word = || words.next().map(u32::from_ne_bytes);
-        let (verdict, length, _interface, lost, tag, last) =
-            (word()?, word()?, word()?, word()?, word()?, word()?);
-        let [[t0, t1], [c0, c1]] = halves(tag);
-        let outer_tag = OuterTag {
-            tpid: u16::from_ne_bytes([t0, t1]),
-            tci: u16::from_ne_bytes([c0, c1]),
-        };
-        let [captured, [d0, d1]] = halves(last);
-        let direction = u8::try_from(u16::from_ne_bytes([d0, d1])).ok()?;
-        let captured = usize::from(u16::from_ne_bytes(captured));
+    fn read(mut event: &[u8]) -> Option<Self> {
+        let rest = &mut event;
+        let at_ns = u64::from_ne_bytes(take(rest)?);
+        let mut word = || take(rest).map(u32::from_ne_bytes);
+        let (verdict, length, _interface, lost) = (word()?, word()?, word()?, word()?);
+        let mut half = || take(rest).map(u16::from_ne_bytes);
+        let (tpid, tci, captured, direction) = (half()?, half()?, half()?, half()?);
         Some(Self {
-            at_ns: u64::from_ne_bytes(*at_ns),
-            direction: Direction::from_number(direction)?,
+            at_ns,
+            direction: Direction::from_number(u8::try_from(direction).ok()?)?,
             verdict: Verdict::unpack(verdict)?,
             length,
             lost,
-            outer_tag: Some(outer_tag).filter(|tag| tag.tpid != 0),
-            bytes: bytes.get(..captured)?.to_vec(),
+            outer_tag: (tpid != 0).then_some(OuterTag { tpid, tci }),
+            bytes: rest.get(..usize::from(captured))?.to_vec(),
         })
     }
 }
 
-/// A word's two halves, in the order in which they lie in memory.
-const fn halves(word: u32) -> [[u8; 2]; 2] {
-    let [a, b, c, d] = word.to_ne_bytes();
-    [[a, b], [c, d]]
+/// Takes the next field off the front.
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    rest.split_off(..N)?.try_into().ok()
 }
 
 /// Takes the frames of note that came in since the last call, the first one first. Only one process gets each.
@@ -76,10 +60,7 @@ const fn halves(word: u32) -> [[u8; 2]; 2] {
 /// # Errors
 /// Where nothing is attached, or the buffer cannot be read.
 pub fn events(interface: &str, bpffs: &Path) -> Result<Vec<Event>, DatapathError> {
-    let pin = Pins::new(bpffs, interface).events();
-    let map = read::open(interface, abi::EVENTS, &pin)?;
-    let ring: Result<RingBuf<MapData>, _> = map.try_into();
-    let mut ring = ring.map_err(cannot(format!("read the map {}", pin.display())))?;
+    let mut ring = read::open(interface, bpffs, abi::EVENTS, RingBuf::try_from)?;
     let mut events = Vec::new();
     while let Some(event) = ring.next() {
         events.extend(Event::read(&event));

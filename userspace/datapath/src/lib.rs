@@ -28,7 +28,6 @@ pub mod bpffs;
 mod detach;
 pub mod error;
 mod events;
-mod filter;
 mod links;
 pub mod load;
 #[cfg(feature = "log")]
@@ -51,5 +50,3 @@ pub use read::{
     senders,
 };
 pub use renamed::rename;
-
-use neighsteer_common::ids;

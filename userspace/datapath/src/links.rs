@@ -1,7 +1,7 @@
 //! Pinned links, and where they are attached.
 
 use std::{
-    fs, io,
+    fs,
     path::Path,
     thread,
     time::{Duration, Instant},
@@ -13,7 +13,7 @@ use aya::programs::{
 };
 use nix::{errno::Errno, net::if_::if_indextoname};
 
-use super::{error::errno_of, netlink};
+use super::{error::errno_of, netlink, pins::Pins};
 
 /// How long the kernel may take to let a program go; it takes milliseconds.
 const DETACH_DEADLINE: Duration = Duration::from_secs(5);
@@ -49,6 +49,11 @@ pub(crate) fn open(pin: &Path) -> Result<Option<Pinned>, LinkError> {
     }))
 }
 
+/// The link of what comes in, where it is pinned and can be opened.
+pub(crate) fn ingress(pins: &Pins) -> Option<Pinned> {
+    open(&pins.link(TcAttachType::Ingress)).ok()?
+}
+
 impl Pinned {
     /// Whether the link is attached to the interface of that index in our network namespace.
     pub(crate) fn is_on(&self, interface_index: u32) -> bool {
@@ -66,16 +71,9 @@ impl Pinned {
     ///
     /// Returns whether that happened in time: another process may hold the link.
     pub(crate) fn wait_until_gone(self, interface_index: u32) -> bool {
-        let Self {
-            link,
-            link_type,
-            program_id,
-            way,
-            ..
-        } = self;
-        drop(link);
+        drop(self.link);
         let deadline = Instant::now() + DETACH_DEADLINE;
-        while runs(interface_index, link_type, way, program_id) == Some(true) {
+        while runs(interface_index, self.link_type, self.way, self.program_id) == Some(true) {
             if Instant::now() > deadline {
                 return false;
             }
@@ -121,10 +119,10 @@ pub(crate) fn name_of(interface_index: u32) -> Option<String> {
 
 /// The interface of an open link, and where in tc the link is, from what `/proc` says of this process' file
 /// descriptors.
-fn place_of(link_id: u32) -> io::Result<(Option<u32>, TcAttachType)> {
-    for entry in fs::read_dir("/proc/self/fdinfo")? {
+fn place_of(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
+    for entry in fs::read_dir("/proc/self/fdinfo").ok()? {
         // A descriptor may be closed meanwhile by another thread.
-        let Ok(text) = fs::read_to_string(entry?.path()) else {
+        let Ok(text) = fs::read_to_string(entry.ok()?.path()) else {
             continue;
         };
         if field(&text, "link_id:") == Some(link_id) {
@@ -133,18 +131,15 @@ fn place_of(link_id: u32) -> io::Result<(Option<u32>, TcAttachType)> {
                 false => TcAttachType::Ingress,
             };
             let index = field(&text, "ifindex:").filter(|index| *index != 0);
-            return Ok((index, way));
+            return Some((index, way));
         }
     }
-    Ok((None, TcAttachType::Ingress))
+    None
 }
 
 fn field(text: &str, name: &str) -> Option<u32> {
-    text.lines()
-        .find_map(|line| line.strip_prefix(name))?
-        .trim()
-        .parse()
-        .ok()
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    value.trim().parse().ok()
 }
 
 #[cfg(test)]

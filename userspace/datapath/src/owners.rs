@@ -73,7 +73,7 @@ pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
 /// The interface here that a link is on: index, name, and whether it is known to run the link's program.
 /// None where it is known not to: then an interface of another network namespace has that index.
 fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
-    let link = links::open(&pins.link()).ok().flatten()?;
+    let link = links::ingress(pins)?;
     let index = link.interface_index?;
     let name = links::name_of(index)?;
     let runs = link.runs_on(index);
@@ -112,10 +112,8 @@ pub(super) fn of_interface(
 ) -> io::Result<Vec<Pins>> {
     let is_here = if_nametoindex(interface).is_ok();
     let mut pins = Vec::new();
-    for version in pins::version_names(bpffs)?
-        .iter()
-        .filter(|it| is_wanted(it))
-    {
+    let versions = pins::version_names(bpffs)?;
+    for version in versions.iter().filter(|it| is_wanted(it)) {
         let found = survey(bpffs, version)?.into_iter();
         let its = found.filter(|it| it.owner() == interface || !is_here && it.name == interface);
         pins.extend(its.map(|it| it.pins));

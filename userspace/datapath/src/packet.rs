@@ -56,11 +56,8 @@ impl PacketSocket {
                 return Ok(None);
             }
             let ms = i64::try_from(left.as_millis()).unwrap_or(i64::MAX);
-            setsockopt(
-                &self.socket,
-                sockopt::ReceiveTimeout,
-                &TimeVal::milliseconds(ms),
-            )?;
+            let timeout = TimeVal::milliseconds(ms);
+            setsockopt(&self.socket, sockopt::ReceiveTimeout, &timeout)?;
             match recv(self.socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
                 Ok(length) => {
                     frame.truncate(length);
@@ -77,13 +74,8 @@ impl PacketSocket {
     /// # Errors
     /// Where the interface takes no such frame.
     pub fn try_send(&self, frame: &[u8]) -> io::Result<bool> {
-        let sent = sendto(
-            self.socket.as_raw_fd(),
-            frame,
-            &self.address,
-            MsgFlags::empty(),
-        );
-        match sent {
+        let socket = self.socket.as_raw_fd();
+        match sendto(socket, frame, &self.address, MsgFlags::empty()) {
             Ok(length) => Ok(length == frame.len()),
             Err(Errno::ENOBUFS) => Ok(false),
             Err(errno) => Err(errno.into()),

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use aya::programs::TcAttachType;
 use neighsteer_common::abi;
 
 use super::error::{DatapathError, cannot};
@@ -16,6 +17,9 @@ pub const DEFAULT_BPFFS: &str = "/sys/fs/bpf";
 /// The prefix of a directory with pins that wait until another interface's pins have moved. No interface's
 /// own directory begins so: [`escape`] has hex digits behind every `%`.
 pub(crate) const ASIDE: &str = "%aside-";
+
+/// Both places of a program, that for what comes in first.
+pub(crate) const WAYS: [TcAttachType; 2] = [TcAttachType::Ingress, TcAttachType::Egress];
 
 /// The pins of one interface under one ABI version.
 #[derive(Clone, Debug)]
@@ -49,72 +53,36 @@ impl Pins {
         &self.directory
     }
 
-    /// The counters' map.
+    /// A map, by the name that the object gives it: its pin has that name in lower case.
     #[must_use]
-    pub fn counters(&self) -> PathBuf {
-        self.directory.join("counters")
+    pub fn map(&self, name: &str) -> PathBuf {
+        self.directory.join(name.to_ascii_lowercase())
     }
 
-    /// The map of failed checks.
-    #[must_use]
-    pub fn checks(&self) -> PathBuf {
-        self.directory.join("checks")
-    }
-
-    /// The map of neighbours.
-    #[must_use]
-    pub fn neighbours(&self) -> PathBuf {
-        self.directory.join("neighbours")
-    }
-
-    /// The ring buffer of frames.
-    #[must_use]
-    pub fn events(&self) -> PathBuf {
-        self.directory.join("events")
-    }
-
-    /// The pins of the maps that outlive a program, by the names that the object gives them.
-    #[must_use]
-    pub fn maps(&self) -> [(&'static str, PathBuf); 4] {
-        [
-            (abi::COUNTERS, self.counters()),
-            (abi::CHECKS, self.checks()),
-            (abi::NEIGHBOURS, self.neighbours()),
-            (abi::EVENTS, self.events()),
-        ]
+    /// The maps that outlive a program, with their pins.
+    pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 4] {
+        [abi::COUNTERS, abi::CHECKS, abi::NEIGHBOURS, abi::EVENTS].map(|it| (it, self.map(it)))
     }
 
     /// The program.
-    #[must_use]
-    pub fn program(&self) -> PathBuf {
+    pub(crate) fn program(&self) -> PathBuf {
         self.directory.join("program")
     }
 
     /// A program on its way to [`Self::program`]; one that stays was left by a killed process.
-    #[must_use]
     pub(crate) fn next_program(&self) -> PathBuf {
         self.directory.join("program-next")
     }
 
-    /// The TCX or XDP link.
-    #[must_use]
-    pub fn link(&self) -> PathBuf {
-        self.directory.join("link")
-    }
-
-    /// The TCX link of what leaves by the interface.
-    #[must_use]
-    pub fn egress_link(&self) -> PathBuf {
-        self.directory.join("link-egress")
-    }
-
-    /// All links.
-    pub(crate) fn links(&self) -> [PathBuf; 2] {
-        [self.link(), self.egress_link()]
+    /// The TCX or XDP link of what comes in, or the TCX link of what leaves.
+    pub(crate) fn link(&self, way: TcAttachType) -> PathBuf {
+        self.directory.join(match way {
+            TcAttachType::Egress => "link-egress",
+            _ => "link",
+        })
     }
 
     /// A link on its way to its place.
-    #[must_use]
     pub(crate) fn next_link(&self) -> PathBuf {
         self.directory.join("link-next")
     }
@@ -130,14 +98,11 @@ impl Pins {
             Err(error) => (Vec::new(), Err(error)),
         };
         let others = names.iter().map(|name| directory.join(name));
-        let links = self.links().into_iter().chain([self.next_link()]);
-        for pin in links.chain(others) {
+        let links = WAYS.into_iter().map(|way| self.link(way));
+        for pin in links.chain([self.next_link()]).chain(others) {
             let removed = remove(&pin);
             let removed = removed.map_err(cannot(format!("remove the pin {}", pin.display())));
-            result = match (result, removed) {
-                (Ok(found), Ok(removed)) => Ok(found | removed),
-                (Err(first), _) | (Ok(_), Err(first)) => Err(first),
-            };
+            result = result.and_then(|found| Ok(found | removed?));
         }
         self.remove_empty_directories();
         result
@@ -208,17 +173,12 @@ fn escape(interface: &str) -> String {
 
 /// The interface that [`escape`] made a name of, or `None` for any other name.
 pub(crate) fn unescape(name: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(name.len());
-    let mut rest = name;
-    while let Some(first) = rest.chars().next() {
-        if first == '%' {
-            bytes.push(u8::from_str_radix(rest.get(1..3)?, 16).ok()?);
-            rest = rest.get(3..)?;
-        } else {
-            let (head, tail) = rest.split_at(first.len_utf8());
-            bytes.extend_from_slice(head.as_bytes());
-            rest = tail;
-        }
+    let mut parts = name.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
     }
     String::from_utf8(bytes).ok()
 }
@@ -284,7 +244,7 @@ mod tests {
             for interface in ["eth0.5", "eth1"] {
                 let pins = Pins::of_version(bpffs.path(), version, interface);
                 fs::create_dir_all(pins.directory()).unwrap();
-                fs::write(pins.link(), "").unwrap();
+                fs::write(pins.link(TcAttachType::Ingress), "").unwrap();
                 fs::write(pins.directory().join("of-a-later-version"), "").unwrap();
             }
         }

@@ -3,11 +3,12 @@
 use std::{
     net::{IpAddr, Ipv6Addr},
     path::Path,
+    time::Duration,
 };
 
 use aya::{
     Pod,
-    maps::{HashMap, Map, MapData, PerCpuHashMap, PerCpuValues},
+    maps::{HashMap, Map, MapData, MapError, PerCpuHashMap, PerCpuValues},
     programs::{TcAttachType, links::LinkType},
 };
 use neighsteer_common::{
@@ -26,8 +27,9 @@ use serde::{Serialize, Serializer};
 
 use super::{
     attach::Mode,
-    error::{DatapathError, cannot},
-    filter, links, load, netlink,
+    error::{DatapathError, cannot, cannot_list},
+    links, load,
+    netlink::{self, filter},
     owners::{self, Found},
     pins::{self, Pins},
 };
@@ -89,11 +91,7 @@ fn as_text<S: Serializer>(value: &impl ToString, serializer: S) -> Result<S::Ok,
 /// # Errors
 /// Where nothing is attached, or its map cannot be read.
 pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathError> {
-    let entries = entries(
-        interface,
-        abi::COUNTERS,
-        &Pins::new(bpffs, interface).counters(),
-    )?;
+    let entries = entries(interface, bpffs, abi::COUNTERS)?;
     let counters = entries.iter().filter_map(|(key, values)| sum(*key, values));
     let mut counters: Vec<Counter> = counters.collect();
     counters.sort_by_key(|it| (it.interface_index, it.direction, it.kind, it.decision));
@@ -118,21 +116,16 @@ fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
 /// # Errors
 /// Where nothing is attached, or its map cannot be read.
 pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
-    let entries = entries(
-        interface,
-        abi::CHECKS,
-        &Pins::new(bpffs, interface).checks(),
-    )?;
-    let mut checks = Checks::default();
-    for (key, values) in entries {
-        let key: CheckKey = key;
+    let mut failed = Vec::new();
+    let mut dropped = 0;
+    for (key, values) in entries::<CheckKey, CheckCounts>(interface, bpffs, abi::CHECKS)? {
         // A later version may have counted here what this one does not know.
         let Some(direction) = Direction::from_number(key.direction) else {
             continue;
         };
         let mut sum = CheckCounts::default();
         values.iter().for_each(|value| sum.add(value));
-        checks.dropped += sum.dropped;
+        dropped += sum.dropped;
         let counters = Check::ALL.map(|check| CheckCounter {
             interface_index: key.interface_index,
             direction,
@@ -140,15 +133,11 @@ pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
             invalid: check.is_of_invalid_frames(),
             packets: sum.failed(check),
         });
-        checks
-            .failed
-            .extend(counters.into_iter().filter(|it| it.packets > 0));
+        failed.extend(counters.into_iter().filter(|it| it.packets > 0));
     }
     // Stable: those of one key keep their order.
-    checks
-        .failed
-        .sort_by_key(|it| (it.interface_index, it.direction));
-    Ok(checks)
+    failed.sort_by_key(|it| (it.interface_index, it.direction));
+    Ok(Checks { failed, dropped })
 }
 
 /// A neighbour as frames claim it, and what it has sent.
@@ -185,10 +174,8 @@ pub struct Sender {
 /// # Errors
 /// Where nothing is attached, or its map cannot be read.
 pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathError> {
-    let pin = Pins::new(bpffs, interface).neighbours();
-    let map = open(interface, abi::NEIGHBOURS, &pin)?;
-    let map: Result<HashMap<_, NeighbourKey, NeighbourCounts>, _> = map.try_into();
-    let map = map.map_err(cannot(format!("read the map {}", pin.display())))?;
+    let map: HashMap<_, NeighbourKey, NeighbourCounts> =
+        open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
     // The map outlives an interface that is made anew under the same name.
     let index = if_nametoindex(interface).unwrap_or_default();
     // Where an entry goes while it is read, the kernel starts at the first one again.
@@ -215,37 +202,38 @@ pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathErr
 /// The keys of a pinned map of an interface, with a value for each CPU.
 fn entries<K: Pod, V: Pod>(
     interface: &str,
-    map: &'static str,
-    pin: &Path,
+    bpffs: &Path,
+    name: &'static str,
 ) -> Result<Vec<(K, PerCpuValues<V>)>, DatapathError> {
-    let map: Result<PerCpuHashMap<_, K, V>, _> = open(interface, map, pin)?.try_into();
-    let entries = map.and_then(|map| map.iter().collect());
-    entries.map_err(cannot(format!("read the map {}", pin.display())))
+    open(interface, bpffs, name, |map| {
+        PerCpuHashMap::<_, K, V>::try_from(map)?.iter().collect()
+    })
 }
 
-/// Opens a pinned map of an interface.
-pub(crate) fn open(interface: &str, map: &'static str, pin: &Path) -> Result<Map, DatapathError> {
+/// Opens a pinned map of an interface, and returns what `take` makes of it.
+pub(crate) fn open<T>(
+    interface: &str,
+    bpffs: &Path,
+    name: &'static str,
+    take: impl FnOnce(Map) -> Result<T, MapError>,
+) -> Result<T, DatapathError> {
     load::check_capabilities()?;
-    let action = format!("read the map {}", pin.display());
-    if !pin.try_exists().map_err(cannot(&action))? {
-        return Err(DatapathError::NotAttached {
-            interface: interface.to_owned(),
-            path: pin.to_owned(),
-        });
+    let path = Pins::new(bpffs, interface).map(name);
+    let action = format!("read the map {}", path.display());
+    if !path.try_exists().map_err(cannot(&action))? {
+        let interface = interface.to_owned();
+        return Err(DatapathError::NotAttached { interface, path });
     }
-    load::check_own_shape(map, pin)?;
-    let map = MapData::from_pin(pin).and_then(Map::from_map_data);
-    map.map_err(cannot(&action))
+    load::check_own_shape(name, &path)?;
+    let map = MapData::from_pin(path).and_then(Map::from_map_data);
+    map.and_then(take).map_err(cannot(&action))
 }
 
 /// The clock of [`Counter::last_seen_ns`]: ns since boot, time asleep not counted.
 #[must_use]
 pub fn now_ns() -> u64 {
-    clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).map_or(0, |now| {
-        let seconds = u64::try_from(now.tv_sec()).unwrap_or(0);
-        let nanoseconds = u64::try_from(now.tv_nsec()).unwrap_or(0);
-        seconds * 1_000_000_000 + nanoseconds
-    })
+    let now = clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).map_or(Duration::ZERO, Duration::from);
+    u64::try_from(now.as_nanos()).unwrap_or(0)
 }
 
 /// Whether the kernel still has the attachment that an interface's pins describe.
@@ -280,13 +268,12 @@ pub struct Attachment {
 /// # Errors
 /// Where the pins cannot be listed.
 pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
-    let mut found = owners::survey(bpffs, &pins::own_version())
-        .map_err(cannot(format!("list the pins in {}", bpffs.display())))?;
+    let mut found = owners::survey(bpffs, &pins::own_version()).map_err(cannot_list(bpffs))?;
     found.retain(|it| !it.is_aside);
     if !found.is_empty() {
         load::check_capabilities()?;
     }
-    found.retain(|it| it.pins.program().exists() || it.pins.link().exists());
+    found.retain(|it| it.pins.program().exists() || it.pins.link(TcAttachType::Ingress).exists());
     let attachments = found.into_iter().map(|it| {
         let running = running(&it);
         Attachment {
@@ -306,7 +293,7 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
 /// How our program runs on the interface that a directory is called after, and its ID.
 fn running(found: &Found) -> Option<(Mode, u32)> {
     let interface_index = if_nametoindex(&*found.name).ok()?;
-    if let Some(link) = links::open(&found.pins.link()).ok().flatten()
+    if let Some(link) = links::ingress(&found.pins)
         && link.is_on(interface_index)
     {
         let mode = match link.link_type? {

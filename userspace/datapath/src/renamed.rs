@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    error::{DatapathError, cannot},
+    error::{DatapathError, cannot, cannot_list},
     links, owners,
     pins::{self, Pins},
 };
@@ -54,8 +54,7 @@ pub(super) fn lock(bpffs: &Path) -> Option<File> {
 pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError> {
     let _lock = lock(bpffs);
     let version = pins::own_version();
-    let found = owners::survey(bpffs, &version)
-        .map_err(cannot(format!("list the pins in {}", bpffs.display())))?;
+    let found = owners::survey(bpffs, &version).map_err(cannot_list(bpffs))?;
     let in_place = |it: &owners::Found| !it.is_aside && it.on.as_ref() == Some(&it.name);
     let (settled, others): (Vec<_>, Vec<_>) = found.into_iter().partition(in_place);
     let mut has_pins: BTreeSet<_> = settled.into_iter().map(|it| it.name).collect();
@@ -97,7 +96,8 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
 
 fn put(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
     let (from, directory) = (from.directory(), to.directory());
-    if from.exists() && directory.exists() && !lives(to) {
+    let lives = || links::ingress(to).is_some_and(|link| link.interface_index.is_some());
+    if from.exists() && directory.exists() && !lives() {
         to.remove_all()?;
     }
     match fs::rename(from, directory) {
@@ -109,10 +109,4 @@ fn put(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
             directory.display()
         ))(error)),
     }
-}
-
-/// Whether the link is attached to anything.
-fn lives(pins: &Pins) -> bool {
-    let link = links::open(&pins.link()).ok().flatten();
-    link.is_some_and(|link| link.interface_index.is_some())
 }

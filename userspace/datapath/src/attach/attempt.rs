@@ -26,6 +26,8 @@ pub(super) struct Attempt<'a> {
     pub(super) pins: &'a Pins,
     /// The pins of other ABI versions. They are removed once the program is attached.
     pub(super) others: Vec<Pins>,
+    /// The maps of the new program, with their places.
+    pub(super) maps: Vec<(Map, PathBuf)>,
     /// Pins that are removed unless the attempt succeeds.
     pub(super) made: Vec<PathBuf>,
 }
@@ -51,12 +53,11 @@ impl Attempt<'_> {
     /// Pins the maps, unless they came from their pins, and the program beside its place.
     pub(super) fn begin(
         &mut self,
-        maps: &[(Map, PathBuf)],
         pin_program: impl FnOnce(&Path) -> Result<(), PinError>,
     ) -> Result<(), DatapathError> {
         let directory = self.pins.directory();
         fs::create_dir_all(directory).map_err(cannot_pin(directory))?;
-        for (map, pin) in maps {
+        for (map, pin) in &self.maps {
             if !pin.exists() {
                 map.pin(pin).map_err(cannot_pin(pin))?;
                 self.made.push(pin.clone());
@@ -114,13 +115,10 @@ impl Attempt<'_> {
 
     /// The kernel's refusal to attach.
     pub(super) fn refused(&self, source: impl Into<BoxedError>) -> DatapathError {
-        let AttachOptions {
-            interface, hook, ..
-        } = self.options;
+        let (interface, hook) = (self.options.interface.clone(), self.options.hook);
         let source = source.into();
-        let interface = interface.clone();
         match errno_of(&*source) {
-            Some(Errno::EBUSY | Errno::EEXIST) if *hook == Hook::Xdp => {
+            Some(Errno::EBUSY | Errno::EEXIST) if hook == Hook::Xdp => {
                 DatapathError::XdpBusy { interface }
             }
             Some(Errno::ENODEV) => DatapathError::NoInterface { interface },

@@ -1,10 +1,7 @@
 //! tc ingress and egress: TCX, and clsact where the kernel has no TCX (before 6.6).
 
-use std::path::PathBuf;
-
 use aya::{
     Ebpf,
-    maps::Map,
     programs::{
         SchedClassifier, TcAttachType,
         links::{FdLink, LinkOrder, LinkType},
@@ -17,26 +14,26 @@ use aya::{
 use neighsteer_common::abi;
 use nix::errno::Errno;
 
-use super::{Attempt, Earlier, Mode, Warning, place};
+use super::{Attempt, Earlier, Mode, Warning};
 use crate::{
     error::{DatapathError, cannot, errno_of},
-    filter,
     links::Pinned,
-    load, pins,
+    load,
+    netlink::filter,
+    pins,
 };
 
 impl Attempt<'_> {
     pub(super) fn tc(
         &mut self,
         ebpf: &mut Ebpf,
-        maps: &[(Map, PathBuf)],
         earlier: Earlier,
         leaving: Earlier,
     ) -> Result<(Mode, u32), DatapathError> {
         let program: &mut SchedClassifier = load::program(ebpf, abi::TC_INGRESS)?;
         load::verified(|| program.load())?;
         let program_id = program.info().map_err(load::refused)?.id();
-        self.begin(maps, |pin| program.pin(pin))?;
+        self.begin(|pin| program.pin(pin))?;
 
         // The program tells by the frame which way it goes.
         let (mode, former) = self.one_way(program, earlier, TcAttachType::Ingress)?;
@@ -76,7 +73,7 @@ impl Attempt<'_> {
         };
         // What another mechanism attached earlier would count a second time.
         if mode == Mode::Clsact {
-            pins::remove(&place(self.pins, way)).map_err(cannot("remove the former link"))?;
+            pins::remove(&self.pins.link(way)).map_err(cannot("remove the former link"))?;
         } else {
             self.take_off_filter(&earlier, way)?;
         }
@@ -89,12 +86,10 @@ impl Attempt<'_> {
         earlier: &Earlier,
         way: TcAttachType,
     ) -> Result<(), DatapathError> {
-        match earlier.has_filter {
-            true => {
-                filter::remove(&self.options.interface, way).map_err(|error| self.refused(error))
-            }
-            false => Ok(()),
+        if earlier.has_filter {
+            filter::remove(&self.options.interface, way).map_err(|error| self.refused(error))?;
         }
+        Ok(())
     }
 
     fn tcx_or_clsact(
@@ -111,16 +106,9 @@ impl Attempt<'_> {
             TcAttachType::Egress => LinkOrder::last(),
             _ => LinkOrder::first(),
         };
-        let attached = program.attach_with_options(
-            &self.options.interface,
-            way,
-            TcAttachOptions::TcxOrder(order),
-        );
-        match attached {
-            Ok(id) => {
-                self.keep_tcx(program, id, way)?;
-                Ok(Mode::Tcx)
-            }
+        let order = TcAttachOptions::TcxOrder(order);
+        match program.attach_with_options(&self.options.interface, way, order) {
+            Ok(id) => self.keep_tcx(program, id, way).map(|()| Mode::Tcx),
             Err(error) if errno_of(&error) == Some(Errno::EINVAL) => {
                 self.clsact(program, has_filter, way)
             }
@@ -136,7 +124,7 @@ impl Attempt<'_> {
     ) -> Result<(), DatapathError> {
         let link = program.take_link(id).map_err(|error| self.refused(error))?;
         let link = FdLink::try_from(link).map_err(|error| self.refused(error))?;
-        self.pin_link(link, place(self.pins, way))
+        self.pin_link(link, self.pins.link(way))
     }
 
     fn clsact(
@@ -155,15 +143,12 @@ impl Attempt<'_> {
             {
                 return Err(self.refused(error));
             }
-            program.attach_with_options(
-                interface,
-                way,
-                TcAttachOptions::Netlink(NlOptions {
-                    priority: filter::PRIORITY,
-                    handle: filter::HANDLE,
-                    classid: None,
-                }),
-            )
+            let options = NlOptions {
+                priority: filter::PRIORITY,
+                handle: filter::HANDLE,
+                classid: None,
+            };
+            program.attach_with_options(interface, way, TcAttachOptions::Netlink(options))
         };
         let id = attached.map_err(|error| self.refused(error))?;
         let link = program.take_link(id).map_err(|error| self.refused(error))?;

@@ -1,10 +1,7 @@
 //! XDP: in the driver, and in the network stack where the driver refuses.
 
-use std::path::PathBuf;
-
 use aya::{
     Ebpf,
-    maps::Map,
     programs::{
         ProgramError, TcAttachType, Xdp, XdpMode,
         links::{FdLink, LinkType},
@@ -24,14 +21,13 @@ impl Attempt<'_> {
     pub(super) fn xdp(
         &mut self,
         ebpf: &mut Ebpf,
-        maps: &[(Map, PathBuf)],
         mut earlier: Earlier,
         leaving: Earlier,
     ) -> Result<(Mode, u32), DatapathError> {
         let program: &mut Xdp = load::program(ebpf, abi::XDP_INGRESS)?;
         load::verified(|| program.load())?;
         let program_id = program.info().map_err(load::refused)?.id();
-        self.begin(maps, |pin| program.pin(pin))?;
+        self.begin(|pin| program.pin(pin))?;
 
         let former = match earlier.link.take() {
             Some(link) if link.link_type == Some(LinkType::Xdp) => {
@@ -48,7 +44,8 @@ impl Attempt<'_> {
         self.finish()?;
         self.take_off_filter(&earlier, TcAttachType::Ingress)?;
         self.take_off_filter(&leaving, TcAttachType::Egress)?;
-        pins::remove(&self.pins.egress_link()).map_err(cannot("remove the former link"))?;
+        let egress_link = self.pins.link(TcAttachType::Egress);
+        pins::remove(&egress_link).map_err(cannot("remove the former link"))?;
         self.await_end(former);
         self.await_end(leaving.link);
         self.check_rx_vlan_offload();
@@ -73,7 +70,7 @@ impl Attempt<'_> {
         let link = program.take_link(id).map_err(|error| self.refused(error))?;
         // A link without a file descriptor was made by netlink, and goes when it is dropped.
         let link = FdLink::try_from(link).map_err(|_| DatapathError::NoLinks)?;
-        self.pin_link(link, self.pins.link())
+        self.pin_link(link, self.pins.link(TcAttachType::Ingress))
     }
 
     fn check_rx_vlan_offload(&mut self) {

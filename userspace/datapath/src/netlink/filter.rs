@@ -1,13 +1,25 @@
-//! A BPF filter of an interface's clsact qdisc.
+//! Our filter on kernels without TCX, in an interface's clsact qdisc: known by priority, handle and name, so
+//! that a later process finds it without a pin.
 
 use std::io;
 
+use aya::programs::{
+    ProgramError, TcAttachType,
+    links::Link as _,
+    tc::{SchedClassifierLink, TcHandle},
+};
+use neighsteer_common::abi;
 use nix::sys::socket::SockProtocol;
 
 use super::{
     ask,
     message::{Request, attribute, read_text, read_u32},
 };
+
+/// Before those that tc numbers itself (49152 and down).
+pub(crate) const PRIORITY: u16 = 110;
+/// The letters "ns".
+pub(crate) const HANDLE: TcHandle = TcHandle::new(0, 0x6e73);
 
 /// `RTM_GETTFILTER`.
 const GET_FILTER: u16 = 46;
@@ -26,18 +38,12 @@ const BPF_NAME: u16 = 7;
 /// `TCA_BPF_ID`.
 const BPF_ID: u16 = 11;
 
-/// The program that a BPF filter on an interface's ingress or egress runs, by its ID; `None` where there is no
-/// such filter, or no clsact qdisc. `name` is the one that the filter's loader gave it.
-pub(crate) fn filter(
-    interface_index: u32,
-    is_egress: bool,
-    priority: u16,
-    handle: u32,
-    name: &str,
-) -> io::Result<Option<u32>> {
-    let parent = match is_egress {
-        true => CLSACT_EGRESS,
-        false => CLSACT_INGRESS,
+/// The ID of the program that our filter on an interface runs; `None` where there is no such filter, or no
+/// clsact qdisc.
+pub(crate) fn program_id(interface_index: u32, way: TcAttachType) -> io::Result<Option<u32>> {
+    let parent = match way {
+        TcAttachType::Egress => CLSACT_EGRESS,
+        _ => CLSACT_INGRESS,
     };
     let request = Request::new(GET_FILTER).dump().header(&[
         &[0; 4],
@@ -50,11 +56,23 @@ pub(crate) fn filter(
     let program = |body: &Vec<u8>| {
         let attributes = body.get(TRAFFIC_HEADER..)?;
         let options = attribute(attributes, OPTIONS)?;
-        let is_it = read_u32(body.get(8..)?)? == handle
-            && read_u32(body.get(16..)?)? >> 16 == u32::from(priority)
+        let is_it = read_u32(body.get(8..)?)? == u32::from(HANDLE)
+            && read_u32(body.get(16..)?)? >> 16 == u32::from(PRIORITY)
             && read_text(attribute(attributes, KIND)?) == "bpf"
-            && read_text(attribute(options, BPF_NAME)?) == name;
+            && read_text(attribute(options, BPF_NAME)?) == abi::TC_INGRESS;
         read_u32(attribute(options, BPF_ID)?).filter(|_| is_it)
     };
     Ok(bodies.iter().find_map(program))
+}
+
+/// Our filter on an interface, in the form that replaces or removes it.
+///
+/// Dropping it removes the filter.
+pub(crate) fn on(interface: &str, way: TcAttachType) -> io::Result<SchedClassifierLink> {
+    SchedClassifierLink::attached(interface, way, PRIORITY, HANDLE, None)
+}
+
+/// Removes our filter from an interface.
+pub(crate) fn remove(interface: &str, way: TcAttachType) -> Result<(), ProgramError> {
+    on(interface, way)?.detach()
 }

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
+use neighsteer_common::ids::Mac;
 use nix::sys::socket::SockProtocol;
 
 use super::{
     ask,
     message::{Request, attribute, read_text, read_u32},
 };
-use crate::{attach::Mode, ids::Mac};
+use crate::attach::Mode;
 
 /// `RTM_GETLINK`.
 const GET_LINK: u16 = 18;

@@ -13,15 +13,13 @@ use nix::{
 };
 
 mod ethtool;
-mod filter;
+pub(crate) mod filter;
 mod link;
 mod message;
 mod neighbour;
 mod watch;
 
 pub(crate) use ethtool::rx_vlan_offload;
-pub(crate) use filter::filter;
-use link::links;
 pub(crate) use link::xdp;
 pub use link::{Link, LinkTable};
 use message::Request;

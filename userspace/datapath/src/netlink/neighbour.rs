@@ -1,18 +1,14 @@
 //! The kernel's neighbour table.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-};
+use std::{collections::BTreeMap, io, net::IpAddr};
 
+use neighsteer_common::ids::Mac;
 use nix::{net::if_::if_nametoindex, sys::socket::SockProtocol};
 
 use super::{
     ask,
     message::{Request, attribute, read_u16, read_u32},
 };
-use crate::ids::Mac;
 
 /// `RTM_GETNEIGH`.
 const GET_NEIGHBOUR: u16 = 30;
@@ -45,8 +41,8 @@ pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
         let attributes = body.get(HEADER..)?;
         let address = attribute(attributes, DESTINATION)?;
         let address = match *address {
-            [a, b, c, d] => Ipv4Addr::new(a, b, c, d).into(),
-            _ => Ipv6Addr::from(<[u8; 16]>::try_from(address).ok()?).into(),
+            [a, b, c, d] => IpAddr::from([a, b, c, d]),
+            _ => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
         };
         let mac = attribute(attributes, LINK_ADDRESS)?.try_into().ok()?;
         (is_here && is_in_use).then_some((address, Mac(mac)))

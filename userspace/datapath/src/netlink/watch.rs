@@ -10,7 +10,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{LinkTable, links, open};
+use super::{LinkTable, link::links, open};
 
 /// `RTMGRP_LINK`.
 const LINK_GROUP: u32 = 1;
@@ -36,8 +36,7 @@ impl LinkWatch {
     /// # Errors
     /// Where the kernel gives no socket, or no list.
     pub fn start() -> io::Result<Self> {
-        let flags = SockFlag::SOCK_NONBLOCK;
-        let socket = open(SockProtocol::NetlinkRoute, flags)?;
+        let socket = open(SockProtocol::NetlinkRoute, SockFlag::SOCK_NONBLOCK)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, LINK_GROUP))?;
         // tokio waits for a pipe's bytes as for a socket's datagrams.
         let news = pipe::Receiver::from_owned_fd_unchecked(socket)?;
