@@ -8,7 +8,6 @@
 mod feed;
 mod files;
 mod kubernetes;
-mod text;
 
 use std::{error::Error, path::PathBuf};
 
@@ -17,6 +16,8 @@ pub use feed::{KindStatus, NodeFeed, SourceEnded, SourceStatus};
 use files::Files;
 use kubernetes::access::Access;
 pub use kubernetes::{NodeEvent, Patience, Reporter};
+use neighsteer_common::plain_file;
+use neighsteer_ovn::nodes;
 
 /// Where objects are taken from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,5 +99,16 @@ pub fn reporter(config: &SourceConfig) -> Result<Option<Reporter>, SourceError> 
     Ok(Some(Reporter::start(access)))
 }
 
-use neighsteer_common::plain_file;
-use neighsteer_ovn::nodes;
+/// An error with all its causes. Some repeat theirs, which is said once.
+fn with_causes(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        let next = error.to_string();
+        if !text.ends_with(&next) {
+            text = format!("{text}: {next}");
+        }
+        cause = error.source();
+    }
+    text
+}

@@ -15,8 +15,7 @@ use crate::{
         Inventory,
         manifest::{Kind, Manifest},
     },
-    plain_file,
-    text::with_causes,
+    plain_file, with_causes,
 };
 
 /// No file may be larger than this, in bytes.
@@ -111,26 +110,20 @@ impl Looker {
                 publisher.refused(*kind, format!("{path}: a {kind} is left out: {error}"));
             }
         }
-        let mut errors: Vec<String> = self
-            .files
-            .values()
-            .filter_map(|it| it.error.clone())
-            .collect();
+        let errors = self.files.values().filter_map(|it| it.error.clone());
+        let mut errors: Vec<String> = errors.collect();
         let is_complete = self.files.values().all(|it| it.manifest.is_some());
         if (is_complete || publisher.is_synced())
             && let Err(error) = publisher.replace_both(all)
         {
             errors.push(format!("{}: {error}", self.path.display()));
         }
-        let more = match errors.len() {
-            0 | 1 => String::new(),
-            several => format!(", and {} more", several - 1),
-        };
-        match errors.first() {
-            None => KINDS
-                .into_iter()
-                .for_each(|kind| publisher.current(kind, None)),
-            Some(error) => publisher.failed(&KINDS, format!("{error}{more}")),
+        match errors.as_slice() {
+            [] => KINDS.iter().for_each(|kind| publisher.current(*kind, None)),
+            [error] => publisher.failed(&KINDS, error.clone()),
+            [error, more @ ..] => {
+                publisher.failed(&KINDS, format!("{error}, and {} more", more.len()));
+            }
         }
     }
 }

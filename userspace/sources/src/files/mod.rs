@@ -32,20 +32,14 @@ pub(super) struct Files {
 impl Files {
     /// The path need not exist yet.
     pub(super) fn new(path: PathBuf) -> Result<Self, SourceError> {
-        match fs::metadata(&path) {
-            Ok(found) if !found.is_file() && !found.is_dir() => Err(SourceError {
-                what: format!(
-                    "{} is neither a file nor a directory of manifests",
-                    path.display()
-                ),
-                source: None,
-            }),
-            // Other errors are in the feed's status, and may pass.
-            Ok(_) | Err(_) => Ok(Self {
-                path,
-                look_again: LOOK_AGAIN,
-            }),
+        // Errors are in the feed's status, and may pass.
+        if fs::metadata(&path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+            let path = path.display();
+            let what = format!("{path} is neither a file nor a directory of manifests");
+            return Err(SourceError { what, source: None });
         }
+        let look_again = LOOK_AGAIN;
+        Ok(Self { path, look_again })
     }
 
     pub(super) fn follow(self) -> NodeFeed {

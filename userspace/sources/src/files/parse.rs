@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{nodes::manifest::Manifest, text::with_causes};
+use crate::{nodes::manifest::Manifest, with_causes};
 
 /// Reads documents: JSON if it starts as such, one value after the other; YAML otherwise.
 ///

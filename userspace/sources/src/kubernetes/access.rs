@@ -39,10 +39,8 @@ impl Access {
         context: Option<String>,
     ) -> Result<Self, SourceError> {
         if let (None, Some(context)) = (&kubeconfig, &context) {
-            return Err(SourceError {
-                what: format!("context {context:?} was given without a kubeconfig"),
-                source: None,
-            });
+            let what = format!("context {context:?} was given without a kubeconfig");
+            return Err(SourceError { what, source: None });
         }
         Ok(Self {
             kubeconfig,

@@ -2,7 +2,7 @@
 
 use std::{error::Error, time::Duration};
 
-use crate::{feed::NoNodes, text::with_causes};
+use crate::{feed::NoNodes, with_causes};
 
 /// Why a list or a watch has failed.
 #[derive(Debug, thiserror::Error)]
@@ -36,10 +36,8 @@ impl Failure {
     }
 
     pub(super) fn slow(what: &str, after: Duration) -> Self {
-        Self::Lost(format!(
-            "{what} has not ended within {} s",
-            after.as_secs_f32()
-        ))
+        let seconds = after.as_secs_f32();
+        Self::Lost(format!("{what} has not ended within {seconds} s"))
     }
 
     pub(super) fn unusable(why: impl std::fmt::Display) -> Self {

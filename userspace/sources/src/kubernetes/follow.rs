@@ -96,12 +96,9 @@ impl<'a, T: Object> Follower<'a, T> {
     /// Every server has nodes; not every one knows the other kind.
     const IS_OPTIONAL: bool = matches!(T::KIND, Kind::UplinkState);
 
-    pub(super) const fn new(
-        access: &'a Access,
-        patience: Patience,
-        publisher: &'a Publisher,
-    ) -> Self {
-        Self {
+    /// Never ends.
+    pub(super) async fn run(access: &'a Access, patience: Patience, publisher: &'a Publisher) {
+        let mut follower = Self {
             access,
             patience,
             publisher,
@@ -112,30 +109,29 @@ impl<'a, T: Object> Follower<'a, T> {
             failures: 0,
             outage: None,
             kind: PhantomData,
+        };
+        loop {
+            let since = Instant::now();
+            if let Err(failure) = follower.advance().await {
+                sleep(follower.recover(&failure, since)).await;
+            }
         }
     }
 
-    /// Never ends.
-    pub(super) async fn run(mut self) {
-        loop {
-            let since = Instant::now();
-            let Err(failure) = self.advance().await else {
-                continue;
-            };
-            if since.elapsed() >= self.patience.backoff.longest {
-                self.failures = 0;
-            }
-            if matches!(failure, Failure::Lost(_)) || failure.status() == Some(401) {
-                self.server = None;
-            }
-            // The server says 403 also of a kind that it does not know.
-            let is_absence = matches!(failure.status(), Some(403 | 404));
-            let wait = if Self::IS_OPTIONAL && self.version.is_none() && is_absence {
-                self.absent(&failure)
-            } else {
-                self.failed(&failure)
-            };
-            sleep(wait).await;
+    /// Takes the failure of an attempt that began at `since`; returns how long to wait.
+    fn recover(&mut self, failure: &Failure, since: Instant) -> Duration {
+        if since.elapsed() >= self.patience.backoff.longest {
+            self.failures = 0;
+        }
+        if matches!(failure, Failure::Lost(_)) || failure.status() == Some(401) {
+            self.server = None;
+        }
+        // The server says 403 also of a kind that it does not know.
+        let is_absence = matches!(failure.status(), Some(403 | 404));
+        if Self::IS_OPTIONAL && self.version.is_none() && is_absence {
+            self.absent(failure)
+        } else {
+            self.failed(failure)
         }
     }
 
@@ -161,13 +157,9 @@ impl<'a, T: Object> Follower<'a, T> {
     async fn list(&mut self, server: &Server) -> Result<(), Failure> {
         // The first list may come from the server's cache, which costs the server less. A later one must
         // not be older than the known objects.
-        let mut params = if self.was_listed {
-            ListParams::default().limit(self.patience.page)
-        } else {
-            ListParams {
-                resource_version: Some("0".to_owned()),
-                ..ListParams::default()
-            }
+        let mut params = match self.was_listed {
+            true => ListParams::default().limit(self.patience.page),
+            false => ListParams::default().at("0"),
         };
         let mut all = BTreeMap::new();
         let version = loop {

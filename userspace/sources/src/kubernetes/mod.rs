@@ -61,7 +61,7 @@ impl Default for Patience {
 /// Publishes the objects of a server. Never ends.
 pub(super) async fn follow(access: Access, patience: Patience, publisher: Publisher) {
     tokio::join!(
-        Follower::<Node>::new(&access, patience, &publisher).run(),
-        Follower::<UplinkState>::new(&access, patience, &publisher).run(),
+        Follower::<Node>::run(&access, patience, &publisher),
+        Follower::<UplinkState>::run(&access, patience, &publisher),
     );
 }

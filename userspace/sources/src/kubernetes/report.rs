@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::{Patience, access::Access, error::Failure, server::Server};
+use super::{Patience, access::Access, server::Server};
 
 /// How many events wait for the server. More are lost: the agent's log and `neighsteer incidents` have them.
 const WAITING: usize = 64;
@@ -51,10 +51,18 @@ impl Reporter {
 }
 
 async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
-    let mut server = None;
+    let mut server: Option<Server> = None;
     let mut is_told = false;
     while let Some(event) = events.recv().await {
-        match send(&access, &mut server, &event).await {
+        let send = async {
+            let server = match &mut server {
+                Some(server) => server,
+                none => none.insert(Server::connect(&access, Patience::default()).await?),
+            };
+            let object = object(&event, Timestamp::now());
+            server.create(EVENTS, &object).await
+        };
+        match send.await {
             Ok(()) => is_told = false,
             Err(error) => {
                 server = None;
@@ -64,20 +72,6 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
             }
         }
     }
-}
-
-async fn send(
-    access: &Access,
-    server: &mut Option<Server>,
-    event: &NodeEvent,
-) -> Result<(), Failure> {
-    let server = match server {
-        Some(server) => server,
-        None => server.insert(Server::connect(access, Patience::default()).await?),
-    };
-    server
-        .create(EVENTS, &object(event, Timestamp::now()))
-        .await
 }
 
 /// The event as an object (`Event`, v1).

@@ -59,12 +59,9 @@ impl Server {
         let made =
             made.map_err(|_| Failure::slow("the kubeconfig's credential plugin", patience.whole))?;
         let lost = |error: &dyn std::error::Error| Failure::lost("there is no client", error);
-        Ok(Self {
-            client: made
-                .map_err(|error| lost(&error))?
-                .map_err(|error| lost(&error))?,
-            patience,
-        })
+        let client = made.map_err(|error| lost(&error))?;
+        let client = client.map_err(|error| lost(&error))?;
+        Ok(Self { client, patience })
     }
 
     /// Creates an object.

@@ -2,7 +2,7 @@ use std::{fs, path::Path};
 
 use tempfile::TempDir;
 
-use super::super::{SourceConfig, SourceError, start};
+use super::super::{SourceConfig, start, with_causes};
 
 fn kubeconfig(directory: &Path, text: &str) -> SourceConfig {
     let path = directory.join("kubeconfig");
@@ -11,10 +11,6 @@ fn kubeconfig(directory: &Path, text: &str) -> SourceConfig {
         kubeconfig: Some(path),
         context: None,
     }
-}
-
-fn with_causes(error: &SourceError) -> String {
-    crate::text::with_causes(error)
 }
 
 #[test]
