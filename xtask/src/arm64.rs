@@ -28,11 +28,6 @@ const PACKAGES: [&str; 3] = [
     "libstd-rust-web-dev:arm64",
 ];
 
-const AGENT: [&str; 3] = ["--package=neighsteer", "--bin", "neighsteer"];
-const DATAPATH: [&str; 1] = ["--package=neighsteer-datapath"];
-/// Says verdicts.
-const CLASSIFIER: [&str; 3] = ["--package=neighsteer-common", "--example", "judge"];
-
 /// Arguments of `arm64`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -48,19 +43,12 @@ pub(crate) struct Args {
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     build_ebpf::ensure(workspace)?;
     let compiler = compiler()?;
-    let step = progress::step(format!(
-        "building the agent for arm64 with {}",
-        compiler.origin
-    ));
     let mut cargo = cargo(workspace, &compiler, "build");
-    cargo.args(AGENT).args(args.release.then_some("--release"));
-    exec::watched(&mut cargo, &step)?;
-    step.done();
+    cargo.args(["--package=neighsteer", "--bin", "neighsteer"]);
+    let text = format!("building the agent for arm64 with {}", compiler.origin);
+    exec::step(text, cargo.args(args.release.then_some("--release")))?;
     let profile = if args.release { "release" } else { "debug" };
-    let binary = folder(workspace)
-        .join(TARGET)
-        .join(profile)
-        .join("neighsteer");
+    let binary = folder(workspace).join(format!("{TARGET}/{profile}/neighsteer"));
     let shown = binary.strip_prefix(&workspace.root).unwrap_or(&binary);
     println!("{}", shown.display());
     Ok(ExitCode::SUCCESS)
@@ -72,25 +60,23 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// # Errors
 /// When something does not compile.
 pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
-    match compiler() {
-        Ok(compiler) => {
-            trees::ARM64.ensure(workspace)?;
-            let step = progress::step(format!(
-                "checking what is arm64's own with {}",
-                compiler.origin
-            ));
-            let mut check = cargo(workspace, &compiler, "check");
-            exec::watched(check.args(DATAPATH), &step)?;
-            let mut build = cargo(workspace, &compiler, "build");
-            exec::watched(build.args(CLASSIFIER), &step)?;
-            step.done();
-            Ok(())
-        }
+    let compiler = match compiler() {
+        Ok(compiler) => compiler,
         Err(missing) => {
             eprintln!("warning: no tests of arm64: {missing:#}");
-            Ok(())
+            return Ok(());
         }
-    }
+    };
+    trees::ARM64.ensure(workspace)?;
+    let origin = &compiler.origin;
+    let step = progress::step(format!("checking what is arm64's own with {origin}"));
+    let mut check = cargo(workspace, &compiler, "check");
+    exec::watched(check.arg("--package=neighsteer-datapath"), &step)?;
+    let mut build = cargo(workspace, &compiler, "build");
+    build.args(["--package=neighsteer-common", "--example", "judge"]);
+    exec::watched(&mut build, &step)?;
+    step.done();
+    Ok(())
 }
 
 /// The compiler that has arm64's standard library, the machine made ready for it.

@@ -22,6 +22,8 @@ pub(crate) struct Compiler {
     pub(crate) rustc: PathBuf,
     /// The major version of its LLVM.
     pub(crate) llvm: u32,
+    /// The source of `core` and its like.
+    pub(crate) library: PathBuf,
 }
 
 impl Compiler {
@@ -87,8 +89,9 @@ fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
         origin,
         llvm: llvm_major(&ask("-vV")?)?,
         rustc,
+        library,
     };
-    let fits = library.join("core").is_dir()
+    let fits = compiler.library.join("core").is_dir()
         && compiler.has("cargo")
         && LINKABLE_LLVM.contains(&compiler.llvm);
     fits.then_some(compiler)

@@ -6,9 +6,9 @@ use std::{
     process::{Command, ExitStatus, Stdio},
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 
-use crate::progress::Step;
+use crate::progress::{self, Step};
 
 /// How much of a failed program's output is shown.
 const TAIL_LINES: usize = 30;
@@ -35,13 +35,8 @@ pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
         .output()
         .with_context(|| format!("cannot run {}", shown(command)))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!(
-            "{} failed ({}): {}",
-            shown(command),
-            output.status,
-            said.trim()
-        );
+        let (status, said) = (output.status, String::from_utf8_lossy(&output.stderr));
+        bail!("{} failed ({status}): {}", shown(command), said.trim());
     }
     String::from_utf8(output.stdout)
         .with_context(|| format!("{} printed text that is not UTF-8", shown(command)))
@@ -55,7 +50,7 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
     let status = command
         .status()
         .with_context(|| format!("cannot run {}", shown(command)))?;
-    check(command, status, &[])
+    check(command, status, "")
 }
 
 /// Runs a program behind a progress step, which shows its latest line.
@@ -63,12 +58,20 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
 /// # Errors
 /// When it cannot be started or fails; the message holds the last lines that it printed.
 pub(crate) fn watched(command: &mut Command, step: &Step) -> anyhow::Result<()> {
-    let mut said = Vec::new();
+    let mut said = String::new();
     let status = each_line(command, |line| {
         step.detail(line);
-        said.push(line.to_owned());
+        said.extend([line, "\n"]);
     })?;
     check(command, status, &said)
+}
+
+/// [`watched`], for a step that is nothing but this program.
+pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Result<()> {
+    let step = progress::step(text);
+    watched(command, &step)?;
+    step.done();
+    Ok(())
 }
 
 /// Runs a program and hands over each line of its standard output and standard error, as they
@@ -91,16 +94,8 @@ pub(crate) fn each_line(
     // The command keeps its copies of the pipe's writing end: without them the pipe would never
     // end.
     command.stdout(Stdio::null()).stderr(Stdio::null());
-    let mut reader = BufReader::new(reader);
-    let mut bytes = Vec::new();
-    loop {
-        bytes.clear();
-        let read = reader
-            .read_until(b'\n', &mut bytes)
-            .with_context(|| format!("cannot read what {} prints", shown(command)))?;
-        if read == 0 {
-            break;
-        }
+    for bytes in BufReader::new(reader).split(b'\n') {
+        let bytes = bytes.with_context(|| format!("cannot read what {} prints", shown(command)))?;
         line(String::from_utf8_lossy(&bytes).trim_end());
     }
     child
@@ -108,13 +103,21 @@ pub(crate) fn each_line(
         .with_context(|| format!("cannot wait for {}", shown(command)))
 }
 
-fn check(command: &Command, status: ExitStatus, said: &[String]) -> anyhow::Result<()> {
-    if status.success() {
-        return Ok(());
-    }
-    let last = said.iter().skip(said.len().saturating_sub(TAIL_LINES));
-    let last: String = last.map(|line| format!("\n  {line}")).collect();
-    bail!("{} failed ({status}){last}", shown(command))
+fn check(command: &Command, status: ExitStatus, said: &str) -> anyhow::Result<()> {
+    let last = tail(said, TAIL_LINES);
+    ensure!(
+        status.success(),
+        "{} failed ({status}){last}",
+        shown(command)
+    );
+    Ok(())
+}
+
+/// The last lines of a text, each on a new line and indented.
+pub(crate) fn tail(text: &str, most: usize) -> String {
+    let last = text.lines().skip(text.lines().count().saturating_sub(most));
+    last.map(|line| format!("\n  {}", line.trim_end()))
+        .collect()
 }
 
 /// The command as it would be typed, but for whole scripts.
@@ -123,11 +126,8 @@ pub(crate) fn shown(command: &Command) -> String {
     for argument in command.get_args() {
         let argument = argument.to_string_lossy();
         text.push(' ');
-        text.push_str(if argument.contains('\n') {
-            "…"
-        } else {
-            &argument
-        });
+        let is_script = argument.contains('\n');
+        text.push_str(if is_script { "…" } else { &argument });
     }
     text
 }

@@ -5,13 +5,21 @@ use std::{
     io::ErrorKind,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use anyhow::Context as _;
 
+use crate::exec;
+
 /// Reads a text.
 pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
     fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
+}
+
+/// Reads a file that is no text.
+pub(crate) fn read_bytes(file: &Path) -> anyhow::Result<Vec<u8>> {
+    fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
 /// Writes a file, and makes the folder that it is in.
@@ -38,6 +46,17 @@ pub(crate) fn make_folder(folder: &Path) -> anyhow::Result<()> {
 pub(crate) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     let copied = fs::copy(from, to).map(drop);
     copied.with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
+}
+
+/// Copies a folder as it is, with its links, owners and times.
+pub(crate) fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
+    exec::stdout(Command::new("cp").arg("-a").args([from, to])).map(drop)
+}
+
+/// Copies a program or library by `strip`, without what only debuggers read, and makes the folder that it goes to.
+pub(crate) fn copy_stripped(strip: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
+    to.parent().map_or(Ok(()), make_folder)?;
+    exec::stdout(Command::new(strip).arg("-o").args([to, from])).map(drop)
 }
 
 /// Moves a file or a folder, and makes the folder that it goes to.

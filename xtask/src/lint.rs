@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use clap::ValueEnum as _;
 
 use crate::{build_ebpf, chart, exec, setup, setup::tools, workspace::Workspace};
 
@@ -42,26 +43,14 @@ enum Check {
     Docs,
 }
 
-const ALL: [Check; 8] = [
-    Check::Fmt,
-    Check::Paths,
-    Check::Objects,
-    Check::Chart,
-    Check::Deny,
-    Check::Ebpf,
-    Check::Clippy,
-    Check::Docs,
-];
-
 /// Runs the verb: every check, even after one has failed.
 ///
 /// # Errors
 /// When a check cannot be made; faults found are in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    let asked: &[Check] = if args.check.is_empty() {
-        &ALL
-    } else {
-        &args.check
+    let asked = match args.check.as_slice() {
+        [] => Check::value_variants(),
+        asked => asked,
     };
     // These compile into folders of their own: cargo keeps no other check waiting for them.
     let (apart, others) = asked
@@ -88,7 +77,17 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
     for check in checks {
         let name = format!("{check:?}").to_lowercase();
         eprintln!("… {name}");
-        if let Err(error) = run_check(workspace, check) {
+        let result = match check {
+            Check::Fmt => fmt(workspace),
+            Check::Paths => paths(workspace),
+            Check::Objects => objects(workspace),
+            Check::Chart => chart::check(workspace),
+            Check::Deny => deny(workspace),
+            Check::Ebpf => ebpf(workspace),
+            Check::Clippy => clippy(workspace),
+            Check::Docs => docs(workspace),
+        };
+        if let Err(error) = result {
             eprintln!("{name}: {error:#}");
             failed.push(name);
         }
@@ -96,28 +95,13 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
     failed
 }
 
-fn run_check(workspace: &Workspace, check: Check) -> anyhow::Result<()> {
-    match check {
-        Check::Fmt => fmt(workspace),
-        Check::Paths => paths(workspace),
-        Check::Objects => objects(workspace),
-        Check::Chart => chart::check(workspace),
-        Check::Deny => deny(workspace),
-        Check::Ebpf => ebpf(workspace),
-        Check::Clippy => clippy(workspace),
-        Check::Docs => docs(workspace),
-    }
-}
-
 fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
     component("cargo-fmt", "rustfmt")?;
     exec::inherit(workspace.cargo().args(["fmt", "--all", "--check"]))?;
-    for manifest in [workspace.ebpf_manifest(), workspace.fuzz_manifest()] {
+    for folder in ["ebpf", "fuzz"] {
         let mut apart = workspace.cargo();
-        apart
-            .args(["fmt", "--check", "--manifest-path"])
-            .arg(manifest);
-        exec::inherit(&mut apart)?;
+        apart.args(["fmt", "--check", "--manifest-path"]);
+        exec::inherit(apart.arg(workspace.manifest(folder)))?;
     }
     Ok(())
 }
@@ -132,7 +116,8 @@ fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
             .args(["--", "--deny=warnings"]);
         if selection == logging {
             // Nothing is run: any object will do in the place of the one that logs.
-            userspace.env("NEIGHSTEER_BPF_OBJECT", build_ebpf::shipped(workspace));
+            let shipped = build_ebpf::object(workspace, build_ebpf::SHIPPED);
+            userspace.env("NEIGHSTEER_BPF_OBJECT", shipped);
         }
         exec::inherit(&mut userspace)?;
     }
@@ -215,12 +200,7 @@ fn deny(workspace: &Workspace) -> anyhow::Result<()> {
             "advisories are NOT checked: the database of RustSec cannot be fetched from here"
         ),
     }
-    let manifests = [
-        workspace.root.join("Cargo.toml"),
-        workspace.ebpf_manifest(),
-        workspace.fuzz_manifest(),
-    ];
-    for manifest in manifests {
+    for manifest in ["", "ebpf", "fuzz"].map(|folder| workspace.manifest(folder)) {
         let mut deny = deny();
         deny.arg("--manifest-path").arg(manifest).arg("check");
         exec::inherit(deny.args(&checks))?;

@@ -18,7 +18,7 @@ mod test;
 mod vm;
 mod workspace;
 
-use std::process::ExitCode;
+use std::{ffi::OsString, process::ExitCode};
 
 use clap::{Parser, Subcommand};
 
@@ -43,13 +43,24 @@ enum Verb {
     /// Build the agent for nodes and DPUs of arm64
     Arm64(arm64::Args),
     /// Bring up, look into and take down a lab: up, down, status, shell
-    Lab(lab::LabArgs),
+    #[command(disable_help_flag = true)]
+    Lab {
+        /// up, down, status or shell, and their options; --help lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
+        arguments: Vec<OsString>,
+    },
     /// Show what steering and mirroring change, on real OVN
-    Demo(lab::DemoArgs),
+    #[command(disable_help_flag = true)]
+    Demo {
+        /// For example --udns 500 or --output json; --help lists them all
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Run every test, tier by tier, and sum up
     Test(test::Args),
     /// Run the tests of the kernel in virtual machines with other kernels
-    Vm(vm::Args),
+    #[command(subcommand)]
+    Vm(vm::Verb),
     /// Check formatting, lints, docs, dependencies and paths
     Lint(lint::Args),
     /// Measure, and print one report
@@ -63,13 +74,10 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
-    match run(Cli::parse().verb) {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    run(Cli::parse().verb).unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::FAILURE
+    })
 }
 
 fn run(verb: Verb) -> anyhow::Result<ExitCode> {
@@ -79,8 +87,10 @@ fn run(verb: Verb) -> anyhow::Result<ExitCode> {
         Verb::Fresh(args) => setup::fresh::run(&workspace, &args),
         Verb::BuildEbpf(args) => build_ebpf::run(&workspace, &args),
         Verb::Arm64(args) => arm64::run(&workspace, &args),
-        Verb::Lab(args) => lab::lab(&workspace, &args),
-        Verb::Demo(args) => lab::demo(&workspace, &args),
+        Verb::Lab { arguments } => lab::run(&workspace, &arguments),
+        Verb::Demo { arguments } => {
+            lab::run(&workspace, &[vec!["demo".into()], arguments].concat())
+        }
         Verb::Test(args) => test::run(&workspace, &args),
         Verb::Vm(args) => vm::run(&workspace, &args),
         Verb::Lint(args) => lint::run(&workspace, &args),

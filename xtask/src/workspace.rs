@@ -33,6 +33,11 @@ pub(crate) struct Metadata {
 /// A package of the workspace, or one that it depends on.
 #[derive(Deserialize)]
 pub(crate) struct Package {
+    pub(crate) name: String,
+    pub(crate) version: String,
+    pub(crate) license: Option<String>,
+    /// `None` for one of this clone.
+    pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
     targets: Vec<Target>,
 }
@@ -74,14 +79,9 @@ impl Workspace {
         })
     }
 
-    /// The manifest of the eBPF crate, which is a workspace of its own.
-    pub(crate) fn ebpf_manifest(&self) -> PathBuf {
-        self.root.join("ebpf/Cargo.toml")
-    }
-
-    /// The manifest of the fuzz targets, which are a workspace of their own.
-    pub(crate) fn fuzz_manifest(&self) -> PathBuf {
-        self.root.join("fuzz/Cargo.toml")
+    /// The manifest in a folder of the clone: `ebpf` and `fuzz` are workspaces of their own.
+    pub(crate) fn manifest(&self, folder: &str) -> PathBuf {
+        self.root.join(folder).join("Cargo.toml")
     }
 
     /// `cargo` of the toolchain that runs this xtask, in the clone's top folder.

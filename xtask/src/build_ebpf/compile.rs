@@ -47,10 +47,8 @@ pub(super) fn build(
     binaries: &[&str],
     feature: Option<&str>,
 ) -> anyhow::Result<Build> {
-    let step = progress::step(format!(
-        "building the eBPF objects with {}",
-        toolchain.compiler.origin
-    ));
+    let origin = &toolchain.compiler.origin;
+    let step = progress::step(format!("building the eBPF objects with {origin}"));
     let mut program = toolchain.compiler.cargo();
     program.arg("build");
     let mut cargo = cargo(workspace, toolchain, program)?;
@@ -90,16 +88,20 @@ pub(crate) fn cargo(
     let linker = names.join("bpf-linker");
     files::write_program(&linker, LINK)?;
     let mut flags = FLAGS.map(OsString::from).to_vec();
-    flags.push(joined(&["-Clinker=".as_ref(), linker.as_os_str()]));
+    flags.push(OsString::from_iter([
+        "-Clinker=".as_ref(),
+        linker.as_os_str(),
+    ]));
     for (name, folder) in sources_by_name(workspace, toolchain)? {
-        let remap = "--remap-path-prefix=".as_ref();
-        flags.push(joined(&[remap, folder.as_os_str(), "=".as_ref(), &name]));
+        let remap = OsStr::new("--remap-path-prefix=");
+        let parts = [remap, folder.as_os_str(), "=".as_ref(), &name];
+        flags.push(OsString::from_iter(parts));
         link(&folder, &names.join(name))?;
     }
     cargo
         .args(["--release", "--locked", "-Zbuild-std=core"])
         .args(["--target", TARGET, "--manifest-path"])
-        .arg(workspace.ebpf_manifest())
+        .arg(workspace.manifest("ebpf"))
         // Its own: the compiler is another one.
         .env("CARGO_TARGET_DIR", folder(workspace))
         .env("BPF_LINKER", &toolchain.linker)
@@ -112,19 +114,13 @@ fn sources_by_name(
     workspace: &Workspace,
     toolchain: &Toolchain,
 ) -> anyhow::Result<BTreeMap<OsString, PathBuf>> {
-    let sysroot = exec::stdout(Command::new(&toolchain.compiler.rustc).arg("--print=sysroot"))?;
-    let library = Path::new(sysroot.trim()).join("lib/rustlib/src/rust/library");
-    let metadata = workspace::metadata(&workspace.ebpf_manifest(), &["--locked"])?;
+    let metadata = workspace::metadata(&workspace.manifest("ebpf"), &["--locked"])?;
     let crates = metadata.packages.iter();
     let crates = crates.filter_map(|package| Some(package.manifest_path.parent()?.to_owned()));
     Ok(crates
-        .chain([library])
+        .chain([toolchain.compiler.library.clone()])
         .filter_map(|folder| Some((folder.file_name()?.to_owned(), folder)))
         .collect())
-}
-
-fn joined(parts: &[&OsStr]) -> OsString {
-    parts.iter().copied().collect()
 }
 
 fn link(to: &Path, name: &Path) -> anyhow::Result<()> {
@@ -141,8 +137,7 @@ fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
     let stripped = built.with_extension("stripped");
     let mut objcopy = Command::new(toolchain.llvm.join("bin/llvm-objcopy"));
     exec::stdout(objcopy.arg("--strip-debug").arg(built).arg(&stripped))?;
-    let object =
-        fs::read(&stripped).with_context(|| format!("cannot read {}", stripped.display()))?;
+    let object = files::read_bytes(&stripped)?;
     ensure!(!object.is_empty(), "{} is empty", stripped.display());
     Ok(object)
 }
@@ -157,10 +152,9 @@ pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
     let linker = tools::BPF_LINKER;
     // aya's bindings are those of the architecture that compiles.
     let machine = env::consts::ARCH;
+    let (rustc, llvm) = (rustc.trim(), llvm.trim());
     Ok(format!(
-        "{}, LLVM {}, bpf-linker {linker}, on {machine}",
-        rustc.trim(),
-        llvm.trim()
+        "{rustc}, LLVM {llvm}, bpf-linker {linker}, on {machine}"
     ))
 }
 

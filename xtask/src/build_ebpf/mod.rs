@@ -10,7 +10,7 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 pub(crate) use self::compile::cargo;
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The binary that the agent embeds.
-const SHIPPED: &str = "neighsteer";
+pub(crate) const SHIPPED: &str = "neighsteer";
 /// All that are committed; the second serves tests and benches.
 const COMMITTED: [&str; 2] = [SHIPPED, "neighsteer-bench"];
 /// The feature of the object that speaks through aya-log.
@@ -73,11 +73,8 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
 /// # Errors
 /// When the sums of the sources cannot be made.
 pub(crate) fn changed(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
-    stamp::changed(
-        &workspace.root,
-        &stamp(workspace),
-        &compile::FLAGS.join(" "),
-    )
+    let flags = compile::FLAGS.join(" ");
+    stamp::changed(&workspace.root, &stamp(workspace), &flags)
 }
 
 /// Builds the object that logs; returns its path.
@@ -129,10 +126,8 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
     let build = compile::build(workspace, &toolchain, &COMMITTED, None)?;
     for (name, bytes) in COMMITTED.iter().zip(&build.objects) {
         let path = object(workspace, name);
-        let committed =
-            fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         ensure!(
-            committed == *bytes,
+            files::read_bytes(&path)? == *bytes,
             "{} is not what the sources give: run `cargo xtask build-ebpf` and commit it",
             path.display()
         );
@@ -156,13 +151,8 @@ pub(crate) fn stamped_toolchain(workspace: &Workspace) -> anyhow::Result<Toolcha
     Ok(toolchain)
 }
 
-/// The object that the agent embeds.
-pub(crate) fn shipped(workspace: &Workspace) -> PathBuf {
-    object(workspace, SHIPPED)
-}
-
 /// Where a committed object lies.
-fn object(workspace: &Workspace, name: &str) -> PathBuf {
+pub(crate) fn object(workspace: &Workspace, name: &str) -> PathBuf {
     workspace.root.join(format!("ebpf/objects/{name}.bpf.o"))
 }
 

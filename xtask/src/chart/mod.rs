@@ -1,6 +1,9 @@
 //! `chart`: the Helm chart, as the manifests of `deploy/manifests` show it.
 
-use std::{path::PathBuf, process::Command, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::{Command, ExitCode},
+};
 
 use anyhow::ensure;
 
@@ -27,11 +30,10 @@ pub(crate) struct Args {
 /// # Errors
 /// When the chart has a fault, or with `--check` when a manifest differs.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    let manifests = workspace.root.join("deploy/manifests");
-    if args.check {
-        return check(workspace).map(|()| ExitCode::SUCCESS);
+    match args.check {
+        true => check(workspace)?,
+        false => render(workspace, &workspace.root.join("deploy/manifests"))?,
     }
-    render(workspace, &manifests)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -55,7 +57,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn render(workspace: &Workspace, to: &std::path::Path) -> anyhow::Result<()> {
+fn render(workspace: &Workspace, to: &Path) -> anyhow::Result<()> {
     let mut render = Command::new(python(workspace)?);
     render
         .args(["-c", RENDER])
@@ -68,11 +70,7 @@ fn render(workspace: &Workspace, to: &std::path::Path) -> anyhow::Result<()> {
 fn python(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let (folder, _lock) = tools::folder(workspace, &HELM.replace("==", "-"))?;
     let python = folder.join("bin/python");
-    let has_helm = |python: &PathBuf| {
-        let import = exec::stdout(Command::new(python).args(["-c", "import helm_python"]));
-        import.is_ok()
-    };
-    if has_helm(&python) {
+    if exec::stdout(Command::new(&python).args(["-c", "import helm_python"])).is_ok() {
         return Ok(python);
     }
     if exec::stdout(Command::new("python3").args(["-c", "import ensurepip"])).is_err() {
@@ -80,10 +78,8 @@ fn python(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     }
     let step = progress::step("fetching Helm");
     files::remove(&folder)?;
-    exec::watched(
-        Command::new("python3").args(["-m", "venv"]).arg(&folder),
-        &step,
-    )?;
+    let mut venv = Command::new("python3");
+    exec::watched(venv.args(["-m", "venv"]).arg(&folder), &step)?;
     let mut install = Command::new(&python);
     install.args(["-m", "pip", "install", "--disable-pip-version-check", HELM]);
     exec::watched(&mut install, &step)?;

@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 use anyhow::Context as _;
 
-use super::{Agent, strip};
+use super::Agent;
 use crate::{exec, files, workspace::Workspace};
 
 /// The scripts that dpkg runs.
@@ -18,48 +18,34 @@ pub(super) fn write(
     root: &Path,
     bill: &str,
 ) -> anyhow::Result<()> {
-    let deploy = workspace.root.join("deploy");
-    strip(
-        &agent.binary,
-        &root.join("usr/bin/neighsteer"),
-        agent.architecture,
-    )?;
-    let unit = files::read(&deploy.join("neighsteer.service"))?;
+    let deployed = |name: &str| files::read(&workspace.root.join("deploy").join(name));
+    let write = |name: &str, text: &str| files::write(&root.join(name), text);
+    let program = root.join("usr/bin/neighsteer");
+    files::copy_stripped(agent.strip, &agent.binary, &program)?;
+    let unit = deployed("neighsteer.service")?;
     // What stands in front says how to install it by hand.
     let (_, unit) = unit
         .split_once("\n[Unit]")
         .context("a unit without [Unit]")?;
     let unit = format!("[Unit]{}", unit.replace("/usr/local/bin/", "/usr/bin/"));
-    files::write(
-        &root.join("usr/lib/systemd/system/neighsteer.service"),
-        unit,
-    )?;
-    let settings = files::read(&deploy.join("config.toml"))?;
-    files::write(&root.join("etc/neighsteer/config.toml"), settings)?;
-    let drop_in = files::read(&deploy.join("openvswitch-user.conf"))?;
-    files::write(
-        &root.join("usr/share/neighsteer/openvswitch-user.conf"),
-        drop_in,
-    )?;
+    write("usr/lib/systemd/system/neighsteer.service", &unit)?;
+    write("etc/neighsteer/config.toml", &deployed("config.toml")?)?;
+    let drop_in = deployed("openvswitch-user.conf")?;
+    write("usr/share/neighsteer/openvswitch-user.conf", &drop_in)?;
     manual(own, root)?;
 
-    let documents = root.join("usr/share/doc/neighsteer");
-    files::write(&documents.join("sbom.cdx.json"), bill)?;
+    write("usr/share/doc/neighsteer/sbom.cdx.json", bill)?;
     let licence = files::read(&workspace.root.join("LICENSE"))?;
-    files::write(&documents.join("copyright"), licence)?;
+    write("usr/share/doc/neighsteer/copyright", &licence)?;
 
-    let control = files::read(&deploy.join("debian/control"))?;
-    let control = control
+    let control = deployed("debian/control")?
         .replace("@VERSION@", env!("CARGO_PKG_VERSION"))
         .replace("@ARCHITECTURE@", agent.architecture)
         .replace("@LIBC@", &libc(&agent.binary)?);
-    files::write(&root.join("DEBIAN/control"), control)?;
-    files::write(
-        &root.join("DEBIAN/conffiles"),
-        "/etc/neighsteer/config.toml\n",
-    )?;
+    write("DEBIAN/control", &control)?;
+    write("DEBIAN/conffiles", "/etc/neighsteer/config.toml\n")?;
     for script in SCRIPTS {
-        let text = files::read(&deploy.join("debian").join(script))?;
+        let text = deployed(&format!("debian/{script}"))?;
         files::write_program(&root.join("DEBIAN").join(script), &text)?;
     }
     Ok(())

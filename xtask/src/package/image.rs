@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command};
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use super::{Agent, strip};
+use super::Agent;
 use crate::{exec, files};
 
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
@@ -36,7 +36,7 @@ pub(super) fn write(
             (true, _) => root.join("lib"),
             (false, _) => root.join("usr/lib"),
         };
-        strip(&from, &place.join(&library), agent.architecture)?;
+        files::copy_stripped(agent.strip, &from, &place.join(&library))?;
     }
     files::write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
     files::write(&root.join("usr/share/doc/neighsteer/sbom.cdx.json"), bill)?;
@@ -72,10 +72,8 @@ pub(super) fn write(
     }
     let index = json!({ "schemaVersion": 2, "manifests": [manifest] });
     files::write(&layout.join("index.json"), index.to_string())?;
-    files::write(
-        &layout.join("oci-layout"),
-        r#"{"imageLayoutVersion":"1.0.0"}"#,
-    )?;
+    let version = r#"{"imageLayoutVersion":"1.0.0"}"#;
+    files::write(&layout.join("oci-layout"), version)?;
     pack(&layout, to)?;
     let size = fs::metadata(to)?.len();
     ensure!(
@@ -116,13 +114,8 @@ fn starts(root: &Path) -> anyhow::Result<()> {
 /// The same bytes for the same files.
 fn pack(folder: &Path, to: &Path) -> anyhow::Result<()> {
     let mut tar = Command::new("tar");
-    tar.args([
-        "--sort=name",
-        "--mtime=@0",
-        "--owner=0",
-        "--group=0",
-        "--numeric-owner",
-    ]);
+    tar.args(["--sort=name", "--mtime=@0"]);
+    tar.args(["--owner=0", "--group=0", "--numeric-owner"]);
     tar.arg("-cf").arg(to).arg("-C").arg(folder).arg(".");
     exec::stdout(&mut tar).map(drop)
 }

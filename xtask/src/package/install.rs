@@ -26,20 +26,17 @@ pub(super) fn run(
     files::remove(&folder)?;
     files::make_folder(&folder)?;
     let machine = folder.join("machine");
-    exec::stdout(Command::new("cp").arg("-a").args([&debian, &machine]))?;
+    files::copy_folder(&debian, &machine)?;
     let packages = machine.join("packages");
     files::make_folder(&packages)?;
     files::copy(deb, &packages.join("new.deb"))?;
     files::copy(rpm, &packages.join("new.rpm"))?;
     files::copy(image, &packages.join("new.oci.tar"))?;
 
+    let older = packages.join("former.deb");
     match former {
-        Some(former) => files::copy(former, &packages.join("former.deb"))?,
-        None => repack(
-            content,
-            &folder.join("former"),
-            &packages.join("former.deb"),
-        )?,
+        Some(former) => files::copy(former, &older)?,
+        None => repack(content, &folder.join("former"), &older)?,
     }
     let mut installed = Command::new(lab);
     exec::inherit(installed.arg("installed").arg(&machine))
@@ -47,7 +44,7 @@ pub(super) fn run(
 
 /// Packs the same files under an older version: it matters too how dpkg and the agents replace each other.
 fn repack(content: &Path, folder: &Path, to: &Path) -> anyhow::Result<()> {
-    exec::stdout(Command::new("cp").arg("-a").args([content, folder]))?;
+    files::copy_folder(content, folder)?;
     let control = folder.join("DEBIAN/control");
     let version = format!("Version: {}", env!("CARGO_PKG_VERSION"));
     let older = files::read(&control)?.replace(&version, &format!("{version}~former"));

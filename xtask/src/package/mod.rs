@@ -7,7 +7,7 @@ mod rpm;
 mod sbom;
 
 use std::{
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Command, ExitCode},
 };
 
@@ -39,6 +39,8 @@ struct Agent {
     binary: PathBuf,
     /// Where the shared libraries are that it was linked with.
     libraries: PathBuf,
+    /// The `strip` that knows its programs.
+    strip: &'static str,
 }
 
 /// Runs the verb.
@@ -46,9 +48,7 @@ struct Agent {
 /// # Errors
 /// When something cannot be built or written, or when the agent does not start in its own image.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    let step = progress::step("building the agent");
-    let own = build(workspace, &args.profile, args.install.is_some(), &step)?;
-    step.done();
+    let own = build(workspace, &args.profile, args.install.is_some())?;
     let agent = match args.arm64 {
         true => Agent {
             architecture: "arm64",
@@ -56,11 +56,13 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
                 .target
                 .join("arm64/aarch64-unknown-linux-gnu/release/neighsteer"),
             libraries: "/usr/aarch64-linux-gnu/lib".into(),
+            strip: "aarch64-linux-gnu-strip",
         },
         false => Agent {
             architecture: "amd64",
             binary: own.clone(),
             libraries: "/lib/x86_64-linux-gnu".into(),
+            strip: "strip",
         },
     };
     let folder = workspace.target.join("package");
@@ -84,32 +86,21 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let image = folder.join(format!("{name}.oci.tar"));
     image::write(&agent, &root, &folder.join("image"), &image, &bill)?;
     step.done();
-    for file in [&package, &rpm, &image] {
+    let made = [&*package, &rpm, &image];
+    for file in made {
         let size = std::fs::metadata(file).context("it is gone already")?.len();
         println!("{} ({:.1} MB)", file.display(), size as f64 / 1e6);
     }
     if let Some(release) = args.install {
         let lab = own.with_file_name("neighsteer-lab");
         let former = args.former.as_deref();
-        install::run(
-            workspace,
-            release,
-            &root,
-            [&package, &rpm, &image],
-            former,
-            &lab,
-        )?;
+        install::run(workspace, release, &root, made, former, &lab)?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Builds the agent for this machine, which also writes its manual.
-fn build(
-    workspace: &Workspace,
-    profile: &str,
-    with_lab: bool,
-    step: &progress::Step,
-) -> anyhow::Result<PathBuf> {
+fn build(workspace: &Workspace, profile: &str, with_lab: bool) -> anyhow::Result<PathBuf> {
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--profile", profile]);
     cargo.args(match profile {
@@ -123,17 +114,7 @@ fn build(
         ],
         _ => &["--package=neighsteer"],
     });
-    exec::watched(&mut cargo, step)?;
+    exec::step("building the agent", &mut cargo)?;
     let folder = if profile == "dev" { "debug" } else { profile };
     Ok(workspace.target.join(folder).join("neighsteer"))
-}
-
-/// Copies a program or library without what only debuggers read.
-fn strip(from: &Path, to: &Path, architecture: &str) -> anyhow::Result<()> {
-    let program = match architecture {
-        "arm64" => "aarch64-linux-gnu-strip",
-        _ => "strip",
-    };
-    to.parent().map_or(Ok(()), files::make_folder)?;
-    exec::stdout(Command::new(program).arg("-o").arg(to).arg(from)).map(drop)
 }

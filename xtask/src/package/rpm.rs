@@ -24,24 +24,20 @@ pub(super) fn write(
     files::remove(&folder)?;
     let deploy = workspace.root.join("deploy");
     let removal = files::read(&deploy.join("debian/prerm"))?;
+    let removal = removal.replace("deb-systemd-invoke", "systemctl");
+    let version = env!("CARGO_PKG_VERSION");
     let spec = files::read(&deploy.join("rpm/neighsteer.spec"))?
-        .replace("@VERSION@", env!("CARGO_PKG_VERSION"))
+        .replace("@VERSION@", version)
         .replace("@LIBC@", &contents::libc(&agent.binary)?)
         .replace("@ROOT@", &content.display().to_string())
-        .replace(
-            "@PRERM@",
-            &removal.replace("deb-systemd-invoke", "systemctl"),
-        );
+        .replace("@PRERM@", &removal);
     let written = folder.join("neighsteer.spec");
     files::write(&written, spec)?;
     let architecture = match agent.architecture {
         "arm64" => "aarch64",
         _ => "x86_64",
     };
-    let name = format!(
-        "neighsteer-{}-1.{architecture}.rpm",
-        env!("CARGO_PKG_VERSION")
-    );
+    let name = format!("neighsteer-{version}-1.{architecture}.rpm");
     let compression = if small { "w9.xzdio" } else { "w1.gzdio" };
     let mut build = Command::new(programs.join("rpmbuild"));
     build.args(["-bb", "--quiet", "--target", architecture]);

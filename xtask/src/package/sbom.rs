@@ -2,25 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
 use serde_json::json;
 
-use crate::{exec, workspace::Workspace};
-
-/// What `cargo metadata` says.
-#[derive(Deserialize)]
-struct Metadata {
-    packages: Vec<Package>,
-}
-
-/// A package of it.
-#[derive(Deserialize)]
-struct Package {
-    name: String,
-    version: String,
-    license: Option<String>,
-    source: Option<String>,
-}
+use crate::{
+    exec,
+    workspace::{self, Package, Workspace},
+};
 
 /// Lists every crate that is linked into the agent.
 pub(super) fn write(workspace: &Workspace) -> anyhow::Result<String> {
@@ -34,14 +21,9 @@ pub(super) fn write(workspace: &Workspace) -> anyhow::Result<String> {
             Some((words.next()?, words.next()?.trim_start_matches('v')))
         })
         .collect();
-    let metadata =
-        exec::stdout(
-            workspace
-                .cargo()
-                .args(["metadata", "--locked", "--format-version=1"]),
-        )?;
-    let Metadata { packages } = serde_json::from_str(&metadata)?;
-    let components = packages
+    let metadata = workspace::metadata(&workspace.manifest(""), &["--locked"])?;
+    let components = metadata
+        .packages
         .iter()
         .filter(|it| it.source.is_some() && linked.contains(&(&*it.name, &*it.version)));
     let components: Vec<_> = components

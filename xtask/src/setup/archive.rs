@@ -57,21 +57,15 @@ impl Suite {
     }
 
     fn read(workspace: &Workspace, archive: &str, name: &str) -> anyhow::Result<Self> {
-        let architecture = exec::stdout(Command::new("dpkg").arg("--print-architecture"))?
-            .trim()
-            .to_owned();
+        let architecture = exec::stdout(Command::new("dpkg").arg("--print-architecture"))?;
+        let architecture = architecture.trim().to_owned();
         let folder = workspace.target.join("apt").join(name);
         for below in ["lists/partial", "cache/archives/partial"] {
             files::make_folder(&folder.join(below))?;
         }
-        files::write(
-            &folder.join("sources.list"),
-            format!("deb [signed-by={KEYS}] {archive} {name} main\n"),
-        )?;
-        files::write(
-            &folder.join("apt.conf"),
-            configuration(&folder.display().to_string(), &architecture),
-        )?;
+        files::write(&folder.join("sources.list"), source(archive, name))?;
+        let configuration = configuration(&folder.display().to_string(), &architecture);
+        files::write(&folder.join("apt.conf"), configuration)?;
         let suite = Self {
             folder,
             architecture,
@@ -205,12 +199,16 @@ fn first_dependency(said: &str) -> Option<&str> {
 /// Where this machine has no apt.
 pub(super) fn sources(release: &str) -> anyhow::Result<String> {
     let known = known()?;
-    let lines = |security, suffix| {
-        let line =
-            move |archive| format!("deb [signed-by={KEYS}] {archive} {release}{suffix} main\n");
-        archives(&known, security).into_iter().map(line)
+    let lines = |security, suite: String| {
+        let archives = archives(&known, security).into_iter();
+        archives.map(|it| source(&it, &suite)).collect::<String>()
     };
-    Ok(lines(false, "").chain(lines(true, "-security")).collect())
+    Ok(lines(false, release.to_owned()) + &lines(true, format!("{release}-security")))
+}
+
+/// A line of `sources.list`.
+fn source(archive: &str, suite: &str) -> String {
+    format!("deb [signed-by={KEYS}] {archive} {suite} main\n")
 }
 
 /// What apt would fetch to update the lists of this machine, which may have none yet.

@@ -9,7 +9,8 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
+use clap::ValueEnum as _;
 
 use super::{archive::Suite, kept::Kept, trees};
 use crate::{exec, files, progress::Step, workspace::Workspace};
@@ -44,7 +45,7 @@ const DROPPED: [&str; 6] = [
 /// The first release with TCX.
 const TCX: (u32, u32) = (6, 6);
 
-/// A kernel that the tests run on.
+/// A kernel that the tests run on, in the order in which they run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kernel {
     /// Debian 12's: no TCX, programs are attached to clsact
@@ -56,9 +57,6 @@ pub(crate) enum Kernel {
 }
 
 impl Kernel {
-    /// In the order in which they run.
-    pub(crate) const ALL: [Self; 2] = [Self::V6_1, Self::V6_12];
-
     /// Whether this machine's own kernel attaches programs as this one does, by TCX: what tests of the programs
     /// alone say of the one they say of the other.
     pub(crate) fn is_like_ours(self) -> bool {
@@ -87,22 +85,10 @@ impl fmt::Display for Kernel {
 
 /// An unpacked kernel.
 pub(crate) struct Unpacked {
-    /// `lib/modules` is in it.
+    /// `lib/modules`, the `image` to boot and a static `busybox` are in it.
     pub(crate) folder: PathBuf,
     /// As `uname -r` says it.
     pub(crate) release: String,
-}
-
-impl Unpacked {
-    /// The image to boot.
-    pub(crate) fn image(&self) -> PathBuf {
-        self.folder.join("image")
-    }
-
-    /// The static busybox beside it.
-    pub(crate) fn busybox(&self) -> PathBuf {
-        self.folder.join("busybox")
-    }
 }
 
 /// Fetches and unpacks a kernel where it is missing; says nothing when it is there.
@@ -124,8 +110,8 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
 
 /// What is missing, where one is.
 pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
-    let mut all = Kernel::ALL.into_iter();
-    let are_there = all.all(|kernel| kept(workspace, kernel).is_there());
+    let mut all = Kernel::value_variants().iter();
+    let are_there = all.all(|&kernel| kept(workspace, kernel).is_there());
     (!are_there).then_some("kernels for virtual machines")
 }
 
@@ -163,7 +149,7 @@ fn make(workspace: &Workspace, kernel: Kernel, complete: &Path, step: &Step) -> 
 
 /// Moves the image, and unpacks it if xz packed it: that would take an emulated machine half of its start.
 fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let image = fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
+    let image = files::read_bytes(from)?;
     let Some(payload) = payload(&image).filter(|it| it.starts_with(b"\xfd7zXZ")) else {
         return files::rename(from, to);
     };
@@ -203,12 +189,8 @@ fn keep_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()> {
         files::rename(&from.join(list), &to.join(list))?;
     }
     // In one call for all: a kernel has thousands.
-    exec::stdout(
-        Command::new("find")
-            .arg(&to)
-            .args(["-name", "*.ko.xz", "-exec"])
-            .arg(tree.join("busybox"))
-            .args(["unxz", "{}", "+"]),
-    )?;
+    let mut find = Command::new("find");
+    find.arg(&to).args(["-name", "*.ko.xz", "-exec"]);
+    exec::stdout(find.arg(tree.join("busybox")).args(["unxz", "{}", "+"]))?;
     exec::stdout(Command::new("depmod").arg("-b").arg(tree).arg(release)).map(drop)
 }

@@ -13,6 +13,7 @@ mod wrappers;
 use std::process::ExitCode;
 
 use anyhow::ensure;
+use clap::ValueEnum as _;
 
 use crate::workspace::Workspace;
 
@@ -46,7 +47,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         for tree in trees::ALL {
             tree.ensure(workspace)?;
         }
-        for kernel in kernels::Kernel::ALL {
+        for &kernel in kernels::Kernel::value_variants() {
             kernels::ensure(workspace, kernel)?;
         }
     }

@@ -33,8 +33,10 @@ pub(crate) fn toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
         Some(found) => found,
         None => install()?,
     };
+    let feature = format!("llvm-{}", compiler.llvm);
+    let against = Some((&*feature, &*llvm));
     Ok(Toolchain {
-        linker: tools::bpf_linker(workspace, compiler.llvm, &llvm)?,
+        linker: tools::install(workspace, "bpf-linker", tools::BPF_LINKER, against)?,
         compiler,
         llvm,
     })

@@ -16,19 +16,6 @@ pub(crate) const BPF_LINKER: &str = "0.13.0";
 const CARGO_DENY: &str = "0.22.2";
 const CARGO_DENY_SERIES: &str = "cargo-deny 0.22.";
 
-/// bpf-linker, built against an LLVM of this major version.
-///
-/// # Errors
-/// When it cannot be built.
-pub(super) fn bpf_linker(
-    workspace: &Workspace,
-    major: u32,
-    llvm: &Path,
-) -> anyhow::Result<PathBuf> {
-    let feature = format!("llvm-{major}");
-    install(workspace, "bpf-linker", BPF_LINKER, Some((&feature, llvm)))
-}
-
 /// cargo-deny: the machine's, or one that is built.
 ///
 /// # Errors
@@ -61,7 +48,8 @@ pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathB
     }
 }
 
-fn install(
+/// Builds a tool where it is missing. `llvm` is the feature and the folder of the LLVM to build it against.
+pub(super) fn install(
     workspace: &Workspace,
     name: &str,
     version: &str,

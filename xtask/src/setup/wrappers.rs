@@ -60,12 +60,9 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     );
     // Most programs of some packages are never started.
     for below in FOLDERS {
-        for name in names(&tree.join(below)) {
-            let program = tree.join(below).join(name);
-            if !started.contains(&program) {
-                fs::remove_file(&program)
-                    .with_context(|| format!("cannot remove {}", program.display()))?;
-            }
+        for program in files::list(&tree.join(below)).filter(|it| !started.contains(it)) {
+            fs::remove_file(&program)
+                .with_context(|| format!("cannot remove {}", program.display()))?;
         }
     }
     Ok(())
@@ -135,16 +132,13 @@ fn settings(program: &str) -> (&'static str, &'static str) {
 
 /// Where a path in the tree leads to: links are meant for a system that has the tree as its root.
 fn resolve(tree: &Path, path: &str) -> String {
-    match fs::read_link(tree.join(path)) {
-        Ok(to) => {
-            let folder = Path::new(path).parent().unwrap_or(Path::new(""));
-            let to = match to.strip_prefix("/") {
-                Ok(from_root) => from_root.to_owned(),
-                Err(_) => folder.join(to),
-            };
-            to.display().to_string()
-        }
-        Err(_) => path.to_owned(),
+    let Ok(to) = fs::read_link(tree.join(path)) else {
+        return path.to_owned();
+    };
+    let folder = Path::new(path).parent().unwrap_or(Path::new(""));
+    match to.strip_prefix("/") {
+        Ok(from_root) => from_root.display().to_string(),
+        Err(_) => folder.join(&to).display().to_string(),
     }
 }
 

@@ -12,11 +12,15 @@ use std::{
 };
 
 use anyhow::ensure;
+use clap::ValueEnum as _;
 
-pub(crate) use self::outcome::{Counts, Reader};
-use self::tiers::{Run, Tier};
+use self::tiers::Run;
+pub(crate) use self::{
+    outcome::{Counts, Reader},
+    tiers::Tier,
+};
 use crate::{
-    arm64, build_ebpf, exec, progress,
+    arm64, build_ebpf, exec,
     setup::{
         fresh::{self, Release},
         kernels::Kernel,
@@ -75,18 +79,17 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     build_ebpf::ensure(workspace)?;
     // Every target in one build: binaries built apart would get other features of the dependencies,
     // and so most of these twice.
-    let step = progress::step("building every binary and test");
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--workspace", "--all-targets", "--locked"]);
-    exec::watched(&mut cargo, &step)?;
-    step.done();
+    exec::step("building every binary and test", &mut cargo)?;
     let filter = args.filter.as_deref();
-    let mut tiers = Tier::ALL.to_vec();
+    let mut tiers = Tier::value_variants().to_vec();
     tiers.retain(|tier| args.tier.is_empty() || args.tier.contains(tier));
     let machines = tiers.contains(&Tier::Vm);
     // The tier `kernel` has run on this machine's kernel.
     let runs = |kernel: Kernel, test: &str| test.starts_with("vm_") || !kernel.is_like_ours();
-    let machines = machines.then(|| Machines::prepare(workspace, &Kernel::ALL, &[], filter, runs));
+    let kernels = Kernel::value_variants();
+    let machines = machines.then(|| Machines::prepare(workspace, kernels, &[], filter, runs));
     let machines = machines.transpose()?;
     let mut rows = Vec::new();
     let mut runs = tiers::plan(&workspace.targets, &tiers);
@@ -156,15 +159,13 @@ fn run_tier(
             println!("{shown}");
         }
     })?;
-    if !status.success() && reader.counts().failed == 0 {
+    if !status.success() && reader.counts.failed == 0 {
         // A test program that died took its own summary with it.
-        reader.count_failure();
-        println!(
-            "{} ended with {status} and no test failure of its own",
-            exec::shown(&cargo)
-        );
+        reader.counts.failed += 1;
+        let cargo = exec::shown(&cargo);
+        println!("{cargo} ended with {status} and no test failure of its own");
     }
-    Ok(reader.counts())
+    Ok(reader.counts)
 }
 
 /// Prints the table and the sum.
@@ -176,8 +177,7 @@ fn sum_up(rows: &[Row]) -> ExitCode {
     );
     for Row { tier, counts, took } in rows {
         println!(
-            "{:<8} {:>7} {:>7} {:>8} {:>9.1}",
-            tier.to_string(),
+            "{tier:<8} {:>7} {:>7} {:>8} {:>9.1}",
             counts.passed,
             counts.failed,
             counts.skipped,
@@ -194,10 +194,7 @@ pub(crate) fn verdict(sum: Counts) -> ExitCode {
     if skipped_in_ci {
         println!("\nunder CI=true a skipped test is a failure");
     }
-    println!(
-        "\n{} passed, {} failed, {} skipped",
-        sum.passed, sum.failed, sum.skipped
-    );
+    println!("\n{sum}");
     if sum.failed > 0 || skipped_in_ci {
         ExitCode::FAILURE
     } else {

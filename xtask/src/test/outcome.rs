@@ -1,6 +1,6 @@
 //! Reads what the test harness prints: counts, and what is worth showing.
 
-use std::ops::AddAssign;
+use std::{fmt, ops::AddAssign};
 
 /// What a test prints, on a line of its own, when the machine cannot run it.
 const SKIPPED: &str = "SKIPPED: ";
@@ -24,10 +24,18 @@ impl AddAssign for Counts {
     }
 }
 
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (passed, failed, skipped) = (self.passed, self.failed, self.skipped);
+        write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
+    }
+}
+
 /// Follows a `cargo test … -- --show-output` line by line.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    summed: Counts,
+    /// The sum so far.
+    pub(crate) counts: Counts,
     /// Tests of the program under way that passed by skipping themselves.
     skipped: usize,
     /// The test whose output is being read, if it has already been counted as skipped.
@@ -66,16 +74,6 @@ impl Reader {
         (skipped || line.starts_with(TABLE)).then_some(line)
     }
 
-    /// The sum so far.
-    pub(crate) fn counts(&self) -> Counts {
-        self.summed
-    }
-
-    /// Counts a program that died, and took its own summary with it.
-    pub(crate) fn count_failure(&mut self) {
-        self.summed.failed += 1;
-    }
-
     /// `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s`.
     fn take_result(&mut self, result: &str) {
         let number = |of: &str| {
@@ -86,7 +84,7 @@ impl Reader {
                 .unwrap_or(0)
         };
         let skipped = std::mem::take(&mut self.skipped);
-        self.summed += Counts {
+        self.counts += Counts {
             passed: number("passed").saturating_sub(skipped),
             failed: number("failed"),
             skipped: skipped + number("ignored"),
@@ -136,7 +134,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
             .lines()
             .filter_map(|line| reader.read(line))
             .collect();
-        (shown, reader.counts())
+        (shown, reader.counts)
     }
 
     #[test]

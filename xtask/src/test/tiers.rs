@@ -34,17 +34,8 @@ const WAITING: [&str; 3] = [
 ];
 
 impl Tier {
-    pub(super) const ALL: [Self; 6] = [
-        Self::Unit,
-        Self::Doc,
-        Self::Pure,
-        Self::Kernel,
-        Self::Lab,
-        Self::Vm,
-    ];
-
     /// The tier of an integration test's file.
-    fn of(test: &str) -> Self {
+    pub(crate) fn of(test: &str) -> Self {
         if test.starts_with("kernel_") {
             Self::Kernel
         } else if test.starts_with("vm_") {
@@ -59,14 +50,7 @@ impl Tier {
 
 impl fmt::Display for Tier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Unit => "unit",
-            Self::Doc => "doc",
-            Self::Pure => "pure",
-            Self::Kernel => "kernel",
-            Self::Lab => "lab",
-            Self::Vm => "vm",
-        })
+        f.pad(&format!("{self:?}").to_lowercase())
     }
 }
 
@@ -169,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_tier_without_a_test_file_is_left_out() {
-        let tiers: Vec<_> = plan(&[], &Tier::ALL)
+        let tiers: Vec<_> = plan(&[], <Tier as clap::ValueEnum>::value_variants())
             .into_iter()
             .map(|run| run.tier)
             .collect();

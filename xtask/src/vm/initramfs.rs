@@ -38,13 +38,10 @@ pub(super) fn write(
     for below in FOLDERS {
         files::make_folder(&folder.join(below))?;
     }
-    files::copy(&kernel.busybox(), &folder.join("bin/busybox"))?;
+    let busybox = kernel.folder.join("busybox");
+    files::copy(&busybox, &folder.join("bin/busybox"))?;
     for (name, copied) in copies {
-        let mut copy = Command::new("cp");
-        copy.arg("-a")
-            .arg(copied)
-            .arg(folder.join("copies").join(name));
-        exec::stdout(&mut copy)?;
+        files::copy_folder(copied, &folder.join("copies").join(name))?;
     }
     let mut order = String::new();
     for module in modules(kernel)? {
@@ -56,7 +53,7 @@ pub(super) fn write(
     files::write(&folder.join("settings"), settings)?;
     files::write(&folder.join("guest.sh"), GUEST)?;
     files::write_program(&folder.join("init"), INIT)?;
-    pack(archive, folder, &kernel.busybox())?;
+    pack(archive, folder, &busybox)?;
     files::remove(folder)
 }
 
@@ -64,12 +61,9 @@ pub(super) fn write(
 fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
     let mut files = Vec::new();
     for module in MODULES {
-        let said = exec::stdout(
-            Command::new("modprobe")
-                .arg("-d")
-                .arg(&kernel.folder)
-                .args(["-S", &kernel.release, "--show-depends", module]),
-        )?;
+        let mut modprobe = Command::new("modprobe");
+        modprobe.arg("-d").arg(&kernel.folder);
+        let said = exec::stdout(modprobe.args(["-S", &kernel.release, "--show-depends", module]))?;
         for file in needed(&said) {
             if !files.iter().any(|known| known == file) {
                 files.push(file.to_owned());

@@ -59,11 +59,14 @@ impl Machine {
         let name = format!("{kernel}-{test}");
         let unpacked = kernels::ensure(workspace, kernel)?;
         let path = |path: &Path| path.display().to_string();
-        let (programs, share) = (
-            workspace.target.join("trees/bookworm"),
-            folder.join("share"),
-        );
-        let (threads, nice) = share_of(test);
+        let programs = workspace.target.join("trees/bookworm");
+        let share = folder.join("share");
+        // How many tests run at a time, and how far the machine lets labs go first. An agent judges delays by the
+        // clock, so other work would make it find incidents that are the machine's own.
+        let (threads, nice) = match test {
+            "vm_agent" => ("1", "0"),
+            _ => (PROCESSORS, "10"),
+        };
         let settings = [
             ("KERNEL", kernel.to_string()),
             ("TREE", path(&unpacked.folder)),
@@ -88,7 +91,7 @@ impl Machine {
         )?;
         Ok(Self {
             name,
-            qemu: qemu(&unpacked.image(), &archive, &log, nice),
+            qemu: qemu(&unpacked.folder.join("image"), &archive, &log, nice),
             log,
         })
     }
@@ -107,31 +110,18 @@ impl Machine {
         })?;
         if !results.done || !status.success() {
             // What the machine took with it has no line of its own.
-            results.reader.count_failure();
+            results.reader.counts.failed += 1;
+            let log = fs::read(&self.log).unwrap_or_default();
             println!(
                 "{name}: the machine ended with {status} before its tests did; the end of {}:{}",
                 self.log.display(),
-                tail(&self.log)
+                exec::tail(&String::from_utf8_lossy(&log), TAIL_LINES)
             );
         }
-        let counts = results.reader.counts();
-        println!(
-            "{name}: {} passed, {} failed, {} skipped in {:.0} s",
-            counts.passed,
-            counts.failed,
-            counts.skipped,
-            started.elapsed().as_secs_f64()
-        );
+        let counts = results.reader.counts;
+        let seconds = started.elapsed().as_secs_f64();
+        println!("{name}: {counts} in {seconds:.0} s");
         Ok(counts)
-    }
-}
-
-/// How many tests run at a time, and how far the machine lets labs go first (`nice`). An agent judges delays by the
-/// clock, so other work would make it find incidents that are the machine's own.
-fn share_of(test: &str) -> (&'static str, &'static str) {
-    match test {
-        "vm_agent" => ("1", "0"),
-        _ => (PROCESSORS, "10"),
     }
 }
 
@@ -163,16 +153,6 @@ fn quoted(value: &str) -> String {
     format!("'{}'", value.replace('\'', r"'\''"))
 }
 
-/// The last lines of a log.
-fn tail(log: &Path) -> String {
-    let bytes = fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let lines = text.lines().count();
-    let last = text.lines().skip(lines.saturating_sub(TAIL_LINES));
-    last.map(|line| format!("\n  {}", line.trim_end()))
-        .collect()
-}
-
 /// What comes out of the machine's second serial port: what the tests say, between marks.
 #[derive(Default)]
 struct Results {
@@ -184,11 +164,11 @@ impl Results {
     /// Takes a line; gives back what of it to show.
     fn read(&mut self, line: &str) -> Option<String> {
         if let Some(status) = line.strip_prefix("[end] ") {
-            if status == "0" || self.reader.counts().failed > 0 {
+            if status == "0" || self.reader.counts.failed > 0 {
                 return None;
             }
             // A program that died took its own summary with it.
-            self.reader.count_failure();
+            self.reader.counts.failed += 1;
             return Some(format!(
                 "the tests ended with status {status} and no failure of their own"
             ));
@@ -223,7 +203,7 @@ mod tests {
     fn tests_count_and_the_machine_is_done_when_it_says_so() {
         let results = read(&[FAILED, "[end] 101"]);
         assert!(!results.done);
-        let counts = results.reader.counts();
+        let counts = results.reader.counts;
         assert_eq!((counts.passed, counts.failed), (1, 1));
         assert!(read(&[PASSED, "[end] 0", "[done]"]).done);
     }
@@ -232,7 +212,7 @@ mod tests {
     fn a_program_that_dies_is_a_failure() {
         for status in ["134", "137", "127"] {
             let results = read(&[&format!("[end] {status}")]);
-            assert_eq!(results.reader.counts().failed, 1, "{status}");
+            assert_eq!(results.reader.counts.failed, 1, "{status}");
         }
     }
 }

@@ -18,6 +18,7 @@ use std::{
 };
 
 use anyhow::ensure;
+use clap::ValueEnum as _;
 
 use self::machine::{MEMORY, Machine};
 use crate::{
@@ -27,15 +28,8 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Arguments of `vm`.
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
 #[derive(clap::Subcommand)]
-enum Verb {
+pub(crate) enum Verb {
     /// Run the tests of the kernel on other kernels, side by side where there is room
     Run {
         /// Run only these kernels
@@ -54,16 +48,16 @@ enum Verb {
 ///
 /// # Errors
 /// When the set-up or a build fails, or QEMU cannot be run; failed tests are in the exit code.
-pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode> {
     let Verb::Run {
         kernel,
         test,
         filter,
-    } = &args.verb;
+    } = verb;
     trees::LAB.ensure(workspace)?;
     build_ebpf::ensure(workspace)?;
     let kernels = match kernel.is_empty() {
-        true => &Kernel::ALL,
+        true => Kernel::value_variants(),
         false => kernel.as_slice(),
     };
     let machines = Machines::prepare(workspace, kernels, test, filter.as_deref(), |_, _| true)?;

@@ -10,11 +10,10 @@ use serde::Deserialize;
 
 use crate::{
     exec, files, progress,
+    test::Tier,
     workspace::{Target, Workspace},
 };
 
-/// The tests whose files start with these run in the machines; those of the latter nowhere else.
-const PREFIXES: [&str; 2] = ["kernel_", "vm_"];
 /// The binary that tests start.
 const AGENT: &str = "neighsteer";
 
@@ -54,13 +53,14 @@ pub(super) fn lay_out(
     let said = exec::stdout(&mut cargo)?;
 
     // Tests look for the agent relative to their own executable.
-    strip(&workspace.target.join("debug").join(AGENT), share, AGENT)?;
+    let agent = workspace.target.join("debug").join(AGENT);
+    files::copy_stripped("strip", &agent, &share.join(AGENT))?;
     let mut names = Vec::new();
     for line in said.lines() {
         let built = serde_json::from_str::<Built>(line).ok();
         let built = built.filter(|built| is_ours(&built.target));
         if let Some((program, name)) = built.and_then(|it| Some((it.executable?, it.target.name))) {
-            strip(&program, &share.join("deps"), &name)?;
+            files::copy_stripped("strip", &program, &share.join("deps").join(&name))?;
             names.push(name);
         }
     }
@@ -77,15 +77,7 @@ pub(super) fn has_test(share: &Path, name: &str, filter: &str) -> bool {
     listed.map_or(true, |names| !names.trim().is_empty())
 }
 
+/// These tiers run in the machines; the latter nowhere else.
 fn is_ours(target: &Target) -> bool {
-    let mut prefixes = PREFIXES.iter();
-    target.is("test") && prefixes.any(|prefix| target.name.starts_with(prefix))
-}
-
-/// Copies a program without what only debuggers read.
-fn strip(from: &Path, folder: &Path, name: &str) -> anyhow::Result<()> {
-    files::make_folder(folder)?;
-    let mut strip = Command::new("strip");
-    strip.arg("-o").arg(folder.join(name));
-    exec::stdout(strip.arg(from)).map(drop)
+    target.is("test") && matches!(Tier::of(&target.name), Tier::Kernel | Tier::Vm)
 }

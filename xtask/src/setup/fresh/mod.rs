@@ -18,7 +18,7 @@ use super::{
     archive::{self, Suite},
     kept::Kept,
 };
-use crate::{exec, files, progress, workspace::Workspace};
+use crate::{exec, files, workspace::Workspace};
 
 /// To be raised when a machine made by an older xtask would not do.
 const RECIPE: u32 = 1;
@@ -100,7 +100,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     } else {
         files::remove(&clone)?;
     }
-    exec::stdout(Command::new("cp").arg("-a").args([&plain, &machine]))?;
+    files::copy_folder(&plain, &machine)?;
     // The network needs two files of this machine: its name servers and its trusted certificates.
     for file in ["etc/resolv.conf", "etc/ssl/certs/ca-certificates.crt"] {
         files::copy(&Path::new("/").join(file), &machine.join(file))?;
@@ -119,6 +119,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let home = PathBuf::from(env::var_os("HOME").context("HOME is not set")?);
     let cargo = env::var_os("CARGO_HOME").map_or_else(|| home.join(".cargo"), PathBuf::from);
     let rustup = env::var_os("RUSTUP_HOME").map_or_else(|| home.join(".rustup"), PathBuf::from);
+    let path = format!("{}/bin:/usr/sbin:/usr/bin", cargo.display());
     let on_machine = || {
         let mut command = Command::new("unshare");
         command
@@ -131,16 +132,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             .env("HOME", &home)
             .env("CARGO_HOME", &cargo)
             .env("RUSTUP_HOME", &rustup)
-            .env(
-                "PATH",
-                format!("{}/bin:/usr/sbin:/usr/bin", cargo.display()),
-            );
+            .env("PATH", &path);
         command
     };
     if args.with_newer {
-        let step = progress::step("installing newer versions than ours");
-        exec::watched(on_machine().args(["sh", "-c", NEWER]), &step)?;
-        step.done();
+        let text = "installing newer versions than ours";
+        exec::step(text, on_machine().args(["sh", "-c", NEWER]))?;
     }
     let mut command = on_machine();
     match args.command.as_slice() {
