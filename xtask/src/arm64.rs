@@ -37,9 +37,6 @@ pub(crate) struct Args {
 }
 
 /// Runs the verb.
-///
-/// # Errors
-/// When something is missing or the build fails.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     build_ebpf::ensure(workspace)?;
     let compiler = compiler()?;
@@ -56,9 +53,6 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
 /// Checks what deals with the kernel, where architectures differ, and builds the classifier for the test that runs
 /// it there: all of the agent takes four minutes of a processor. If something is missing for that, a message says so, and the test skips itself.
-///
-/// # Errors
-/// When something does not compile.
 pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
     let compiler = match compiler() {
         Ok(compiler) => compiler,

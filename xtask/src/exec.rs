@@ -43,9 +43,6 @@ pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
 }
 
 /// Runs a program that talks to the terminal itself.
-///
-/// # Errors
-/// When it cannot be started or fails.
 pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
     let status = command
         .status()

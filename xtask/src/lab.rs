@@ -49,9 +49,6 @@ fn names_newer(argument: &OsString) -> bool {
 }
 
 /// Builds the agent and a binary of the tests crate.
-///
-/// # Errors
-/// When the set-up or a build fails.
 pub(crate) fn build(workspace: &Workspace, profile: &str, binary: &str) -> anyhow::Result<()> {
     trees::LAB.ensure(workspace)?;
     build_ebpf::ensure(workspace)?;

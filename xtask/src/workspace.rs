@@ -63,9 +63,6 @@ impl Target {
 
 impl Workspace {
     /// Asks cargo about the workspace that holds this crate.
-    ///
-    /// # Errors
-    /// When cargo cannot read the workspace.
     pub(crate) fn discover() -> anyhow::Result<Self> {
         let xtask = env::var_os("CARGO_MANIFEST_DIR")
             .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
@@ -101,9 +98,6 @@ impl Workspace {
 }
 
 /// `cargo metadata` of a manifest.
-///
-/// # Errors
-/// When cargo fails or prints something else than JSON.
 pub(crate) fn metadata(manifest: &Path, arguments: &[&str]) -> anyhow::Result<Metadata> {
     let mut command = Command::new(cargo());
     command

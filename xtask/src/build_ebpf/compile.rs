@@ -38,9 +38,6 @@ pub(super) struct Build {
 }
 
 /// Builds binaries of the eBPF crate.
-///
-/// # Errors
-/// When the build fails.
 pub(super) fn build(
     workspace: &Workspace,
     toolchain: &Toolchain,
@@ -76,9 +73,6 @@ pub(super) fn build(
 }
 
 /// Completes a cargo command (`build`, `clippy`) for the eBPF crate, `core` included.
-///
-/// # Errors
-/// When the crate's dependencies cannot be listed.
 pub(crate) fn cargo(
     workspace: &Workspace,
     toolchain: &Toolchain,
@@ -143,9 +137,6 @@ fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// What the objects' bytes depend on beside the sources.
-///
-/// # Errors
-/// When a compiler does not say its version.
 pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
     let rustc = exec::stdout(Command::new(&toolchain.compiler.rustc).arg("--version"))?;
     let llvm = exec::stdout(Command::new(toolchain.llvm.join("bin/llvm-config")).arg("--version"))?;

@@ -58,9 +58,6 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 
 /// Builds the committed objects anew where their sources have changed since: what is run, tested and
 /// measured is what the sources say. Needs no compiler of eBPF where they have not.
-///
-/// # Errors
-/// When a build is due and fails.
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
     match changed(workspace)?.is_empty() {
         true => Ok(()),
@@ -69,9 +66,6 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Why the committed objects are not what the sources say: one line for each file that has changed.
-///
-/// # Errors
-/// When the sums of the sources cannot be made.
 pub(crate) fn changed(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
     let flags = compile::FLAGS.join(" ");
     stamp::changed(&workspace.root, &stamp(workspace), &flags)

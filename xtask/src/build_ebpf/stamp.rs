@@ -16,9 +16,6 @@ const COMPILERS: &str = "compilers: ";
 const FLAGS: &str = "flags: ";
 
 /// The versions of the compiler and the linker, as a stamp says.
-///
-/// # Errors
-/// When it cannot be read.
 pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
     let text = files::read(stamp)?;
     let mut lines = text.lines();
@@ -27,9 +24,6 @@ pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
 }
 
 /// Writes the stamp of objects that have just been built; files below `root` are named from there.
-///
-/// # Errors
-/// When a file cannot be read, or the stamp not written.
 pub(super) fn write(
     root: &Path,
     stamp: &Path,
@@ -46,9 +40,6 @@ pub(super) fn write(
 }
 
 /// Why the objects are not what the sources say: a line for each difference from their stamp.
-///
-/// # Errors
-/// When the sums cannot be made.
 pub(super) fn changed(root: &Path, stamp: &Path, flags: &str) -> anyhow::Result<Vec<String>> {
     let mut changed = Vec::new();
     let mut check = Command::new("sha256sum");

@@ -77,9 +77,6 @@ impl Suite {
     }
 
     /// Fetches packages with what they need, and unpacks them.
-    ///
-    /// # Errors
-    /// When the archive does not have one, or apt or dpkg fails.
     pub(super) fn unpack(&self, packages: &[&str], to: &Path, step: &Step) -> anyhow::Result<()> {
         let archives = self.fetch(packages, &SUPERFLUOUS, step)?;
         files::make_folder(to)?;
@@ -95,9 +92,6 @@ impl Suite {
 
     /// Fetches packages with what they need, but for what is `superfluous`. Returns the folder that they
     /// are in until the next call.
-    ///
-    /// # Errors
-    /// When the archive does not have one, or apt fails.
     pub(super) fn fetch(
         &self,
         packages: &[&str],
@@ -124,9 +118,6 @@ impl Suite {
     }
 
     /// The first package that one depends on and that can be had.
-    ///
-    /// # Errors
-    /// When there is none.
     pub(super) fn dependency(&self, package: &str) -> anyhow::Result<String> {
         let said = exec::stdout(self.command("apt-cache").args(["depends", package]))?;
         let named = first_dependency(&said)

@@ -32,9 +32,6 @@ impl Kept {
 
     /// Fetches it where it is missing; says nothing when it is there. `make` fills a folder that is
     /// there and empty.
-    ///
-    /// # Errors
-    /// When `make` fails, or a file cannot be written.
     pub(super) fn ensure(
         &self,
         workspace: &Workspace,

@@ -92,9 +92,6 @@ pub(crate) struct Unpacked {
 }
 
 /// Fetches and unpacks a kernel where it is missing; says nothing when it is there.
-///
-/// # Errors
-/// When it is missing and cannot be fetched here.
 pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Unpacked> {
     // It has depmod, and what starts the machine.
     trees::MACHINES.ensure(workspace)?;

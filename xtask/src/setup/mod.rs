@@ -28,9 +28,6 @@ pub(crate) struct Args {
 }
 
 /// Runs the verb.
-///
-/// # Errors
-/// When something is missing and may not or cannot be fetched.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     if args.check {
         let trees = trees::ALL.iter().map(|tree| tree.missing(workspace));

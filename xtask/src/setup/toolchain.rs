@@ -25,9 +25,6 @@ pub(crate) struct Toolchain {
 }
 
 /// Finds it, and installs what is missing; says nothing when all is there.
-///
-/// # Errors
-/// When something is missing and may not or cannot be installed.
 pub(crate) fn toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
     let (compiler, llvm) = match look() {
         Some(found) => found,
@@ -67,9 +64,6 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
 }
 
 /// The `cargo clippy` that belongs to the eBPF crate's compiler.
-///
-/// # Errors
-/// When it is missing and may not or cannot be installed.
 pub(crate) fn clippy(compiler: &Compiler) -> anyhow::Result<Command> {
     if !compiler.has("clippy-driver") {
         let is_packaged = compiler.is_distributions();

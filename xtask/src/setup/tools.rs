@@ -17,9 +17,6 @@ const CARGO_DENY: &str = "0.22.2";
 const CARGO_DENY_SERIES: &str = "cargo-deny 0.22.";
 
 /// cargo-deny: the machine's, or one that is built.
-///
-/// # Errors
-/// When it cannot be built.
 pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let found = exec::stdout(Command::new("cargo-deny").arg("--version"));
     if found.is_ok_and(|version| version.starts_with(CARGO_DENY_SERIES)) {
@@ -30,9 +27,6 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
 
 /// The folder of a tool in the user's cache (XDG Base Directory Specification), or in the target folder where there is no
 /// such cache. Other clones wait until the returned lock is dropped.
-///
-/// # Errors
-/// When neither can be written.
 pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
     let absolute =
         |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|it| it.is_absolute());

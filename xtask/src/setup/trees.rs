@@ -118,9 +118,6 @@ pub(super) const ALL: [Tree; 5] = [LAB, NEWER, OTHERS, MACHINES, ARM64];
 
 impl Tree {
     /// Fetches the tree where it is missing; says nothing when it is there.
-    ///
-    /// # Errors
-    /// When it is missing and cannot be fetched here.
     pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<()> {
         self.kept(workspace)
             .ensure(workspace, self.what, |tree, step| {

@@ -23,9 +23,6 @@ const FOLDERS: [&str; 5] = [
 ///
 /// The programs run with the tree's own loader and libraries, and with this machine's files otherwise:
 /// nothing is mounted, and a path means the same to every program. The tree may be moved.
-///
-/// # Errors
-/// When a program is missing, or a file cannot be written.
 pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     let libraries: Vec<String> = ["lib", "usr/lib"]
         .iter()

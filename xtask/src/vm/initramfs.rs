@@ -24,9 +24,6 @@ const FOLDERS: [&str; 9] = [
 
 /// Writes the archive; `settings` is read by the scripts. `copies` are folders, with the names that they have
 /// in there.
-///
-/// # Errors
-/// When a module is missing, or a file cannot be written.
 pub(super) fn write(
     archive: &Path,
     folder: &Path,

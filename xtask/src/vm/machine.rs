@@ -46,9 +46,6 @@ pub(super) struct Machine {
 impl Machine {
     /// Makes what the machine boots from, in a folder with its name below `folder`, where the program `test` is, which it
     /// runs.
-    ///
-    /// # Errors
-    /// When the kernel or a module is missing, or a file cannot be written.
     pub(super) fn prepare(
         workspace: &Workspace,
         kernel: Kernel,
@@ -97,9 +94,6 @@ impl Machine {
     }
 
     /// Runs the machine to its end, and says so; each line says which machine's it is.
-    ///
-    /// # Errors
-    /// When QEMU cannot be started.
     pub(super) fn run(mut self) -> anyhow::Result<Counts> {
         let (name, started) = (self.name, Instant::now());
         let mut results = Results::default();

@@ -75,9 +75,6 @@ pub(crate) struct Machines {
 impl Machines {
     /// Builds the tests of the tier, or those in the files that are named, and makes machines for what each
     /// kernel is to run.
-    ///
-    /// # Errors
-    /// When a build fails, or a kernel cannot be had.
     pub(crate) fn prepare(
         workspace: &Workspace,
         kernels: &[Kernel],
@@ -106,9 +103,6 @@ impl Machines {
     }
 
     /// Runs them to their end, as many side by side as there is room for.
-    ///
-    /// # Errors
-    /// When QEMU cannot be run.
     pub(crate) fn run(self) -> anyhow::Result<Counts> {
         let waiting = Mutex::new(self.machines.into_iter());
         let next = || {

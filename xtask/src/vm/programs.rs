@@ -26,9 +26,6 @@ struct Built {
 
 /// Builds all of them, or the tests that are named, and lays them out for the machines. They have no
 /// symbols: an emulated machine would take a second to read these. Returns the tests' names.
-///
-/// # Errors
-/// When something does not compile, or a file cannot be written.
 pub(super) fn lay_out(
     workspace: &Workspace,
     only: &[String],

@@ -149,17 +149,11 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 }
 
 /// The root of a plain Debian, made where it is missing.
-///
-/// # Errors
-/// When it cannot be made.
 pub(crate) fn plain(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     debian(workspace, release, ("", "a plain"), &PACKAGES)
 }
 
 /// The same with systemd and rpm.
-///
-/// # Errors
-/// When it cannot be made.
 pub(crate) fn with_systemd(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     debian(workspace, release, ("-systemd", "a"), &WITH_SYSTEMD)
 }
