@@ -13,6 +13,7 @@ mod wrappers;
 use std::process::ExitCode;
 
 use anyhow::ensure;
+use clap::ValueEnum as _;
 
 use crate::workspace::Workspace;
 
@@ -27,9 +28,6 @@ pub(crate) struct Args {
 }
 
 /// Runs the verb.
-///
-/// # Errors
-/// When something is missing and may not or cannot be fetched.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     if args.check {
         let trees = trees::ALL.iter().map(|tree| tree.missing(workspace));
@@ -46,7 +44,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         for tree in trees::ALL {
             tree.ensure(workspace)?;
         }
-        for kernel in kernels::Kernel::ALL {
+        for &kernel in kernels::Kernel::value_variants() {
             kernels::ensure(workspace, kernel)?;
         }
     }
