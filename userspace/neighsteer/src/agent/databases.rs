@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use anyhow::Context as _;
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
@@ -14,8 +15,8 @@ pub use crate::{
 };
 use crate::{
     ovsdb::{
-        self, Batch, Change, Client, Driver, Event, Monitor, MonitorCondition, MonitorRequest,
-        Options, Remote, RemoteError, SessionError, TableRequest, TlsFiles,
+        self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest,
+        Options, Remote, SessionError, TableRequest, TlsFiles,
     },
     rows::{self, Database, StringMap},
 };
@@ -26,51 +27,8 @@ pub use crate::rows::monitored as request;
 /// A start that takes longer watches whether the Open_vSwitch row changes meanwhile.
 const SLOW_START: Duration = Duration::from_secs(1);
 
-/// Why the databases could not be read.
-#[derive(Debug, thiserror::Error)]
-pub enum DatabaseError {
-    /// No snapshot came.
-    #[error("cannot read database {database} at {remotes}")]
-    Unreachable {
-        /// The database.
-        database: &'static str,
-        /// Where it should be.
-        remotes: String,
-        /// Why not.
-        source: Arc<SessionError>,
-    },
-    /// Nothing came at all.
-    #[error("database {database} at {remotes} gave no answer in {after:?}")]
-    Silent {
-        /// The database.
-        database: &'static str,
-        /// Where it should be.
-        remotes: String,
-        /// How long was waited.
-        after: Duration,
-    },
-    /// The row that names this chassis is not complete.
-    #[error("external_ids:{key} of the Open_vSwitch row is not set: is this node an OVN chassis?")]
-    NoChassis {
-        /// The key that is missing.
-        key: &'static str,
-    },
-    /// Monitors and locks are those of another chassis.
-    #[error("external_ids:system-id of the Open_vSwitch row is {0} now: start the agent again")]
-    OtherChassis(Arc<str>),
-    /// `ovn-remote` is not a remote.
-    #[error("external_ids:ovn-remote of the Open_vSwitch row; give --ovn-sb instead")]
-    OvnRemote {
-        /// Why not.
-        source: RemoteError,
-    },
-    /// A database's task has ended, which it never should.
-    #[error("the task that follows database {database} has ended")]
-    TaskEnded {
-        /// The database.
-        database: &'static str,
-    },
-}
+/// `system-id` and `ovn-remote` of the Open_vSwitch row.
+type ChassisIds = [Option<Arc<str>>; 2];
 
 /// One database: its handle and its news.
 #[derive(Debug)]
@@ -102,7 +60,7 @@ impl Followed {
             on_step: super::watchdog::step,
             ..Options::new(remotes.clone(), database.name(), request)
         };
-        let (client, monitor, driver): (Client, Monitor, Driver) = Client::connect(options);
+        let (client, monitor, driver) = Client::connect(options);
         Self {
             database,
             client,
@@ -132,10 +90,9 @@ impl Followed {
     ///
     /// # Errors
     /// Where the task behind it has ended.
-    pub async fn next(&mut self) -> Result<Event, DatabaseError> {
-        self.monitor.next().await.ok_or(DatabaseError::TaskEnded {
-            database: self.database.name(),
-        })
+    pub async fn next(&mut self) -> anyhow::Result<Event> {
+        let (database, event) = (self.database.name(), self.monitor.next().await);
+        event.with_context(|| format!("the task that follows database {database} has ended"))
     }
 
     /// Waits for the first snapshot. An error that a retry will hardly cure (no permission, a schema that
@@ -145,59 +102,42 @@ impl Followed {
         &mut self,
         patience: Duration,
         is_awaited: bool,
-    ) -> Result<Batch, DatabaseError> {
+    ) -> anyhow::Result<Batch> {
         let (database, remotes) = (self.database.name(), self.remotes());
         let mut last = None;
         // Several are tried in turn, in any order: one that may do better comes within so many.
         let (mut hopeless, enough) = (0, 2 * self.remotes.len() - 1);
         let waited = timeout(patience, async {
-            loop {
+            while hopeless < enough {
                 match self.next().await? {
-                    Event::Synced(batch) => return Ok(batch),
+                    Event::Synced(batch) => return Ok(Some(batch)),
                     Event::Changes(_) => {}
                     Event::Disconnected { error } => {
                         hopeless = match is_final(&error, is_awaited) {
                             true => hopeless + 1,
                             false => 0,
                         };
-                        if hopeless >= enough {
-                            return Err(DatabaseError::Unreachable {
-                                database,
-                                remotes: remotes.clone(),
-                                source: error,
-                            });
-                        }
-                        if is_awaited && last.is_none() {
+                        if is_awaited && last.is_none() && hopeless < enough {
                             tracing::warn!(database, %error, "waiting up to {patience:?} for a database");
                         }
                         last = Some(error);
                     }
                 }
             }
+            anyhow::Ok(None)
         });
-        match waited.await {
-            Ok(result) => result,
-            Err(_) => Err(match last {
-                Some(source) => DatabaseError::Unreachable {
-                    database,
-                    remotes,
-                    source,
-                },
-                None => DatabaseError::Silent {
-                    database,
-                    remotes,
-                    after: patience,
-                },
-            }),
+        if let Some(batch) = waited.await.unwrap_or(Ok(None))? {
+            return Ok(batch);
         }
+        let Some(error) = last else {
+            anyhow::bail!("database {database} at {remotes} gave no answer in {patience:?}");
+        };
+        Err(error).context(format!("cannot read database {database} at {remotes}"))
     }
 
     fn remotes(&self) -> String {
-        self.remotes
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(",")
+        let remotes: Vec<_> = self.remotes.iter().map(ToString::to_string).collect();
+        remotes.join(",")
     }
 }
 
@@ -208,22 +148,35 @@ impl Drop for Followed {
 }
 
 /// `system-id` and `ovn-remote`, where these changes have the Open_vSwitch row. An empty one is not set.
-fn chassis_ids(changes: &[Change]) -> Option<[Option<Arc<str>>; 2]> {
+fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
     let ids = external_ids(changes)?;
     let id = |key: &str| ids.get(key).filter(|it| !it.is_empty()).cloned();
     Some(["system-id", "ovn-remote"].map(id))
 }
 
-/// Waits until they are others. On a new node, OVN's start-up sets them.
-async fn other_ids(
-    connection: &Connection,
-    ids: [Option<Arc<str>>; 2],
-) -> Result<(), DatabaseError> {
+/// The name of this chassis, and where its southbound database is.
+fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String, Vec<Remote>)> {
+    let missing = |key| {
+        format!("external_ids:{key} of the Open_vSwitch row is not set: is this node an OVN chassis?")
+    };
+    let [name, remote] = ids.each_ref().map(Option::as_deref);
+    let name = name.context(missing("system-id"))?.to_owned();
+    if let Some(remotes) = &connection.southbound {
+        return Ok((name, remotes.clone()));
+    }
+    let remotes = Remote::parse_list(remote.context(missing("ovn-remote"))?)
+        .context("external_ids:ovn-remote of the Open_vSwitch row; give --ovn-sb instead")?;
+    let directory = &connection.ovs_run_directory;
+    Ok((name, in_both_folders(remotes, directory)))
+}
+
+/// Waits until the ids are others. On a new node, OVN's start-up sets them.
+async fn other_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<()> {
     sleep(SLOW_START).await;
     let mut ovs = Followed::open_vswitch(connection);
     loop {
         if let Event::Synced(batch) | Event::Changes(batch) = ovs.next().await?
-            && chassis_ids(&batch.changes).is_some_and(|now| now != ids)
+            && chassis_ids(&batch.changes).is_some_and(|now| now != *ids)
         {
             return Ok(());
         }
@@ -270,26 +223,23 @@ impl Databases {
     pub async fn connect(
         connection: &Connection,
         writes_static_rows: bool,
-    ) -> Result<(Self, [Batch; 3]), DatabaseError> {
+    ) -> anyhow::Result<(Self, [Batch; 3])> {
         let patience = connection.startup_timeout;
         loop {
             let mut ovs = Followed::open_vswitch(connection);
             let batch = ovs.first_snapshot(patience, true).await?;
             let ids = chassis_ids(&batch.changes).unwrap_or_default();
             let started = async {
-                let started = Self::start(connection, (ovs, batch), writes_static_rows, true).await;
-                if let Err(
-                    error @ (DatabaseError::NoChassis { .. } | DatabaseError::OvnRemote { .. }),
-                ) = &started
-                {
-                    tracing::warn!(error = %super::chain(error), "waiting up to {patience:?} for a chassis");
+                let chassis = chassis(connection, &ids);
+                if let Err(error) = &chassis {
+                    tracing::warn!(error = %super::chain(&**error), "waiting up to {patience:?} for a chassis");
                     sleep(patience).await;
                 }
-                started
+                Self::start(connection, (ovs, batch), chassis?, writes_static_rows, true).await
             };
             tokio::select! {
                 started = started => return started,
-                changed = other_ids(connection, ids) => changed?,
+                changed = other_ids(connection, &ids) => changed?,
             }
         }
     }
@@ -301,79 +251,54 @@ impl Databases {
     /// The same.
     pub async fn connect_to_read(
         connection: &Connection,
-    ) -> Result<(Self, [Batch; 3]), DatabaseError> {
+    ) -> anyhow::Result<(Self, [Batch; 3])> {
         let mut ovs = Followed::open_vswitch(connection);
-        let batch = ovs
-            .first_snapshot(connection.startup_timeout, false)
-            .await?;
-        Self::start(connection, (ovs, batch), false, false).await
+        let patience = connection.startup_timeout;
+        let batch = ovs.first_snapshot(patience, false).await?;
+        let chassis = chassis(connection, &chassis_ids(&batch.changes).unwrap_or_default())?;
+        Self::start(connection, (ovs, batch), chassis, false, false).await
     }
 
     async fn start(
         connection: &Connection,
         (ovs, ovs_batch): (Followed, Batch),
+        (chassis, remotes): (String, Vec<Remote>),
         writes_static_rows: bool,
         mirrors: bool,
-    ) -> Result<(Self, [Batch; 3]), DatabaseError> {
+    ) -> anyhow::Result<(Self, [Batch; 3])> {
         let patience = connection.startup_timeout;
-        let directory = &connection.ovs_run_directory;
         let tls = connection.tls.as_ref();
-        let [chassis, remote] = chassis_ids(&ovs_batch.changes).unwrap_or_default();
-        let missing = |key| DatabaseError::NoChassis { key };
-        let chassis = &*chassis.ok_or(missing("system-id"))?;
-        let remotes = match &connection.southbound {
-            Some(remotes) => remotes.clone(),
-            None => {
-                let remotes = Remote::parse_list(&remote.ok_or(missing("ovn-remote"))?)
-                    .map_err(|source| DatabaseError::OvnRemote { source })?;
-                in_both_folders(remotes, directory)
-            }
-        };
-        let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS)
-            .filter(MonitorCondition::AnyOf(Vec::new()));
-        let mut northbound = Followed::start(
-            Database::Northbound,
-            connection.northbound.clone(),
-            self::request(Database::Northbound, chassis).table(statics),
-            tls,
-            writes_static_rows,
-        );
-        let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS)
-            .filter(MonitorCondition::AnyOf(Vec::new()));
+        let no_rows = |table: TableRequest| table.filter(MonitorCondition::AnyOf(Vec::new()));
+
+        let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
+        let (database, at) = (Database::Northbound, connection.northbound.clone());
+        let tables = request(database, &chassis).table(no_rows(statics));
+        let mut northbound = Followed::start(database, at, tables, tls, writes_static_rows);
+
+        let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);
         let table = rows::Table::DatapathBinding;
-        let datapaths = TableRequest::new(table.name(), table.columns().iter().copied())
-            .filter(MonitorCondition::AnyOf(Vec::new()));
-        let mut southbound = Followed::start(
-            Database::Southbound,
-            remotes,
-            self::request(Database::Southbound, chassis)
-                .table(bindings)
-                .table(datapaths),
-            tls,
-            mirrors,
-        );
+        let datapaths = TableRequest::new(table.name(), table.columns().iter().copied());
+        let tables = request(Database::Southbound, &chassis);
+        let tables = tables.table(no_rows(bindings)).table(no_rows(datapaths));
+        let mut southbound = Followed::start(Database::Southbound, remotes, tables, tls, mirrors);
+
         let northbound_batch = northbound.first_snapshot(patience, mirrors).await?;
         let southbound_batch = southbound.first_snapshot(patience, mirrors).await?;
-        Ok((
-            Self {
-                ovs,
-                northbound,
-                southbound,
-                chassis: chassis.to_string(),
-                follow_ovn_remote: connection.southbound.is_none(),
-                ovs_run_directory: directory.clone(),
-            },
-            [ovs_batch, northbound_batch, southbound_batch],
-        ))
+        let databases = Self {
+            ovs,
+            northbound,
+            southbound,
+            chassis,
+            follow_ovn_remote: connection.southbound.is_none(),
+            ovs_run_directory: connection.ovs_run_directory.clone(),
+        };
+        Ok((databases, [ovs_batch, northbound_batch, southbound_batch]))
     }
 
     /// Takes changes of the Open_vSwitch database. `ovn-remote` says where the southbound database is, as for
     /// ovn-controller. If it is gone or cannot be read, nothing changes.
     pub fn follow_ovn_remote(&mut self, changes: &[Change]) {
-        if !self.follow_ovn_remote {
-            return;
-        }
-        let ids = external_ids(changes);
+        let ids = external_ids(changes).filter(|_| self.follow_ovn_remote);
         let Some(text) = ids.as_ref().and_then(|ids| ids.get("ovn-remote")) else {
             return;
         };
@@ -392,7 +317,7 @@ impl Databases {
     ///
     /// # Errors
     /// Where a task behind one has ended, or the node has become another chassis.
-    pub async fn next(&mut self) -> Result<(Database, Event), DatabaseError> {
+    pub async fn next(&mut self) -> anyhow::Result<(Database, Event)> {
         tokio::select! {
             // Bindings first: a packet may be waiting for one.
             biased;
@@ -403,7 +328,8 @@ impl Databases {
                     && let Some([Some(chassis), _]) = chassis_ids(&batch.changes)
                     && *chassis != self.chassis
                 {
-                    return Err(DatabaseError::OtherChassis(chassis));
+                    // Monitors and locks are those of another chassis.
+                    anyhow::bail!("external_ids:system-id of the Open_vSwitch row is {chassis} now: start the agent again");
                 }
                 Ok((Database::OpenVSwitch, event))
             }
@@ -413,8 +339,7 @@ impl Databases {
 }
 
 /// `external_ids` of the one Open_vSwitch row.
-#[must_use]
-pub fn external_ids(changes: &[Change]) -> Option<StringMap> {
+fn external_ids(changes: &[Change]) -> Option<StringMap> {
     changes
         .iter()
         .filter(|change| &*change.table == rows::Table::OpenVSwitch.name())
