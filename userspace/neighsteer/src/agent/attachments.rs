@@ -115,17 +115,15 @@ impl Attachments {
     }
 
     fn options(&self, interface: &str, behind: Behind) -> Option<AttachOptions> {
-        let policy = match behind {
-            Behind::Network(policy) => Some(policy),
-            Behind::Hosts | Behind::Host => None,
+        let (policy, direction) = match behind {
+            Behind::Network(policy) => (Some(policy), Direction::Ingress),
+            Behind::Hosts => (None, Direction::Ingress),
+            Behind::Host => (None, Direction::Egress),
         };
         Some(AttachOptions {
             interface: interface.to_owned(),
             hook: self.hook?,
-            direction: match behind {
-                Behind::Host => Direction::Egress,
-                Behind::Network(_) | Behind::Hosts => Direction::Ingress,
-            },
+            direction,
             policy,
             tag: self.tag.filter(|_| policy.is_some()),
             // What the node's own hosts send goes on, whatever it is.
@@ -168,10 +166,7 @@ impl Attachments {
         }
         let pinned = match datapath::attachments(&self.bpffs) {
             Ok(pinned) => pinned,
-            Err(error) => {
-                tracing::warn!(%error, "attachments not looked at");
-                return;
-            }
+            Err(error) => return tracing::warn!(%error, "attachments not looked at"),
         };
         // An interface may have its new name before the news of it arrives.
         let renamed = pinned.iter().find_map(|it| {
@@ -235,20 +230,13 @@ impl Attachments {
     pub async fn attach_first(&mut self) {
         self.check();
         let deadline = Instant::now() + FIRST_ATTEMPTS;
-        while let Ok(Some(outcome)) = timeout_at(deadline, self.next()).await {
+        while let Ok(Some(outcome)) = timeout_at(deadline, self.finished()).await {
             self.note(outcome);
         }
     }
 
-    /// The next attempt that is over; for ever pending where none is under way. Cancel-safe.
-    pub async fn finished(&mut self) -> Outcome {
-        match self.next().await {
-            Some(outcome) => outcome,
-            None => std::future::pending().await,
-        }
-    }
-
-    async fn next(&mut self) -> Option<Outcome> {
+    /// The next attempt that is over; `None` where none is under way. Cancel-safe.
+    pub async fn finished(&mut self) -> Option<Outcome> {
         loop {
             match self.tasks.join_next().await? {
                 Ok(outcome) => return Some(outcome),

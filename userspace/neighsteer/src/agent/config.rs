@@ -59,6 +59,14 @@ pub struct AgentConfig {
     pub nodes: NodeConfig,
 }
 
+impl AgentConfig {
+    /// Whether the agent deletes all rows of ports that go, ours or not. They would stop northd before OVN 25.03.
+    /// The state file says which rows are ours, but it does not outlive a reboot.
+    pub(super) const fn is_on_guard(&self) -> bool {
+        self.gates.steering() || self.nodes.keep_rows
+    }
+}
+
 /// Which followers get a new neighbour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum MirrorTo {
@@ -104,11 +112,8 @@ impl NodeConfig {
     /// # Errors
     /// Where it cannot work.
     pub fn check(&self) -> Result<(), SourceError> {
-        self.source
-            .clone()
-            .map(sources::start)
-            .transpose()
-            .map(drop)
+        let source = self.source.clone();
+        source.map(sources::start).transpose().map(drop)
     }
 }
 
@@ -126,7 +131,7 @@ impl Default for NodeConfig {
 }
 
 /// Where OVN's daemons have their sockets by default, under either name of that folder.
-const OVN_RUN_DIRECTORIES: [&str; 2] = ["/var/run/ovn", "/run/ovn"];
+pub(super) const OVN_RUN_DIRECTORIES: [&str; 2] = ["/var/run/ovn", "/run/ovn"];
 
 /// Where the databases and the switch are.
 #[derive(Clone, Debug)]

@@ -2,7 +2,6 @@
 
 mod commands;
 mod host;
-mod metrics;
 mod nodes;
 
 use std::{
@@ -17,23 +16,22 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep_until},
 };
 
-use self::host::Host;
 use super::{
     attachments::Attachments,
     clock::Clock,
     config::AgentConfig,
     control::Control,
     converge::refuse_managed,
-    covered::CoveredDatapaths,
     database_locks::lock_name,
     databases::Databases,
-    dropping::warn_of_drops_in_vain,
+    dropping::drops_in_vain,
+    host_side::{self, HostSide},
     http, if_any, lock,
     mirroring::Mirrors,
     mode::NodeMode,
     model::Model,
     neighbours::{Brought, Known, Neighbours, event_of},
-    node_bindings::{self, NodeBindings},
+    node_bindings::NodeBindings,
     observing,
     questions::{Answer, News as Heard, Questions},
     scans::Scans,
@@ -45,10 +43,10 @@ use super::{
 };
 use crate::{
     audit::Neighbour,
-    book::News,
+    datapath::netlink::LinkWatch,
     openflow::Switch,
-    ovsdb::{Batch, Event},
-    rows::Database,
+    ovsdb::{Batch, Clause, Event, MonitorCondition, Uuid},
+    rows::{Database, Table},
     sources::{self, Reporter},
     topology::BridgeGroup,
 };
@@ -81,8 +79,10 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         tracing::warn!(%damage, "starting with a damaged state file, which is kept as state.json.damaged");
     }
     let recorded = state.static_ports();
-    let minds_static_rows = nodes::minds_static_rows(&config, &recorded);
-    let mut host = Host::start(node)?;
+    let minds_static_rows =
+        config.nodes.source.is_some() || !recorded.is_empty() || config.is_on_guard();
+    let mut host = HostSide::of(node);
+    let links = host.as_mut().map(host::watch_links).transpose()?;
     http::start(&config, &mut control);
     service::ready();
     let switch = Switch::new(ovs_run_directory);
@@ -93,16 +93,21 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
             nodes::remember_orphans(&config.connection, &state).await;
         }
         let mut model = Model::default();
-        model.remember(state.sources());
+        model.incumbents = state.sources();
         for batch in batches {
             model.apply(&batch.changes);
         }
-        host::rebuild(&mut model, host.as_mut());
+        host_side::rebuild(&mut model, host.as_mut());
         if let Err(error) = model.check_bridges() {
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
         refuse_managed(&model, &config, &switch).await?;
-        warn_of_drops_in_vain(&model, &config);
+        for group in &model.topology().groups {
+            // Logged at start only; later `status` says it.
+            if let Some(reason) = drops_in_vain(group, &config) {
+                tracing::warn!(bridge = %group.bridge, reason, "invalid frames are not kept from a bridge");
+            }
+        }
         let mut attachments = Attachments::new(&config);
         attachments.want(model.topology());
         attachments.attach_first().await;
@@ -133,32 +138,32 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         true => {
             let client = databases.southbound.client.clone();
             let lock = client.lock(lock_name("mirror", &databases.chassis))?;
-            let mirrors = Mirrors::new(client, Some(lock), clock.clone(), config.mirror);
-            Some(mirrors.ipv4_only(host.is_some()))
+            let mut mirrors = Mirrors::new(client, Some(lock), clock.clone(), config.mirror);
+            mirrors.ipv4_only = host.is_some();
+            Some(mirrors)
         }
         false => None,
     };
     let neighbours = Neighbours::new(&config, clock.clone());
     let reporter = (config.nodes.source.as_ref()).map(sources::reporter);
     let reporter = reporter.transpose()?.flatten();
-    let nodes = nodes::node_bindings(&config, &databases, &state, clock, recorded)?;
-    let databases_at_start = [
-        Database::OpenVSwitch,
-        Database::Northbound,
-        Database::Southbound,
-    ];
+    let start_nodes = || NodeBindings::start(&config, &databases, &state, clock, recorded);
+    let nodes = minds_static_rows.then(start_nodes).transpose()?;
+    let followed = [&databases.ovs, &databases.northbound, &databases.southbound];
     let connected = DatabaseStatus {
         synced: true,
         connected: true,
         ..DatabaseStatus::default()
     };
+    let statuses = followed.map(|it| (it.database.name(), connected.clone()));
     let mut driver = Driver {
         scans: Scans::start(&config, &databases.chassis),
         config,
         databases,
         model,
-        datapaths: CoveredDatapaths::datapaths(),
+        datapaths: BTreeSet::new(),
         host,
+        links,
         mirrors,
         nodes,
         neighbours,
@@ -167,9 +172,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         attachments,
         desired,
         steering,
-        statuses: databases_at_start
-            .map(|it| (it.name(), connected.clone()))
-            .into(),
+        statuses: statuses.into(),
         sources: Sources::new(),
         control,
         state,
@@ -188,9 +191,10 @@ struct Driver {
     databases: Databases,
     model: Model,
     /// The datapaths of the known ports.
-    datapaths: CoveredDatapaths,
+    datapaths: BTreeSet<Uuid>,
     /// `None` where the host is on this machine.
-    host: Option<Host>,
+    host: Option<HostSide>,
+    links: Option<LinkWatch>,
     /// `None` while the gate is off: then nothing is written to the southbound database.
     mirrors: Option<Mirrors>,
     /// `None` where the agent neither writes static rows nor has written any.
@@ -242,23 +246,24 @@ impl Driver {
                         mirrors.settle(done);
                     }
                 }
-                news = if_any(self.nodes.as_mut().map(NodeBindings::next)) => match (news?, &mut self.nodes) {
-                    (node_bindings::News::Rows(done), Some(nodes)) => nodes.rows.settle(done),
-                    _ => self.nodes_changed(),
+                changed = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if changed? {
+                    self.nodes_changed();
                 },
-                changed = if_any(self.host.as_mut().map(Host::changed)) => {
+                changed = if_any(self.links.as_mut().map(LinkWatch::changed)) => {
                     changed?;
                     self.links_changed();
                 }
                 () = if_any(due.map(|due| sleep_until(due.into()))) => {}
-                outcome = self.attachments.finished() => self.attachments.note(outcome),
+                Some(outcome) = self.attachments.finished() => self.attachments.note(outcome),
                 brought = self.neighbours.next() => self.neighbours_seen(brought),
                 due = self.scans.due() => {
                     due?;
                     self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|it| it.know(ip)));
                 }
                 call = self.control.next() => call?.answer(|command| self.call(command)),
-                Ok(()) = self.steering.changed() => self.steered(),
+                Ok(()) = self.steering.changed() => if self.silenced != self.silenced() {
+                    self.carry_out();
+                },
                 _ = check.tick() => {
                     lock::still_there(&self.config.connection.ovs_run_directory)?;
                     self.read_host_again();
@@ -342,7 +347,7 @@ impl Driver {
         if database == Database::Southbound {
             self.cover_datapaths();
         }
-        if host::rebuild(&mut self.model, self.host.as_mut()) {
+        if host_side::rebuild(&mut self.model, self.host.as_mut()) {
             self.groups_changed();
         } else if self.nodes.is_some() {
             // Ports and northd's version count for static rows, whatever the groups.
@@ -353,10 +358,15 @@ impl Driver {
     /// Follows the datapaths that our ports are on.
     fn cover_datapaths(&mut self) {
         let bindings = self.model.rows().port_bindings.values();
-        let datapaths = bindings.map(|binding| binding.datapath).collect();
-        let client = &self.databases.southbound.client;
-        if let Err(error) = self.datapaths.cover(client, datapaths) {
-            tracing::error!(%error, "datapaths are not followed");
+        let datapaths: BTreeSet<Uuid> = bindings.map(|binding| binding.datapath).collect();
+        if datapaths != self.datapaths {
+            let clauses = datapaths.iter().map(|it| Clause::equal("_uuid", *it));
+            let condition = MonitorCondition::AnyOf(clauses.collect());
+            let client = &self.databases.southbound.client;
+            match client.set_condition(Table::DatapathBinding.name(), condition) {
+                Ok(_) => self.datapaths = datapaths,
+                Err(error) => tracing::error!(%error, "datapaths are not followed"),
+            }
         }
     }
 
@@ -389,7 +399,7 @@ impl Driver {
         }
         self.attachments.want(topology);
         self.attachments.check();
-        if let Err(error) = self.state.set_sources(self.model.incumbents().clone()) {
+        if let Err(error) = self.state.set_sources(self.model.incumbents.clone()) {
             tracing::warn!(%error, "sources not kept for the next start");
         }
         self.carry_out();
@@ -419,14 +429,10 @@ impl Driver {
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.regroup(members);
         }
-        let wanted = Arc::new(desired_of(&self.model, &self.config, paused));
-        self.desired.send_if_modified(|current| {
-            let changed = **current != *wanted;
-            if changed {
-                *current = wanted;
-            }
-            changed
-        });
+        let wanted = desired_of(&self.model, &self.config, paused);
+        if **self.desired.borrow() != wanted {
+            self.desired.send_replace(Arc::new(wanted));
+        }
     }
 
     /// The groups whose source's bindings the followers get.
@@ -487,30 +493,17 @@ impl Driver {
                     nodes: self.nodes.as_ref(),
                 };
                 let news = self.neighbours.take(reading, known);
-                self.report(&news);
+                // Incidents that begin or end are events of this node.
+                if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
+                    && let Some(node) = nodes.own_name(topology)
+                {
+                    for news in &news {
+                        reporter.report(event_of(news, &node));
+                    }
+                }
             }
             Brought::Tables(look) => self.neighbours.looked(look, self.model.rows()),
             Brought::Missed(missed) => self.neighbours.measured(missed),
-        }
-    }
-
-    /// Writes incidents that begin or end as events of this node.
-    fn report(&self, news: &[News]) {
-        let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes) else {
-            return;
-        };
-        let Some(node) = nodes.own_name(self.model.topology()) else {
-            return;
-        };
-        for news in news {
-            reporter.report(event_of(news, &node));
-        }
-    }
-
-    /// The state of a bridge has changed.
-    fn steered(&mut self) {
-        if self.silenced != self.silenced() {
-            self.carry_out();
         }
     }
 

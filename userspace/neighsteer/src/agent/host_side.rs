@@ -18,6 +18,7 @@ use crate::{datapath::netlink::LinkTable, representor::Representors, rows::Rows,
 #[derive(Clone, Debug)]
 pub struct HostSide {
     sysfs: PathBuf,
+    /// What the topology is built with.
     dpu: Dpu,
     links: LinkTable,
     /// The index that a named interface had when it was last seen.
@@ -55,7 +56,7 @@ impl LinkChanges {
 pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
     if let Some(host) = host {
         host.learn(model.rows());
-        model.set_dpu(host.dpu());
+        model.dpu = Some(host.dpu.clone());
     }
     model.rebuild()
 }
@@ -73,12 +74,6 @@ impl HostSide {
             links: LinkTable::new(),
             indexes: BTreeMap::new(),
         })
-    }
-
-    /// What the topology is built with.
-    #[must_use]
-    pub const fn dpu(&self) -> &Dpu {
-        &self.dpu
     }
 
     /// Reads sysfs for unknown interfaces of Open vSwitch: two short files each.
@@ -186,7 +181,7 @@ mod tests {
     }
 
     fn found(host: &HostSide, ports: &[&str]) -> Option<String> {
-        let found = host.dpu().representors.host_of("br-ex", true, ports);
+        let found = host.dpu.representors.host_of("br-ex", true, ports);
         found.ok().map(str::to_owned)
     }
 

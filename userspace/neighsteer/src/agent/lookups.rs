@@ -1,12 +1,14 @@
 //! Reads a bridge, and has Open vSwitch say what it would do with a frame. Nothing is sent, learned or changed.
 
+use std::{collections::{BTreeMap, BTreeSet}, path::Path, sync::Arc};
+
 use anyhow::Context as _;
 
 use crate::{
     audit::{
         DatapathPorts, Fields, Lookups, Observed, PortNames, Sight, Translation, probes, sights,
     },
-    openflow::{Port, Switch, unixctl::UnixCtlSession},
+    openflow::{Port, Switch, unixctl::{UnixCtl, UnixCtlSession}},
     rows::Rows,
     topology::BridgeGroup,
 };
@@ -51,6 +53,39 @@ pub(crate) async fn measure(
     Ok(measured)
 }
 
+/// By bridge: the external ports of the gateway routers that a frame for all of them misses.
+pub(super) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+
+/// Has Open vSwitch say which gateway routers a frame for all of them misses, where it gives up on the way.
+pub(super) async fn missed(
+    groups: &[(BridgeGroup, PortNames)],
+    run_directory: &Path,
+) -> anyhow::Result<Missed> {
+    let mut control = UnixCtl::of_vswitchd(run_directory)?.connect().await?;
+    let (mut missed, datapath) = (BTreeMap::new(), DatapathPorts::default());
+    for (group, names) in groups {
+        let uplink = Port::Number(group.uplink.ofport);
+        for (_, frame) in probes(group) {
+            let fields = Fields::of(&frame);
+            let translated = translate(group, names, uplink, &fields, &datapath, &mut control);
+            let (translation, sights) = translated.await?;
+            if translation.over_limit {
+                let sights = sights.into_iter().filter(|it| !it.cut_off);
+                let seen: BTreeSet<_> = sights.filter_map(|it| it.router).collect();
+                let routers = std::iter::once(&group.source).chain(&group.followers);
+                let routers = routers.filter(|it| !seen.contains(&it.name));
+                let ports: Vec<_> = routers.map(|it| Arc::clone(&it.external_port)).collect();
+                if !ports.is_empty() {
+                    missed.insert(Arc::clone(&group.bridge), ports);
+                    // One such frame is enough: each takes long.
+                    break;
+                }
+            }
+        }
+    }
+    Ok(missed)
+}
+
 /// What Open vSwitch would do with a frame of these fields, and which gateway routers would see it.
 pub(crate) async fn translate(
     group: &BridgeGroup,
@@ -61,11 +96,7 @@ pub(crate) async fn translate(
     control: &mut UnixCtlSession,
 ) -> anyhow::Result<(Translation, Vec<Sight>)> {
     let bridge = &group.bridge;
-    let port = match in_port {
-        Port::Number(number) => number.to_string(),
-        Port::Local => "LOCAL".to_owned(),
-    };
-    let flow = format!("in_port={port}{}", fields.text);
+    let flow = format!("in_port={in_port}{}", fields.text);
     let traced = control.trace(bridge, &flow).await;
     let text = traced.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
     let translation = Translation::parse(&text).with_names(names, datapath);

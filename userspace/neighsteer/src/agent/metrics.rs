@@ -41,141 +41,117 @@ const fn counter(
     help: &'static str,
 ) -> Metric {
     Metric {
-        name,
         is_counter: true,
-        labels,
-        help,
+        ..gauge(name, labels, help)
     }
 }
 
-/// Always 1.
-pub const BUILD_INFO: Metric = gauge(
+const BUILD_INFO: Metric = gauge(
     "neighsteer_build_info",
     &["version", "mode"],
     "The running agent; always 1",
 );
-/// See its help.
-pub const STEERING: Metric = gauge(
+const STEERING: Metric = gauge(
     "neighsteer_steering",
     &["bridge"],
     "1 where this agent steers the bridge, 0 where it observes or leaves the bridge to another program",
 );
-/// See its help.
-pub const CONVERGED: Metric = gauge(
+const CONVERGED: Metric = gauge(
     "neighsteer_converged",
     &["bridge"],
     "1 where the bridge has the flows, port flags and FDB entry that it should have",
 );
-/// See its help.
-pub const ROUTERS: Metric = gauge(
+const ROUTERS: Metric = gauge(
     "neighsteer_gateway_routers",
     &["bridge"],
     "Gateway routers that share the bridge, the source included",
 );
-/// See its help.
-pub const CONTENDED: Metric = gauge(
+const CONTENDED: Metric = gauge(
     "neighsteer_contended",
     &["bridge"],
     "1 while another program removes flows of neighsteer again and again",
 );
-/// See its help.
-pub const CONNECTED: Metric = gauge(
+const CONNECTED: Metric = gauge(
     "neighsteer_database_connected",
     &["database"],
     "1 while the database is connected",
 );
-/// See its help.
-pub const DISCONNECTS: Metric = counter(
+const DISCONNECTS: Metric = counter(
     "neighsteer_database_disconnects",
     &["database"],
     "Connections that broke",
 );
-/// See its help.
-pub const ATTACHED: Metric = gauge(
+const ATTACHED: Metric = gauge(
     "neighsteer_datapath_attached",
     &["interface"],
     "1 while the eBPF program is attached",
 );
-/// See its help.
-pub const FRAMES: Metric = counter(
+pub(super) const FRAMES: Metric = counter(
     "neighsteer_frames",
     &["bridge", "interface", "direction", "kind", "decision"],
     "ARP and NDP frames that an interface has received (ingress) or sent (egress)",
 );
-/// See its help.
-pub const FAILED_CHECKS: Metric = counter(
+pub(super) const FAILED_CHECKS: Metric = counter(
     "neighsteer_failed_checks",
     &["bridge", "interface", "check"],
     "Frames that failed a check of their validity",
 );
-/// See its help.
-pub const NEIGHBOURS: Metric = gauge(
+pub(super) const NEIGHBOURS: Metric = gauge(
     "neighsteer_neighbours",
     &["bridge"],
     "Addresses that were seen on the external network",
 );
-/// See its help.
-pub const FRAME_RATE: Metric = gauge(
+pub(super) const FRAME_RATE: Metric = gauge(
     "neighsteer_frames_per_second",
     &["bridge"],
     "ARP and NDP frames a second, over the last two seconds",
 );
-/// See its help.
-pub const INCIDENTS: Metric = gauge(
+pub(super) const INCIDENTS: Metric = gauge(
     "neighsteer_incidents",
     &["cause"],
     "Open incidents; `neighsteer incidents` says more",
 );
-/// See its help.
-pub const INCIDENTS_OPENED: Metric = counter(
+pub(super) const INCIDENTS_OPENED: Metric = counter(
     "neighsteer_incidents_opened",
     &["cause"],
     "Incidents since the start",
 );
-/// See its help.
-pub const BINDINGS: Metric = gauge(
+const BINDINGS: Metric = gauge(
     "neighsteer_bindings",
     &["bridge"],
     "Neighbours that the source has learnt",
 );
-/// See its help.
-pub const LEFT_OUT: Metric = gauge(
+const LEFT_OUT: Metric = gauge(
     "neighsteer_neighbours_not_mirrored",
     &["bridge"],
     "Neighbours beyond the limit of the mirror",
 );
-/// See its help.
-pub const LAG: Metric = gauge(
+const LAG: Metric = gauge(
     "neighsteer_mirror_lag_seconds",
     &["bridge"],
     "How long the oldest new binding has waited for the followers' rows",
 );
-/// See its help.
-pub const ROWS_WRITTEN: Metric = counter(
+const ROWS_WRITTEN: Metric = counter(
     "neighsteer_rows_written",
     &["bridge"],
     "Rows of MAC_Binding that the mirror has written",
 );
-/// See its help.
-pub const QUESTIONS: Metric = counter(
+const QUESTIONS: Metric = counter(
     "neighsteer_questions",
     &["bridge"],
     "Questions of gateway routers for neighbours that they did not know",
 );
-/// See its help.
-pub const UNANSWERED: Metric = gauge(
+const UNANSWERED: Metric = gauge(
     "neighsteer_questions_unanswered",
     &["bridge"],
     "Questions that wait for an answer",
 );
-/// See its help.
-pub const MEMORY: Metric = gauge(
+const MEMORY: Metric = gauge(
     "process_resident_memory_bytes",
     &[],
     "The agent's resident memory",
 );
-/// See its help.
-pub const CPU: Metric = counter("process_cpu_seconds", &[], "The agent's CPU time");
+const CPU: Metric = counter("process_cpu_seconds", &[], "The agent's CPU time");
 
 /// Every metric, in the order of the output.
 pub const ALL: [Metric; 22] = [
@@ -211,14 +187,38 @@ type Sample = (Vec<String>, f64);
 pub struct Samples(BTreeMap<&'static str, Vec<Sample>>);
 
 impl Samples {
-    /// What every agent has, whatever it does.
+    /// What the status says, and what the process uses.
     #[must_use]
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub fn of_agent(status: &AgentStatus) -> Self {
         let mut samples = Self::default();
         samples.add(BUILD_INFO, [status.version, status.mode.word()], 1.0);
         for datapath in &status.datapath {
             let is_attached = f64::from(datapath.mode.is_some());
             samples.add(ATTACHED, [&datapath.interface], is_attached);
+        }
+        for group in &status.groups {
+            samples.add(ROUTERS, [&group.bridge], (group.followers.len() + 1) as f64);
+        }
+        for bridge in &status.steering {
+            let name = [&*bridge.bridge];
+            let is_steering = status.steering_gate && !status.paused && !bridge.standing_down;
+            samples.add(STEERING, name, f64::from(is_steering));
+            samples.add(CONVERGED, name, f64::from(bridge.converged));
+            samples.add(CONTENDED, name, f64::from(bridge.contended));
+        }
+        for (name, database) in &status.databases {
+            samples.add(CONNECTED, [name], f64::from(database.connected));
+            samples.add(DISCONNECTS, [name], database.disconnects as f64);
+        }
+        for (bridge, mirror) in &status.mirror {
+            let bridge = [&**bridge];
+            samples.add(BINDINGS, bridge, mirror.bindings as f64);
+            samples.add(LEFT_OUT, bridge, mirror.left_out as f64);
+            samples.add(LAG, bridge, mirror.lag_ms.unwrap_or(0) as f64 / 1e3);
+            samples.add(ROWS_WRITTEN, bridge, mirror.counters.writes.total() as f64);
+            samples.add(QUESTIONS, bridge, mirror.counters.questions as f64);
+            samples.add(UNANSWERED, bridge, mirror.unanswered as f64);
         }
         if let Some((cpu_seconds, memory)) = process() {
             samples.add(CPU, [], cpu_seconds);
@@ -280,19 +280,13 @@ impl Collector for Samples {
 fn process() -> Option<(f64, f64)> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // The name may hold blanks and parentheses.
-    let fields: Vec<f64> = stat
-        .rsplit_once(')')?
-        .1
-        .split_whitespace()
-        .map(|it| it.parse().unwrap_or(0.0))
-        .collect();
+    let fields = stat.rsplit_once(')')?.1.split_whitespace();
+    let fields: Vec<f64> = fields.map(|it| it.parse().unwrap_or(0.0)).collect();
     // Fields 14, 15 and 24 of proc(5), in ticks of 10 ms and pages; the first two are cut off.
     let [user, system, pages] = [11, 12, 21].map(|field| fields.get(field).copied().unwrap_or(0.0));
     let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok()??;
-    Some((
-        (user + system) / 100.0,
-        pages * f64::from(u32::try_from(page).ok()?),
-    ))
+    let page = f64::from(u32::try_from(page).ok()?);
+    Some(((user + system) / 100.0, pages * page))
 }
 
 #[cfg(test)]

@@ -27,13 +27,13 @@ pub struct Mirrors {
     clock: Clock,
     settings: Settings,
     mirrors: BTreeMap<Arc<str>, Mirror>,
-    /// Rows that cannot be read since the start.
-    bad_rows: u64,
+    /// Rows since the start with an address or MAC that is empty or unreadable.
+    pub(super) bad_rows: u64,
     wanted: BTreeMap<Arc<str>, GroupMembers>,
     connected: bool,
     grouped: bool,
-    /// Whether rows of IPv6 addresses are left alone.
-    ipv4_only: bool,
+    /// Whether IPv6 is left alone, as on a DPU: rows of such addresses are neither copied nor compared.
+    pub(super) ipv4_only: bool,
 }
 
 impl Mirrors {
@@ -52,13 +52,6 @@ impl Mirrors {
             grouped: false,
             ipv4_only: false,
         }
-    }
-
-    /// Leaves IPv6 alone, as on a DPU: rows of such addresses are neither copied nor compared.
-    #[must_use]
-    pub const fn ipv4_only(mut self, ipv4_only: bool) -> Self {
-        self.ipv4_only = ipv4_only;
-        self
     }
 
     /// The gateway router with this external port asks for a neighbour. Returns the MAC address where it is known.
@@ -101,10 +94,8 @@ impl Mirrors {
                 self.mirrors.insert(Arc::clone(bridge), new);
             }
         }
-        let ports = self
-            .wanted
-            .values()
-            .flat_map(|members| members.source.iter().chain(&members.followers));
+        let groups = self.wanted.values();
+        let ports = groups.flat_map(|members| members.source.iter().chain(&members.followers));
         let ports = ports.map(|member| Arc::clone(&member.port)).collect();
         if self.writing.cover(ports) {
             self.apply_groups();
@@ -181,11 +172,8 @@ impl Mirrors {
     pub fn pump(&mut self) {
         let now = self.clock.now();
         for (bridge, mirror) in &mut self.mirrors {
-            for NextHopMoved {
-                ip,
-                macs: [from, to],
-            } in mirror.take_news()
-            {
+            for NextHopMoved { ip, macs } in mirror.take_news() {
+                let [from, to] = macs;
                 tracing::warn!(%bridge, %ip, %from, %to, "a next hop has another MAC; every gateway router gets it");
             }
         }
@@ -235,12 +223,6 @@ impl Mirrors {
                 mirror.failed(batch.id, &batch.failure(&error), now);
             }
         }
-    }
-
-    /// Rows since the start with an address or MAC that is empty or unreadable.
-    #[must_use]
-    pub const fn bad_rows(&self) -> u64 {
-        self.bad_rows
     }
 
     /// The mirrors' states by bridge.

@@ -22,11 +22,11 @@ pub struct Model {
     topology: Topology,
     /// Found when they are asked for.
     places: OnceLock<Vec<Place>>,
-    /// What is known of the host, where this is its DPU.
-    dpu: Option<Dpu>,
+    /// What is known of the host, where this is its DPU. The next [`Model::rebuild`] goes by it.
+    pub(super) dpu: Option<Dpu>,
     /// The source that each bridge's group had last. A group that is gone for a while, as while
     /// the switch restarts, comes back with the same one.
-    incumbents: Incumbents,
+    pub incumbents: Incumbents,
 }
 
 impl Model {
@@ -48,31 +48,13 @@ impl Model {
         self.places.get_or_init(|| topology::places(&self.rows))
     }
 
-    /// The source that each bridge's group had last.
-    #[must_use]
-    pub const fn incumbents(&self) -> &Incumbents {
-        &self.incumbents
-    }
-
-    /// Takes sources of an earlier run for those that each bridge's group had last.
-    pub fn remember(&mut self, incumbents: Incumbents) {
-        self.incumbents = incumbents;
-    }
-
-    /// Takes what is known of the host: this is its DPU. The next [`Model::rebuild`] goes by it.
-    pub fn set_dpu(&mut self, dpu: &Dpu) {
-        self.dpu = Some(dpu.clone());
-    }
-
     /// Applies changed rows. Returns whether the groups may have changed.
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
         for change in changes {
             super::watchdog::step(0);
-            let Some(table) = Table::ALL
-                .into_iter()
-                .find(|table| table.name() == &*change.table)
-            else {
+            let is_named = |table: &Table| table.name() == &*change.table;
+            let Some(table) = Table::ALL.into_iter().find(is_named) else {
                 continue;
             };
             match self.rows.apply(table, change.uuid, change.new.as_ref()) {

@@ -1,7 +1,6 @@
 //! Reads what the eBPF programs have counted of each neighbour, and finds what is wrong on the wire.
 
 mod events;
-mod fan_out;
 mod kernel;
 mod switch;
 mod told;
@@ -14,7 +13,6 @@ use std::{
     time::Duration,
 };
 
-use serde::Serialize;
 use tokio::{
     task::JoinSet,
     time::{Instant, Interval, MissedTickBehavior, interval, sleep},
@@ -23,7 +21,6 @@ use tokio::{
 pub use self::told::event_of;
 use self::{
     events::{Events, KeptEvent},
-    fan_out::{Missed, missed},
     switch::{SwitchLook, integration_bridge, look},
     told::say,
 };
@@ -31,6 +28,7 @@ use super::{
     chain,
     clock::Clock,
     config::AgentConfig,
+    lookups::{Missed, missed},
     metrics::{self, Samples},
     mirroring::Mirrors,
     node_bindings::NodeBindings,
@@ -39,7 +37,7 @@ use super::{
 use crate::{
     audit::PortNames,
     book::{
-        Book, Cause, Claimed, Evidence, Forwarding, Incident, Incidents, KernelTable, Listed,
+        Book, Cause, Claimed, Evidence, Forwarding, Incidents, KernelTable, Listed,
         MeterDrops, News, Place, examine, list,
     },
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
@@ -103,17 +101,6 @@ struct Counted {
     checks: Checks,
 }
 
-/// The incidents, as `neighsteer incidents` prints them.
-#[derive(Debug, Serialize)]
-pub struct IncidentReport<'a> {
-    /// Those that are open.
-    pub open: Vec<&'a Incident>,
-    /// The last ones that are over, the latest first.
-    pub over: Vec<&'a Incident>,
-    /// How many more there were than are followed.
-    pub left_out: u64,
-}
-
 /// What is known of a bridge's external network.
 #[derive(Debug, Default)]
 struct Network {
@@ -158,12 +145,12 @@ pub struct Neighbours {
     measured: Instant,
     /// When the next one may.
     measure_at: Instant,
-    incidents: Incidents,
+    pub(super) incidents: Incidents,
     /// When incidents were last told, by cause.
     told: BTreeMap<Cause, VecDeque<Millis>>,
     events: Events,
-    /// By bridge: when, in ms since the epoch, and how many frames a second.
-    rates: BTreeMap<Arc<str>, VecDeque<(i64, u64)>>,
+    /// By bridge: when, in ms since the epoch, and how many frames a second came in, over the last hour.
+    pub(super) rates: BTreeMap<Arc<str>, VecDeque<(i64, u64)>>,
 }
 
 impl Neighbours {
@@ -266,16 +253,13 @@ impl Neighbours {
 
     /// Starts to ask Open vSwitch for its tables.
     fn look(&mut self, rows: &Rows) {
-        let wanted = switch::Wanted {
-            bridges: self.networks.keys().cloned().collect(),
-            integration_bridge: integration_bridge(rows),
-            dropped: self.dropped.clone(),
-            run_directory: self.ovs_run_directory.clone(),
-        };
+        let bridges: Vec<_> = self.networks.keys().cloned().collect();
+        let (integration, dropped) = (integration_bridge(rows), self.dropped.clone());
+        let run_directory = self.ovs_run_directory.clone();
         self.looking.spawn(async move {
             // Between two readings: the last one is in the book, and the next one finds what came of both.
             sleep(PERIOD / 2).await;
-            Brought::Tables(look(wanted).await)
+            Brought::Tables(look(&run_directory, &bridges, &integration, &dropped).await)
         });
     }
 
@@ -398,24 +382,18 @@ impl Neighbours {
         })
     }
 
-    /// How many incidents of a cause there were since the start.
-    #[must_use]
-    pub fn opened(&self, cause: Cause) -> u64 {
-        self.incidents.opened(cause)
-    }
-
-    /// Adds what was counted at the last reading.
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "metrics are floating-point numbers"
-    )]
+    /// Adds the incidents, and what was counted at the last reading.
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub fn sample(&self, samples: &mut Samples) {
+        for cause in Cause::ALL {
+            let open = self.incidents.open().filter(|it| it.issue.cause == cause);
+            samples.add(metrics::INCIDENTS, [cause.name()], open.count() as f64);
+            let opened = self.incidents.opened(cause);
+            samples.add(metrics::INCIDENTS_OPENED, [cause.name()], opened as f64);
+        }
         for (bridge, Network { book, counted, .. }) in &self.networks {
-            samples.add(
-                metrics::NEIGHBOURS,
-                [bridge],
-                book.neighbours().count() as f64,
-            );
+            let neighbours = book.neighbours().count();
+            samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
             samples.add(metrics::FRAME_RATE, [bridge], book.rate().frames as f64);
             for (interface, counted) in counted {
                 for counter in &counted.counters {
@@ -443,22 +421,6 @@ impl Neighbours {
         let nothing = Network::default();
         let evidence = self.evidence(known, &nothing);
         evidence.flat_map(|evidence| list(evidence, now)).collect()
-    }
-
-    /// How many frames a second came in over the last hour: by bridge, with the time in ms since the epoch.
-    #[must_use]
-    pub const fn rates(&self) -> &BTreeMap<Arc<str>, VecDeque<(i64, u64)>> {
-        &self.rates
-    }
-
-    /// The incidents.
-    #[must_use]
-    pub fn incidents(&self) -> IncidentReport<'_> {
-        IncidentReport {
-            open: self.incidents.open().collect(),
-            over: self.incidents.over().collect(),
-            left_out: self.incidents.left_out(),
-        }
     }
 }
 
@@ -503,17 +465,12 @@ fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path) -> Reading
     };
     let now_ns = read::now_ns();
     let bridges = bridges.into_iter().map(|(bridge, interfaces)| {
-        let interfaces =
-            interfaces
-                .into_iter()
-                .filter_map(|it| match watchdog::job(|| read(&it)) {
-                    Ok(counted) => Some((it, counted)),
-                    // `status` says why nothing is attached.
-                    Err(error) => {
-                        tracing::debug!(interface = %it, %error, "neighbours not read");
-                        None
-                    }
-                });
+        let interfaces = interfaces.into_iter().filter_map(|it| {
+            // `status` says why nothing is attached.
+            let counted = watchdog::job(|| read(&it))
+                .inspect_err(|error| tracing::debug!(interface = %it, %error, "neighbours not read"));
+            Some((it, counted.ok()?))
+        });
         let host = watchdog::job(|| netlink::neighbours(&bridge));
         let host = host.unwrap_or_else(|error| {
             tracing::debug!(%bridge, %error, "the host's neighbours are not read");

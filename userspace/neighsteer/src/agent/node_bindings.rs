@@ -9,13 +9,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    config::NodeConfig,
-    model::Model,
-    static_rows::{Done, StaticRows},
+    clock::Clock, config::{AgentConfig, NodeConfig}, database_locks::lock_name, databases::Databases, if_any,
+    mode::NodeMode, model::Model, state::StateFile, static_rows::StaticRows,
 };
 use crate::{
     ovsdb::LockState,
-    sources::{NodeFeed, SourceEnded, SourceStatus},
+    sources::{self, NodeFeed, SourceEnded, SourceStatus},
     statics::{
         self, BridgeBindings, Mode, OwnNode, Strategy, Target, Treatment, WantedBindings, Warning,
         Why, northd_version, own_node, rows_wanted, strategy, targets_at, wanted_at,
@@ -38,19 +37,13 @@ pub struct NodeBindings {
     strategy: Option<(Strategy, Why)>,
     /// Whether static rows could be written when the mirrors last got the addresses to leave alone.
     could_write: bool,
+    /// Whether no binding of an IPv6 address is wanted, as on a DPU.
     ipv4_only: bool,
     /// Without a source: the ports whose rows are withdrawn.
     recorded: BTreeSet<Arc<str>>,
-    unrecorded: UnrecordedPorts,
-}
-
-/// Without a source of nodes: how to treat rows at ports to which no earlier run has written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UnrecordedPorts {
-    /// They are not looked at.
-    Ignored,
-    /// They stay, unless they would stop northd because their port is gone or was made anew.
-    Guarded,
+    /// Without a source: whether rows at other ports are looked at. They stay, unless they would stop northd
+    /// because their port is gone or was made anew.
+    is_on_guard: bool,
 }
 
 /// The node IPs of a bridge, as far as its mirror is concerned.
@@ -61,15 +54,6 @@ pub struct NodeIps {
     pub not_mirrored: BTreeSet<IpAddr>,
     /// Those that routers ask for themselves.
     pub asked: BTreeSet<IpAddr>,
-}
-
-/// An event about the nodes or their static rows.
-#[derive(Debug)]
-pub enum News {
-    /// The nodes have changed: the rows have to be planned again.
-    Inventory,
-    /// What static rows waited for.
-    Rows(Done),
 }
 
 /// The status of node IPs.
@@ -99,27 +83,29 @@ pub struct NodeBindingsStatus {
 
 impl NodeBindings {
     /// Nothing is known yet. Without a source, what an earlier run wrote to the `recorded` ports is
-    /// withdrawn. With `ipv4_only`, as on a DPU, no binding of an IPv6 address is wanted.
-    #[must_use]
-    pub const fn new(
-        config: NodeConfig,
-        feed: Option<NodeFeed>,
-        rows: StaticRows,
+    /// withdrawn.
+    pub(super) fn start(
+        config: &AgentConfig,
+        databases: &Databases,
+        state: &StateFile,
+        clock: Clock,
         recorded: BTreeSet<Arc<str>>,
-        unrecorded: UnrecordedPorts,
-        ipv4_only: bool,
-    ) -> Self {
-        Self {
-            config,
+    ) -> anyhow::Result<Self> {
+        let nodes = config.nodes.clone();
+        let feed = nodes.source.clone().map(sources::start).transpose()?;
+        let client = databases.northbound.client.clone();
+        let lock = client.lock(lock_name("static", &databases.chassis))?;
+        Ok(Self {
+            rows: StaticRows::new(client, clock, nodes.settings.clone(), lock, state.clone()),
+            config: nodes,
             feed,
-            rows,
             wanted: None,
             strategy: None,
             could_write: true,
-            ipv4_only,
+            ipv4_only: config.connection.host.mode == NodeMode::Dpu,
             recorded,
-            unrecorded,
-        }
+            is_on_guard: config.is_on_guard(),
+        })
     }
 
     /// The address that this node's object has for the host of a DPU.
@@ -133,21 +119,19 @@ impl NodeBindings {
         }
     }
 
-    /// What happens next to nodes or to their static rows. Cancel-safe.
+    /// Takes what happens next to nodes or to their static rows. Returns whether the nodes have changed: then
+    /// the rows have to be planned again. Cancel-safe.
     ///
     /// # Errors
     /// Where the source's task has ended.
-    pub async fn next(&mut self) -> Result<News, SourceEnded> {
-        let inventory = async {
-            match &mut self.feed {
-                Some(feed) => feed.changed().await.map(drop),
-                None => std::future::pending().await,
-            }
-        };
+    pub async fn next(&mut self) -> Result<bool, SourceEnded> {
         tokio::select! {
             biased;
-            done = self.rows.finished() => Ok(News::Rows(done)),
-            changed = inventory => changed.map(|()| News::Inventory),
+            done = self.rows.finished() => {
+                self.rows.settle(done);
+                Ok(false)
+            }
+            changed = if_any(self.feed.as_mut().map(NodeFeed::changed)) => changed.map(|_| true),
         }
     }
 
@@ -176,9 +160,9 @@ impl NodeBindings {
             true => wanted.map(WantedBindings::without_ipv6),
             false => wanted,
         };
-        self.note_warnings(wanted.as_ref());
-        if wanted.is_some() {
-            self.wanted = wanted;
+        if let Some(wanted) = wanted {
+            self.note_warnings(&wanted);
+            self.wanted = Some(wanted);
         }
         self.choose(&targets, northd_version(rows).map(|version| &**version));
         let mode = match &self.strategy {
@@ -192,7 +176,7 @@ impl NodeBindings {
 
     /// Without a source of nodes, only the rows at ports that an earlier run recorded are ours.
     fn leave_unrecorded(&mut self, targets: &mut Vec<Target>, remembered: &BTreeSet<Arc<str>>) {
-        if self.unrecorded == UnrecordedPorts::Ignored {
+        if !self.is_on_guard {
             targets.retain(|target| remembered.contains(&target.port));
         }
         // What stays now is not ours for a later run either.
@@ -201,26 +185,22 @@ impl NodeBindings {
         for target in targets.iter_mut().filter(unrecorded) {
             let would_stop_northd =
                 matches!(target.treatment, Treatment::Gone | Treatment::Recreated);
-            if self.unrecorded == UnrecordedPorts::Guarded && !would_stop_northd {
+            if self.is_on_guard && !would_stop_northd {
                 target.treatment = Treatment::Paused;
             }
             if target.treatment == Treatment::Paused {
                 guarded.insert(Arc::clone(&target.port));
             }
         }
-        self.rows.guard(guarded);
+        self.rows.guarded = guarded;
     }
 
     fn choose(&mut self, targets: &[Target], version: Option<&str>) {
         let Some(wanted) = &self.wanted else { return };
         let count = rows_wanted(targets, wanted);
         let current = self.strategy.as_ref().map(|(strategy, _)| *strategy);
-        let NodeConfig {
-            bindings,
-            static_rows,
-            ..
-        } = self.config;
-        let (next, why) = strategy(bindings, version, count, static_rows, current);
+        let (asked_for, most) = (self.config.bindings, self.config.static_rows);
+        let (next, why) = strategy(asked_for, version, count, most, current);
         if current != Some(next) {
             tracing::info!(strategy = %next, %why, "how followers know node IPs");
         }
@@ -230,9 +210,7 @@ impl NodeBindings {
     /// What the mirror of a bridge is told.
     #[must_use]
     pub fn node_ips(&self, bridge: &str) -> NodeIps {
-        let bridges = self.wanted.as_ref().map(|wanted| &wanted.bridges);
-        let bindings = bridges.and_then(|bridges| bridges.get(bridge));
-        let Some((bindings, (strategy, _))) = bindings.zip(self.strategy.as_ref()) else {
+        let (Some(bindings), Some((strategy, _))) = (self.of_bridge(bridge), &self.strategy) else {
             return NodeIps::default();
         };
         let mut not_mirrored = bindings.not_mirrored(*strategy);
@@ -267,8 +245,7 @@ impl NodeBindings {
     }
 
     /// Logs what is new among the warnings.
-    fn note_warnings(&self, wanted: Option<&WantedBindings>) {
-        let Some(wanted) = wanted else { return };
+    fn note_warnings(&self, wanted: &WantedBindings) {
         let former = self.wanted.as_ref().map(|wanted| &wanted.warnings);
         let known = |warning: &&Warning| former.is_some_and(|former| former.contains(*warning));
         let mut new = wanted.warnings.iter().filter(|warning| !known(warning));
@@ -295,7 +272,7 @@ impl NodeBindings {
             lock: self.rows.lock_state(),
             static_rows: self.rows.status(),
             state_error: self.rows.state_error().map(ToOwned::to_owned),
-            bad_rows: self.rows.bad_rows(),
+            bad_rows: self.rows.bad_rows,
         }
     }
 }

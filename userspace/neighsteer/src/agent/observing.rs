@@ -95,7 +95,7 @@ pub(super) async fn run(
                 }
                 links = now;
             }
-            outcome = attachments.finished() => {
+            Some(outcome) = attachments.finished() => {
                 attachments.note(outcome);
                 continue;
             }

@@ -43,12 +43,12 @@ pub struct StaticRows {
     /// The last error of the state file, and when to try again. Until then, only rows of ports that are gone
     /// are deleted.
     blocked: Option<(String, Instant)>,
-    /// Ports with rows that are not ours: they are not recorded for later runs.
-    guarded: BTreeSet<Arc<str>>,
+    /// Ports with rows that are not ours: they are watched only in case they go, and not recorded for later runs.
+    pub(super) guarded: BTreeSet<Arc<str>>,
     /// There may be ports to forget.
     may_forget: bool,
-    /// Rows that cannot be read since the start.
-    bad_rows: u64,
+    /// Rows seen since the start that name no port.
+    pub(super) bad_rows: u64,
 }
 
 impl StaticRows {
@@ -84,11 +84,6 @@ impl StaticRows {
         } else {
             self.state.static_ports()
         }
-    }
-
-    /// Takes the ports that are watched only in case they go.
-    pub fn guard(&mut self, ports: BTreeSet<Arc<str>>) {
-        self.guarded = ports;
     }
 
     /// The ports that are recorded for later runs.
@@ -153,8 +148,7 @@ impl StaticRows {
     pub fn synced(&mut self) {
         self.connected = true;
         if self.targeted {
-            let now = self.now();
-            self.machine.synced(now);
+            self.machine.synced(self.now());
         }
     }
 
@@ -192,15 +186,13 @@ impl StaticRows {
             self.forget();
             return;
         }
-        if self.remember() {
-            while let Some(batch) = self.machine.take_batch(now) {
-                self.writing.send((), batch);
-            }
-        } else {
+        let take = match self.remember() {
+            true => StaticBindings::take_batch,
             // On OVN 23.03 such rows stop northd, and their ports were kept when they were written.
-            while let Some(batch) = self.machine.take_urgent_batch(now) {
-                self.writing.send((), batch);
-            }
+            false => StaticBindings::take_urgent_batch,
+        };
+        while let Some(batch) = take(&mut self.machine, now) {
+            self.writing.send((), batch);
         }
     }
 
@@ -291,11 +283,5 @@ impl StaticRows {
     #[must_use]
     pub fn state_error(&self) -> Option<&str> {
         self.blocked.as_ref().map(|(error, _)| &**error)
-    }
-
-    /// Rows seen since the start that name no port.
-    #[must_use]
-    pub const fn bad_rows(&self) -> u64 {
-        self.bad_rows
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::task::JoinSet;
 
-use super::covered::CoveredPorts;
+use super::{covered::CoveredPorts, if_any};
 use crate::{
     ovsdb::{Client, Lock, LockState, OperationResult, TransactError},
     writer::{Batch, RowChange},
@@ -85,15 +85,9 @@ where
     /// Cancel-safe.
     pub(super) async fn finished(&mut self) -> Done<O, W, R> {
         loop {
-            let lock = async {
-                match &mut self.lock {
-                    Some(lock) => lock.changed().await,
-                    None => std::future::pending().await,
-                }
-            };
             let ended = tokio::select! {
                 Some(ended) = self.tasks.join_next() => ended,
-                state = lock => return Done::Lock(state),
+                state = if_any(self.lock.as_mut().map(Lock::changed)) => return Done::Lock(state),
             };
             match ended {
                 Ok(finished) => return Done::Batch(Box::new(finished)),
@@ -107,18 +101,14 @@ where
         let lock = self.lock.as_ref().map(|lock| &**lock.name());
         match state {
             LockState::Held => tracing::info!(lock, "this agent writes for the chassis"),
-            LockState::Waiting => {
-                tracing::warn!(
-                    lock,
-                    "another client has the lock (another agent, or a former connection of this one); waiting for it"
-                );
-            }
-            LockState::Stolen => {
-                tracing::warn!(
-                    lock,
-                    "another client took the lock; waiting for it to come back"
-                );
-            }
+            LockState::Waiting => tracing::warn!(
+                lock,
+                "another client has the lock (another agent, or a former connection of this one); waiting for it"
+            ),
+            LockState::Stolen => tracing::warn!(
+                lock,
+                "another client took the lock; waiting for it to come back"
+            ),
             // The lost connection is reported elsewhere.
             LockState::Unknown => {}
         }

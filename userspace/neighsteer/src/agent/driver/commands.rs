@@ -1,14 +1,15 @@
 //! Carries out the commands of the agent's clients.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use super::Driver;
 use crate::agent::{
     control::Command,
     dropping::drops_in_vain,
+    metrics::Samples,
     mirroring::Mirrors,
     neighbours::Known,
-    node_bindings::{NodeBindings, NodeIps},
+    node_bindings::NodeBindings,
     status::{AgentStatus, GroupStatus},
 };
 
@@ -18,7 +19,13 @@ impl Driver {
             Command::Status => serde_json::to_value(self.status())?,
             Command::Pause => self.pause(true),
             Command::Resume => self.pause(false),
-            Command::Nodes => serde_json::to_value(self.known_nodes())?,
+            Command::Nodes => {
+                let groups = self.model.topology().groups.iter();
+                let known = groups.filter_map(|group| {
+                    Some((&group.bridge, self.nodes.as_ref()?.node_ips(&group.bridge)))
+                });
+                serde_json::to_value(BTreeMap::from_iter(known))?
+            }
             Command::Neighbours => {
                 let known = Known {
                     topology: self.model.topology(),
@@ -27,20 +34,22 @@ impl Driver {
                 };
                 serde_json::to_value(self.neighbours.list(known))?
             }
-            Command::Incidents => serde_json::to_value(self.neighbours.incidents())?,
+            Command::Incidents => {
+                let incidents = &self.neighbours.incidents;
+                serde_json::json!({
+                    "open": Vec::from_iter(incidents.open()),
+                    "over": Vec::from_iter(incidents.over()),
+                    "left_out": incidents.left_out(),
+                })
+            }
             Command::Events(number) => serde_json::to_value(self.neighbours.events(number))?,
-            Command::Rates => serde_json::to_value(self.neighbours.rates())?,
-            Command::Metrics => self.metrics().text()?.into(),
+            Command::Rates => serde_json::to_value(&self.neighbours.rates)?,
+            Command::Metrics => {
+                let mut samples = Samples::of_agent(&self.status());
+                self.neighbours.sample(&mut samples);
+                samples.text()?.into()
+            }
         })
-    }
-
-    fn known_nodes(&self) -> BTreeMap<Arc<str>, NodeIps> {
-        let groups = self.model.topology().groups.iter();
-        let known = groups.filter_map(|group| {
-            let nodes = self.nodes.as_ref()?.node_ips(&group.bridge);
-            Some((Arc::clone(&group.bridge), nodes))
-        });
-        known.collect()
     }
 
     /// Pauses or resumes. Where that cannot be kept for later runs, the answer has a `warning`.
@@ -60,7 +69,7 @@ impl Driver {
         serde_json::json!({ "paused": paused, "changed": changed, "warning": warning })
     }
 
-    pub(super) fn status(&self) -> AgentStatus {
+    fn status(&self) -> AgentStatus {
         let topology = self.model.topology();
         let statuses = self.steering.borrow();
         let desired = self.desired.borrow();
@@ -73,6 +82,7 @@ impl Driver {
             let mut left_out = topology.skipped.iter();
             topology.group(bridge).is_some() || left_out.any(|it| *it.object == *bridge)
         };
+        let mirrors = self.mirrors.as_ref();
         AgentStatus {
             paused: self.state.paused(),
             settled,
@@ -89,22 +99,12 @@ impl Driver {
                 .filter(|it| !it.is_idle() || has_routers(&it.bridge))
                 .cloned()
                 .collect(),
-            bad_bindings: self.mirrors.as_ref().map_or(0, Mirrors::bad_rows),
-            mirror_lock: self.mirrors.as_ref().and_then(Mirrors::lock_state),
-            mirror: self
-                .mirrors
-                .as_ref()
-                .map(Mirrors::status)
-                .unwrap_or_default(),
+            bad_bindings: mirrors.map_or(0, |it| it.bad_rows),
+            mirror_lock: mirrors.and_then(Mirrors::lock_state),
+            mirror: mirrors.map(Mirrors::status).unwrap_or_default(),
             limited_routers: self.scans.limited(),
             nodes: self.nodes.as_ref().map(NodeBindings::status),
-            incidents: self
-                .neighbours
-                .incidents()
-                .open
-                .into_iter()
-                .cloned()
-                .collect(),
+            incidents: self.neighbours.incidents.open().cloned().collect(),
             ..AgentStatus::new(self.config.connection.host.mode)
         }
     }

@@ -4,50 +4,25 @@ use anyhow::Context as _;
 
 use super::Driver;
 use crate::{
-    agent::{
-        host_side::{self, HostSide},
-        mode::HostConfig,
-        model::Model,
-        node_bindings::NodeBindings,
-    },
-    datapath::netlink::{LinkWatch, LinkWatchEnded},
+    agent::host_side::{HostSide, rebuild},
+    datapath::netlink::LinkWatch,
     topology::{SkipReason, Skipped},
 };
 
-/// What is known of the host, and the news of interfaces.
-#[derive(Debug)]
-pub(super) struct Host {
-    side: HostSide,
-    watch: LinkWatch,
-}
-
-impl Host {
-    /// Follows the interfaces, where this is a DPU.
-    pub(super) fn start(config: &HostConfig) -> anyhow::Result<Option<Self>> {
-        let Some(mut side) = HostSide::of(config) else {
-            return Ok(None);
-        };
-        let mut watch = LinkWatch::start().context("cannot follow the interfaces")?;
-        side.links_changed(watch.table());
-        Ok(Some(Self { side, watch }))
-    }
-
-    /// Waits for news of interfaces. Cancel-safe.
-    pub(super) async fn changed(&mut self) -> Result<(), LinkWatchEnded> {
-        self.watch.changed().await
-    }
-}
-
-/// Computes the groups again, with what is known of the host. Returns whether they have changed.
-pub(super) fn rebuild(model: &mut Model, host: Option<&mut Host>) -> bool {
-    host_side::rebuild(model, host.map(|host| &mut host.side))
+/// Follows the interfaces of a DPU.
+pub(super) fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch> {
+    let mut watch = LinkWatch::start().context("cannot follow the interfaces")?;
+    host.links_changed(watch.table());
+    Ok(watch)
 }
 
 impl Driver {
     /// An interface came, went or has another name.
     pub(super) fn links_changed(&mut self) {
-        let Some(host) = &mut self.host else { return };
-        let changes = host.side.links_changed(host.watch.table());
+        let (Some(host), Some(links)) = (&mut self.host, &mut self.links) else {
+            return;
+        };
+        let changes = host.links_changed(links.table());
         if changes.names.is_empty() {
             return;
         }
@@ -67,9 +42,9 @@ impl Driver {
         let is_left_out = self.model.topology().skipped.iter().any(lacks_host);
         let Some(host) = &mut self.host else { return };
         if is_left_out {
-            host.side.forget_what_told_nothing();
+            host.forget_what_told_nothing();
         }
-        let is_due = is_left_out || host.side.is_to_be_read_again();
+        let is_due = is_left_out || host.is_to_be_read_again();
         if is_due && rebuild(&mut self.model, Some(host)) {
             self.groups_changed();
         }
@@ -77,14 +52,12 @@ impl Driver {
 
     /// Something about the nodes has changed, which may be the address of this node's host.
     pub(super) fn nodes_changed(&mut self) {
-        if let Some(host) = &mut self.host {
-            let known = self.nodes.as_ref();
-            let address =
-                known.and_then(|it| NodeBindings::dpu_host_address(it, self.model.topology()));
-            if host.side.set_address(address) && rebuild(&mut self.model, Some(host)) {
-                self.groups_changed();
-                return;
-            }
+        let (nodes, topology) = (self.nodes.as_ref(), self.model.topology());
+        if let Some(host) = &mut self.host
+            && host.set_address(nodes.and_then(|it| it.dpu_host_address(topology)))
+            && rebuild(&mut self.model, Some(host))
+        {
+            return self.groups_changed();
         }
         self.carry_out();
     }

@@ -84,13 +84,8 @@ impl Events {
 
 /// The frame as it was on the wire, with the tag that the kernel took off.
 fn hex(event: &Event) -> String {
-    let (addresses, rest) = event
-        .bytes
-        .split_at_checked(12)
-        .unwrap_or((&event.bytes, &[]));
-    let tag = event
-        .outer_tag
-        .map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());
+    let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(12));
+    let tag = (event.outer_tag).map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());
     let bytes = addresses.iter().chain(tag.iter().flatten()).chain(rest);
     bytes.map(|byte| format!("{byte:02x}")).collect()
 }

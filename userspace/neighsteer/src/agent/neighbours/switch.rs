@@ -1,12 +1,9 @@
 //! What Open vSwitch and ovn-controller say of their tables and limits. Only looks.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use crate::{
+    agent::config::OVN_RUN_DIRECTORIES,
     audit::PortNames,
     book::{Look, MeterDrops, Station},
     openflow::{
@@ -18,20 +15,6 @@ use crate::{
 
 /// Tables with more entries are not listed.
 const MOST_LISTED: u64 = 20_000;
-/// Where ovn-controller has its control socket, where that is not beside ovs-vswitchd's.
-const OVN_RUN_DIRECTORIES: [&str; 2] = ["/var/run/ovn", "/run/ovn"];
-
-/// What is asked for.
-#[derive(Debug)]
-pub(super) struct Wanted {
-    /// Those whose forwarding tables are wanted.
-    pub(super) bridges: Vec<Arc<str>>,
-    /// Where ovn-controller has its flows.
-    pub(super) integration_bridge: Arc<str>,
-    /// What each of its limits had dropped at the last look.
-    pub(super) dropped: BTreeMap<u32, u64>,
-    pub(super) run_directory: PathBuf,
-}
 
 /// The answers.
 #[derive(Debug, Default)]
@@ -51,22 +34,22 @@ pub(super) fn integration_bridge(rows: &Rows) -> Arc<str> {
     named.cloned().unwrap_or_else(|| "br-int".into())
 }
 
-/// Looks. What does not answer is left out.
-pub(super) async fn look(wanted: Wanted) -> SwitchLook {
+/// Looks at the forwarding tables of `bridges`, and at the limits on the integration bridge, which had `dropped`
+/// so much at the last look. What does not answer is left out.
+pub(super) async fn look(run_directory: &Path, bridges: &[Arc<str>], integration_bridge: &str, dropped: &BTreeMap<u32, u64>) -> SwitchLook {
     let mut found = SwitchLook::default();
-    if let Err(error) = tables(&wanted, &mut found).await {
+    if let Err(error) = tables(run_directory, bridges, &mut found).await {
         tracing::debug!(error = %super::chain(&*error), "forwarding tables not read");
     }
-    if let Err(error) = meters(&wanted, &mut found).await {
+    if let Err(error) = meters(run_directory, integration_bridge, dropped, &mut found).await {
         tracing::debug!(error = %super::chain(&*error), "limits of ovn-controller not read");
     }
     found
 }
 
-async fn tables(wanted: &Wanted, found: &mut SwitchLook) -> anyhow::Result<()> {
-    let control = UnixCtl::of_vswitchd(&wanted.run_directory)?;
-    let mut control = control.connect().await?;
-    for bridge in &wanted.bridges {
+async fn tables(directory: &Path, bridges: &[Arc<str>], found: &mut SwitchLook) -> anyhow::Result<()> {
+    let mut control = UnixCtl::of_vswitchd(directory)?.connect().await?;
+    for bridge in bridges {
         let Some(look) = size(&control.call("fdb/stats-show", &[bridge]).await?) else {
             continue;
         };
@@ -102,13 +85,11 @@ fn size(text: &str) -> Option<Look> {
     })
 }
 
-async fn meters(wanted: &Wanted, found: &mut SwitchLook) -> anyhow::Result<()> {
-    let switch = Switch::new(&wanted.run_directory);
-    let meters = switch.meters(&wanted.integration_bridge).await?;
+async fn meters(run_directory: &Path, bridge: &str, dropped: &BTreeMap<u32, u64>, found: &mut SwitchLook) -> anyhow::Result<()> {
     let mut drops = Vec::new();
-    for meter in meters {
+    for meter in Switch::new(run_directory).meters(bridge).await? {
         found.dropped.insert(meter.number, meter.dropped);
-        let before = wanted.dropped.get(&meter.number);
+        let before = dropped.get(&meter.number);
         let new = before.map_or(0, |before| meter.dropped.saturating_sub(*before));
         if new > 0 {
             drops.push((meter.number, new));
@@ -117,7 +98,7 @@ async fn meters(wanted: &Wanted, found: &mut SwitchLook) -> anyhow::Result<()> {
     if drops.is_empty() {
         return Ok(());
     }
-    let names = names(&wanted.run_directory).await?;
+    let names = names(run_directory).await?;
     let named = drops.into_iter().filter_map(|(number, packets)| {
         let meter = names.get(&number)?.clone();
         Some(MeterDrops { meter, packets })

@@ -8,22 +8,15 @@ use crate::{
 
 /// An incident in one line.
 fn sentence(issue: &Issue) -> String {
-    let Issue {
-        what,
-        effect,
-        advice,
-        ..
-    } = issue;
+    let (what, effect, advice) = (&issue.what, &issue.effect, &issue.advice);
     on_one_line(&format!("{what}; {effect}; to do: {advice}")).into_owned()
 }
 
 /// An incident that begins or ends, as an event of a node.
 #[must_use]
 pub fn event_of(news: &News, node: &str) -> NodeEvent {
-    let (Incident { issue, .. }, is_warning) = match news {
-        News::Opened(incident) => (incident, true),
-        News::Over(incident) => (incident, false),
-    };
+    let (News::Opened(Incident { issue, .. }) | News::Over(Incident { issue, .. })) = news;
+    let is_warning = matches!(news, News::Opened(_));
     // As Kubernetes writes reasons: AddressDisputed.
     let words = issue.cause.name().split('-').map(|word| {
         let (first, rest) = word.split_at(1);
@@ -43,26 +36,14 @@ pub fn event_of(news: &News, node: &str) -> NodeEvent {
 
 /// Tells the log.
 pub(super) fn say(news: &News) {
+    let (News::Opened(incident) | News::Over(incident)) = news;
+    let issue = &incident.issue;
+    let (bridge, cause, subject) = (issue.bridge.as_deref(), issue.cause.name(), &issue.subject);
     match news {
-        News::Opened(Incident { issue, .. }) => {
-            let (bridge, cause) = (issue.bridge.as_deref(), issue.cause.name());
-            tracing::warn!(bridge, cause, "{}", sentence(issue));
-        }
-        News::Over(Incident {
-            issue,
-            since_ms,
-            last_ms,
-            ..
-        }) => {
-            let (bridge, cause) = (issue.bridge.as_deref(), issue.cause.name());
-            let seconds = (last_ms - since_ms) / 1_000;
-            tracing::info!(
-                bridge,
-                cause,
-                subject = issue.subject,
-                seconds,
-                "incident is over"
-            );
+        News::Opened(_) => tracing::warn!(bridge, cause, "{}", sentence(issue)),
+        News::Over(_) => {
+            let seconds = (incident.last_ms - incident.since_ms) / 1_000;
+            tracing::info!(bridge, cause, subject, seconds, "incident is over");
         }
     }
 }

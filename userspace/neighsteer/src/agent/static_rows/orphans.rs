@@ -24,8 +24,7 @@ pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>
         rows.filter_map(move |(_, row)| row.string(column).ok())
     };
     let ports: BTreeSet<Arc<str>> = texts(Table::LogicalRouterPort.name(), "name").collect();
-    let mut orphaned = BTreeSet::new();
     let named = texts(STATIC_MAC_BINDING, "logical_port");
-    orphaned.extend(named.filter(|port| port.starts_with("rtoe-GR_") && !ports.contains(port)));
-    Ok(orphaned)
+    let orphaned = named.filter(|port| port.starts_with("rtoe-GR_") && !ports.contains(port));
+    Ok(orphaned.collect())
 }

@@ -89,7 +89,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         tracing::warn!(%damage, "the state file is damaged");
     }
     let mut model = live::model(&config.connection).await?;
-    model.remember(state.sources());
+    model.incumbents = state.sources();
     model.rebuild();
     model.check_bridges()?;
     let switch = Switch::new(&config.connection.ovs_run_directory);
