@@ -44,16 +44,12 @@ impl Clock {
     /// This instant.
     #[must_use]
     pub fn now(&self) -> Now {
-        let ms = |duration: std::time::Duration| duration.as_millis();
-        let wall = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH);
+        let wall_ms = i64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(i64::MAX);
+        let elapsed = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         Now {
-            at: Millis(self.started_ms)
-                .after(u64::try_from(ms(self.started.elapsed())).unwrap_or(u64::MAX)),
-            wall_ms: i64::try_from(ms(wall))
-                .unwrap_or(i64::MAX)
-                .saturating_add(self.shift_ms.load(Ordering::Relaxed)),
+            at: Millis(self.started_ms).after(elapsed),
+            wall_ms: wall_ms.saturating_add(self.shift_ms.load(Ordering::Relaxed)),
         }
     }
 

@@ -104,10 +104,8 @@ impl Caller {
 
     /// Whether the driver answers at all. One that waits for a database does.
     pub(super) async fn is_alive(&self) -> bool {
-        matches!(
-            timeout(PATIENCE, self.ask(Command::Status)).await,
-            Ok(Ok(_))
-        )
+        let answer = timeout(PATIENCE, self.ask(Command::Status)).await;
+        matches!(answer, Ok(Ok(_)))
     }
 
     /// Has the driver carry out a command, with an error as a part of the answer.
@@ -192,7 +190,7 @@ impl Control {
             }
         };
         let path = socket_path(state_directory);
-        let listener = match listen(&path) {
+        let mut listener = match listen(&path) {
             Err(error) if is_full(&error) => {
                 tracing::warn!(%error, "`neighsteer status`, `pause` and `resume` have to wait for room");
                 None
@@ -206,7 +204,6 @@ impl Control {
         let asks = caller.clone();
         let mut serving = JoinSet::new();
         serving.spawn(async move {
-            let mut listener = listener;
             while listener.is_none() {
                 sleep(WAIT_FOR_ROOM).await;
                 listener = listen(&path).ok();
@@ -241,13 +238,10 @@ impl Control {
 
     /// Tells clients that the agent is still starting, until no more clients can come.
     pub(super) async fn put_off(&mut self) -> anyhow::Error {
+        let why = "it is starting, and waits for a database or for the kernel (see its log)";
         loop {
             match self.next().await {
-                Ok(call) => call.answer(|_| {
-                    anyhow::bail!(
-                        "it is starting, and waits for a database or for the kernel (see its log)"
-                    )
-                }),
+                Ok(call) => call.answer(|_| anyhow::bail!(why)),
                 Err(error) => return error,
             }
         }
@@ -300,10 +294,12 @@ async fn answer(stream: UnixStream, caller: Caller) -> io::Result<()> {
         Ok(Request { command }) => caller.ask(command).await?,
         Err(error) => serde_json::json!({ "error": error.to_string() }),
     };
-    let mut text = serde_json::to_vec(&value)?;
-    text.push(b'\n');
-    writer.write_all(&text).await?;
+    writer.write_all(&as_line(&value)?).await?;
     writer.shutdown().await
+}
+
+fn as_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    Ok((serde_json::to_string(value)? + "\n").into_bytes())
 }
 
 /// Whether the other end is closed. A client that has only closed its writing side still waits for its
@@ -332,9 +328,7 @@ pub async fn request(
         Err(source) => return Err(ControlError::Connect { path, source }),
     };
     let conversation = async {
-        let mut request = serde_json::to_vec(&Request { command })?;
-        request.push(b'\n');
-        stream.write_all(&request).await?;
+        stream.write_all(&as_line(&Request { command })?).await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;
         Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)

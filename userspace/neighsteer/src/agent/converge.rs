@@ -120,14 +120,11 @@ impl Bridge<'_> {
         let difference = self.compare().await?;
         let written = self.carry_out(&difference).await;
         written.with_context(|| format!("cannot steer on bridge {}", self.name))?;
-        match difference.managed {
-            Some(flows) => Err(Managed {
-                bridge: self.name.to_owned(),
-                flows,
-            }
-            .into()),
-            None => Ok(difference),
+        if let Some(flows) = difference.managed {
+            let bridge = self.name.to_owned();
+            return Err(Managed { bridge, flows }.into());
         }
+        Ok(difference)
     }
 
     /// Compares the bridge with its plan. Writes nothing.
@@ -190,12 +187,8 @@ impl Bridge<'_> {
 
     /// Writes in an order that leaves every frame a path at any time: docs/architecture.md.
     async fn carry_out(&self, difference: &Difference) -> anyhow::Result<()> {
-        let Difference {
-            flows,
-            no_flood,
-            record,
-            ..
-        } = difference;
+        let (flows, no_flood, record) =
+            (&difference.flows, &difference.no_flood, &difference.record);
         // Whatever comes between: what may be ours is known.
         let before = self.state.bridge(self.name);
         self.state.record(self.name, either(&before, record))?;

@@ -29,7 +29,11 @@ impl CoveredPorts {
     ///
     /// # Errors
     /// Where the monitor does not cover the table.
-    pub fn cover(&mut self, client: &Client, ports: BTreeSet<Arc<str>>) -> Result<bool, NotMonitored> {
+    pub fn cover(
+        &mut self,
+        client: &Client,
+        ports: BTreeSet<Arc<str>>,
+    ) -> Result<bool, NotMonitored> {
         if ports != self.ports {
             let clauses = ports.iter().map(|it| Clause::equal("logical_port", &**it));
             let condition = MonitorCondition::AnyOf(clauses.collect());

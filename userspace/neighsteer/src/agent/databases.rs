@@ -15,8 +15,8 @@ pub use crate::{
 };
 use crate::{
     ovsdb::{
-        self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest,
-        Options, Remote, SessionError, TableRequest, TlsFiles,
+        self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest, Options,
+        Remote, SessionError, TableRequest, TlsFiles,
     },
     rows::{self, Database, StringMap},
 };
@@ -157,7 +157,9 @@ fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
 /// The name of this chassis, and where its southbound database is.
 fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String, Vec<Remote>)> {
     let missing = |key| {
-        format!("external_ids:{key} of the Open_vSwitch row is not set: is this node an OVN chassis?")
+        format!(
+            "external_ids:{key} of the Open_vSwitch row is not set: is this node an OVN chassis?"
+        )
     };
     let [name, remote] = ids.each_ref().map(Option::as_deref);
     let name = name.context(missing("system-id"))?.to_owned();
@@ -249,9 +251,7 @@ impl Databases {
     ///
     /// # Errors
     /// The same.
-    pub async fn connect_to_read(
-        connection: &Connection,
-    ) -> anyhow::Result<(Self, [Batch; 3])> {
+    pub async fn connect_to_read(connection: &Connection) -> anyhow::Result<(Self, [Batch; 3])> {
         let mut ovs = Followed::open_vswitch(connection);
         let patience = connection.startup_timeout;
         let batch = ovs.first_snapshot(patience, false).await?;

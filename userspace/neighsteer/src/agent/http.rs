@@ -66,18 +66,12 @@ type Answer = (StatusCode, &'static str, String);
 
 /// Listens on an address, as soon as no other process has the port: nothing waits for it.
 pub(super) fn start(config: &AgentConfig, control: &mut Control) {
-    let ports = [
-        (config.http, Audience::Machine, Vec::new()),
-        (
-            config.metrics,
-            Audience::Network,
-            config.metrics_from.clone(),
-        ),
-    ];
-    for (address, audience, from) in ports {
-        if let Some(address) = address {
-            control.listen(|caller| listen(address, audience, from, caller));
-        }
+    if let Some(address) = config.http {
+        control.listen(|caller| listen(address, Audience::Machine, Vec::new(), caller));
+    }
+    if let Some(address) = config.metrics {
+        let from = config.metrics_from.clone();
+        control.listen(|caller| listen(address, Audience::Network, from, caller));
     }
 }
 
@@ -160,9 +154,8 @@ impl Port {
                     "/neighbors" => Some(port.turn.acquire().await),
                     _ => None,
                 };
-                Ok::<_, Infallible>(response(
-                    answer(&request, port.audience, &port.caller).await,
-                ))
+                let answer = answer(&request, port.audience, &port.caller).await;
+                Ok::<_, Infallible>(response(answer))
             }
         });
         let connection = http1::Builder::new()

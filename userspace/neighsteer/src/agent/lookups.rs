@@ -1,6 +1,10 @@
 //! Reads a bridge, and has Open vSwitch say what it would do with a frame. Nothing is sent, learned or changed.
 
-use std::{collections::{BTreeMap, BTreeSet}, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+};
 
 use anyhow::Context as _;
 
@@ -8,7 +12,10 @@ use crate::{
     audit::{
         DatapathPorts, Fields, Lookups, Observed, PortNames, Sight, Translation, probes, sights,
     },
-    openflow::{Port, Switch, unixctl::{UnixCtl, UnixCtlSession}},
+    openflow::{
+        Port, Switch,
+        unixctl::{UnixCtl, UnixCtlSession},
+    },
     rows::Rows,
     topology::BridgeGroup,
 };

@@ -37,8 +37,8 @@ use super::{
 use crate::{
     audit::PortNames,
     book::{
-        Book, Cause, Claimed, Evidence, Forwarding, Incidents, KernelTable, Listed,
-        MeterDrops, News, Place, examine, list,
+        Book, Cause, Claimed, Evidence, Forwarding, Incidents, KernelTable, Listed, MeterDrops,
+        News, Place, examine, list,
     },
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     ids::Mac,
@@ -467,8 +467,9 @@ fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path) -> Reading
     let bridges = bridges.into_iter().map(|(bridge, interfaces)| {
         let interfaces = interfaces.into_iter().filter_map(|it| {
             // `status` says why nothing is attached.
-            let counted = watchdog::job(|| read(&it))
-                .inspect_err(|error| tracing::debug!(interface = %it, %error, "neighbours not read"));
+            let counted = watchdog::job(|| read(&it)).inspect_err(
+                |error| tracing::debug!(interface = %it, %error, "neighbours not read"),
+            );
             Some((it, counted.ok()?))
         });
         let host = watchdog::job(|| netlink::neighbours(&bridge));

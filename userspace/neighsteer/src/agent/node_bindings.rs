@@ -9,8 +9,15 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    clock::Clock, config::{AgentConfig, NodeConfig}, database_locks::lock_name, databases::Databases, if_any,
-    mode::NodeMode, model::Model, state::StateFile, static_rows::StaticRows,
+    clock::Clock,
+    config::{AgentConfig, NodeConfig},
+    database_locks::lock_name,
+    databases::Databases,
+    if_any,
+    mode::NodeMode,
+    model::Model,
+    state::StateFile,
+    static_rows::StaticRows,
 };
 use crate::{
     ovsdb::LockState,

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    convert::Infallible,
     net::IpAddr,
     sync::Arc,
     time::Duration,
@@ -104,16 +105,12 @@ impl Questions {
 
     /// Listens on these bridges and no others.
     pub fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
-        self.listeners.retain(|bridge, (listener, _)| {
-            let stays = bridges.contains(bridge);
-            if !stays {
-                listener.abort();
-            }
-            stays
-        });
+        for (_, (listener, _)) in self.listeners.extract_if(.., |it, _| !bridges.contains(it)) {
+            listener.abort();
+        }
         self.silent.retain(|bridge| bridges.contains(bridge));
         for bridge in bridges {
-            if !self.listeners.contains_key(bridge) {
+            self.listeners.entry(Arc::clone(bridge)).or_insert_with(|| {
                 let (sender, answers) = mpsc::channel(MOST_ANSWERS);
                 let listener = Listener {
                     switch: self.switch.clone(),
@@ -121,10 +118,8 @@ impl Questions {
                     news: self.sender.clone(),
                     answers,
                 };
-                let listener = self.tasks.spawn(listener.run());
-                self.listeners
-                    .insert(Arc::clone(bridge), (listener, sender));
-            }
+                (self.tasks.spawn(listener.run()), sender)
+            });
         }
     }
 
@@ -146,11 +141,10 @@ impl Questions {
         loop {
             tokio::select! {
                 Some(news) = self.news.recv() => {
-                    if let News::Heard(bridge, is_heard) = &news {
-                        match is_heard {
-                            true => drop(self.silent.remove(bridge)),
-                            false => drop(self.silent.insert(Arc::clone(bridge))),
-                        }
+                    match &news {
+                        News::Heard(bridge, true) => drop(self.silent.remove(bridge)),
+                        News::Heard(bridge, false) => drop(self.silent.insert(Arc::clone(bridge))),
+                        News::Asked(..) => {}
                     }
                     return news;
                 }
@@ -183,7 +177,7 @@ impl Listener {
                         self.tell(true).await;
                     }
                     failures = 0;
-                    let error = self.listen(watch).await;
+                    let Err(error) = self.listen(watch).await;
                     tracing::debug!(%bridge, error = %chain(&error), "routers' questions are not heard");
                     heard = Instant::now();
                 }
@@ -200,35 +194,26 @@ impl Listener {
     }
 
     async fn tell(&self, is_heard: bool) {
+        let news = News::Heard(Arc::clone(&self.bridge), is_heard);
         // Without a receiver the task ends.
-        let _ = self
-            .news
-            .send(News::Heard(Arc::clone(&self.bridge), is_heard))
-            .await;
+        let _ = self.news.send(news).await;
     }
 
     /// Reads on while the driver is busy, so that Open vSwitch drops nothing.
-    async fn listen(&mut self, mut watch: FrameWatch) -> SwitchError {
+    async fn listen(&mut self, mut watch: FrameWatch) -> Result<Infallible, SwitchError> {
         let mut asked = Asked::new();
         let mut repeats = Repeats::new();
         loop {
             let repeat_at = repeats.front().map(|repeat| repeat.due);
             tokio::select! {
-                frame = watch.next() => match frame {
-                    Ok(frame) => note(&mut asked, &mut repeats, frame),
-                    Err(error) => return error,
-                },
+                frame = watch.next() => note(&mut asked, &mut repeats, frame?),
                 () = if_any(repeat_at.map(sleep_until)) => {
-                    if let Some(Repeat { from, frame, .. }) = repeats.pop_front()
-                        && let Err(error) = watch.switch(from, &frame)
-                    {
-                        return error;
+                    if let Some(Repeat { from, frame, .. }) = repeats.pop_front() {
+                        watch.switch(from, &frame)?;
                     }
                 }
                 Some(Answer { to, ip, frame }) = self.answers.recv() => {
-                    if let Err(error) = watch.output(to, &frame) {
-                        return error;
-                    }
+                    watch.output(to, &frame)?;
                     let at = repeats.iter().position(|repeat| (repeat.from, repeat.ip) == (to, ip));
                     if let Some(Repeat { due, .. }) = at.and_then(|at| repeats.remove(at)) {
                         let micros = (due - REPEAT_AFTER).elapsed().as_micros();

@@ -49,15 +49,11 @@ fn attribute(file: &Path) -> Result<Option<String>, String> {
         Errno::ENODEV,
         Errno::EINVAL,
     ];
+    let is_silent = |errno| silent.contains(&Errno::from_raw(errno));
     let text = match plain_file::read_text(file, LONGEST) {
         Ok(text) => text,
-        Err(error) => {
-            let errno = error.raw_os_error().map(Errno::from_raw);
-            return match errno.is_some_and(|errno| silent.contains(&errno)) {
-                true => Ok(None),
-                false => Err(format!("{} cannot be read: {error}", file.display())),
-            };
-        }
+        Err(error) if error.raw_os_error().is_some_and(is_silent) => return Ok(None),
+        Err(error) => return Err(format!("{} cannot be read: {error}", file.display())),
     };
     match text.trim() {
         "" => Ok(None),

@@ -36,7 +36,12 @@ pub(super) fn integration_bridge(rows: &Rows) -> Arc<str> {
 
 /// Looks at the forwarding tables of `bridges`, and at the limits on the integration bridge, which had `dropped`
 /// so much at the last look. What does not answer is left out.
-pub(super) async fn look(run_directory: &Path, bridges: &[Arc<str>], integration_bridge: &str, dropped: &BTreeMap<u32, u64>) -> SwitchLook {
+pub(super) async fn look(
+    run_directory: &Path,
+    bridges: &[Arc<str>],
+    integration_bridge: &str,
+    dropped: &BTreeMap<u32, u64>,
+) -> SwitchLook {
     let mut found = SwitchLook::default();
     if let Err(error) = tables(run_directory, bridges, &mut found).await {
         tracing::debug!(error = %super::chain(&*error), "forwarding tables not read");
@@ -47,7 +52,11 @@ pub(super) async fn look(run_directory: &Path, bridges: &[Arc<str>], integration
     found
 }
 
-async fn tables(directory: &Path, bridges: &[Arc<str>], found: &mut SwitchLook) -> anyhow::Result<()> {
+async fn tables(
+    directory: &Path,
+    bridges: &[Arc<str>],
+    found: &mut SwitchLook,
+) -> anyhow::Result<()> {
     let mut control = UnixCtl::of_vswitchd(directory)?.connect().await?;
     for bridge in bridges {
         let Some(look) = size(&control.call("fdb/stats-show", &[bridge]).await?) else {
@@ -85,7 +94,12 @@ fn size(text: &str) -> Option<Look> {
     })
 }
 
-async fn meters(run_directory: &Path, bridge: &str, dropped: &BTreeMap<u32, u64>, found: &mut SwitchLook) -> anyhow::Result<()> {
+async fn meters(
+    run_directory: &Path,
+    bridge: &str,
+    dropped: &BTreeMap<u32, u64>,
+    found: &mut SwitchLook,
+) -> anyhow::Result<()> {
     let mut drops = Vec::new();
     for meter in Switch::new(run_directory).meters(bridge).await? {
         found.dropped.insert(meter.number, meter.dropped);

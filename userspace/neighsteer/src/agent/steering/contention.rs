@@ -13,7 +13,7 @@ const QUIET: Duration = Duration::from_secs(10);
 /// Watches how often other programs undo our changes. More than five times a second for ten seconds is a
 /// fight: immediate repairs would only feed it. Repairs then come a second apart, and further apart the
 /// longer the fight lasts. Ten quiet seconds end it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Contention {
     longest: Duration,
     /// The second that is being counted.
@@ -34,13 +34,10 @@ struct Slowed {
 impl Contention {
     /// No fight yet; repairs are at most `longest` apart.
     #[must_use]
-    pub(super) const fn new(longest: Duration) -> Self {
+    pub(super) fn new(longest: Duration) -> Self {
         Self {
             longest,
-            second: None,
-            count: 0,
-            streak: 0,
-            slowed: None,
+            ..Self::default()
         }
     }
 

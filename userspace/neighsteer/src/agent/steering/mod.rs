@@ -81,21 +81,15 @@ impl Steering {
                     tasks.spawn(task.run())
                 });
             }
-            loop {
-                tokio::select! {
-                    changed = desired.changed() => match changed {
-                        Ok(()) => break,
-                        Err(_) => return,
-                    },
-                    Some(ended) = tasks.join_next() => match ended {
-                        // The bridge is gone.
-                        Err(error) if error.is_cancelled() => {}
-                        ended => {
-                            tracing::error!(?ended, "a bridge's task has ended");
-                            return;
-                        }
-                    },
-                }
+            tokio::select! {
+                changed = desired.changed() => if changed.is_err() {
+                    return;
+                },
+                Some(ended) = tasks.join_next() => match ended {
+                    // The bridge is gone.
+                    Err(error) if error.is_cancelled() => {}
+                    ended => return tracing::error!(?ended, "a bridge's task has ended"),
+                },
             }
         }
     }

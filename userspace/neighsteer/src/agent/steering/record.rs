@@ -49,15 +49,6 @@ pub struct BridgeSteering {
 }
 
 impl BridgeSteering {
-    /// Nothing done yet.
-    #[must_use]
-    pub fn new(bridge: &str) -> Self {
-        Self {
-            bridge: bridge.to_owned(),
-            ..Self::default()
-        }
-    }
-
     /// Whether there is nothing to report: nothing of ours is wanted or was found on the bridge, as on
     /// br-int.
     #[must_use]
@@ -87,9 +78,7 @@ impl BridgeSteering {
                 return;
             }
         };
-        let Difference {
-            flows, no_flood, ..
-        } = &changes;
+        let (flows, no_flood) = (&changes.flows, &changes.no_flood);
         let fdb_changed = changes.fdb().count();
         if !changes.is_empty() {
             tracing::info!(

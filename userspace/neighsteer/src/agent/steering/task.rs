@@ -58,7 +58,10 @@ impl BridgeTask {
             desired: DesiredBridge::default(),
             wanted: BTreeMap::new(),
             watches: Watches::new(&steering.switch, &bridge),
-            record: BridgeSteering::new(&bridge),
+            record: BridgeSteering {
+                bridge: bridge.to_string(),
+                ..BridgeSteering::default()
+            },
             contention: Contention::new(steering.check_interval),
             failures: 0,
             withdrawn: false,

@@ -63,16 +63,15 @@ impl Watches {
 
     /// Watches flows that one of `cover` covers (all where it is empty) and ports; `None` = nothing.
     pub(super) fn want(&mut self, cover: Option<Vec<Match>>) {
-        match cover {
-            None => self.state = State::Off,
-            Some(cover) => {
-                if matches!(self.state, State::Off) || cover != self.cover {
-                    self.state = State::Waiting(Instant::now());
-                    self.failures = 0;
-                }
-                self.cover = cover;
-            }
+        let Some(cover) = cover else {
+            self.state = State::Off;
+            return;
+        };
+        if matches!(self.state, State::Off) || cover != self.cover {
+            self.state = State::Waiting(Instant::now());
+            self.failures = 0;
         }
+        self.cover = cover;
     }
 
     /// Whether news come.
@@ -87,14 +86,7 @@ impl Watches {
             State::Off => std::future::pending().await,
             State::Waiting(until) => {
                 sleep_until(*until).await;
-                match self.connect().await {
-                    Ok(watches) => {
-                        self.failures = 0;
-                        self.state = State::Watching(Box::new(watches));
-                        return Event::Connected;
-                    }
-                    Err(error) => Err(error),
-                }
+                self.connect().await
             }
             State::Watching(watches) => {
                 let (flows, ports) = &mut **watches;
@@ -112,11 +104,13 @@ impl Watches {
         })
     }
 
-    async fn connect(&self) -> Result<(FlowWatch, PortWatch), SwitchError> {
+    async fn connect(&mut self) -> Result<Event, SwitchError> {
         // What is there already is seen by the look that follows.
         let (_, flows) = self.switch.watch_flows(&self.bridge, &self.cover).await?;
         let (_, ports) = self.switch.watch_ports(&self.bridge).await?;
-        Ok((flows, ports))
+        self.failures = 0;
+        self.state = State::Watching(Box::new((flows, ports)));
+        Ok(Event::Connected)
     }
 
     /// An event that has come already; never waits.
