@@ -117,19 +117,6 @@ impl NodeConfig {
     }
 }
 
-impl Default for NodeConfig {
-    fn default() -> Self {
-        Self {
-            source: None,
-            name: None,
-            bindings: Strategy::default(),
-            static_rows: statics::BOUND,
-            settings: statics::Settings::default(),
-            keep_rows: false,
-        }
-    }
-}
-
 /// Where OVN's daemons have their sockets by default, under either name of that folder.
 pub(super) const OVN_RUN_DIRECTORIES: [&str; 2] = ["/var/run/ovn", "/run/ovn"];
 

@@ -24,7 +24,7 @@ use super::{
     converge::refuse_managed,
     database_locks::lock_name,
     databases::Databases,
-    dropping::drops_in_vain,
+    dropping::warn_of_drops_in_vain,
     host_side::{self, HostSide},
     http, if_any, lock,
     mirroring::Mirrors,
@@ -102,12 +102,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
         refuse_managed(&model, &config, &switch).await?;
-        for group in &model.topology().groups {
-            // Logged at start only; later `status` says it.
-            if let Some(reason) = drops_in_vain(group, &config) {
-                tracing::warn!(bridge = %group.bridge, reason, "invalid frames are not kept from a bridge");
-            }
-        }
+        warn_of_drops_in_vain(&model, &config);
         let mut attachments = Attachments::new(&config);
         attachments.want(model.topology());
         attachments.attach_first().await;

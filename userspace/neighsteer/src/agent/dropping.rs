@@ -2,7 +2,7 @@
 
 use neighsteer_common::Validate;
 
-use super::AgentConfig;
+use super::{AgentConfig, model::Model};
 use crate::{datapath::Hook, topology::BridgeGroup};
 
 /// Why invalid frames reach the bridge although they should be dropped at the uplink. `None` = they do not
@@ -15,4 +15,13 @@ pub fn drops_in_vain(group: &BridgeGroup, config: &AgentConfig) -> Option<&'stat
         "its datapath (netdev) takes frames before tc: invalid ones are counted as dropped and reach it \
          all the same; use --datapath xdp",
     )
+}
+
+/// Logged at start only; later `status` says it.
+pub fn warn_of_drops_in_vain(model: &Model, config: &AgentConfig) {
+    for group in &model.topology().groups {
+        if let Some(reason) = drops_in_vain(group, config) {
+            tracing::warn!(bridge = %group.bridge, reason, "invalid frames are not kept from a bridge");
+        }
+    }
 }
