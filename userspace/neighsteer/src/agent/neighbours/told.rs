@@ -8,12 +8,7 @@ use crate::{
 
 /// An incident in one line.
 fn sentence(issue: &Issue) -> String {
-    let Issue {
-        what,
-        effect,
-        advice,
-        ..
-    } = issue;
+    let (what, effect, advice) = (&issue.what, &issue.effect, &issue.advice);
     on_one_line(&format!("{what}; {effect}; to do: {advice}")).into_owned()
 }
 
