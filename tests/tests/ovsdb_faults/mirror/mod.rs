@@ -21,11 +21,12 @@ use neighsteer::{
         clock::Clock,
         databases::{MAC_BINDING, MAC_BINDING_COLUMNS},
     },
-    mirror::{BindingRow, GroupMembers, Pauses, RowOperation, Settings, Status, recompute},
+    mirror::{BindingRow, GroupMembers, RowOperation, Settings, Status, recompute},
     ovsdb::{
         Backoff, Clause, Client, Operation, Options, Remote, Row, SessionError, TableRequest, Uuid,
     },
     topology::BridgeGroup,
+    writer::Retry,
 };
 use neighsteer_tests::{
     database::DatabaseServer,
@@ -43,13 +44,9 @@ pub const HOUR: i64 = 3_600_000;
 /// Quick to try again: a test waits for it.
 pub fn settings() -> Settings {
     Settings {
-        pauses: Pauses {
-            correction_ms: 200,
-            longest_retry_ms: 1_000,
-            moving_ms: 100,
-            longest_moving_ms: 1_000,
-            ..Pauses::default()
-        },
+        correction_ms: 200,
+        retry: Retry::new(100, 1_000),
+        moving: Retry::new(100, 1_000),
         compare_ms: 1_000,
         spread_ms: 500,
         ..Settings::default()

@@ -23,6 +23,7 @@ use neighsteer::{
         BridgeBindings, Mode, RowOperation, Settings, StaticRow, Status, Target, Treatment, Wanted,
         WantedBindings, recompute,
     },
+    writer::Retry,
 };
 use neighsteer_tests::{
     database::DatabaseServer,
@@ -46,8 +47,7 @@ pub fn settings() -> Settings {
         most_gather_ms: 500,
         chunk_rows: 100,
         unseen_ms: 1_000,
-        retry_ms: 100,
-        longest_retry_ms: 500,
+        retry: Retry::new(100, 500),
         ..Settings::default()
     }
 }

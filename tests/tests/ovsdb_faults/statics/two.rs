@@ -56,7 +56,7 @@ async fn an_agent_whose_lock_is_stolen_amid_writes_commits_nothing_until_it_is_b
     rig.set_mac(1, 1);
     let committed = rig.history().of_static_rows().len();
     rig.run_for(std::time::Duration::from_millis(
-        rig.settings.longest_retry_ms,
+        rig.settings.retry.longest_ms,
     ))
     .await;
     assert_eq!(rig.history().of_static_rows().len(), committed);

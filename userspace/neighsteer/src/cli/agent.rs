@@ -23,7 +23,7 @@ use super::{
 use crate::{
     agent::{AgentConfig, MirrorTo, NodeConfig},
     datapath::Hook,
-    mirror::{Limits, Settings},
+    mirror::Settings,
     plan::{GateError, Gates, Install},
     topology::Prefix,
 };
@@ -196,7 +196,7 @@ pub(super) struct MirrorArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = Ranged::<u64>::new().range(1..=3600))]
     mirror_compare_interval: u64,
     /// Rows in a transaction
-    #[arg(long, value_name = "ROWS", default_value_t = Limits::default().rows, value_parser = Ranged::<usize>::new().range(1..=100_000))]
+    #[arg(long, value_name = "ROWS", default_value_t = Settings::default().rows, value_parser = Ranged::<usize>::new().range(1..=100_000))]
     mirror_rows: usize,
     /// Neighbours that are mirrored on each bridge at most. Next hops do not count [default: 4000, or fewer
     /// with many followers: at most 250,000 rows in all]
@@ -253,10 +253,7 @@ impl AgentSettings {
             check_interval: Duration::from_secs(self.check_interval),
             mirror_to: mirror.to,
             mirror: Settings {
-                limits: Limits {
-                    rows: mirror.mirror_rows,
-                    ..Limits::default()
-                },
+                rows: mirror.mirror_rows,
                 cooldown_ms: mirror.mirror_cooldown.map(|seconds| seconds * 1000),
                 compare_ms: mirror.mirror_compare_interval * 1000,
                 neighbours: mirror.mirror_neighbours,

@@ -234,7 +234,7 @@ pub fn report(
     settings: &Settings,
     now: Now,
 ) -> BindingsReport {
-    let clock = ServerClock::from_rows(rows, members, settings, now);
+    let clock = ServerClock::from_rows(rows, members, now);
     let mut bindings = source_bindings(members, rows, others, now);
     let mut total = Tally::default();
     let mut followers: BTreeMap<&str, FollowerBindings> = BTreeMap::new();

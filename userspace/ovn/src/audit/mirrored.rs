@@ -73,7 +73,7 @@ pub fn mirrored(
         cooldown_ms: Some(u64::MAX),
         ..Settings::default()
     };
-    let clock = ServerClock::from_rows(rows, &members, &settings, now);
+    let clock = ServerClock::from_rows(rows, &members, now);
     let source = rows
         .iter()
         .filter(|row| row.port == group.source.external_port);

@@ -172,28 +172,6 @@ impl RowChange for RowWrite {
     }
 }
 
-/// How much is written at once. ovsdb-server's time for a row grows with the transaction. With 500 followers, 25,000 rows
-/// take a fifth longer by 100 a transaction than by 25 to 50, and twice as long by 1,000. Smaller ones gain nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Rows of a transaction that failed before.
-    pub suspect_rows: usize,
-    /// Rows of the others.
-    pub rows: usize,
-    /// Transactions under way at the same time.
-    pub in_flight: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            suspect_rows: 40,
-            rows: 40,
-            in_flight: 2,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

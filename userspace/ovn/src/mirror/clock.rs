@@ -74,6 +74,8 @@ impl ClockState {
 
 /// A timestamp so far ahead of the node's own clock is taken for garbage.
 const BELIEVABLE_MS: i64 = 2 * 3_600_000;
+/// From how much difference on the clocks differ.
+const TOLERANCE_MS: i64 = 5_000;
 /// For how long an observation counts at least.
 const WINDOW_MS: u64 = 600_000;
 
@@ -92,7 +94,6 @@ pub struct ServerClock {
     rotated: Millis,
     /// Whether a row was ever seen just after it was written.
     live: bool,
-    tolerance_ms: i64,
 }
 
 /// What was seen in some minutes, as offsets: timestamp − monotonic instant.
@@ -146,15 +147,6 @@ impl Window {
 }
 
 impl ServerClock {
-    /// A clock that tolerates so many ms of difference before it says that the clocks differ.
-    #[must_use]
-    pub fn new(tolerance_ms: u64) -> Self {
-        Self {
-            tolerance_ms: i64::try_from(tolerance_ms).unwrap_or(i64::MAX),
-            ..Self::default()
-        }
-    }
-
     /// Takes a row's timestamp into account. `live` where it is the source's and the row was written
     /// just now, and not at some time before a snapshot.
     pub fn observe(&mut self, timestamp: i64, live: bool, now: Now) {
@@ -166,7 +158,7 @@ impl ServerClock {
             self.rotated = now.at;
         }
         let offset = timestamp.saturating_sub(now.at.signed());
-        if timestamp.saturating_sub(now.wall_ms) <= self.tolerance_ms {
+        if timestamp.saturating_sub(now.wall_ms) <= TOLERANCE_MS {
             self.live |= live;
             self.current.plausible = self.current.plausible.max(Some(offset));
         } else if live {
@@ -216,12 +208,12 @@ impl ServerClock {
             return ClockState::Unknown;
         };
         let ahead = now.wall_ms.saturating_sub(estimate);
-        if ahead < -self.tolerance_ms {
+        if ahead < -TOLERANCE_MS {
             ClockState::Behind(ahead.saturating_neg())
         } else if !self.live {
             // The newest timestamp may simply be old.
             ClockState::Unknown
-        } else if ahead > self.tolerance_ms {
+        } else if ahead > TOLERANCE_MS {
             ClockState::Ahead(ahead)
         } else {
             ClockState::Agrees

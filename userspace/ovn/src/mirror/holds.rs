@@ -11,6 +11,10 @@ use super::{
 };
 use crate::writer::MEMORY_MS;
 
+/// From a follower's row vanishing until it is put back, ms: time to learn that the follower or the
+/// source is going away too.
+const PUT_BACK_MS: u64 = 200;
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Hold {
     /// The row went away under a live source: when it is put back.
@@ -21,41 +25,6 @@ struct Hold {
     corrected: Option<Millis>,
 }
 
-/// How long rows are held back, ms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pauses {
-    /// From a follower's row vanishing until it is put back: time to learn that the follower or the
-    /// source is going away too.
-    pub put_back_ms: u64,
-    /// From a written row's commit until it is written again where the monitor has not shown it:
-    /// over a connection of their own, answers overtake the monitor of a busy server.
-    pub unseen_ms: u64,
-    /// Between two corrections of a row that another client keeps changing.
-    pub correction_ms: u64,
-    /// After a first refusal; doubled with each further one.
-    pub retry_ms: u64,
-    /// The longest pause after refusals.
-    pub longest_retry_ms: u64,
-    /// For a neighbour that keeps moving between MACs; doubled each time.
-    pub moving_ms: u64,
-    /// The longest of these.
-    pub longest_moving_ms: u64,
-}
-
-impl Default for Pauses {
-    fn default() -> Self {
-        Self {
-            put_back_ms: 200,
-            unseen_ms: 2_000,
-            correction_ms: 5_000,
-            retry_ms: 100,
-            longest_retry_ms: 300_000,
-            moving_ms: 10_000,
-            longest_moving_ms: 60_000,
-        }
-    }
-}
-
 /// The held rows, few at any time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holds {
@@ -63,18 +32,12 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    /// The instant until which a row is held back from what it needs.
-    pub(super) fn until(
-        &self,
-        key: Key,
-        need: Need,
-        pauses: &Pauses,
-        now: Millis,
-    ) -> Option<Millis> {
+    /// The instant until which a row is held back from what it needs. `pause_ms` lies between two corrections.
+    pub(super) fn until(&self, key: Key, need: Need, pause_ms: u64, now: Millis) -> Option<Millis> {
         let hold = self.rows.get(&key)?;
         let until = match need {
             Need::Insert => hold.lost?,
-            Need::Correct(_) => hold.corrected?.after(pauses.correction_ms),
+            Need::Correct(_) => hold.corrected?.after(pause_ms),
             Need::Refresh(_) | Need::Nothing(..) => return None,
         };
         (now < until).then_some(until)
@@ -90,10 +53,10 @@ impl Holds {
     }
 
     /// A follower's row vanished while the source's row is there. Returns when it is put back.
-    pub(super) fn lost(&mut self, key: Key, cooldown: u64, pauses: &Pauses, now: Millis) -> Millis {
+    pub(super) fn lost(&mut self, key: Key, cooldown: u64, now: Millis) -> Millis {
         let hold = self.rows.entry(key).or_default();
         let again = hold.put_back.map(|at| at.after(cooldown));
-        let until = now.after(pauses.put_back_ms);
+        let until = now.after(PUT_BACK_MS);
         let until = until.max(again.max(hold.lost).unwrap_or_default());
         hold.lost = Some(until);
         until

@@ -26,11 +26,11 @@ use self::{asked::Pace, transact::Turns};
 use serde::Serialize;
 
 use super::{
-    batch::{Limits, Reason, RowWrite},
+    batch::{Reason, RowWrite},
     clock::{ClockState, Millis, Now, ServerClock},
     counters::Counters,
     group::{Group, Recipients, Slot},
-    holds::{Holds, Pauses},
+    holds::Holds,
     moves::{Moves, Moving},
     places::Places,
     progress::Progress,
@@ -43,23 +43,26 @@ use crate::writer::{Retry, Wakes, Writer};
 /// How the mirror behaves. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// How much is written at once.
-    pub limits: Limits,
-    /// How long rows are held back.
-    pub pauses: Pauses,
+    /// Rows of one transaction. ovsdb-server's time for a row grows with the transaction. With 500 followers, 25,000 rows
+    /// take a fifth longer by 100 a transaction than by 25 to 50, and twice as long by 1,000. Smaller ones gain nothing.
+    pub rows: usize,
+    /// Transactions under way at the same time.
+    pub in_flight: usize,
+    /// Between two corrections of a row that another client keeps changing.
+    pub correction_ms: u64,
+    /// The pauses after refusals.
+    pub retry: Retry,
+    /// The pauses for a neighbour that keeps moving between MACs.
+    pub moving: Retry,
     /// A right row is not refreshed sooner than this after its timestamp; half of the follower's age
     /// threshold where `None`, and never more than three quarters of it.
     pub cooldown_ms: Option<u64>,
     /// For how long refreshes of a source are gathered.
     pub coalesce_ms: u64,
-    /// After a question of a router, rows that no packet waits for are held back so long.
-    pub quiet_ms: u64,
     /// Between two comparisons of everything.
     pub compare_ms: u64,
     /// Over how long the refreshes that a start or a reconnection finds due are spread.
     pub spread_ms: u64,
-    /// From how much difference on the clocks differ.
-    pub clock_tolerance_ms: u64,
     /// How many neighbours are mirrored at most, next hops aside. `None`: 4,000, or as many as
     /// followers can have 250,000 rows for, but 100 at least.
     pub neighbours: Option<usize>,
@@ -68,14 +71,15 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            limits: Limits::default(),
-            pauses: Pauses::default(),
+            rows: 40,
+            in_flight: 2,
+            correction_ms: 5_000,
+            retry: Retry::new(100, 300_000),
+            moving: Retry::new(10_000, 60_000),
             cooldown_ms: None,
             coalesce_ms: 100,
-            quiet_ms: 100,
             compare_ms: 60_000,
             spread_ms: 30_000,
-            clock_tolerance_ms: 5_000,
             neighbours: None,
         }
     }
@@ -119,7 +123,7 @@ impl Settings {
 /// `None` after each event, and again at [`next_deadline`](Self::next_deadline). The outcome of a
 /// transaction is best told after the row changes that it made, which is the order in which an OVSDB
 /// server sends them; where it overtakes them, the rows are left alone for a moment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Mirror {
     settings: Settings,
     group: Group,
@@ -193,35 +197,9 @@ impl Mirror {
     /// A mirror that knows nothing yet.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        let retry = Retry {
-            first_ms: settings.pauses.retry_ms,
-            longest_ms: settings.pauses.longest_retry_ms,
-        };
         Self {
-            clock: ServerClock::new(settings.clock_tolerance_ms),
             settings,
-            group: Group::default(),
-            table: Table::default(),
-            places: Places::default(),
-            moves: Moves::default(),
-            news: Vec::new(),
-            questions: Questions::default(),
-            talkers: BTreeSet::new(),
-            pace: Pace::default(),
-            queue: Queue::default(),
-            suspects: BTreeMap::new(),
-            holds: Holds::default(),
-            wakes: Wakes::default(),
-            used: BTreeMap::new(),
-            progress: Progress::default(),
-            writer: Writer::new(retry),
-            parked: BTreeMap::new(),
-            synced: false,
-            ever_synced: false,
-            compare_at: Millis::default(),
-            last_was_suspect: false,
-            turns: Turns::default(),
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 
@@ -243,7 +221,7 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        let pause = self.writer.pause_until();
+        let pause = self.writer.pause_until;
         let is_paced = self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves();
         let ready = if self.waits() && self.has_room() {
             Some(if is_paced {
@@ -271,7 +249,7 @@ impl Mirror {
     }
 
     fn has_room(&self) -> bool {
-        self.writer.under_way().count() < self.settings.limits.in_flight
+        self.writer.under_way().count() < self.settings.in_flight
     }
 
     /// How long the oldest new or changed source row has waited for the followers' rows, ms.

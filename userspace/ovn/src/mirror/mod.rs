@@ -32,12 +32,11 @@ mod table;
 #[cfg(test)]
 mod proptests;
 
-pub use batch::{Batch, Limits, Reason, RowOperation, RowWrite, Skip};
+pub use batch::{Batch, Reason, RowOperation, RowWrite, Skip};
 pub use clock::{ClockState, Millis, Now, ServerClock};
 pub use compare::{Compared, RowState, compare};
 pub use counters::{BadRows, Counters, Counts, Histogram};
 pub use group::{GroupMembers, Member, Recipients};
-pub use holds::Pauses;
 pub use machine::{Mirror, NextHopMoved, Settings, Status};
 pub use moves::Moving;
 pub use queue::QueueDepth;

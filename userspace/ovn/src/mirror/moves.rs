@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use serde::Serialize;
 
-use super::{clock::Millis, holds::Pauses};
-use crate::ids::Mac;
+use super::clock::Millis;
+use crate::{ids::Mac, writer::Retry};
 
 /// A neighbour that has not moved for so long is steady, ms.
 const STEADY_MS: u64 = 60_000;
@@ -54,13 +54,7 @@ pub(super) struct Moves {
 impl Moves {
     /// The source has another MAC for a neighbour. Where that happens too often, followers keep to one MAC
     /// for a while: how often they had to, this time included.
-    pub(super) fn moved(
-        &mut self,
-        ip: IpAddr,
-        macs: [Mac; 2],
-        pauses: &Pauses,
-        now: Millis,
-    ) -> bool {
+    pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], wait: Retry, now: Millis) -> bool {
         let [former, last] = macs;
         let new = || Mover {
             macs,
@@ -90,10 +84,9 @@ impl Moves {
         if now < mover.until || (mover.pauses == 0 && mover.of_minute <= FREE) {
             return false;
         }
-        let pause = pauses.moving_ms << mover.pauses.min(8);
-        mover.until = now.after(pause.min(pauses.longest_moving_ms));
-        mover.meanwhile = mover.longest().unwrap_or(last);
         mover.pauses = mover.pauses.saturating_add(1);
+        mover.until = now.after(wait.pause(mover.pauses, 0));
+        mover.meanwhile = mover.longest().unwrap_or(last);
         true
     }
 
@@ -153,6 +146,7 @@ impl Mover {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mirror::Settings;
 
     const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const MACS: [Mac; 2] = [Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2])];
@@ -163,7 +157,7 @@ mod tests {
         let mut now = Millis(0);
         let mut begun = Vec::new();
         while now.0 < 600_000 {
-            if moves.moved(IP, MACS, &Pauses::default(), now) {
+            if moves.moved(IP, MACS, Settings::default().moving, now) {
                 begun.push(now.0 / 1_000);
             }
             now = now.after(every_ms);
@@ -188,12 +182,12 @@ mod tests {
     fn a_neighbour_that_was_steady_for_a_minute_is_as_new() {
         let mut moves = Moves::default();
         for at in 0..10 {
-            moves.moved(IP, MACS, &Pauses::default(), Millis(at));
+            moves.moved(IP, MACS, Settings::default().moving, Millis(at));
         }
         assert_eq!(moves.moving(Millis(10)).count(), 1);
         let later = Millis(60_010);
         assert_eq!(moves.moving(later).count(), 0);
-        assert!(!moves.moved(IP, MACS, &Pauses::default(), later));
+        assert!(!moves.moved(IP, MACS, Settings::default().moving, later));
         moves.purge(later.after(60_000));
         assert!(moves.movers.is_empty());
     }

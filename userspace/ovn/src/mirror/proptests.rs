@@ -6,7 +6,7 @@ mod world;
 use proptest::prelude::*;
 
 use self::world::{Step, World};
-use super::{Limits, Recipients, RowOperation};
+use super::{Recipients, RowOperation};
 
 fn step() -> impl Strategy<Value = Step> {
     let text = 0..5_usize;
@@ -136,7 +136,7 @@ proptest! {
         world.pass(6_000);
         let held = world.mirror.held_back(world.now);
         let mut planned = Vec::new();
-        world.mirror.limit(Limits { in_flight: usize::MAX, ..Limits::default() });
+        world.mirror.limit(usize::MAX);
         while let Some(batch) = world.mirror.take_batch(world.now) {
             planned.extend(batch.operations);
         }

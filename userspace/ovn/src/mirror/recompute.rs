@@ -23,7 +23,7 @@ pub fn recompute<'a>(
     now: Now,
 ) -> Vec<RowOperation> {
     let rows: Vec<&BindingRow> = rows.into_iter().collect();
-    let clock = ServerClock::from_rows(&rows, members, settings, now);
+    let clock = ServerClock::from_rows(&rows, members, now);
     with_clock(&rows, members, settings, &clock, now)
 }
 
@@ -44,13 +44,8 @@ pub(super) fn with_clock(
 impl ServerClock {
     /// What the rows of a group's members tell.
     #[must_use]
-    pub fn from_rows(
-        rows: &[&BindingRow],
-        members: &GroupMembers,
-        settings: &Settings,
-        now: Now,
-    ) -> Self {
-        let mut clock = Self::new(settings.clock_tolerance_ms);
+    pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
+        let mut clock = Self::default();
         let ports: BTreeSet<&str> = (members.source.iter().chain(&members.followers))
             .map(|member| &*member.port)
             .collect();

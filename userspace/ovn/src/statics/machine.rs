@@ -38,10 +38,8 @@ pub struct Settings {
     /// From a commit until its rows are looked at again where the monitor has not shown them; longer
     /// where they are many.
     pub unseen_ms: u64,
-    /// After a first refusal; doubled with each further one.
-    pub retry_ms: u64,
-    /// The longest pause after refusals.
-    pub longest_retry_ms: u64,
+    /// The pauses after refusals.
+    pub retry: Retry,
     /// The gateway's own addresses.
     pub masquerade: Masquerade,
 }
@@ -53,18 +51,8 @@ impl Default for Settings {
             most_gather_ms: 5_000,
             chunk_rows: 5_000,
             unseen_ms: 10_000,
-            retry_ms: 1_000,
-            longest_retry_ms: 300_000,
+            retry: Retry::new(1_000, 300_000),
             masquerade: Masquerade::default(),
-        }
-    }
-}
-
-impl Settings {
-    const fn retry(&self) -> Retry {
-        Retry {
-            first_ms: self.retry_ms,
-            longest_ms: self.longest_retry_ms,
         }
     }
 }
@@ -102,7 +90,7 @@ struct Window {
 /// the moment when it is taken: a change that was undone by then writes nothing. northd computes everything
 /// anew for each northbound transaction. So the next one waits until the monitor has shown the changes of the
 /// last.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct StaticBindings {
     settings: Settings,
     mode: Mode,
@@ -163,22 +151,8 @@ impl StaticBindings {
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
-            writer: Writer::new(settings.retry()),
             settings,
-            mode: Mode::default(),
-            ports: Ports::default(),
-            table: Table::default(),
-            unreadable: BTreeMap::new(),
-            wanted: None,
-            changed: BTreeSet::new(),
-            window: None,
-            ready: BTreeSet::new(),
-            urgent: BTreeSet::new(),
-            contests: Holds::default(),
-            wakes: Wakes::default(),
-            synced: false,
-            targets_known: false,
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 
@@ -194,7 +168,7 @@ impl StaticBindings {
             || (!self.urgent.is_empty() && !self.writer.has(true));
         let bars = self.ports.iter().filter_map(|(_, port)| port.barred_until);
         [
-            ready.then_some(self.writer.pause_until()),
+            ready.then_some(self.writer.pause_until),
             self.window_end(),
             self.wakes.next(),
             self.writer.next(),

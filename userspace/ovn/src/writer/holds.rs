@@ -7,16 +7,25 @@ use crate::mirror::Millis;
 /// What happened to a row longer ago than this is forgotten.
 pub(crate) const MEMORY_MS: u64 = 600_000;
 
-/// How long to wait after refusals, ms.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Retry {
+/// How long to wait after something that happens again and again, ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retry {
     /// After the first one; doubled with each further one.
-    pub(crate) first_ms: u64,
+    pub first_ms: u64,
     /// The longest.
-    pub(crate) longest_ms: u64,
+    pub longest_ms: u64,
 }
 
 impl Retry {
+    /// From the first pause to the longest.
+    #[must_use]
+    pub const fn new(first_ms: u64, longest_ms: u64) -> Self {
+        Self {
+            first_ms,
+            longest_ms,
+        }
+    }
+
     /// The pause after so many in a row. `salt` spreads what failed together over an eighth more.
     pub(crate) fn pause(self, times: u32, salt: u64) -> u64 {
         let factor = 1_u64.checked_shl(times.saturating_sub(1));

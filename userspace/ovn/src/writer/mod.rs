@@ -14,6 +14,7 @@ mod table;
 mod under_way;
 
 pub use batch::{Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation};
-pub(crate) use holds::{Holds, MEMORY_MS, Retry, Wakes};
+pub use holds::Retry;
+pub(crate) use holds::{Holds, MEMORY_MS, Wakes};
 pub(crate) use table::{Identified, Table};
 pub(crate) use under_way::{News, Writer};

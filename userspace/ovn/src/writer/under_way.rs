@@ -63,7 +63,6 @@ pub(crate) enum News {
 /// Knows the rows that are being written, and those that the server refuses.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer<K, W, R> {
-    retry: Retry,
     next: u64,
     sent: BTreeMap<BatchId, Sent<K, W, R>>,
     /// Rows that are being written, or do not show it yet.
@@ -75,13 +74,12 @@ pub(crate) struct Writer<K, W, R> {
     /// Refusals in a row for which no row is at fault.
     refusals: u32,
     /// Nothing is written before.
-    pause_until: Millis,
+    pub(crate) pause_until: Millis,
 }
 
-impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
-    pub(crate) fn new(retry: Retry) -> Self {
+impl<K, W, R> Default for Writer<K, W, R> {
+    fn default() -> Self {
         Self {
-            retry,
             next: 0,
             sent: BTreeMap::new(),
             busy: BTreeMap::new(),
@@ -91,12 +89,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             pause_until: Millis::default(),
         }
     }
+}
 
-    /// When transactions are accepted again.
-    pub(crate) const fn pause_until(&self) -> Millis {
-        self.pause_until
-    }
-
+impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     /// Whether no transaction is under way, and no change is waited for.
     pub(crate) fn is_empty(&self) -> bool {
         self.sent.is_empty()
@@ -298,6 +293,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         &mut self,
         id: BatchId,
         failure: &Failure,
+        retry: Retry,
         errors: &mut Errors,
         now: Millis,
     ) -> Option<Refused<K, R>> {
@@ -323,7 +319,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         match failure.kind {
             FailureKind::Unavailable | FailureKind::Refused => {
                 self.refusals = self.refusals.saturating_add(1);
-                let pause = self.retry.pause(self.refusals, id.0);
+                let pause = retry.pause(self.refusals, id.0);
                 self.pause_until = now.after(pause.min(LONGEST_PAUSE_MS));
                 refused.others = rows;
             }
@@ -336,7 +332,6 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
                 self.halves.push_front(rows);
             }
             _ => {
-                let retry = self.retry;
                 for (salt, (key, reason)) in (id.0..).zip(rows) {
                     if !at_fault.is_empty() && !at_fault.contains(&key) {
                         refused.others.push((key, reason));

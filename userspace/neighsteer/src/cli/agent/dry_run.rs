@@ -13,7 +13,7 @@ use crate::{
         live,
         output::{Finding, Output},
     },
-    mirror::{BindingRow, GroupMembers, Limits, Mirror, Now, RowOperation, RowWrite, Settings},
+    mirror::{BindingRow, GroupMembers, Mirror, Now, RowOperation, RowWrite, Settings},
     openflow::Switch,
     topology::Skipped,
 };
@@ -183,10 +183,7 @@ fn mirrored(
     let mut mirror = Mirror::new(Settings {
         // Everything at once.
         spread_ms: 0,
-        limits: Limits {
-            in_flight: usize::MAX,
-            ..settings.limits
-        },
+        in_flight: usize::MAX,
         ..settings
     });
     for row in &rows {

@@ -56,7 +56,7 @@ impl Watch {
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
-            clock: ServerClock::new(settings.clock_tolerance_ms),
+            clock: ServerClock::default(),
             rows: BTreeMap::new(),
             places: HashMap::new(),
             groups: BTreeMap::new(),

@@ -11,14 +11,14 @@ fn now(at: u64, wall_ms: i64) -> Now {
 
 #[test]
 fn without_any_row_the_own_clock_counts() {
-    let clock = ServerClock::new(1_000);
+    let clock = ServerClock::default();
     assert_eq!(clock.stamp(0, now(5, 70_000)), 70_000);
     assert_eq!(clock.state(now(5, 70_000)), ClockState::Unknown);
 }
 
 #[test]
 fn a_clock_that_is_ahead_is_bound_by_the_newest_row_and_the_time_since() {
-    let mut clock = ServerClock::new(1_000);
+    let mut clock = ServerClock::default();
     clock.observe(1_000_000, true, now(50, 4_600_000));
     assert_eq!(clock.stamp(1_000_000, now(150, 4_600_100)), 1_000_100);
     assert_eq!(
@@ -30,7 +30,7 @@ fn a_clock_that_is_ahead_is_bound_by_the_newest_row_and_the_time_since() {
 
 #[test]
 fn a_clock_that_is_behind_never_writes_below_the_source() {
-    let mut clock = ServerClock::new(1_000);
+    let mut clock = ServerClock::default();
     clock.observe(4_600_000, true, now(50, 1_000_000));
     assert_eq!(clock.stamp(4_600_000, now(60, 1_000_010)), 4_600_000);
     // One such row may be wrong; a second one is no accident.
@@ -44,7 +44,7 @@ fn a_clock_that_is_behind_never_writes_below_the_source() {
 
 #[test]
 fn an_old_snapshot_does_not_prove_a_clock_to_be_ahead() {
-    let mut clock = ServerClock::new(1_000);
+    let mut clock = ServerClock::default();
     clock.observe(1_000_000, false, now(0, 1_200_000));
     assert_eq!(clock.state(now(0, 1_200_000)), ClockState::Unknown);
     assert_eq!(clock.earliest(now(0, 1_200_000)), 1_000_000);
@@ -53,7 +53,7 @@ fn an_old_snapshot_does_not_prove_a_clock_to_be_ahead() {
 
 #[test]
 fn a_timestamp_that_cannot_be_true_is_ignored() {
-    let mut clock = ServerClock::new(1_000);
+    let mut clock = ServerClock::default();
     clock.observe(i64::MAX, true, now(0, 1_000_000));
     clock.observe(-1, true, now(0, 1_000_000));
     assert_eq!(clock.stamp(i64::MAX, now(0, 1_000_000)), 1_000_000);
@@ -62,7 +62,7 @@ fn a_timestamp_that_cannot_be_true_is_ignored() {
 
 /// A clock that agrees, with a row of the source's every 56 s for some time.
 fn agreeing(seconds: u64) -> ServerClock {
-    let mut clock = ServerClock::new(1_000);
+    let mut clock = ServerClock::default();
     for at in (0..=seconds * 1_000).step_by(56_000) {
         let wall = 1_000_000_000 + i64::try_from(at).unwrap();
         clock.observe(wall - 3, true, now(at, wall));
@@ -91,7 +91,7 @@ fn one_wrong_row_moves_nothing_however_it_is_told_of() {
 
 #[test]
 fn one_wrong_row_moves_nothing_in_a_clock_that_is_behind_either() {
-    let mut clock = ServerClock::new(1_000);
+    let mut clock = ServerClock::default();
     for at in [0, 56_000] {
         let wall = 1_000_000 + i64::try_from(at).unwrap();
         clock.observe(wall + 3_600_000, true, now(at, wall));
@@ -111,7 +111,7 @@ fn what_agreed_before_the_nodes_clock_was_set_back_does_not_date_rows_ahead_of_i
 
 #[test]
 fn clocks_that_were_wrong_are_forgotten_after_two_windows() {
-    let mut clock = ServerClock::new(1_000);
+    let mut clock = ServerClock::default();
     for at in [0, 56_000] {
         let wall = 1_000_000 + i64::try_from(at).unwrap();
         clock.observe(wall + 3_600_000, true, now(at, wall));

@@ -12,6 +12,8 @@ use crate::{
     },
 };
 
+/// After a question of a router, rows that no packet waits for are held back so long, ms.
+const QUIET_MS: u64 = 100;
 /// Rows that nobody has asked for wait this long at most, ms, while routers ask. Then they are written for as long.
 const LONGEST_PAUSE_MS: u64 = 1_000;
 
@@ -74,7 +76,7 @@ impl Mirror {
         let until = self.questions.ask(key, known.is_some(), now.at)?;
         // One for a neighbour that does not answer keeps nobody waiting after that.
         if now.at < until {
-            self.pace.quiet_from = now.at.after(self.settings.quiet_ms);
+            self.pace.quiet_from = now.at.after(QUIET_MS);
             self.wakes.no_later(ip, until);
         }
         known.filter(|_| is_new)

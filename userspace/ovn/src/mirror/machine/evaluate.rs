@@ -79,7 +79,7 @@ impl Mirror {
         let held = match (learns, need) {
             // A packet waits for it, whatever took the former row away.
             (Some(until), Need::Insert) => Some(until).filter(|until| at < *until),
-            _ => self.holds.until(key, need, &self.settings.pauses, at),
+            _ => self.holds.until(key, need, self.settings.correction_ms, at),
         };
         match held.max(moving).max(self.writer.refused.until(&key, at)) {
             Some(until) => Judgement::Rest(Skip::HeldBack, Some(until)),

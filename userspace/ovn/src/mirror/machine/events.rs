@@ -211,8 +211,7 @@ impl Mirror {
         }
         let age = follower.age_ms(key.ip);
         let cooldown = self.settings.cooldown(age);
-        let pauses = &self.settings.pauses;
-        let until = self.holds.lost(key, cooldown, pauses, now.at);
+        let until = self.holds.lost(key, cooldown, now.at);
         self.wakes.no_later(key.ip, until);
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use super::{Mirror, evaluate::Judgement};
 use crate::mirror::{
-    batch::{Limits, Skip},
+    batch::Skip,
     clock::{Now, ServerClock},
     queue::Key,
 };
@@ -14,8 +14,8 @@ impl Mirror {
         &self.clock
     }
 
-    pub(in crate::mirror) const fn limit(&mut self, limits: Limits) {
-        self.settings.limits = limits;
+    pub(in crate::mirror) const fn limit(&mut self, in_flight: usize) {
+        self.settings.in_flight = in_flight;
     }
 
     /// Whether a neighbour is known and not mirrored, for want of a place.

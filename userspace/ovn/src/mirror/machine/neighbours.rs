@@ -101,7 +101,7 @@ impl Mirror {
     /// The source has another MAC for a neighbour.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], now: Now) {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let is_held_back = self.moves.moved(ip, macs, &self.settings.pauses, now.at);
+        let is_held_back = self.moves.moved(ip, macs, self.settings.moving, now.at);
         if !is_held_back
             && is_next_hop
             && self.moves.until(ip, now.at).is_none()

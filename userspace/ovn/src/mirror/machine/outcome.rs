@@ -12,6 +12,10 @@ use crate::{
     writer::{BatchId, Failure},
 };
 
+/// From a written row's commit until it is written again where the monitor has not shown it, ms:
+/// over a connection of their own, answers overtake the monitor of a busy server.
+const UNSEEN_MS: u64 = 2_000;
+
 impl Mirror {
     /// The transaction was committed. `missed` are the positions of the updates that met no row.
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Now) {
@@ -19,7 +23,7 @@ impl Mirror {
             self.counters.errors.rows_missed += 1;
             self.remove(row, now);
         }
-        let until = now.at.after(self.settings.pauses.unseen_ms);
+        let until = now.at.after(UNSEEN_MS);
         let shows = |key, write: &RowWrite| self.table.shows(key, write);
         let committed = self.writer.committed(id, missed, now.at, |_| until, shows);
         let Some(committed) = committed else {
@@ -51,8 +55,8 @@ impl Mirror {
     /// The transaction was refused, and nothing of it was written. A row that the server has and the mirror
     /// does not know comes with the monitor.
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Now) {
-        let errors = &mut self.counters.errors;
-        let Some(refused) = self.writer.failed(id, failure, errors, now.at) else {
+        let (retry, errors) = (self.settings.retry, &mut self.counters.errors);
+        let Some(refused) = self.writer.failed(id, failure, retry, errors, now.at) else {
             return;
         };
         self.requeue(refused.others);

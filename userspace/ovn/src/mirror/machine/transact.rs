@@ -17,6 +17,9 @@ const ROWS_AT_ONCE: usize = 16_384;
 /// So many waiting rows are a flood.
 const MANY_ROWS: usize = 2_000;
 
+/// So many rows that failed before go into one transaction.
+const SUSPECT_ROWS: usize = 40;
+
 /// Where the rows of the next transaction come from.
 enum Supply {
     /// Rows that have been refused, alone or with others.
@@ -72,7 +75,7 @@ impl Mirror {
             return None;
         }
         self.advance(now);
-        if !self.has_room() || now.at < self.writer.pause_until() {
+        if !self.has_room() || now.at < self.writer.pause_until {
             return None;
         }
         let mut taken = Taken::default();
@@ -129,7 +132,7 @@ impl Mirror {
         let urgent = self.queue.len(Lane::Urgent) > 0;
         let mut others = [Lane::Backfill, Lane::Repair, Lane::Refresh].into_iter();
         let others = others.any(|lane| self.queue.len(lane) > 0) || !self.suspects.is_empty();
-        let most = self.settings.limits.rows.max(1);
+        let most = self.settings.rows.max(1);
         if self.turns.is_urgents(urgent, others) {
             return Some(Supply::Lane(Lane::Urgent, most));
         }
@@ -150,9 +153,8 @@ impl Mirror {
 
     /// Rows that failed before, by themselves.
     fn suspects(&mut self) -> Supply {
-        let most = self.settings.limits.suspect_rows.max(1);
         let suspects = std::iter::from_fn(|| self.suspects.pop_first());
-        Supply::Rows(suspects.take(most).collect())
+        Supply::Rows(suspects.take(SUSPECT_ROWS).collect())
     }
 
     fn waits_much(&self, lane: Lane) -> bool {

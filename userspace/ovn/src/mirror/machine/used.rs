@@ -33,7 +33,7 @@ impl Mirror {
     pub(super) fn refresh_source(&mut self, now: Now) -> Vec<(Key, RowOperation)> {
         let source = self.group.source.zip(self.group.members.source.as_ref());
         let used = std::iter::from_fn(|| self.used.pop_first());
-        let rows = used.take(self.settings.limits.rows);
+        let rows = used.take(self.settings.rows);
         let rows = rows.filter_map(|(ip, timestamp)| {
             let (slot, source) = source?;
             let key = Key { ip, slot };

@@ -205,11 +205,10 @@ impl StaticBindings {
         }
         self.counters.contested += 1;
         if self.contests.len() < MOST_CONTESTS || self.contests.has(&key) {
-            let retry = self.settings.retry();
             // It is corrected at once the first time.
             let pause = |times: u32| match times {
                 1 => 0,
-                _ => retry.pause(times.saturating_add(1), 0),
+                _ => self.settings.retry.pause(times.saturating_add(1), 0),
             };
             let until = self.contests.again(key, pause, now);
             if until > now {

@@ -55,8 +55,8 @@ impl StaticBindings {
         if failure.kind == FailureKind::GuardFailed {
             self.bar(id, &failure.at_fault, now);
         }
-        let errors = &mut self.counters.errors;
-        let Some(refused) = self.writer.failed(id, failure, errors, now) else {
+        let (retry, errors) = (self.settings.retry, &mut self.counters.errors);
+        let Some(refused) = self.writer.failed(id, failure, retry, errors, now) else {
             return;
         };
         for (key, until) in refused.at_fault {
@@ -89,7 +89,7 @@ impl StaticBindings {
         let inserts = rows.filter(|(_, operation)| operation.write.row().is_none());
         let guards: BTreeSet<PortId> = inserts.map(|(key, _)| key.port).collect();
         let is_only = guards.len() == 1;
-        let retry = self.settings.retry();
+        let retry = self.settings.retry;
         for (position, id) in guards.into_iter().enumerate() {
             if let Some(port) = self.ports.get_mut(id)
                 && (is_only || positions.contains(&position))

@@ -50,7 +50,7 @@ impl StaticBindings {
             return None;
         }
         let urgent = self.take_urgent_batch(now);
-        if urgent.is_some() || now < self.writer.pause_until() || self.writer.has(false) {
+        if urgent.is_some() || now < self.writer.pause_until || self.writer.has(false) {
             return urgent;
         }
         while let Some(half) = self.writer.next_half() {
@@ -80,7 +80,7 @@ impl StaticBindings {
             return None;
         }
         self.advance(now);
-        if now < self.writer.pause_until() || self.writer.has(true) {
+        if now < self.writer.pause_until || self.writer.has(true) {
             return None;
         }
         let mut draft = Draft::new(now, self.settings.chunk_rows);

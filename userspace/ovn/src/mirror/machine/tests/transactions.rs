@@ -201,7 +201,7 @@ fn a_new_binding_does_not_wait_for_all_of_a_flood_that_came_before_it() {
 #[test]
 fn a_flood_of_bindings_leaves_room_for_refreshes() {
     let mut bench = Bench::synced(members("src", &["a", "b"]));
-    bench.mirror.settings.limits.rows = 2;
+    bench.mirror.settings.rows = 2;
     bench.learn("src", "192.0.2.1", MAC_A);
     bench.settle();
     bench.pass(160_000);
@@ -224,7 +224,7 @@ fn a_flood_of_bindings_leaves_room_for_refreshes() {
 #[test]
 fn a_new_followers_many_rows_do_not_let_others_expire() {
     let mut bench = Bench::synced(members("src", &["a"]));
-    bench.mirror.settings.limits.rows = 2;
+    bench.mirror.settings.rows = 2;
     for number in 0..40 {
         bench.learn("src", &format!("10.0.0.{number}"), MAC_A);
     }
