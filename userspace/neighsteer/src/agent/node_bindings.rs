@@ -18,7 +18,7 @@ use crate::{
     sources::{NodeFeed, SourceEnded, SourceStatus},
     statics::{
         self, BridgeBindings, Mode, OwnNode, Strategy, Target, Treatment, WantedBindings, Warning,
-        Why, northd_version, own_node, rows_wanted, strategy, targets_at, wanted_at,
+        Why, northd_version, own_node, rows_wanted, strategy, targets, wanted,
     },
     topology::Topology,
 };
@@ -156,7 +156,7 @@ impl NodeBindings {
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
         let (rows, topology) = (model.rows(), model.topology());
         let remembered = self.rows.remembered();
-        let mut targets = targets_at(model.places(), rows, topology, &remembered);
+        let mut targets = targets(model.places(), rows, topology, &remembered);
         for target in &mut targets {
             let bridge = target.bridge.as_deref();
             if self.config.keep_rows || bridge.is_some_and(|bridge| !active(bridge)) {
@@ -171,7 +171,7 @@ impl NodeBindings {
             name: self.config.name.as_deref(),
             masquerade: &self.config.settings.masquerade,
         };
-        let wanted = wanted_at(inventory.as_deref(), model.places(), topology, own);
+        let wanted = wanted(inventory.as_deref(), model.places(), topology, own);
         let wanted = match self.ipv4_only {
             true => wanted.map(WantedBindings::without_ipv6),
             false => wanted,

@@ -74,8 +74,6 @@ pub enum Skip {
 pub enum RowWrite {
     /// A new row of `MAC_Binding`.
     Insert {
-        /// `logical_port`.
-        port: Arc<str>,
         /// `datapath`.
         datapath: Uuid,
         /// `ip`, spelt as the source's.
@@ -110,7 +108,6 @@ impl RowWrite {
             Need::Refresh(uuid) => (uuid, None),
             Need::Insert => {
                 return Some(Self::Insert {
-                    port: Arc::clone(&follower.port),
                     datapath: follower.datapath,
                     ip: Arc::clone(&truth.text),
                     mac: truth.mac,
@@ -127,10 +124,9 @@ impl RowWrite {
 }
 
 impl RowChange for RowWrite {
-    fn operation(&self, _: &Arc<str>, _: IpAddr) -> Operation {
+    fn operation(&self, port: &Arc<str>, _: IpAddr) -> Operation {
         match self {
             Self::Insert {
-                port,
                 datapath,
                 ip,
                 mac,
@@ -178,13 +174,11 @@ mod tests {
     use crate::writer::BatchId;
 
     fn insert(port: &str, ip: &str, datapath: u128) -> RowOperation {
-        let port: Arc<str> = port.into();
         RowOperation {
             reason: Reason::Fill,
-            port: Arc::clone(&port),
+            port: port.into(),
             ip: ip.parse().unwrap(),
             write: RowWrite::Insert {
-                port,
                 datapath: Uuid(uuid::Uuid::from_u128(datapath)),
                 ip: ip.into(),
                 mac: Mac([2, 0, 0, 0, 0, 1]),

@@ -64,14 +64,6 @@ pub enum ClockState {
     Behind(i64),
 }
 
-impl ClockState {
-    /// Whether the clocks are known to differ.
-    #[must_use]
-    pub const fn differs(self) -> bool {
-        matches!(self, Self::Ahead(_) | Self::Behind(_))
-    }
-}
-
 /// A timestamp so far ahead of the node's own clock is taken for garbage.
 const BELIEVABLE_MS: i64 = 2 * 3_600_000;
 /// From how much difference on the clocks differ.
@@ -114,15 +106,11 @@ struct Reading {
 
 impl Window {
     fn add_ahead(&mut self, reading: Reading) {
-        let [first, second] = &mut self.ahead;
-        let known = [*first, *second];
-        if known
-            .iter()
-            .flatten()
-            .any(|it| it.timestamp == reading.timestamp)
-        {
+        let mut known = self.ahead.iter().flatten();
+        if known.any(|it| it.timestamp == reading.timestamp) {
             return;
         }
+        let [first, second] = &mut self.ahead;
         if first.is_none_or(|first| reading.offset > first.offset) {
             *second = first.replace(reading);
         } else if second.is_none_or(|second| reading.offset > second.offset) {
@@ -137,12 +125,6 @@ impl Window {
             self.add_ahead(reading);
         }
         self
-    }
-
-    /// The offset that two timestamps ahead of the node's own clock have reached.
-    fn confirmed(&self) -> Option<i64> {
-        let [_, second] = self.ahead;
-        Some(second?.offset)
     }
 }
 
@@ -166,13 +148,11 @@ impl ServerClock {
         }
     }
 
-    fn window(&self) -> Window {
-        self.previous.and(self.current)
-    }
-
     fn estimate(&self, now: Now) -> Option<i64> {
-        let window = self.window();
-        let offset = window.plausible.max(window.confirmed())?;
+        let window = self.previous.and(self.current);
+        // Two timestamps ahead of the node's own clock have reached this one.
+        let [_, confirmed] = window.ahead;
+        let offset = window.plausible.max(confirmed.map(|it| it.offset))?;
         Some(offset.saturating_add(now.at.signed()))
     }
 

@@ -1,16 +1,21 @@
-//! Compares every follower's rows with the source's. It needs nothing but the rows.
+//! Compares every follower's rows with the source's. It needs nothing but the rows, and so it also checks
+//! the state machine.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use serde::Serialize;
 
 use super::{
-    batch::Skip,
+    batch::{Reason, RowOperation, RowWrite, Skip},
     clock::{Now, ServerClock},
     decide::{Ages, Need, Times, decide},
     group::{GroupMembers, Member},
     machine::Settings,
-    rows::{BindingRow, is_elsewhere},
+    rows::BindingRow,
     table::{StoredRow, Truth},
 };
 use crate::ids::Mac;
@@ -77,23 +82,20 @@ pub fn compare<'a>(
             if is_source(&follower.port) {
                 continue;
             }
+            // Of several rows about the same neighbour, spelt differently, the one that needs most.
             let rows = by_port.get(&(&*follower.port, ip));
-            let row = worst(rows.map_or(&[], Vec::as_slice), truth.mac);
+            let rows = rows.into_iter().flatten().copied();
+            let row = rows.min_by_key(|row| (row.mac == Some(truth.mac), row.timestamp, row.uuid));
             let age = follower.age_ms(ip);
             let ages = Ages {
                 source: source_age,
                 follower: age,
                 cooldown: settings.cooldown(age),
             };
-            let stored = row.map(|row| StoredRow {
-                uuid: row.uuid,
-                timestamp: row.timestamp,
-                mac: row.mac,
-                elsewhere: is_elsewhere(row.datapath, follower.datapath),
-            });
-            let mut need = decide(&truth, stored.as_ref(), ages, times);
-            if !members.are_all_told(ip) {
-                need = need.unasked();
+            let stored = row.map(StoredRow::from);
+            let mut need = decide(&truth, stored.as_ref(), follower.datapath, ages, times);
+            if need == Need::Insert && !members.are_all_told(ip) {
+                need = Need::Nothing(Skip::NotAsked, None);
             }
             compared.push(Compared {
                 ip,
@@ -107,6 +109,60 @@ pub fn compare<'a>(
         }
     }
     compared
+}
+
+/// The operations that would make every follower's rows what they should be, ordered by neighbour and
+/// then as the followers are. Reasons are [`Reason::Fill`], [`Reason::Correction`] and
+/// [`Reason::Refresh`], since rows have no history.
+#[must_use]
+pub fn recompute<'a>(
+    rows: impl IntoIterator<Item = &'a BindingRow>,
+    members: &GroupMembers,
+    settings: &Settings,
+    now: Now,
+) -> Vec<RowOperation> {
+    let rows: Vec<&BindingRow> = rows.into_iter().collect();
+    let clock = ServerClock::from_rows(&rows, members, now);
+    with_clock(&rows, members, settings, &clock, now)
+}
+
+/// The same, with what is known of the server's clock.
+pub(super) fn with_clock(
+    rows: &[&BindingRow],
+    members: &GroupMembers,
+    settings: &Settings,
+    clock: &ServerClock,
+    now: Now,
+) -> Vec<RowOperation> {
+    let operation = |it: Compared<'_>| {
+        let timestamp = clock.stamp(it.truth.timestamp, now);
+        let write = RowWrite::of(it.need, it.follower, &it.truth, timestamp)?;
+        let reason = match it.need {
+            Need::Insert => Reason::Fill,
+            Need::Correct(_) => Reason::Correction,
+            Need::Refresh(_) | Need::Nothing(..) => Reason::Refresh,
+        };
+        Some(RowOperation::new(&it.follower.port, it.ip, write, reason))
+    };
+    let compared = compare(rows, members, settings, clock, now);
+    compared.into_iter().filter_map(operation).collect()
+}
+
+impl ServerClock {
+    /// What the rows of a group's members tell.
+    #[must_use]
+    pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
+        let mut clock = Self::default();
+        let ports: BTreeSet<&str> = (members.source.iter().chain(&members.followers))
+            .map(|member| &*member.port)
+            .collect();
+        for row in rows {
+            if ports.contains(&*row.port) {
+                clock.observe(row.timestamp, false, now);
+            }
+        }
+        clock
+    }
 }
 
 /// The bindings that followers should have, from the source's newest readable rows.
@@ -132,12 +188,6 @@ fn truths(rows: &[&BindingRow], members: &GroupMembers) -> BTreeMap<IpAddr, Trut
         (ip, truth)
     });
     truths.collect()
-}
-
-/// Of several rows about the same neighbour, spelt differently, the one that needs most.
-fn worst<'a>(rows: &[&'a BindingRow], mac: Mac) -> Option<&'a BindingRow> {
-    let rows = rows.iter().copied();
-    rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
 }
 
 const fn state(need: Need, there: bool) -> RowState {

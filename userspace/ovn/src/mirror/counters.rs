@@ -76,7 +76,8 @@ const BUCKETS: [u64; 24] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Histogram {
     counts: [u64; BUCKETS.len() + 1],
-    last: u64,
+    /// The newest sample.
+    pub(super) last: u64,
     max: u64,
 }
 
@@ -95,12 +96,6 @@ impl Histogram {
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
-    }
-
-    /// The newest sample.
-    #[must_use]
-    pub const fn last(&self) -> u64 {
-        self.last
     }
 
     /// An upper bound for the sample that `percent` of them do not exceed; `None` without samples.

@@ -7,6 +7,7 @@ mod tests;
 use super::{
     batch::Skip,
     clock::{Now, ServerClock, believable},
+    rows::is_elsewhere,
     table::{StoredRow, Truth},
 };
 use crate::ovsdb::Uuid;
@@ -53,18 +54,14 @@ pub(super) enum Need {
     Nothing(Skip, Option<i64>),
 }
 
-impl Need {
-    /// The same for a router that gets no row before it asks.
-    pub(super) const fn unasked(self) -> Self {
-        match self {
-            Self::Insert => Self::Nothing(Skip::NotAsked, None),
-            need => need,
-        }
-    }
-}
-
-/// Decides what a follower's row needs.
-pub(super) fn decide(truth: &Truth, row: Option<&StoredRow>, ages: Ages, times: Times) -> Need {
+/// Decides what the row of the follower with this datapath needs.
+pub(super) fn decide(
+    truth: &Truth,
+    row: Option<&StoredRow>,
+    datapath: Uuid,
+    ages: Ages,
+    times: Times,
+) -> Need {
     let source = believable(truth.timestamp, times.now);
     let source_expiry = match ages.source {
         Some(age) if source > 0 => Some(source.saturating_add_unsigned(age)),
@@ -80,7 +77,7 @@ pub(super) fn decide(truth: &Truth, row: Option<&StoredRow>, ages: Ages, times: 
             Need::Insert
         };
     };
-    if row.elsewhere {
+    if is_elsewhere(row.datapath, datapath) {
         return Need::Nothing(Skip::OtherDatapath, None);
     }
     if row.mac != Some(truth.mac) {

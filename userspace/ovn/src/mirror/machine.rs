@@ -33,7 +33,6 @@ use super::{
     holds::Holds,
     moves::{Moves, Moving},
     places::Places,
-    progress::Progress,
     questions::Questions,
     queue::{Cause, Key, Lane, Queue, QueueDepth},
     table::Table,
@@ -143,7 +142,9 @@ pub struct Mirror {
     wakes: Wakes<IpAddr>,
     /// Timestamps for rows of the source, about neighbours that followers use.
     used: BTreeMap<IpAddr, i64>,
-    progress: Progress,
+    /// The new and changed source rows that some follower may not have yet: when each was seen, and
+    /// whether any row of a follower was written since.
+    unserved: BTreeMap<IpAddr, (Millis, bool)>,
     writer: Writer<Key, RowWrite, Reason>,
     /// What has happened to rows while they were being written.
     parked: BTreeMap<Key, Cause>,
@@ -221,20 +222,13 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        let pause = self.writer.pause_until;
-        let is_paced = self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves();
-        let ready = if self.waits() && self.has_room() {
-            Some(if is_paced {
-                pause.max(self.pace.until())
-            } else {
-                pause
-            })
-        } else {
-            None
-        };
+        let mut ready = self.writer.pause_until;
+        if self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves() {
+            ready = ready.max(self.pace.until());
+        }
+        let ready = (self.waits() && self.has_room()).then_some(ready);
         let timers = [self.wakes.next(), self.writer.next(), ready];
-        let next = timers.into_iter().flatten().min();
-        Some(next.map_or(self.compare_at, |next| next.min(self.compare_at)))
+        timers.into_iter().flatten().chain([self.compare_at]).min()
     }
 
     /// Whether nothing is left to write for now.
@@ -252,28 +246,17 @@ impl Mirror {
         self.writer.under_way().count() < self.settings.in_flight
     }
 
-    /// How long the oldest new or changed source row has waited for the followers' rows, ms.
-    #[must_use]
-    pub fn lag(&self, now: Now) -> Option<u64> {
-        self.progress.lag(now.at)
-    }
-
-    /// What was done so far.
-    #[must_use]
-    pub const fn counters(&self) -> &Counters {
-        &self.counters
-    }
-
     /// A summary of the state.
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let source = self.group.members.source.as_ref();
+        let unserved = self.unserved.values();
         Status {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),
             followers: self.group.followers.len(),
             bindings: self.table.source_bindings(),
-            most_neighbours: self.places.most(),
+            most_neighbours: self.places.most,
             left_out: self.places.waiting(),
             moving: self.moving(now),
             rows: self.table.len(),
@@ -288,7 +271,7 @@ impl Mirror {
                 suspect: self.suspects.len(),
             },
             in_flight: self.writer.under_way().count(),
-            lag_ms: self.lag(now),
+            lag_ms: unserved.map(|(seen, _)| now.at.since(*seen)).max(),
             clock: self.clock.state(now),
             counters: self.counters.clone(),
         }

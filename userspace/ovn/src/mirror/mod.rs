@@ -22,10 +22,8 @@ mod holds;
 mod machine;
 mod moves;
 mod places;
-mod progress;
 mod questions;
 mod queue;
-mod recompute;
 mod rows;
 mod table;
 
@@ -34,11 +32,11 @@ mod proptests;
 
 pub use batch::{Batch, Reason, RowOperation, RowWrite, Skip};
 pub use clock::{ClockState, Millis, Now, ServerClock};
-pub use compare::{Compared, RowState, compare};
+pub use compare::{Compared, RowState, compare, recompute};
 pub use counters::{BadRows, Counters, Counts, Histogram};
 pub use group::{GroupMembers, Member, Recipients};
 pub use machine::{Mirror, NextHopMoved, Settings, Status};
 pub use moves::Moving;
 pub use queue::QueueDepth;
-pub use recompute::recompute;
+pub(crate) use rows::logical_port;
 pub use rows::{BindingRow, COLUMNS, RowSkip, TABLE};

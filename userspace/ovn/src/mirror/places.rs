@@ -40,7 +40,8 @@ enum Stay {
 /// The neighbours that are mirrored, and those that wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
-    most: usize,
+    /// How many there are.
+    pub(super) most: usize,
     held: BTreeMap<IpAddr, Place>,
     by_mac: BTreeMap<Mac, usize>,
     waiting: BTreeMap<IpAddr, Mac>,
@@ -51,16 +52,6 @@ pub(super) struct Places {
 }
 
 impl Places {
-    /// Sets how many there are.
-    pub(super) const fn limit(&mut self, most: usize) {
-        self.most = most;
-    }
-
-    /// How many there are.
-    pub(super) const fn most(&self) -> usize {
-        self.most
-    }
-
     /// Whether a neighbour is mirrored.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         let place = self.held.get(&ip);
@@ -245,8 +236,10 @@ mod tests {
 
     impl Bench {
         fn new() -> Self {
-            let mut places = Places::default();
-            places.limit(100);
+            let places = Places {
+                most: 100,
+                ..Places::default()
+            };
             Self {
                 places,
                 now: Millis(1),
@@ -359,7 +352,7 @@ mod tests {
             bench.now = bench.now.after(1);
             bench.ask(ip(number), mac(number));
         }
-        bench.places.limit(20);
+        bench.places.most = 20;
         bench.pass_a_minute();
         let left: Vec<IpAddr> = bench.places.ips().collect();
         assert_eq!(left, (0..20).map(ip).collect::<Vec<_>>());

@@ -99,7 +99,7 @@ proptest! {
         }
         prop_assert!(world.mirror.is_idle());
         prop_assert_eq!(world.server.written, written);
-        prop_assert_eq!(world.mirror.lag(world.now), None);
+        prop_assert_eq!(world.mirror.status(world.now).lag_ms, None);
     }
 
     /// With few places, the neighbours that have one are mirrored as ever, and nothing is written for

@@ -2,8 +2,6 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use serde::Serialize;
-
 use super::group::Member;
 use crate::{
     ids::Mac,
@@ -37,8 +35,7 @@ pub struct BindingRow {
 }
 
 /// Why a row tells nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowSkip {
     /// No `logical_port`.
     #[error("it has no logical_port")]
@@ -60,21 +57,24 @@ impl BindingRow {
     /// # Errors
     /// Where the row has no port or its ip is empty or no address.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
-        let port = row.string("logical_port").map_err(|_| RowSkip::NoPort)?;
-        if port.is_empty() {
-            return Err(RowSkip::NoPort);
-        }
+        let port = logical_port(row)?;
         let ip_text = row.string("ip").map_err(|_| RowSkip::BadIp)?;
         Ok(Self {
             uuid,
             port,
-            datapath: row.uuid("datapath").unwrap_or(Uuid(uuid::Uuid::nil())),
+            datapath: row.uuid("datapath").unwrap_or(Uuid::NIL),
             ip: ip_text.parse().map_err(|_| RowSkip::BadIp)?,
             ip_text,
             mac: row.string("mac").ok().and_then(|text| text.parse().ok()),
             timestamp: row.integer("timestamp").unwrap_or(0),
         })
     }
+}
+
+/// The port of a binding, static or not.
+pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
+    let port = row.string("logical_port").ok();
+    port.filter(|port| !port.is_empty()).ok_or(RowSkip::NoPort)
 }
 
 /// Whether a row with this datapath belongs to another router than the one that has its port now.

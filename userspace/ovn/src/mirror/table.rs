@@ -8,13 +8,13 @@ use std::{
 
 use super::{
     batch::RowWrite,
-    group::{Member, Slot},
+    group::Slot,
     queue::Key,
     rows::{BindingRow, is_elsewhere},
 };
 use crate::{ids::Mac, ovsdb::Uuid, writer};
 
-/// A follower's row.
+/// What is kept of a row of any port: whether it belongs to a member follows from the datapath.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredRow {
     pub(super) uuid: Uuid,
@@ -22,20 +22,21 @@ pub(super) struct StoredRow {
     pub(super) timestamp: i64,
     /// `None` where the row holds none that can be read.
     pub(super) mac: Option<Mac>,
-    /// Whether the row belongs to another datapath than the member with this port.
-    pub(super) elsewhere: bool,
+    pub(super) datapath: Uuid,
 }
 
-/// A row of any port: whether it belongs to a member follows from the datapath.
-#[derive(Clone, Copy, Debug)]
-struct AnyRow {
-    uuid: Uuid,
-    timestamp: i64,
-    mac: Option<Mac>,
-    datapath: Uuid,
+impl From<&BindingRow> for StoredRow {
+    fn from(row: &BindingRow) -> Self {
+        Self {
+            uuid: row.uuid,
+            timestamp: row.timestamp,
+            mac: row.mac,
+            datapath: row.datapath,
+        }
+    }
 }
 
-impl writer::Identified for AnyRow {
+impl writer::Identified for StoredRow {
     fn uuid(&self) -> Uuid {
         self.uuid
     }
@@ -56,19 +57,14 @@ pub(super) struct Truth {
 /// spells the same address in two ways.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Table {
-    rows: writer::Table<Slot, AnyRow>,
+    rows: writer::Table<Slot, StoredRow>,
     /// Addresses that are not spelt as usual, by row.
     texts: BTreeMap<Uuid, Arc<str>>,
     /// The port of the source, and its datapath.
-    source: Option<(Slot, Uuid)>,
+    pub(super) source: Option<(Slot, Uuid)>,
 }
 
 impl Table {
-    /// Takes another source.
-    pub(super) fn set_source(&mut self, source: Option<(Slot, Uuid)>) {
-        self.source = source;
-    }
-
     /// What the source says: its newest row that says anything.
     pub(super) fn truth(&self, ip: IpAddr) -> Option<Truth> {
         let (slot, datapath) = self.source?;
@@ -94,15 +90,9 @@ impl Table {
 
     /// The follower's row about a neighbour that needs most: of two, one with a wrong MAC or else the
     /// older one.
-    pub(super) fn follower_row(&self, key: Key, follower: &Member, mac: Mac) -> Option<StoredRow> {
+    pub(super) fn follower_row(&self, key: Key, mac: Mac) -> Option<&StoredRow> {
         let rows = self.rows.rows_at(key.slot, key.ip);
-        let row = rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))?;
-        Some(StoredRow {
-            uuid: row.uuid,
-            timestamp: row.timestamp,
-            mac: row.mac,
-            elsewhere: is_elsewhere(row.datapath, follower.datapath),
-        })
+        rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
     }
 
     /// Whether the rows show a write.
@@ -135,18 +125,11 @@ impl Table {
         self.rows.ips()
     }
 
-    /// Whether another port than the source's has another MAC for a neighbour.
-    pub(super) fn has_other_mac(&self, ip: IpAddr, mac: Mac) -> bool {
+    /// The MACs that other ports than the source's have for a neighbour.
+    pub(super) fn others(&self, ip: IpAddr) -> impl Iterator<Item = Option<Mac>> {
         let source = self.source.map(|(slot, _)| slot);
-        let mut rows = self.rows.rows_for(ip).iter();
-        rows.any(|(slot, row)| Some(*slot) != source && row.mac != Some(mac))
-    }
-
-    /// Whether other ports than the source's have a row about a neighbour.
-    pub(super) fn has_others(&self, ip: IpAddr) -> bool {
-        let source = self.source.map(|(slot, _)| slot);
-        let mut rows = self.rows.rows_for(ip).iter();
-        rows.any(|(slot, _)| Some(*slot) != source)
+        let rows = self.rows_for(ip);
+        rows.filter_map(move |(slot, mac)| (Some(slot) != source).then_some(mac))
     }
 
     /// The ports that have rows.
@@ -172,13 +155,7 @@ impl Table {
         } else {
             self.texts.insert(row.uuid, Arc::clone(&row.ip_text));
         }
-        let kept = AnyRow {
-            uuid: row.uuid,
-            timestamp: row.timestamp,
-            mac: row.mac,
-            datapath: row.datapath,
-        };
-        self.rows.put(slot, row.ip, kept);
+        self.rows.put(slot, row.ip, row.into());
     }
 
     /// Takes a row out. Returns its former place.

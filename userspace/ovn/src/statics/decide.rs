@@ -38,31 +38,10 @@ impl From<&StaticRow> for Known {
     }
 }
 
-/// Which node has an address on a bridge, and with which MAC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NodeMac {
-    /// The nodes are not known.
-    Unknown,
-    /// A node has it, and its MAC is not known now: rows stay as they are.
-    Keep,
-    /// A node has it, with this MAC.
-    Known(Mac),
-    /// No node has it.
-    NoNode,
-}
-
-impl NodeMac {
-    /// What a bridge's bindings say; `None` where they are not known.
-    pub(super) fn of(bindings: Option<&BridgeBindings>, ip: IpAddr) -> Self {
-        let Some(bindings) = bindings else {
-            return Self::Unknown;
-        };
-        match bindings.bindings.get(&ip) {
-            Some(Wanted::Binding(mac)) => Self::Known(*mac),
-            Some(Wanted::Keep) => Self::Keep,
-            None => Self::NoNode,
-        }
-    }
+/// What an address needs on a bridge; `None` where no node has it. Where the bridge's nodes are not known,
+/// rows stay as they are.
+pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<Wanted> {
+    bridge.map_or(Some(Wanted::Keep), |it| it.bindings.get(&ip).copied())
 }
 
 /// The rule for a port's rows for one address that is not the gateway's.
@@ -84,7 +63,7 @@ pub(super) enum Rule {
 pub(super) const fn rule(
     treatment: Treatment,
     mode: Mode,
-    node: NodeMac,
+    node: Option<Wanted>,
     nodes_known: bool,
 ) -> Rule {
     match (treatment, mode, node) {
@@ -93,12 +72,12 @@ pub(super) const fn rule(
         (Treatment::Paused, ..) => Rule::Leave,
         (_, Mode::Withdraw, _) => Rule::Remove(Reason::Withdrawn),
         (Treatment::DefaultSource, ..) if nodes_known => Rule::Remove(Reason::DefaultSource),
-        (Treatment::DefaultSource, ..) | (_, _, NodeMac::Unknown | NodeMac::Keep) => Rule::Leave,
-        (_, _, NodeMac::NoNode) => Rule::Remove(Reason::NoNode),
-        (Treatment::Follower, Mode::Write, NodeMac::Known(mac)) => {
+        (Treatment::DefaultSource, ..) | (_, _, Some(Wanted::Keep)) => Rule::Leave,
+        (_, _, None) => Rule::Remove(Reason::NoNode),
+        (Treatment::Follower, Mode::Write, Some(Wanted::Binding(mac))) => {
             Rule::Ensure { mac, insert: true }
         }
-        (_, _, NodeMac::Known(mac)) => Rule::Ensure { mac, insert: false },
+        (_, _, Some(Wanted::Binding(mac))) => Rule::Ensure { mac, insert: false },
     }
 }
 

@@ -114,7 +114,7 @@ pub struct StaticBindings {
     wakes: Wakes<Key>,
     synced: bool,
     targets_known: bool,
-    counters: Counters,
+    pub(super) counters: Counters,
 }
 
 /// The state at large, for people and metrics.
@@ -166,7 +166,11 @@ impl StaticBindings {
         let waits = self.writer.has_halves() || !self.ready.is_empty();
         let ready = (waits && !self.writer.has(false))
             || (!self.urgent.is_empty() && !self.writer.has(true));
-        let bars = self.ports.iter().filter_map(|(_, port)| port.barred_until);
+        let bars = self
+            .ports
+            .by_id
+            .values()
+            .filter_map(|port| port.barred_until);
         [
             ready.then_some(self.writer.pause_until),
             self.window_end(),
@@ -215,9 +219,9 @@ impl StaticBindings {
                 role.treatment == Treatment::Follower && role.bridge.as_deref() == Some(bridge)
             })
         };
-        let followers = self.ports.iter();
+        let followers = self.ports.by_id.iter();
         let followers = followers.filter(|(_, port)| on_bridge(port));
-        let followers: BTreeSet<PortId> = followers.map(|(id, _)| id).collect();
+        let followers: BTreeSet<PortId> = followers.map(|(id, _)| *id).collect();
         let has_all = |ip: &IpAddr| {
             let rows = self.table.rows_for(*ip).iter();
             let ports: BTreeSet<PortId> = rows.map(|(port, _)| *port).collect();
@@ -231,21 +235,15 @@ impl StaticBindings {
     /// agent finds its rows by this record.
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
-        let ports = self.ports.iter().filter(|(id, port)| {
+        let ports = self.ports.by_id.iter().filter(|(id, port)| {
             port.treatment().is_some_and(|treatment| {
                 !self.synced
                     || treatment == Treatment::Follower
                     || port.ours > 0
-                    || self.is_port_busy(*id)
+                    || self.is_port_busy(**id)
             })
         });
         ports.map(|(_, port)| Arc::clone(&port.name)).collect()
-    }
-
-    /// What was done so far.
-    #[must_use]
-    pub const fn counters(&self) -> &Counters {
-        &self.counters
     }
 
     /// A summary of the state.
@@ -254,7 +252,7 @@ impl StaticBindings {
         let mut targets = BTreeMap::new();
         let mut ours = 0;
         let mut barred_ports = 0;
-        for (_, port) in self.ports.iter() {
+        for port in self.ports.by_id.values() {
             if let Some(treatment) = port.treatment() {
                 *targets.entry(treatment).or_default() += 1;
                 ours += port.ours;

@@ -42,9 +42,7 @@ pub(crate) use decide::Known;
 pub use machine::{Mode, Settings, StaticBindings, Status};
 pub use masquerade::Masquerade;
 pub use recompute::recompute;
-pub use rows::{COLUMNS, RowSkip, StaticRow, TABLE};
+pub use rows::{COLUMNS, StaticRow, TABLE};
 pub use strategy::{BOUND, Strategy, Why, northd_version, rows_wanted, strategy};
-pub use targets::{Target, Treatment, targets, targets_at};
-pub use wanted::{
-    BridgeBindings, OwnNode, Wanted, WantedBindings, Warning, own_node, wanted, wanted_at,
-};
+pub use targets::{Target, Treatment, targets};
+pub use wanted::{BridgeBindings, OwnNode, Wanted, WantedBindings, Warning, own_node, wanted};

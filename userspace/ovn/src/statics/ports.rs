@@ -17,7 +17,7 @@ pub(super) struct Key {
 }
 
 /// A port that is a target or has rows.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     pub(super) name: Arc<str>,
     /// Where it is a target.
@@ -45,24 +45,12 @@ impl Port {
 /// All ports, in order of their numbers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ports {
-    ports: BTreeMap<PortId, Port>,
+    pub(super) by_id: BTreeMap<PortId, Port>,
     by_name: BTreeMap<Arc<str>, PortId>,
     next: u32,
 }
 
 impl Ports {
-    pub(super) fn get(&self, id: PortId) -> Option<&Port> {
-        self.ports.get(&id)
-    }
-
-    pub(super) fn get_mut(&mut self, id: PortId) -> Option<&mut Port> {
-        self.ports.get_mut(&id)
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (PortId, &Port)> {
-        self.ports.iter().map(|(id, port)| (*id, port))
-    }
-
     /// The number of a port, which is new where it was not known.
     pub(super) fn intern(&mut self, name: &Arc<str>) -> PortId {
         if let Some(id) = self.by_name.get(name) {
@@ -73,21 +61,17 @@ impl Ports {
         self.by_name.insert(Arc::clone(name), id);
         let port = Port {
             name: Arc::clone(name),
-            role: None,
-            ours: 0,
-            rows: 0,
-            barred_until: None,
-            barred: 0,
+            ..Port::default()
         };
-        self.ports.insert(id, port);
+        self.by_id.insert(id, port);
         id
     }
 
     /// Forgets a port that is no target and has no rows.
     pub(super) fn tidy(&mut self, id: PortId) {
         let idle = |port: &Port| port.role.is_none() && port.rows == 0;
-        if self.ports.get(&id).is_some_and(idle)
-            && let Some(port) = self.ports.remove(&id)
+        if self.by_id.get(&id).is_some_and(idle)
+            && let Some(port) = self.by_id.remove(&id)
         {
             self.by_name.remove(&port.name);
         }

@@ -1,10 +1,10 @@
 //! Computes the writes from nothing but the rows. This serves a dry run, and checks the state machine.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
     Masquerade, Mode, RowOperation, StaticRow, Target, WantedBindings,
-    decide::{Known, NodeMac, decide, rule},
+    decide::{Known, decide, rule, wanted_for},
 };
 
 /// The operations that would make the rows of all targets what they should be, in order of ports and
@@ -38,15 +38,11 @@ pub fn recompute<'a>(
                 continue;
             }
             rows.sort();
-            let node = NodeMac::of(bindings, ip);
+            let node = wanted_for(bindings, ip);
             let rule = rule(target.treatment, mode, node, wanted.is_some());
-            let writes = decide(rule, rows.iter()).into_iter();
-            operations.extend(writes.map(|(write, reason)| RowOperation {
-                port: Arc::clone(&target.port),
-                ip,
-                write,
-                reason,
-            }));
+            for (write, reason) in decide(rule, rows.iter()) {
+                operations.push(RowOperation::new(&target.port, ip, write, reason));
+            }
         }
     }
     operations.sort();

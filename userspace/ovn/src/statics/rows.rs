@@ -2,10 +2,9 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use serde::Serialize;
-
 use crate::{
     ids::Mac,
+    mirror::{RowSkip, logical_port},
     ovsdb::{Row, Uuid},
 };
 
@@ -30,15 +29,6 @@ pub struct StaticRow {
     pub override_dynamic_mac: bool,
 }
 
-/// Why a row tells nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
-#[serde(rename_all = "snake_case")]
-pub enum RowSkip {
-    /// No `logical_port`.
-    #[error("it has no logical_port")]
-    NoPort,
-}
-
 impl StaticRow {
     /// Reads a row. `(logical_port, ip)` is unique as text: the same address may be there in several
     /// spellings.
@@ -46,13 +36,9 @@ impl StaticRow {
     /// # Errors
     /// Where the row has no port.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
-        let port = row.string("logical_port").map_err(|_| RowSkip::NoPort)?;
-        if port.is_empty() {
-            return Err(RowSkip::NoPort);
-        }
         Ok(Self {
             uuid,
-            port,
+            port: logical_port(row)?,
             ip: row.string("ip").ok().and_then(|text| text.parse().ok()),
             mac: row.string("mac").ok().and_then(|text| text.parse().ok()),
             override_dynamic_mac: row.boolean("override_dynamic_mac").unwrap_or(false),

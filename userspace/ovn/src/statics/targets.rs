@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::{
     ovsdb::Uuid,
     rows::{Rows, Table},
-    topology::{Place, SkipReason, Topology, places},
+    topology::{Place, SkipReason, Topology},
 };
 
 /// What may be done with the rows of a port.
@@ -74,15 +74,9 @@ impl Target {
 /// which this agent has written once ([`StaticBindings::remembered`](super::StaticBindings::remembered)).
 /// Sorted by the port's name.
 ///
-/// Ports of other chassis' gateway routers are no targets: the agent there owns them.
+/// `places` are those of the rows. Ports of other chassis' gateway routers are no targets: the agent there owns them.
 #[must_use]
-pub fn targets(rows: &Rows, topology: &Topology, remembered: &BTreeSet<Arc<str>>) -> Vec<Target> {
-    targets_at(&places(rows), rows, topology, remembered)
-}
-
-/// The same where [`places`] of the rows are known already: to find them takes most of the time.
-#[must_use]
-pub fn targets_at(
+pub fn targets(
     places: &[Place],
     rows: &Rows,
     topology: &Topology,
@@ -104,13 +98,10 @@ pub fn targets_at(
         };
         targets.insert(Arc::clone(&place.port), target);
     }
-    let forgotten = remembered
-        .iter()
-        .filter(|port| !targets.contains_key(*port));
-    let forgotten: Vec<Target> = forgotten
-        .map(|port| missing(port, rows, topology))
-        .collect();
-    targets.extend(forgotten.into_iter().map(|it| (Arc::clone(&it.port), it)));
+    for port in remembered {
+        let entry = targets.entry(Arc::clone(port));
+        entry.or_insert_with(|| missing(port, rows, topology));
+    }
     targets.into_values().collect()
 }
 
@@ -159,19 +150,14 @@ fn treatment(place: &Place, topology: &Topology, reason: Option<&SkipReason>) ->
         }
     }
     match reason {
-        Some(reason) if has_left(reason) => Treatment::Leaving,
-        _ => Treatment::Held,
-    }
-}
-
-/// Whether the northbound database says that a router is no follower (any more). A contradictory or
-/// incomplete answer does not count.
-const fn has_left(reason: &SkipReason) -> bool {
-    matches!(
-        reason,
-        SkipReason::NotPrimary(_)
+        // The northbound database says that the router is no follower (any more). A contradictory or
+        // incomplete answer does not count.
+        Some(
+            SkipReason::NotPrimary(_)
             | SkipReason::NoExternalSwitch(_)
             | SkipReason::NoLocalnetPort(_)
-            | SkipReason::OtherVlan { .. }
-    )
+            | SkipReason::OtherVlan { .. },
+        ) => Treatment::Leaving,
+        _ => Treatment::Held,
+    }
 }

@@ -12,8 +12,7 @@ use super::{Masquerade, Strategy, claims::Claims};
 use crate::{
     ids::Mac,
     nodes::{Inventory, Node, Problem, UplinkState},
-    rows::Rows,
-    topology::{Place, Prefix, Topology, places},
+    topology::{Place, Prefix, Topology},
 };
 
 /// What an address needs.
@@ -200,17 +199,6 @@ pub struct OwnNode<'a> {
 #[must_use]
 pub fn wanted(
     inventory: Option<&Inventory>,
-    rows: &Rows,
-    topology: &Topology,
-    own: OwnNode<'_>,
-) -> Option<WantedBindings> {
-    wanted_at(inventory, &places(rows), topology, own)
-}
-
-/// The same where [`places`] of the rows are known already: to find them takes most of the time.
-#[must_use]
-pub fn wanted_at(
-    inventory: Option<&Inventory>,
     places: &[Place],
     topology: &Topology,
     own: OwnNode<'_>,
@@ -241,19 +229,18 @@ pub fn wanted_at(
     let mut bridges: BTreeMap<Arc<str>, BridgeBindings> = BTreeMap::new();
     let named: BTreeSet<&Arc<str>> = places.iter().filter_map(|it| it.bridge.as_ref()).collect();
     for bridge in named {
-        let network = ExternalNetwork::of(bridge, places, topology);
-        let bindings = match network.kind {
-            Kind::Default => Some(planner.bindings(network, planner.nodes())),
-            Kind::Uplink => match planner.states(bridge) {
-                Ok(states) => Some(planner.bindings(network, states)),
-                Err(warning) => {
-                    planner.warnings.insert(warning);
-                    None
-                }
-            },
-            Kind::Unknown => None,
+        let Some(network) = ExternalNetwork::of(bridge, places, topology) else {
+            continue;
         };
-        bridges.extend(bindings.map(|bindings| (Arc::clone(bridge), bindings)));
+        let nodes = if network.is_default {
+            Ok(planner.nodes())
+        } else {
+            planner.states(bridge)
+        };
+        match nodes {
+            Ok(nodes) => drop(bridges.insert(Arc::clone(bridge), planner.bindings(network, nodes))),
+            Err(warning) => drop(planner.warnings.insert(warning)),
+        }
     }
     Some(WantedBindings {
         bridges,
@@ -292,56 +279,41 @@ fn next_hops(inventory: &Inventory, here: &BTreeSet<&Arc<str>>) -> BTreeSet<IpAd
     next_hops.copied().collect()
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Default,
-    Uplink,
-    Unknown,
-}
-
 /// The network behind a bridge, as the northbound database describes it: it does not change when the
 /// switch restarts.
 struct ExternalNetwork {
-    kind: Kind,
+    /// Otherwise it is an uplink's.
+    is_default: bool,
     subnets: Vec<Prefix>,
     own: BTreeSet<IpAddr>,
     bridge_mac: Option<Mac>,
 }
 
 impl ExternalNetwork {
-    fn of(bridge: &Arc<str>, places: &[Place], topology: &Topology) -> Self {
-        let here = || {
-            places
-                .iter()
-                .filter(|it| it.bridge.as_ref() == Some(bridge))
-        };
-        let source = topology.group(bridge).map(|group| &group.source.name);
-        let kind = if here().any(|place| place.network.is_none()) {
-            Kind::Default
-        } else if here().any(|place| place.has_uplink) {
-            Kind::Uplink
-        } else {
+    fn of(bridge: &Arc<str>, places: &[Place], topology: &Topology) -> Option<Self> {
+        let is_here = |place: &&Place| place.bridge.as_ref() == Some(bridge);
+        let here = || places.iter().filter(is_here);
+        let is_default = here().any(|place| place.network.is_none());
+        if !is_default && !here().any(|place| place.has_uplink) {
             // The default network's router is gone: which addresses count here is not known.
-            Kind::Unknown
-        };
-        let decides = |place: &&Place| match kind {
-            Kind::Default => place.network.is_none(),
-            _ => place.has_uplink && source.is_none_or(|source| *source == place.router),
+            return None;
+        }
+        let group = topology.group(bridge);
+        let decides = |place: &&Place| match is_default {
+            true => place.network.is_none(),
+            false => place.has_uplink && group.is_none_or(|it| it.source.name == place.router),
         };
         let networks = here().filter(decides).flat_map(|place| &place.networks);
         // What is no network's is a masquerade address, or in the group's addresses.
         let own = here().flat_map(|place| &place.networks);
-        let own = own.filter(|network| !network.is_host());
-        let node_addresses = topology.group(bridge).map(|group| &group.node_addresses);
-        Self {
-            kind,
+        let own = own.filter(|it| !it.is_host()).map(|it| it.address);
+        let node_addresses = group.iter().flat_map(|group| &group.node_addresses);
+        Some(Self {
+            is_default,
             subnets: networks.filter(|it| !it.is_host()).copied().collect(),
-            own: own
-                .map(|network| network.address)
-                .chain(node_addresses.into_iter().flatten().copied())
-                .collect(),
-            bridge_mac: topology.group(bridge).map(|group| group.bridge_mac),
-        }
+            own: own.chain(node_addresses.copied()).collect(),
+            bridge_mac: group.map(|group| group.bridge_mac),
+        })
     }
 }
 

@@ -45,6 +45,15 @@ pub struct RowOperation<W, R> {
 }
 
 impl<W: RowChange, R> RowOperation<W, R> {
+    pub(crate) fn new(port: &Arc<str>, ip: IpAddr, write: W, reason: R) -> Self {
+        Self {
+            port: Arc::clone(port),
+            ip,
+            write,
+            reason,
+        }
+    }
+
     /// The operation as the database takes it.
     pub fn operation(&self) -> Operation {
         self.write.operation(&self.port, self.ip)

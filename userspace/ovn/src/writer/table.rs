@@ -58,11 +58,9 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
 
     /// A row by its identity, with its port and address.
     pub(crate) fn find(&self, uuid: Uuid) -> Option<(P, IpAddr, &R)> {
-        let hash = hash(uuid);
-        let is_it = |(other, id): &(u32, AddressId)| *other == hash && self.has(*id, uuid);
-        let (_, id) = self.by_uuid.find(spread(hash), is_it)?;
-        let address = self.addresses.get(id)?;
-        let (port, row) = address.rows.iter().find(|(_, row)| row.uuid() == uuid)?;
+        let (id, at) = self.locate(uuid)?;
+        let address = self.addresses.get(&id)?;
+        let (port, row) = address.rows.get(at)?;
         Some((*port, address.ip, row))
     }
 
@@ -84,17 +82,12 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
 
     /// Puts a row in or renews it. Returns its former place, if that was another one.
     pub(crate) fn put(&mut self, port: P, ip: IpAddr, row: R) -> Option<(P, IpAddr)> {
-        let former = self.remove(row.uuid());
         let uuid = row.uuid();
-        let id = match self.by_ip.get(&ip) {
-            Some(id) => *id,
-            None => {
-                let next = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
-                let id = self.free.pop().unwrap_or(next);
-                self.by_ip.insert(ip, id);
-                id
-            }
-        };
+        let former = self.remove(uuid);
+        let id = *self.by_ip.entry(ip).or_insert_with(|| {
+            let next = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
+            self.free.pop().unwrap_or(next)
+        });
         let new = || Address {
             ip,
             rows: Vec::with_capacity(1),
@@ -110,18 +103,11 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
 
     /// Takes a row out. Returns its former place.
     pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<(P, IpAddr)> {
-        let hash = hash(uuid);
-        let addresses = &self.addresses;
-        let is_it = |(other, id): &(u32, AddressId)| {
-            *other == hash && addresses.get(id).is_some_and(|it| it.has(uuid))
-        };
-        let entry = self.by_uuid.find_entry(spread(hash), is_it).ok()?;
-        let ((_, id), _) = entry.remove();
+        let (id, at) = self.locate(uuid)?;
+        let entry = (hash(uuid), id);
+        let found = self.by_uuid.find_entry(spread(entry.0), |it| *it == entry);
+        found.ok()?.remove();
         let address = self.addresses.get_mut(&id)?;
-        let at = address
-            .rows
-            .iter()
-            .position(|(_, row)| row.uuid() == uuid)?;
         let (port, _) = address.rows.remove(at);
         let ip = address.ip;
         if address.rows.is_empty() {
@@ -139,29 +125,25 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         }
     }
 
-    fn has(&self, id: AddressId, uuid: Uuid) -> bool {
-        self.addresses.get(&id).is_some_and(|it| it.has(uuid))
-    }
-}
-
-impl<P, R: Identified> Address<P, R> {
-    fn has(&self, uuid: Uuid) -> bool {
-        self.rows.iter().any(|(_, row)| row.uuid() == uuid)
+    /// A row's address, and its position among the rows there.
+    fn locate(&self, uuid: Uuid) -> Option<(AddressId, usize)> {
+        let hash = hash(uuid);
+        let entries = self.by_uuid.iter_hash(spread(hash));
+        entries.filter(|it| it.0 == hash).find_map(|(_, id)| {
+            let mut rows = self.addresses.get(id)?.rows.iter();
+            Some((*id, rows.position(|(_, row)| row.uuid() == uuid)?))
+        })
     }
 }
 
 /// Identities are random already: their parts are only mixed, for those that are not.
 fn hash(uuid: Uuid) -> u32 {
     let (high, low) = uuid.0.as_u64_pair();
-    u32::try_from(spread_bits(high ^ low) >> 32).unwrap_or(0)
+    u32::try_from(spread(high ^ low) >> 32).unwrap_or(0)
 }
 
-fn spread(hash: u32) -> u64 {
-    spread_bits(hash.into())
-}
-
-const fn spread_bits(bits: u64) -> u64 {
-    bits.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+fn spread(bits: impl Into<u64>) -> u64 {
+    bits.into().wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 #[cfg(test)]

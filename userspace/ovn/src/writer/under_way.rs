@@ -123,12 +123,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     /// Whether any of these rows is being written, or waits in a half.
     pub(crate) fn is_writing(&self, keys: impl RangeBounds<K> + Clone) -> bool {
         let mut busy = self.busy.range(keys.clone());
+        let mut halves = self.halves.iter().flatten();
         busy.any(|(_, id)| self.unseen_until(*id).is_none())
-            || self
-                .halves
-                .iter()
-                .flatten()
-                .any(|(key, _)| keys.contains(key))
+            || halves.any(|(key, _)| keys.contains(key))
     }
 
     /// The first busy row from this one on.
@@ -222,14 +219,10 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             return None;
         }
         self.refusals = 0;
-        let mut rows = std::mem::take(&mut sent.rows);
-        let mut settled: BTreeSet<K> = rows.iter().map(|(key, _)| *key).collect();
-        let mut position = 0..;
-        rows.retain(|_| {
-            position
-                .next()
-                .is_none_or(|position| !missed.contains(&position))
-        });
+        let mut settled: BTreeSet<K> = sent.rows.iter().map(|(key, _)| *key).collect();
+        let rows = std::mem::take(&mut sent.rows).into_iter().enumerate();
+        let rows = rows.filter(|(position, _)| !missed.contains(position));
+        let rows: Vec<_> = rows.map(|(_, row)| row).collect();
         for (key, operation) in &rows {
             self.refused.release(key);
             if !shows(*key, &operation.write) {

@@ -54,7 +54,7 @@ async fn delete(
     let model = live::model_up_to(Database::Northbound, &connection).await?;
     let mut known = orphaned_ports(&connection).await?;
     known.extend(recorded);
-    let mut targets = targets(model.rows(), model.topology(), &known);
+    let mut targets = targets(model.places(), model.rows(), model.topology(), &known);
     let rows = live::static_rows(&connection, &model, targets.iter().map(|it| &it.port)).await?;
     let masquerade = Masquerade::new(args.masquerade_subnet.iter().copied());
     let all = deletions(&rows, &targets, &masquerade).len();

@@ -32,7 +32,7 @@ pub(super) async fn check(report: &mut Report, config: &NodeConfig, model: Optio
         name: config.name.as_deref(),
         masquerade: &config.settings.masquerade,
     };
-    let bindings = wanted(Some(&inventory), model.rows(), model.topology(), own);
+    let bindings = wanted(Some(&inventory), model.places(), model.topology(), own);
     for warning in bindings.into_iter().flat_map(|it| it.warnings) {
         let advice = match &warning {
             Warning::OwnNodeUnknown => {

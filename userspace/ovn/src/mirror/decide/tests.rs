@@ -8,6 +8,7 @@ const NOW: i64 = 1_700_000_000_000;
 const RIGHT: Mac = Mac([2, 0, 0, 0, 0, 1]);
 const WRONG: Mac = Mac([2, 0, 0, 0, 0, 2]);
 const ROW: Uuid = Uuid(uuid::Uuid::from_u128(7));
+const DATAPATH: Uuid = Uuid(uuid::Uuid::from_u128(8));
 
 /// Ages of the source's and the follower's row, in ms before now.
 fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
@@ -21,9 +22,9 @@ fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
         uuid: ROW,
         timestamp: NOW - age,
         mac,
-        elsewhere: false,
+        datapath: DATAPATH,
     });
-    decide(&truth, row.as_ref(), ages, times())
+    decide(&truth, row.as_ref(), DATAPATH, ages, times())
 }
 
 fn times() -> Times {
@@ -116,10 +117,10 @@ fn a_row_of_another_datapath_is_left_alone() {
         uuid: ROW,
         timestamp: 0,
         mac: Some(WRONG),
-        elsewhere: true,
+        datapath: Uuid(uuid::Uuid::from_u128(9)),
     };
     assert_eq!(
-        decide(&truth, Some(&row), EQUAL, times()),
+        decide(&truth, Some(&row), DATAPATH, EQUAL, times()),
         Need::Nothing(Skip::OtherDatapath, None)
     );
 }
@@ -147,9 +148,9 @@ fn a_row_that_is_always_due_is_not_written_again_at_once() {
             uuid: ROW,
             timestamp: NOW - HOUR - age,
             mac: Some(RIGHT),
-            elsewhere: false,
+            datapath: DATAPATH,
         };
-        let need = decide(&truth, Some(&row), ONLY_FOLLOWER_AGES, behind);
+        let need = decide(&truth, Some(&row), DATAPATH, ONLY_FOLLOWER_AGES, behind);
         assert_eq!(need, expected, "{age}");
     }
 }

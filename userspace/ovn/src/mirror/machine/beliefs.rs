@@ -53,7 +53,7 @@ impl Mirror {
     /// How many neighbours are not mirrored because there are more than the second number.
     #[must_use]
     pub fn left_out(&self) -> (usize, usize) {
-        (self.places.waiting(), self.places.most())
+        (self.places.waiting(), self.places.most)
     }
 
     /// The external port of a member.

@@ -58,20 +58,17 @@ impl Mirror {
             follower: age,
             cooldown: self.settings.cooldown(age),
         };
-        let row = self.table.follower_row(key, follower, view.truth.mac);
-        let mut need = decide(&view.truth, row.as_ref(), ages, view.times);
+        let row = self.table.follower_row(key, view.truth.mac);
+        let need = decide(&view.truth, row, follower.datapath, ages, view.times);
         let learns = self.questions.learns_until(key, at);
         if need == Need::Insert && learns.is_none() && !self.is_told(key) {
-            need = need.unasked();
+            return Judgement::Rest(Skip::NotAsked, None);
         }
-        let need = match need {
-            Need::Nothing(skip, due) => {
-                let wait = due.map(|due| due.saturating_sub(view.times.latest));
-                let wait = wait.map(|ms| at.after(u64::try_from(ms).unwrap_or(0)));
-                return Judgement::Rest(skip, wait);
-            }
-            need => need,
-        };
+        if let Need::Nothing(skip, due) = need {
+            let wait = due.map(|due| due.saturating_sub(view.times.latest));
+            let wait = wait.map(|ms| at.after(u64::try_from(ms).unwrap_or(0)));
+            return Judgement::Rest(skip, wait);
+        }
         let moving = match need {
             Need::Correct(_) => self.moves.holds_back(key.ip, view.truth.mac, at),
             _ => None,
@@ -127,7 +124,7 @@ impl Mirror {
         let now = view.times.now;
         let follower = self.group.followers.get(&key.slot)?;
         let age = follower.age_ms(key.ip)?;
-        let row = self.table.follower_row(key, follower, view.truth.mac)?;
+        let row = self.table.follower_row(key, view.truth.mac)?;
         let expiry = row.timestamp.saturating_add_unsigned(age);
         let left = u64::try_from(expiry.saturating_sub(view.times.latest)).unwrap_or(0);
         (at > now.at && at.since(now.at) < left / 2).then_some(at)

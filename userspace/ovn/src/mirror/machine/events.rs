@@ -32,8 +32,7 @@ impl Mirror {
             self.used.clear();
         }
         let source = self.group.members.source.as_ref();
-        let source = self.group.source.zip(source.map(|source| source.datapath));
-        self.table.set_source(source);
+        self.table.source = self.group.source.zip(source.map(|source| source.datapath));
         self.group.tidy(&self.table.slots());
         let recipients = self.group.members.recipients;
         self.queue.askers_go_first = recipients != Recipients::All;
@@ -41,7 +40,7 @@ impl Mirror {
             Recipients::Askers => 1,
             _ => self.group.followers.len(),
         };
-        self.places.limit(self.settings.neighbours(followers));
+        self.places.most = self.settings.neighbours(followers);
         if !self.ever_synced {
             return;
         }
@@ -67,7 +66,7 @@ impl Mirror {
 
     /// Lets the rows of this follower and of those after it wait, about all neighbours.
     pub(super) fn push_all(&mut self, cause: Cause, from: Slot) {
-        for ip in self.neighbours() {
+        for ip in self.places.ips() {
             self.queue.push(ip, cause, from);
         }
     }
@@ -134,7 +133,7 @@ impl Mirror {
         self.compare_at = now.at.after(self.settings.compare_ms);
         self.writer.connected(now.at);
         self.admit_all(now);
-        let ips = self.neighbours();
+        let ips: Vec<IpAddr> = self.places.ips().collect();
         let step = self.settings.spread_ms / u64::try_from(ips.len().max(1)).unwrap_or(u64::MAX);
         let mut at = now.at;
         for ip in ips {
@@ -174,6 +173,7 @@ impl Mirror {
         if before.is_none() {
             self.questions.came_up(ip, now.at);
         }
+        let is_other_mac = |mac| mac != Some(truth.mac);
         let cause = match before {
             Some(before) if before == truth => return,
             Some(before) if before.mac == truth.mac => {
@@ -191,13 +191,13 @@ impl Mirror {
                 Cause::MacChange
             }
             // The source had forgotten a neighbour that moved. Routers that know it do not ask.
-            None if self.queue.askers_go_first && self.table.has_other_mac(ip, truth.mac) => {
+            None if self.queue.askers_go_first && self.table.others(ip).any(is_other_mac) => {
                 Cause::MacChange
             }
             None => Cause::NewBinding,
         };
         self.holds.release(ip);
-        self.progress.begin(ip, now.at);
+        self.unserved.entry(ip).or_insert((now.at, false));
         self.queue.push(ip, cause, Slot::FIRST);
     }
 
@@ -206,7 +206,8 @@ impl Mirror {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;
         };
-        if !self.ever_synced || !self.is_known(key.ip) || !self.is_told(key) {
+        let is_known = self.places.has(key.ip) && self.table.truth(key.ip).is_some();
+        if !self.ever_synced || !is_known || !self.is_told(key) {
             return;
         }
         let age = follower.age_ms(key.ip);

@@ -26,7 +26,7 @@ impl Mirror {
     /// The rows that are held back, as the port and the neighbour.
     pub(in crate::mirror) fn held_back(&self, now: Now) -> BTreeSet<(Arc<str>, IpAddr)> {
         let followers = self.group.followers.iter();
-        let ips = || self.neighbours().into_iter();
+        let ips = || self.places.ips();
         followers
             .flat_map(|(slot, follower)| ips().map(move |ip| (follower, Key { ip, slot: *slot })))
             .filter(|(_, key)| {

@@ -36,16 +36,6 @@ impl Mirror {
         std::mem::take(&mut self.news)
     }
 
-    /// The neighbours that followers should know.
-    pub(super) fn neighbours(&self) -> Vec<IpAddr> {
-        self.places.ips().collect()
-    }
-
-    /// Whether followers should know a neighbour.
-    pub(super) fn is_known(&self, ip: IpAddr) -> bool {
-        self.places.has(ip) && self.table.truth(ip).is_some()
-    }
-
     /// The source knows a neighbour. Returns whether it is mirrored.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
@@ -78,7 +68,7 @@ impl Mirror {
             }
         }
         let mut ips: Vec<IpAddr> = self.table.ips().collect();
-        ips.sort_by_key(|ip| !self.table.has_others(*ip));
+        ips.sort_by_key(|ip| self.table.others(*ip).next().is_none());
         for ip in ips {
             if let Some(truth) = self.table.truth(ip) {
                 self.admit(ip, truth.mac, now);

@@ -33,7 +33,9 @@ impl Mirror {
         let mut ips: BTreeSet<IpAddr> = committed.settled.iter().map(|key| key.ip).collect();
         for (key, operation) in &committed.written {
             self.counters.writes.count(operation.reason, 1);
-            self.progress.committed(key.ip);
+            if let Some((_, is_written)) = self.unserved.get_mut(&key.ip) {
+                *is_written = true;
+            }
             ips.insert(key.ip);
         }
         for ip in &ips {
@@ -81,9 +83,9 @@ impl Mirror {
         let waits = waits.is_some_and(|waiting| waiting.cause.is_urgent());
         if !waits
             && !self.writer.is_writing(all(ip))
-            && let Some(latency) = self.progress.done(ip, now.at)
+            && let Some((seen, true)) = self.unserved.remove(&ip)
         {
-            self.counters.latency.record(latency);
+            self.counters.latency.record(now.at.since(seen));
         }
     }
 }

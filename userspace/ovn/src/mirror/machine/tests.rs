@@ -145,12 +145,9 @@ impl Bench {
         for operation in &batch.operations {
             match &operation.write {
                 RowWrite::Insert {
-                    port,
-                    ip,
-                    mac,
-                    timestamp,
-                    ..
+                    ip, mac, timestamp, ..
                 } => {
+                    let port = &operation.port;
                     assert!(self.row(port, ip).is_none(), "{port} {ip} twice");
                     self.put(&port.clone(), &ip.clone(), Some(*mac), *timestamp);
                 }

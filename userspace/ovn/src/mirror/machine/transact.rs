@@ -1,6 +1,6 @@
 //! Makes the mirror's transactions.
 
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
 
 use super::{Mirror, evaluate::View};
 use crate::mirror::{
@@ -19,14 +19,6 @@ const MANY_ROWS: usize = 2_000;
 
 /// So many rows that failed before go into one transaction.
 const SUSPECT_ROWS: usize = 40;
-
-/// Where the rows of the next transaction come from.
-enum Supply {
-    /// Rows that have been refused, alone or with others.
-    Rows(Vec<(Key, Cause)>),
-    /// So many of a lane.
-    Lane(Lane, usize),
-}
 
 /// Which lane is next, so that none waits for ever while another one is never empty.
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,17 +72,13 @@ impl Mirror {
         }
         let mut taken = Taken::default();
         while taken.rows.is_empty() && taken.looked < ROWS_AT_ONCE {
-            match self.supply(now) {
-                Some(Supply::Rows(rows)) => self.take_rows(rows, now, &mut taken),
-                Some(Supply::Lane(lane, most)) => self.take_lane(lane, most, now, &mut taken),
-                None => break,
+            if !self.take_next(now, &mut taken) {
+                break;
             }
         }
-        let Taken {
-            urgent, mut rows, ..
-        } = taken;
-        rows.extend(self.refresh_source(now));
-        self.writer.send(urgent, Vec::new(), rows, now.at)
+        taken.rows.extend(self.refresh_source(now));
+        self.writer
+            .send(taken.urgent, Vec::new(), taken.rows, now.at)
     }
 
     /// Does what is due by now.
@@ -121,55 +109,50 @@ impl Mirror {
         }
     }
 
-    fn supply(&mut self, now: Now) -> Option<Supply> {
+    /// Takes the rows whose turn it is. Returns whether there were any to look at.
+    fn take_next(&mut self, now: Now, taken: &mut Taken) -> bool {
         if let Some(half) = self.writer.next_half() {
-            let rows = half.into_iter().map(|(key, reason)| {
+            for (key, reason) in half {
                 let cause = self.parked.remove(&key).unwrap_or(reason.into());
-                (key, cause)
-            });
-            return Some(Supply::Rows(rows.collect()));
+                self.take_again(key, cause, now, taken);
+            }
+            return true;
         }
         let urgent = self.queue.len(Lane::Urgent) > 0;
+        let has_suspects = !self.suspects.is_empty();
         let mut others = [Lane::Backfill, Lane::Repair, Lane::Refresh].into_iter();
-        let others = others.any(|lane| self.queue.len(lane) > 0) || !self.suspects.is_empty();
-        let most = self.settings.rows.max(1);
+        let others = others.any(|lane| self.queue.len(lane) > 0) || has_suspects;
         if self.turns.is_urgents(urgent, others) {
-            return Some(Supply::Lane(Lane::Urgent, most));
+            self.take_lane(Lane::Urgent, now, taken);
+            return true;
         }
         if self.pace.holds_back(now.at) {
-            return None;
+            return false;
         }
-        if !self.suspects.is_empty() && !std::mem::replace(&mut self.last_was_suspect, true) {
-            return Some(self.suspects());
-        }
-        self.last_was_suspect = false;
-        for lane in self.turns.next_order() {
-            if self.queue.len(lane) > 0 {
-                return Some(Supply::Lane(lane, most));
+        self.last_was_suspect = has_suspects && !self.last_was_suspect;
+        if !self.last_was_suspect {
+            let mut lanes = self.turns.next_order().into_iter();
+            if let Some(lane) = lanes.find(|lane| self.queue.len(*lane) > 0) {
+                self.take_lane(lane, now, taken);
+                return true;
             }
         }
-        (!self.suspects.is_empty()).then(|| self.suspects())
-    }
-
-    /// Rows that failed before, by themselves.
-    fn suspects(&mut self) -> Supply {
-        let suspects = std::iter::from_fn(|| self.suspects.pop_first());
-        Supply::Rows(suspects.take(SUSPECT_ROWS).collect())
-    }
-
-    fn waits_much(&self, lane: Lane) -> bool {
-        let rows = self
-            .queue
-            .len(lane)
-            .saturating_mul(self.group.followers.len());
-        rows >= MANY_ROWS
+        // Rows that failed before go by themselves.
+        for _ in 0..SUSPECT_ROWS {
+            if let Some((key, cause)) = self.suspects.pop_first() {
+                self.take_again(key, cause, now, taken);
+            }
+        }
+        has_suspects
     }
 
     /// Takes rows of the neighbours in a lane.
-    fn take_lane(&mut self, lane: Lane, most: usize, now: Now, taken: &mut Taken) {
+    fn take_lane(&mut self, lane: Lane, now: Now, taken: &mut Taken) {
+        let most = self.settings.rows.max(1);
+        let followers = self.group.followers.len();
         // Behind a flood of bindings, a new one would wait for all of them: half of what is written is
         // what waits longest, the other half is the newest.
-        if lane == Lane::Urgent && self.waits_much(lane) {
+        if lane == Lane::Urgent && self.queue.len(lane).saturating_mul(followers) >= MANY_ROWS {
             while taken.has_room(most / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
@@ -191,8 +174,7 @@ impl Mirror {
         let mut from = waiting.from;
         match self.view(ip, now) {
             Ok(view) => {
-                while let Some((slot, _)) = self.group.followers.range(from..).next() {
-                    let slot = *slot;
+                while let Some((&slot, _)) = self.group.followers.range(from..).next() {
                     if !taken.has_room(most) {
                         self.queue.go_on_from(ip, slot);
                         return;
@@ -215,17 +197,15 @@ impl Mirror {
         self.finish(ip, now);
     }
 
-    /// Takes rows that were to be written before.
-    fn take_rows(&mut self, rows: Vec<(Key, Cause)>, now: Now, taken: &mut Taken) {
-        for (key, cause) in rows {
-            taken.looked += 1;
-            if let Ok(view) = self.view(key.ip, now)
-                && let Some(need) = self.look(key, cause, &view)
-            {
-                self.take_row(key, cause, need, &view, taken);
-            } else {
-                self.finish(key.ip, now);
-            }
+    /// Takes a row that was to be written before.
+    fn take_again(&mut self, key: Key, cause: Cause, now: Now, taken: &mut Taken) {
+        taken.looked += 1;
+        if let Ok(view) = self.view(key.ip, now)
+            && let Some(need) = self.look(key, cause, &view)
+        {
+            self.take_row(key, cause, need, &view, taken);
+        } else {
+            self.finish(key.ip, now);
         }
     }
 
@@ -238,12 +218,7 @@ impl Mirror {
             return;
         };
         let reason = self.reason(key, cause, need, view.times.now);
-        let operation = RowOperation {
-            port: Arc::clone(&follower.port),
-            ip: key.ip,
-            write,
-            reason,
-        };
+        let operation = RowOperation::new(&follower.port, key.ip, write, reason);
         // Where the transaction is refused, due refreshes stay spread.
         if matches!(cause, Cause::Start(_) | Cause::Resume(_)) {
             self.parked.insert(key, cause);

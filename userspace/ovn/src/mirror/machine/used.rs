@@ -1,7 +1,5 @@
 //! The source's rows about neighbours that followers use.
 
-use std::sync::Arc;
-
 use super::{Mirror, evaluate::View};
 use crate::mirror::{
     batch::{Reason, RowOperation, RowWrite},
@@ -38,16 +36,12 @@ impl Mirror {
             let (slot, source) = source?;
             let key = Key { ip, slot };
             let truth = self.table.truth(ip)?;
-            let operation = RowOperation {
-                port: Arc::clone(&source.port),
-                ip,
-                write: RowWrite::Update {
-                    uuid: truth.row,
-                    mac: None,
-                    timestamp,
-                },
-                reason: Reason::Refresh,
+            let write = RowWrite::Update {
+                uuid: truth.row,
+                mac: None,
+                timestamp,
             };
+            let operation = RowOperation::new(&source.port, ip, write, Reason::Refresh);
             let is_held = self.writer.is_busy(key, now.at)
                 || self.writer.refused.until(&key, now.at).is_some();
             (timestamp > truth.timestamp && !is_held).then_some((key, operation))

@@ -115,11 +115,8 @@ impl Server {
         }
         let mut faults = Vec::new();
         for (position, operation) in batch.operations.iter().enumerate() {
-            if let RowWrite::Insert {
-                port, datapath, ip, ..
-            } = &operation.write
-            {
-                if self.find(port, ip).is_some() {
+            if let RowWrite::Insert { datapath, ip, .. } = &operation.write {
+                if self.find(&operation.port, ip).is_some() {
                     faults.push((position, FailureKind::DuplicateIndex));
                 } else if !self.datapaths.contains(datapath) {
                     faults.push((position, FailureKind::MissingReference));
@@ -143,13 +140,12 @@ impl Server {
         for (position, operation) in batch.operations.iter().enumerate() {
             match &operation.write {
                 RowWrite::Insert {
-                    port,
                     datapath,
                     ip,
                     mac,
                     timestamp,
                 } => {
-                    self.put(port, *datapath, ip, Some(*mac), *timestamp);
+                    self.put(&operation.port, *datapath, ip, Some(*mac), *timestamp);
                     self.written += 1;
                 }
                 RowWrite::Update {

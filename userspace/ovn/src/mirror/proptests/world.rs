@@ -11,7 +11,7 @@ use crate::{
     ids::Mac,
     mirror::{
         BindingRow, GroupMembers, Member, Millis, Mirror, Now, Recipients, RowOperation, Settings,
-        recompute::with_clock,
+        compare::with_clock,
     },
     ovsdb::Uuid,
     topology::AgeThreshold,

@@ -28,17 +28,14 @@ impl StaticBindings {
     /// again.
     pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
         self.targets_known = true;
-        let mut former: BTreeSet<PortId> = self
-            .ports
-            .iter()
-            .filter(|(_, port)| port.role.is_some())
-            .map(|(id, _)| id)
-            .collect();
+        let ports = self.ports.by_id.iter();
+        let ports = ports.filter(|(_, port)| port.role.is_some());
+        let mut former: BTreeSet<PortId> = ports.map(|(id, _)| *id).collect();
         let mut changed = false;
         for target in targets {
             let id = self.ports.intern(&target.port);
             former.remove(&id);
-            let Some(port) = self.ports.get_mut(id) else {
+            let Some(port) = self.ports.by_id.get_mut(&id) else {
                 continue;
             };
             if port.role.as_ref() == Some(target) {
@@ -58,7 +55,7 @@ impl StaticBindings {
             self.touch(now);
         }
         for id in former {
-            if let Some(port) = self.ports.get_mut(id) {
+            if let Some(port) = self.ports.by_id.get_mut(&id) {
                 port.role = None;
             }
             self.urgent.remove(&id);
@@ -73,10 +70,8 @@ impl StaticBindings {
             self.wanted = None;
             return;
         };
-        let changed = match &self.wanted {
-            None => None,
-            Some(former) => differing(former, &wanted.bridges),
-        };
+        let former = self.wanted.as_ref();
+        let changed = former.and_then(|former| differing(former, &wanted.bridges));
         if changed.as_ref().is_some_and(BTreeSet::is_empty) {
             return;
         }
@@ -154,7 +149,7 @@ impl StaticBindings {
         self.writer.connected(now);
         self.changed = self.all_ips();
         self.touch(now);
-        let ports: Vec<PortId> = self.ports.iter().map(|(id, _)| id).collect();
+        let ports: Vec<PortId> = self.ports.by_id.keys().copied().collect();
         for port in ports {
             self.hurry(port);
         }
@@ -176,7 +171,7 @@ impl StaticBindings {
     }
 
     pub(super) fn is_urgent(&self, port: PortId) -> bool {
-        self.ports.get(port).is_some_and(Port::is_urgent)
+        self.ports.by_id.get(&port).is_some_and(Port::is_urgent)
     }
 
     /// Opens the gathering window, or keeps it open.
@@ -249,15 +244,11 @@ impl StaticBindings {
     /// Forgets a port that is gone, once it has no row of ours any more. If it comes back on another chassis,
     /// its rows belong to another agent.
     pub(super) fn settle(&mut self, id: PortId) {
-        let done = self.synced
-            && self
-                .ports
-                .get(id)
-                .is_some_and(|port| port.ours == 0 && port.is_urgent())
-            && !self.is_port_busy(id);
-        if done {
+        let is_empty = |port: &Port| port.ours == 0 && port.is_urgent();
+        if self.synced && self.ports.by_id.get(&id).is_some_and(is_empty) && !self.is_port_busy(id)
+        {
             self.urgent.remove(&id);
-            if let Some(port) = self.ports.get_mut(id)
+            if let Some(port) = self.ports.by_id.get_mut(&id)
                 && port.treatment() == Some(Treatment::Gone)
             {
                 port.role = None;
@@ -267,14 +258,14 @@ impl StaticBindings {
     }
 
     fn count(&mut self, port: PortId, ours: bool) {
-        if let Some(port) = self.ports.get_mut(port) {
+        if let Some(port) = self.ports.by_id.get_mut(&port) {
             port.rows += 1;
             port.ours += usize::from(ours);
         }
     }
 
     fn uncount(&mut self, id: PortId, ours: bool) {
-        if let Some(port) = self.ports.get_mut(id) {
+        if let Some(port) = self.ports.by_id.get_mut(&id) {
             port.rows = port.rows.saturating_sub(1);
             port.ours = port.ours.saturating_sub(usize::from(ours));
         }

@@ -39,7 +39,7 @@ impl StaticBindings {
             let counters = &mut self.counters;
             counters.writes.count(operation.write, operation.reason);
             if let RowWrite::Insert { .. } = operation.write
-                && let Some(port) = self.ports.get_mut(key.port)
+                && let Some(port) = self.ports.by_id.get_mut(&key.port)
             {
                 port.barred = 0;
             }
@@ -91,7 +91,7 @@ impl StaticBindings {
         let is_only = guards.len() == 1;
         let retry = self.settings.retry;
         for (position, id) in guards.into_iter().enumerate() {
-            if let Some(port) = self.ports.get_mut(id)
+            if let Some(port) = self.ports.by_id.get_mut(&id)
                 && (is_only || positions.contains(&position))
             {
                 port.barred = port.barred.saturating_add(1);

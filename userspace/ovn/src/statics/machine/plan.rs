@@ -10,14 +10,15 @@ use super::StaticBindings;
 use crate::{
     mirror::Millis,
     statics::{
-        Batch, RowOperation, RowWrite,
-        decide::{Known, NodeMac, Rule, decide, rule},
+        Batch, RowOperation, RowWrite, Target, Wanted,
+        decide::{Known, Rule, decide, rule, wanted_for},
         ports::{Key, Port, PortId},
     },
     writer::Guard,
 };
 
 /// A transaction that is being put together.
+#[derive(Default)]
 struct Draft {
     limit: usize,
     now: Millis,
@@ -32,9 +33,7 @@ impl Draft {
         Self {
             limit: limit.max(1),
             now,
-            operations: Vec::new(),
-            keys: BTreeSet::new(),
-            guards: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -106,14 +105,12 @@ impl StaticBindings {
                 None => self.requeue(key),
             }
         }
-        let over = |port: &Port| port.barred_until.is_some_and(|until| until <= now);
-        let free = self.ports.iter().filter(|(_, port)| over(port));
-        let free: Vec<PortId> = free.map(|(id, _)| id).collect();
-        for id in free {
-            if let Some(port) = self.ports.get_mut(id) {
-                port.barred_until = None;
-                self.ready.append(&mut self.all_ips());
-            }
+        let mut is_any_free = false;
+        for port in self.ports.by_id.values_mut() {
+            is_any_free |= port.barred_until.take_if(|until| *until <= now).is_some();
+        }
+        if is_any_free {
+            self.ready.append(&mut self.all_ips());
         }
         if self.window_end().is_some_and(|end| end <= now) {
             self.window = None;
@@ -135,28 +132,21 @@ impl StaticBindings {
         if !self.is_ours(ip) {
             return;
         }
-        let mut nodes: BTreeMap<&str, NodeMac> = BTreeMap::new();
+        let mut nodes = BTreeMap::new();
         let mut rows = self.table.rows_for(ip);
-        for (id, port) in self.ports.iter() {
+        for (&id, port) in &self.ports.by_id {
             let here = rows.partition_point(|(other, _)| *other <= id);
             let (here, after) = rows.split_at(here);
             rows = after;
             let Some(role) = &port.role else {
                 continue;
             };
-            let node = role.bridge.as_ref().map_or(NodeMac::Unknown, |bridge| {
-                let node = nodes.entry(bridge);
-                *node.or_insert_with(|| self.node_mac(bridge, ip))
-            });
+            let node = nodes.entry(role.bridge.as_deref());
+            let node = *node.or_insert_with(|| self.node(role, ip));
             let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
             let here = here.iter().filter(|(other, _)| *other == id);
-            self.draft_row(
-                Key { port: id, ip },
-                port,
-                rule,
-                here.map(|(_, row)| row),
-                draft,
-            );
+            let here = here.map(|(_, row)| row);
+            self.draft_row(Key { port: id, ip }, port, rule, here, draft);
             if draft.is_full() {
                 return;
             }
@@ -190,19 +180,17 @@ impl StaticBindings {
     }
 
     fn rule_for(&self, key: Key) -> Option<(&Port, Rule)> {
-        let port = self.ports.get(key.port)?;
-        let role = port.role.as_ref()?;
-        if !self.is_ours(key.ip) {
-            return None;
-        }
-        let bridge = role.bridge.as_ref();
-        let node = bridge.map_or(NodeMac::Unknown, |bridge| self.node_mac(bridge, key.ip));
+        let port = self.ports.by_id.get(&key.port)?;
+        let role = port.role.as_ref().filter(|_| self.is_ours(key.ip))?;
+        let node = self.node(role, key.ip);
         let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
         Some((port, rule))
     }
 
-    fn node_mac(&self, bridge: &Arc<str>, ip: IpAddr) -> NodeMac {
-        NodeMac::of(self.wanted.as_ref().and_then(|it| it.get(bridge)), ip)
+    /// What an address needs on a target's bridge.
+    fn node(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
+        let known = self.wanted.as_ref().zip(role.bridge.as_ref());
+        wanted_for(known.and_then(|(wanted, bridge)| wanted.get(bridge)), ip)
     }
 
     fn draft_row<'a>(
@@ -233,12 +221,7 @@ impl StaticBindings {
                     port: Arc::clone(&port.name),
                 });
             }
-            let operation = RowOperation {
-                port: Arc::clone(&port.name),
-                ip: key.ip,
-                write,
-                reason,
-            };
+            let operation = RowOperation::new(&port.name, key.ip, write, reason);
             draft.operations.push((key, operation));
         }
     }

@@ -11,6 +11,7 @@ use crate::{
         BridgeBindings, Masquerade, OwnNode, Settings, Strategy, Wanted, WantedBindings, Warning,
         targets, wanted,
     },
+    topology::places,
 };
 
 fn ips(texts: &[&str]) -> BTreeSet<IpAddr> {
@@ -69,7 +70,13 @@ fn plan_on(rows: &Rows, inventory: &Inventory) -> WantedBindings {
         name: None,
         masquerade: &Masquerade::default(),
     };
-    wanted(Some(inventory), &rows.rows(), &rows.topology(), own).unwrap()
+    wanted(
+        Some(inventory),
+        &places(&rows.rows()),
+        &rows.topology(),
+        own,
+    )
+    .unwrap()
 }
 
 fn plan(inventory: &Inventory) -> (BridgeBindings, BTreeSet<Warning>) {
@@ -274,8 +281,9 @@ fn nodes_that_were_not_read_are_not_nodes_that_are_gone() {
         name: None,
         masquerade: &Masquerade::default(),
     };
-    let plan =
-        |inventory: Option<&Inventory>| wanted(inventory, &rows.rows(), &rows.topology(), own);
+    let plan = |inventory: Option<&Inventory>| {
+        wanted(inventory, &places(&rows.rows()), &rows.topology(), own)
+    };
     assert_eq!(plan(None), None);
     assert_eq!(plan(Some(&Inventory::default())), None);
 }
@@ -290,7 +298,12 @@ fn a_node_whose_addresses_cannot_be_read_takes_no_hold_of_others_rows() {
     broken.problems.push(unreadable);
     let rows = Rows::with_two_followers(|_| {}, []);
     let mut bench = Bench::new(Settings::default());
-    bench.retarget(targets(&rows.rows(), &rows.topology(), &BTreeSet::new()));
+    bench.retarget(targets(
+        &places(&rows.rows()),
+        &rows.rows(),
+        &rows.topology(),
+        &BTreeSet::new(),
+    ));
     bench.machine.synced(bench.now);
     let left = ("node-3", node(&["172.18.0.5"], Ok(MAC_B)));
     let blue = "rtoe-GR_blue_node-1";
@@ -318,7 +331,13 @@ fn this_node_is_the_one_on_its_chassis_else_the_one_of_its_name() {
             name,
             masquerade: &masquerade,
         };
-        wanted(Some(inventory), &rows.rows(), &rows.topology(), own).unwrap()
+        wanted(
+            Some(inventory),
+            &places(&rows.rows()),
+            &rows.topology(),
+            own,
+        )
+        .unwrap()
     };
     let named = plan(&unmarked, Some("node-1"));
     // What this node claims besides its routers' addresses is contested, and not taken from the other.
@@ -445,7 +464,12 @@ fn the_switchs_part_may_be_missing_and_the_bindings_are_the_same() {
 #[test]
 fn a_former_binding_stays_until_the_new_one_is_valid() {
     let rows = Rows::with_two_followers(|_| {}, []);
-    let targets = targets(&rows.rows(), &rows.topology(), &BTreeSet::new());
+    let targets = targets(
+        &places(&rows.rows()),
+        &rows.rows(),
+        &rows.topology(),
+        &BTreeSet::new(),
+    );
     let mut bench = Bench::new(Settings::default());
     bench.retarget(targets);
     bench.machine.synced(bench.now);

@@ -176,7 +176,7 @@ fn what_is_withdrawn_goes_at_once_and_what_is_retained_only_stays_right() {
         .map(|(_, text)| text.as_str())
         .collect();
     assert_eq!(left, ["169.254.0.4"]);
-    assert_eq!(bench.machine.counters().writes.withdrawn, 2);
+    assert_eq!(bench.machine.counters.writes.withdrawn, 2);
     bench.set_mode(Mode::Write);
     bench.run(1_000);
     assert_eq!(bench.mac("rtoe-GR_green", FIVE), Some(MAC_B));

@@ -1,7 +1,8 @@
 use super::{Bench, MAC_A, MAC_B, binding, known, target, uuid};
 use crate::{
+    mirror::RowSkip,
     ovsdb::{Atom, Datum, Row},
-    statics::{COLUMNS, RowSkip, RowWrite, Settings, StaticRow, Treatment},
+    statics::{COLUMNS, RowWrite, Settings, StaticRow, Treatment},
     writer::FailureKind,
 };
 
@@ -38,7 +39,7 @@ fn a_row_that_is_refused_again_and_again_is_tried_less_and_less_often() {
     bench.server.telling.clear();
     bench.want(Some(known([binding(FOUR, MAC_A)])));
     bench.run(600_000);
-    let refused = bench.machine.counters().errors.duplicate_index;
+    let refused = bench.machine.counters.errors.duplicate_index;
     assert!((8..=12).contains(&refused), "{refused}");
     assert_eq!(bench.mac(GREEN, FOUR), Some(MAC_A));
 }
@@ -74,7 +75,7 @@ fn a_server_that_is_not_available_is_asked_again_later_with_all_of_it() {
     assert_eq!((bench.server.transactions, bench.server.written), (1, 0));
     bench.run(1);
     assert_eq!((bench.server.transactions, bench.server.written), (2, 2));
-    assert_eq!(bench.machine.counters().errors.unavailable, 1);
+    assert_eq!(bench.machine.counters.errors.unavailable, 1);
 }
 
 #[test]
@@ -86,7 +87,7 @@ fn a_row_that_went_before_it_was_updated_is_inserted() {
     bench.run(3_000);
     assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_B));
     assert_eq!(bench.mac(GREEN, FOUR), Some(MAC_B));
-    assert_eq!(bench.machine.counters().errors.rows_missed, 1);
+    assert_eq!(bench.machine.counters.errors.rows_missed, 1);
 }
 
 #[test]
@@ -123,7 +124,7 @@ fn our_own_change_that_is_seen_after_its_outcome_is_taken_for_nobody_elses() {
         let other = if mac == MAC_A { MAC_B } else { MAC_A };
         bench.want(Some(known([binding(FOUR, other)])));
         while bench.read() {}
-        assert_eq!(bench.machine.counters().contested, 0);
+        assert_eq!(bench.machine.counters.contested, 0);
         assert_eq!(bench.machine.status(bench.now).held, 0);
     }
     bench.run(1_000);
@@ -146,7 +147,7 @@ fn changes_that_are_never_seen_are_waited_for_no_longer_than_a_while() {
     assert_eq!(bench.server.transactions, 1);
     bench.run(1);
     assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_A));
-    assert_eq!(bench.machine.counters().errors.unseen, 2);
+    assert_eq!(bench.machine.counters.errors.unseen, 2);
 }
 
 #[test]
@@ -165,7 +166,7 @@ fn a_connection_that_is_lost_mid_write_leaves_only_what_is_missing_to_do() {
     bench.machine.synced(bench.now);
     bench.run(1_000);
     assert_eq!((bench.server.transactions, bench.server.written), (2, 4));
-    assert_eq!(bench.machine.counters().errors.unknown_outcome, 1);
+    assert_eq!(bench.machine.counters.errors.unknown_outcome, 1);
 }
 
 #[test]
@@ -200,7 +201,7 @@ fn a_row_that_does_not_override_or_has_no_mac_is_made_right() {
     let rows = bench.server.rows.values();
     let right = rows.filter(|(row, _)| row.mac == Some(MAC_A) && row.override_dynamic_mac);
     assert_eq!(right.count(), 2);
-    assert_eq!(bench.machine.counters().writes.updated, 2);
+    assert_eq!(bench.machine.counters.writes.updated, 2);
 }
 
 #[test]

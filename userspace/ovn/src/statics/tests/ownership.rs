@@ -7,6 +7,7 @@ use crate::{
     fixtures::{Network, Node as Rows},
     nodes::{Gateway, GatewayMode, Inventory, Node, UplinkState},
     statics::{Masquerade, Mode, OwnNode, Settings, targets, wanted},
+    topology::places,
 };
 
 /// The ports, by what is said of them in the table.
@@ -163,7 +164,7 @@ fn outcome(mode: Mode, inventory: Option<&Inventory>) -> String {
         name: None,
         masquerade: &masquerade,
     };
-    let wanted = wanted(inventory, &rows, &topology, own);
+    let wanted = wanted(inventory, &places(&rows), &topology, own);
     let mut bench = Bench::new(Settings {
         masquerade: masquerade.clone(),
         ..Settings::default()
@@ -179,7 +180,7 @@ fn outcome(mode: Mode, inventory: Option<&Inventory>) -> String {
     }
     while bench.read() {}
     bench.want(wanted);
-    bench.retarget(targets(&rows, &topology, &remembered));
+    bench.retarget(targets(&places(&rows), &rows, &topology, &remembered));
     bench.machine.synced(bench.now);
     bench.run(60_000);
     assert!(bench.machine.is_idle());

@@ -27,8 +27,8 @@ fn the_rows_of_a_port_that_leaves_or_is_gone_are_deleted_before_any_window_ends(
         bench.server.transact(&batch);
         bench.exchange();
         assert!(bench.server.find("rtoe-GR_blue", "169.254.0.4").is_some());
-        assert_eq!(bench.machine.counters().writes.deleted_urgently, 2);
-        assert_eq!(bench.machine.counters().urgent_transactions, 1);
+        assert_eq!(bench.machine.counters.writes.deleted_urgently, 2);
+        assert_eq!(bench.machine.counters.urgent_transactions, 1);
     }
 }
 

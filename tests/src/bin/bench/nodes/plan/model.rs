@@ -50,7 +50,7 @@ impl Model {
 
     /// The ports that matter: what the agent looks up each time that something of the nodes changes.
     pub(super) fn targets(&self) -> Vec<Target> {
-        statics::targets_at(&self.places, &self.rows, &self.topology, &BTreeSet::new())
+        statics::targets(&self.places, &self.rows, &self.topology, &BTreeSet::new())
     }
 
     /// What followers should know of these nodes.
@@ -62,7 +62,7 @@ impl Model {
             name: None,
             masquerade: &self.masquerade,
         };
-        let wanted = statics::wanted_at(Some(inventory), &self.places, &self.topology, own);
+        let wanted = statics::wanted(Some(inventory), &self.places, &self.topology, own);
         wanted.context("the nodes are not known")
     }
 }

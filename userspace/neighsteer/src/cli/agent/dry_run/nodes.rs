@@ -41,7 +41,7 @@ pub(super) async fn plan(
     let (rows, topology) = (model.rows(), model.topology());
     let masquerade = &config.nodes.settings.masquerade;
     let recorded = state.static_ports();
-    let mut targets = targets(rows, topology, &recorded);
+    let mut targets = targets(model.places(), rows, topology, &recorded);
     if config.nodes.keep_rows {
         targets.iter_mut().for_each(Target::leave_alone);
     }
@@ -65,7 +65,7 @@ pub(super) async fn plan(
             name: config.nodes.name.as_deref(),
             masquerade,
         };
-        let wanted = wanted(Some(&inventory), rows, topology, own);
+        let wanted = wanted(Some(&inventory), model.places(), topology, own);
         let mut wanted = wanted.context("there is no node")?;
         if config.connection.host.mode == NodeMode::Dpu {
             wanted = wanted.without_ipv6();

@@ -178,7 +178,11 @@ fn a_clock_that_is_an_hour_behind_does_not_write_rows_that_expire_at_once() {
     bench.put("src", "192.0.2.1", Some(MAC_A), WALL + 160_000);
     bench.pass(100);
     assert_eq!(bench.settle(), [(Reason::Refresh, 1)]);
-    assert!(bench.mirror.status(bench.now).clock.differs());
+    let clock = bench.mirror.status(bench.now).clock;
+    assert!(matches!(
+        clock,
+        ClockState::Ahead(_) | ClockState::Behind(_)
+    ));
 }
 
 #[test]
@@ -247,7 +251,7 @@ fn a_row_of_the_source_that_is_being_refreshed_is_not_written_again() {
     assert_eq!(bench.take(), None);
     bench.commit(&batch);
     assert!(bench.mirror.is_idle());
-    let counters = bench.mirror.counters();
+    let counters = bench.mirror.counters;
     assert_eq!(counters.skips.of(&Skip::FollowerGone), 0);
 }
 

@@ -35,7 +35,7 @@ fn a_router_that_asks_is_left_alone_and_the_others_follow_when_it_has_its_row() 
     assert_eq!(wait, 70);
     bench.pass(wait);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
-    assert_eq!(bench.mirror.counters().answer.count(), 1);
+    assert_eq!(bench.mirror.counters.answer.count(), 1);
     assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
 }
 
@@ -89,7 +89,7 @@ fn a_router_whose_row_came_before_its_question_waits_for_nothing() {
     bench.learn("src", IP, MAC_A);
     made_by_ovn(&mut bench, "a");
     ask(&mut bench, "a", IP);
-    assert_eq!(bench.mirror.counters().answer.count(), 1);
+    assert_eq!(bench.mirror.counters.answer.count(), 1);
     assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
 }
 

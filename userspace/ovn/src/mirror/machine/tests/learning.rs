@@ -11,8 +11,8 @@ fn a_new_binding_reaches_all_followers_with_a_fresh_timestamp() {
         assert_eq!(bench.settle(), [(Reason::NewBinding, 3)]);
         bench.assert_mirrored(ip, "src", &["a", "b", "c"]);
     }
-    assert_eq!(bench.mirror.counters().latency.last(), 7);
-    assert_eq!(bench.mirror.lag(bench.now), None);
+    assert_eq!(bench.mirror.counters.latency.last, 7);
+    assert_eq!(bench.mirror.status(bench.now).lag_ms, None);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_source_row_with_an_unreadable_mac_tells_nothing() {
     let mut bench = Bench::synced(members("src", &["a"]));
     bench.put("src", "192.0.2.1", None, bench.now.wall_ms);
     assert_eq!(bench.settle(), []);
-    assert_eq!(bench.mirror.counters().bad_rows.bad_mac, 1);
+    assert_eq!(bench.mirror.counters.bad_rows.bad_mac, 1);
     bench.learn("src", "192.0.2.1", MAC_A);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
 }
@@ -112,7 +112,8 @@ fn addresses_are_compared_as_addresses_and_written_as_the_source_spells_them() {
     bench.learn("src", "FD00:0::1", MAC_A);
     let batch = bench.take().unwrap();
     assert_eq!(batch.operations.len(), 1);
-    let RowWrite::Insert { port, ip, .. } = &batch.operations[0].write else {
+    let port = &batch.operations[0].port;
+    let RowWrite::Insert { ip, .. } = &batch.operations[0].write else {
         panic!("{batch:?}");
     };
     assert_eq!((&**port, &**ip), ("b", "FD00:0::1"));
@@ -155,8 +156,8 @@ fn lag_is_the_age_of_the_oldest_unserved_source_row() {
     bench.learn("src", "192.0.2.1", MAC_A);
     bench.pass(30);
     bench.learn("src", "192.0.2.2", MAC_A);
-    assert_eq!(bench.mirror.lag(bench.now), Some(30));
+    assert_eq!(bench.mirror.status(bench.now).lag_ms, Some(30));
     bench.settle();
-    assert_eq!(bench.mirror.lag(bench.now), None);
-    assert_eq!(bench.mirror.counters().latency.count(), 2);
+    assert_eq!(bench.mirror.status(bench.now).lag_ms, None);
+    assert_eq!(bench.mirror.counters.latency.count(), 2);
 }

@@ -23,7 +23,7 @@ fn a_new_followers_own_rows_are_known_from_the_driver() {
     bench.put("b", "192.0.2.1", Some(MAC_A), WALL);
     bench.put("b", "192.0.2.2", Some(MAC_B), WALL);
     bench.settle();
-    let bad = serde_json::to_value(bench.mirror.counters().bad_rows).unwrap();
+    let bad = serde_json::to_value(bench.mirror.counters.bad_rows).unwrap();
     let counts = bad.as_object().unwrap().values();
     assert_eq!(counts.filter(|it| **it != 0).count(), 0, "{bad}");
     bench
@@ -39,7 +39,7 @@ fn a_removed_follower_is_forgotten_and_its_waiting_rows_with_it() {
     bench.mirror.set_group(members("src", &["a"]), bench.now);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
     assert!(bench.row("b", "192.0.2.1").is_none());
-    assert_eq!(bench.mirror.lag(bench.now), None);
+    assert_eq!(bench.mirror.status(bench.now).lag_ms, None);
     assert_eq!(bench.mirror.status(bench.now).followers, 1);
 }
 
@@ -76,7 +76,7 @@ fn node_addresses_are_left_alone() {
     let mut bench = Bench::synced(group);
     bench.learn("src", "192.0.2.1", MAC_A);
     assert_eq!(bench.settle(), []);
-    assert_eq!(bench.mirror.counters().skips.of(&Skip::NodeIp), 1);
+    assert_eq!(bench.mirror.counters.skips.of(&Skip::NodeIp), 1);
     bench.mirror.set_group(members("src", &["a"]), bench.now);
     assert_eq!(bench.settle(), [(Reason::Fill, 1)]);
 }

@@ -32,7 +32,7 @@ fn only_neighbours_on_the_external_network_are_mirrored() {
         bench.learn("src", ip, MAC_A);
         assert_eq!(bench.settle(), [], "{ip}");
     }
-    assert_eq!(bench.mirror.counters().skips.of(&Skip::OffLink), 12);
+    assert_eq!(bench.mirror.counters.skips.of(&Skip::OffLink), 12);
     for ip in ["192.0.2.1", "fd00::1", "fe80::1", NEXT_HOP] {
         bench.learn("src", ip, MAC_A);
         assert_eq!(bench.settle(), [(Reason::NewBinding, 2)], "{ip}");

@@ -53,7 +53,7 @@ fn a_row_at_fault_costs_only_itself_and_is_tried_again_ever_more_rarely() {
         bench.mirror.failed(batch.id, &failure, bench.now);
     }
     assert!(pauses.is_sorted_by(|a, b| a < b), "{pauses:?}");
-    assert_eq!(bench.mirror.counters().errors.rows_at_fault, 6);
+    assert_eq!(bench.mirror.counters.errors.rows_at_fault, 6);
     // The row turns up after all, with another MAC.
     bench.put("b", "192.0.2.1", Some(MAC_B), bench.now.wall_ms);
     assert_eq!(bench.settle(), [(Reason::Correction, 1)]);
@@ -83,8 +83,8 @@ fn a_row_at_fault_that_nobody_names_is_found_by_halving() {
         }
     }
     assert!(transactions <= 13, "{transactions}");
-    assert_eq!(bench.mirror.counters().writes.of(&Reason::NewBinding), 39);
-    assert_eq!(bench.mirror.counters().errors.rows_at_fault, 1);
+    assert_eq!(bench.mirror.counters.writes.of(&Reason::NewBinding), 39);
+    assert_eq!(bench.mirror.counters.errors.rows_at_fault, 1);
     assert!(bench.mirror.is_idle());
 }
 
@@ -116,7 +116,7 @@ fn an_update_that_met_no_row_becomes_an_insert() {
     bench.mirror.committed(batch.id, &[0], bench.now);
     bench.pass(200);
     assert_eq!(bench.settle(), [(Reason::PutBack, 1)]);
-    assert_eq!(bench.mirror.counters().errors.rows_missed, 1);
+    assert_eq!(bench.mirror.counters.errors.rows_missed, 1);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn after_a_lost_connection_only_what_is_missing_is_written() {
     bench.mirror.committed(batch.id, &[], bench.now);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
     bench.assert_mirrored("192.0.2.1", "src", &["a", "b"]);
-    assert_eq!(bench.mirror.counters().errors.unknown_outcome, 1);
+    assert_eq!(bench.mirror.counters.errors.unknown_outcome, 1);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_new_binding_does_not_wait_for_all_of_a_flood_that_came_before_it() {
     bench.commit(&next);
     bench.settle();
     assert_eq!(
-        bench.mirror.counters().writes.of(&Reason::NewBinding),
+        bench.mirror.counters.writes.of(&Reason::NewBinding),
         601 * 10
     );
 }
@@ -276,6 +276,6 @@ fn five_hundred_followers_with_many_rows_are_compared_piece_by_piece() {
         calls += 1;
     }
     assert_eq!(calls, 50_000_usize.div_ceil(16_500));
-    assert_eq!(bench.mirror.counters().skips.of(&Skip::Fresh), 50_000);
+    assert_eq!(bench.mirror.counters.skips.of(&Skip::Fresh), 50_000);
     assert!(bench.mirror.next_deadline() > Some(bench.now.at));
 }
