@@ -64,16 +64,10 @@ pub enum ClockState {
     Behind(i64),
 }
 
-impl ClockState {
-    /// Whether the clocks are known to differ.
-    #[must_use]
-    pub const fn differs(self) -> bool {
-        matches!(self, Self::Ahead(_) | Self::Behind(_))
-    }
-}
-
 /// A timestamp so far ahead of the node's own clock is taken for garbage.
 const BELIEVABLE_MS: i64 = 2 * 3_600_000;
+/// From how much difference on the clocks differ.
+const TOLERANCE_MS: i64 = 5_000;
 /// For how long an observation counts at least.
 const WINDOW_MS: u64 = 600_000;
 
@@ -92,7 +86,6 @@ pub struct ServerClock {
     rotated: Millis,
     /// Whether a row was ever seen just after it was written.
     live: bool,
-    tolerance_ms: i64,
 }
 
 /// What was seen in some minutes, as offsets: timestamp − monotonic instant.
@@ -113,15 +106,11 @@ struct Reading {
 
 impl Window {
     fn add_ahead(&mut self, reading: Reading) {
-        let [first, second] = &mut self.ahead;
-        let known = [*first, *second];
-        if known
-            .iter()
-            .flatten()
-            .any(|it| it.timestamp == reading.timestamp)
-        {
+        let mut known = self.ahead.iter().flatten();
+        if known.any(|it| it.timestamp == reading.timestamp) {
             return;
         }
+        let [first, second] = &mut self.ahead;
         if first.is_none_or(|first| reading.offset > first.offset) {
             *second = first.replace(reading);
         } else if second.is_none_or(|second| reading.offset > second.offset) {
@@ -137,24 +126,9 @@ impl Window {
         }
         self
     }
-
-    /// The offset that two timestamps ahead of the node's own clock have reached.
-    fn confirmed(&self) -> Option<i64> {
-        let [_, second] = self.ahead;
-        Some(second?.offset)
-    }
 }
 
 impl ServerClock {
-    /// A clock that tolerates so many ms of difference before it says that the clocks differ.
-    #[must_use]
-    pub fn new(tolerance_ms: u64) -> Self {
-        Self {
-            tolerance_ms: i64::try_from(tolerance_ms).unwrap_or(i64::MAX),
-            ..Self::default()
-        }
-    }
-
     /// Takes a row's timestamp into account. `live` where it is the source's and the row was written
     /// just now, and not at some time before a snapshot.
     pub fn observe(&mut self, timestamp: i64, live: bool, now: Now) {
@@ -166,7 +140,7 @@ impl ServerClock {
             self.rotated = now.at;
         }
         let offset = timestamp.saturating_sub(now.at.signed());
-        if timestamp.saturating_sub(now.wall_ms) <= self.tolerance_ms {
+        if timestamp.saturating_sub(now.wall_ms) <= TOLERANCE_MS {
             self.live |= live;
             self.current.plausible = self.current.plausible.max(Some(offset));
         } else if live {
@@ -174,13 +148,11 @@ impl ServerClock {
         }
     }
 
-    fn window(&self) -> Window {
-        self.previous.and(self.current)
-    }
-
     fn estimate(&self, now: Now) -> Option<i64> {
-        let window = self.window();
-        let offset = window.plausible.max(window.confirmed())?;
+        let window = self.previous.and(self.current);
+        // Two timestamps ahead of the node's own clock have reached this one.
+        let [_, confirmed] = window.ahead;
+        let offset = window.plausible.max(confirmed.map(|it| it.offset))?;
         Some(offset.saturating_add(now.at.signed()))
     }
 
@@ -216,12 +188,12 @@ impl ServerClock {
             return ClockState::Unknown;
         };
         let ahead = now.wall_ms.saturating_sub(estimate);
-        if ahead < -self.tolerance_ms {
+        if ahead < -TOLERANCE_MS {
             ClockState::Behind(ahead.saturating_neg())
         } else if !self.live {
             // The newest timestamp may simply be old.
             ClockState::Unknown
-        } else if ahead > self.tolerance_ms {
+        } else if ahead > TOLERANCE_MS {
             ClockState::Ahead(ahead)
         } else {
             ClockState::Agrees

@@ -26,14 +26,13 @@ use self::{asked::Pace, transact::Turns};
 use serde::Serialize;
 
 use super::{
-    batch::{Limits, Reason, RowWrite},
+    batch::{Reason, RowWrite},
     clock::{ClockState, Millis, Now, ServerClock},
     counters::Counters,
     group::{Group, Recipients, Slot},
-    holds::{Holds, Pauses},
+    holds::Holds,
     moves::{Moves, Moving},
     places::Places,
-    progress::Progress,
     questions::Questions,
     queue::{Cause, Key, Lane, Queue, QueueDepth},
     table::Table,
@@ -43,23 +42,26 @@ use crate::writer::{Retry, Wakes, Writer};
 /// How the mirror behaves. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// How much is written at once.
-    pub limits: Limits,
-    /// How long rows are held back.
-    pub pauses: Pauses,
+    /// Rows of one transaction. ovsdb-server's time for a row grows with the transaction. With 500 followers, 25,000 rows
+    /// take a fifth longer by 100 a transaction than by 25 to 50, and twice as long by 1,000. Smaller ones gain nothing.
+    pub rows: usize,
+    /// Transactions under way at the same time.
+    pub in_flight: usize,
+    /// Between two corrections of a row that another client keeps changing.
+    pub correction_ms: u64,
+    /// The pauses after refusals.
+    pub retry: Retry,
+    /// The pauses for a neighbour that keeps moving between MACs.
+    pub moving: Retry,
     /// A right row is not refreshed sooner than this after its timestamp; half of the follower's age
     /// threshold where `None`, and never more than three quarters of it.
     pub cooldown_ms: Option<u64>,
     /// For how long refreshes of a source are gathered.
     pub coalesce_ms: u64,
-    /// After a question of a router, rows that no packet waits for are held back so long.
-    pub quiet_ms: u64,
     /// Between two comparisons of everything.
     pub compare_ms: u64,
     /// Over how long the refreshes that a start or a reconnection finds due are spread.
     pub spread_ms: u64,
-    /// From how much difference on the clocks differ.
-    pub clock_tolerance_ms: u64,
     /// How many neighbours are mirrored at most, next hops aside. `None`: 4,000, or as many as
     /// followers can have 250,000 rows for, but 100 at least.
     pub neighbours: Option<usize>,
@@ -68,14 +70,15 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            limits: Limits::default(),
-            pauses: Pauses::default(),
+            rows: 40,
+            in_flight: 2,
+            correction_ms: 5_000,
+            retry: Retry::new(100, 300_000),
+            moving: Retry::new(10_000, 60_000),
             cooldown_ms: None,
             coalesce_ms: 100,
-            quiet_ms: 100,
             compare_ms: 60_000,
             spread_ms: 30_000,
-            clock_tolerance_ms: 5_000,
             neighbours: None,
         }
     }
@@ -119,7 +122,7 @@ impl Settings {
 /// `None` after each event, and again at [`next_deadline`](Self::next_deadline). The outcome of a
 /// transaction is best told after the row changes that it made, which is the order in which an OVSDB
 /// server sends them; where it overtakes them, the rows are left alone for a moment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Mirror {
     settings: Settings,
     group: Group,
@@ -139,7 +142,9 @@ pub struct Mirror {
     wakes: Wakes<IpAddr>,
     /// Timestamps for rows of the source, about neighbours that followers use.
     used: BTreeMap<IpAddr, i64>,
-    progress: Progress,
+    /// The new and changed source rows that some follower may not have yet: when each was seen, and
+    /// whether any row of a follower was written since.
+    unserved: BTreeMap<IpAddr, (Millis, bool)>,
     writer: Writer<Key, RowWrite, Reason>,
     /// What has happened to rows while they were being written.
     parked: BTreeMap<Key, Cause>,
@@ -193,35 +198,9 @@ impl Mirror {
     /// A mirror that knows nothing yet.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        let retry = Retry {
-            first_ms: settings.pauses.retry_ms,
-            longest_ms: settings.pauses.longest_retry_ms,
-        };
         Self {
-            clock: ServerClock::new(settings.clock_tolerance_ms),
             settings,
-            group: Group::default(),
-            table: Table::default(),
-            places: Places::default(),
-            moves: Moves::default(),
-            news: Vec::new(),
-            questions: Questions::default(),
-            talkers: BTreeSet::new(),
-            pace: Pace::default(),
-            queue: Queue::default(),
-            suspects: BTreeMap::new(),
-            holds: Holds::default(),
-            wakes: Wakes::default(),
-            used: BTreeMap::new(),
-            progress: Progress::default(),
-            writer: Writer::new(retry),
-            parked: BTreeMap::new(),
-            synced: false,
-            ever_synced: false,
-            compare_at: Millis::default(),
-            last_was_suspect: false,
-            turns: Turns::default(),
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 
@@ -243,20 +222,13 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        let pause = self.writer.pause_until();
-        let is_paced = self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves();
-        let ready = if self.waits() && self.has_room() {
-            Some(if is_paced {
-                pause.max(self.pace.until())
-            } else {
-                pause
-            })
-        } else {
-            None
-        };
+        let mut ready = self.writer.pause_until;
+        if self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves() {
+            ready = ready.max(self.pace.until());
+        }
+        let ready = (self.waits() && self.has_room()).then_some(ready);
         let timers = [self.wakes.next(), self.writer.next(), ready];
-        let next = timers.into_iter().flatten().min();
-        Some(next.map_or(self.compare_at, |next| next.min(self.compare_at)))
+        timers.into_iter().flatten().chain([self.compare_at]).min()
     }
 
     /// Whether nothing is left to write for now.
@@ -271,31 +243,20 @@ impl Mirror {
     }
 
     fn has_room(&self) -> bool {
-        self.writer.under_way().count() < self.settings.limits.in_flight
-    }
-
-    /// How long the oldest new or changed source row has waited for the followers' rows, ms.
-    #[must_use]
-    pub fn lag(&self, now: Now) -> Option<u64> {
-        self.progress.lag(now.at)
-    }
-
-    /// What was done so far.
-    #[must_use]
-    pub const fn counters(&self) -> &Counters {
-        &self.counters
+        self.writer.under_way().count() < self.settings.in_flight
     }
 
     /// A summary of the state.
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let source = self.group.members.source.as_ref();
+        let unserved = self.unserved.values();
         Status {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),
             followers: self.group.followers.len(),
             bindings: self.table.source_bindings(),
-            most_neighbours: self.places.most(),
+            most_neighbours: self.places.most,
             left_out: self.places.waiting(),
             moving: self.moving(now),
             rows: self.table.len(),
@@ -310,7 +271,7 @@ impl Mirror {
                 suspect: self.suspects.len(),
             },
             in_flight: self.writer.under_way().count(),
-            lag_ms: self.lag(now),
+            lag_ms: unserved.map(|(seen, _)| now.at.since(*seen)).max(),
             clock: self.clock.state(now),
             counters: self.counters.clone(),
         }

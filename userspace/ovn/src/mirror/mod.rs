@@ -22,24 +22,21 @@ mod holds;
 mod machine;
 mod moves;
 mod places;
-mod progress;
 mod questions;
 mod queue;
-mod recompute;
 mod rows;
 mod table;
 
 #[cfg(test)]
 mod proptests;
 
-pub use batch::{Batch, Limits, Reason, RowOperation, RowWrite, Skip};
+pub use batch::{Batch, Reason, RowOperation, RowWrite, Skip};
 pub use clock::{ClockState, Millis, Now, ServerClock};
-pub use compare::{Compared, RowState, compare};
+pub use compare::{Compared, RowState, compare, recompute};
 pub use counters::{BadRows, Counters, Counts, Histogram};
 pub use group::{GroupMembers, Member, Recipients};
-pub use holds::Pauses;
 pub use machine::{Mirror, NextHopMoved, Settings, Status};
 pub use moves::Moving;
 pub use queue::QueueDepth;
-pub use recompute::recompute;
+pub(crate) use rows::logical_port;
 pub use rows::{BindingRow, COLUMNS, RowSkip, TABLE};

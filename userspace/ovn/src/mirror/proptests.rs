@@ -6,7 +6,7 @@ mod world;
 use proptest::prelude::*;
 
 use self::world::{Step, World};
-use super::{Limits, Recipients, RowOperation};
+use super::{Recipients, RowOperation};
 
 fn step() -> impl Strategy<Value = Step> {
     let text = 0..5_usize;
@@ -99,7 +99,7 @@ proptest! {
         }
         prop_assert!(world.mirror.is_idle());
         prop_assert_eq!(world.server.written, written);
-        prop_assert_eq!(world.mirror.lag(world.now), None);
+        prop_assert_eq!(world.mirror.status(world.now).lag_ms, None);
     }
 
     /// With few places, the neighbours that have one are mirrored as ever, and nothing is written for
@@ -136,7 +136,7 @@ proptest! {
         world.pass(6_000);
         let held = world.mirror.held_back(world.now);
         let mut planned = Vec::new();
-        world.mirror.limit(Limits { in_flight: usize::MAX, ..Limits::default() });
+        world.mirror.limit(usize::MAX);
         while let Some(batch) = world.mirror.take_batch(world.now) {
             planned.extend(batch.operations);
         }

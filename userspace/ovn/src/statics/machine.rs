@@ -38,10 +38,8 @@ pub struct Settings {
     /// From a commit until its rows are looked at again where the monitor has not shown them; longer
     /// where they are many.
     pub unseen_ms: u64,
-    /// After a first refusal; doubled with each further one.
-    pub retry_ms: u64,
-    /// The longest pause after refusals.
-    pub longest_retry_ms: u64,
+    /// The pauses after refusals.
+    pub retry: Retry,
     /// The gateway's own addresses.
     pub masquerade: Masquerade,
 }
@@ -53,18 +51,8 @@ impl Default for Settings {
             most_gather_ms: 5_000,
             chunk_rows: 5_000,
             unseen_ms: 10_000,
-            retry_ms: 1_000,
-            longest_retry_ms: 300_000,
+            retry: Retry::new(1_000, 300_000),
             masquerade: Masquerade::default(),
-        }
-    }
-}
-
-impl Settings {
-    const fn retry(&self) -> Retry {
-        Retry {
-            first_ms: self.retry_ms,
-            longest_ms: self.longest_retry_ms,
         }
     }
 }
@@ -102,7 +90,7 @@ struct Window {
 /// the moment when it is taken: a change that was undone by then writes nothing. northd computes everything
 /// anew for each northbound transaction. So the next one waits until the monitor has shown the changes of the
 /// last.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct StaticBindings {
     settings: Settings,
     mode: Mode,
@@ -126,7 +114,7 @@ pub struct StaticBindings {
     wakes: Wakes<Key>,
     synced: bool,
     targets_known: bool,
-    counters: Counters,
+    pub(super) counters: Counters,
 }
 
 /// The state at large, for people and metrics.
@@ -163,22 +151,8 @@ impl StaticBindings {
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
-            writer: Writer::new(settings.retry()),
             settings,
-            mode: Mode::default(),
-            ports: Ports::default(),
-            table: Table::default(),
-            unreadable: BTreeMap::new(),
-            wanted: None,
-            changed: BTreeSet::new(),
-            window: None,
-            ready: BTreeSet::new(),
-            urgent: BTreeSet::new(),
-            contests: Holds::default(),
-            wakes: Wakes::default(),
-            synced: false,
-            targets_known: false,
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 
@@ -192,9 +166,13 @@ impl StaticBindings {
         let waits = self.writer.has_halves() || !self.ready.is_empty();
         let ready = (waits && !self.writer.has(false))
             || (!self.urgent.is_empty() && !self.writer.has(true));
-        let bars = self.ports.iter().filter_map(|(_, port)| port.barred_until);
+        let bars = self
+            .ports
+            .by_id
+            .values()
+            .filter_map(|port| port.barred_until);
         [
-            ready.then_some(self.writer.pause_until()),
+            ready.then_some(self.writer.pause_until),
             self.window_end(),
             self.wakes.next(),
             self.writer.next(),
@@ -241,9 +219,9 @@ impl StaticBindings {
                 role.treatment == Treatment::Follower && role.bridge.as_deref() == Some(bridge)
             })
         };
-        let followers = self.ports.iter();
+        let followers = self.ports.by_id.iter();
         let followers = followers.filter(|(_, port)| on_bridge(port));
-        let followers: BTreeSet<PortId> = followers.map(|(id, _)| id).collect();
+        let followers: BTreeSet<PortId> = followers.map(|(id, _)| *id).collect();
         let has_all = |ip: &IpAddr| {
             let rows = self.table.rows_for(*ip).iter();
             let ports: BTreeSet<PortId> = rows.map(|(port, _)| *port).collect();
@@ -257,21 +235,15 @@ impl StaticBindings {
     /// agent finds its rows by this record.
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
-        let ports = self.ports.iter().filter(|(id, port)| {
+        let ports = self.ports.by_id.iter().filter(|(id, port)| {
             port.treatment().is_some_and(|treatment| {
                 !self.synced
                     || treatment == Treatment::Follower
                     || port.ours > 0
-                    || self.is_port_busy(*id)
+                    || self.is_port_busy(**id)
             })
         });
         ports.map(|(_, port)| Arc::clone(&port.name)).collect()
-    }
-
-    /// What was done so far.
-    #[must_use]
-    pub const fn counters(&self) -> &Counters {
-        &self.counters
     }
 
     /// A summary of the state.
@@ -280,7 +252,7 @@ impl StaticBindings {
         let mut targets = BTreeMap::new();
         let mut ours = 0;
         let mut barred_ports = 0;
-        for (_, port) in self.ports.iter() {
+        for port in self.ports.by_id.values() {
             if let Some(treatment) = port.treatment() {
                 *targets.entry(treatment).or_default() += 1;
                 ours += port.ours;

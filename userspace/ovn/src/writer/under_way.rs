@@ -63,7 +63,6 @@ pub(crate) enum News {
 /// Knows the rows that are being written, and those that the server refuses.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer<K, W, R> {
-    retry: Retry,
     next: u64,
     sent: BTreeMap<BatchId, Sent<K, W, R>>,
     /// Rows that are being written, or do not show it yet.
@@ -75,13 +74,12 @@ pub(crate) struct Writer<K, W, R> {
     /// Refusals in a row for which no row is at fault.
     refusals: u32,
     /// Nothing is written before.
-    pause_until: Millis,
+    pub(crate) pause_until: Millis,
 }
 
-impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
-    pub(crate) fn new(retry: Retry) -> Self {
+impl<K, W, R> Default for Writer<K, W, R> {
+    fn default() -> Self {
         Self {
-            retry,
             next: 0,
             sent: BTreeMap::new(),
             busy: BTreeMap::new(),
@@ -91,12 +89,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             pause_until: Millis::default(),
         }
     }
+}
 
-    /// When transactions are accepted again.
-    pub(crate) const fn pause_until(&self) -> Millis {
-        self.pause_until
-    }
-
+impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     /// Whether no transaction is under way, and no change is waited for.
     pub(crate) fn is_empty(&self) -> bool {
         self.sent.is_empty()
@@ -128,12 +123,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     /// Whether any of these rows is being written, or waits in a half.
     pub(crate) fn is_writing(&self, keys: impl RangeBounds<K> + Clone) -> bool {
         let mut busy = self.busy.range(keys.clone());
+        let mut halves = self.halves.iter().flatten();
         busy.any(|(_, id)| self.unseen_until(*id).is_none())
-            || self
-                .halves
-                .iter()
-                .flatten()
-                .any(|(key, _)| keys.contains(key))
+            || halves.any(|(key, _)| keys.contains(key))
     }
 
     /// The first busy row from this one on.
@@ -227,14 +219,10 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             return None;
         }
         self.refusals = 0;
-        let mut rows = std::mem::take(&mut sent.rows);
-        let mut settled: BTreeSet<K> = rows.iter().map(|(key, _)| *key).collect();
-        let mut position = 0..;
-        rows.retain(|_| {
-            position
-                .next()
-                .is_none_or(|position| !missed.contains(&position))
-        });
+        let mut settled: BTreeSet<K> = sent.rows.iter().map(|(key, _)| *key).collect();
+        let rows = std::mem::take(&mut sent.rows).into_iter().enumerate();
+        let rows = rows.filter(|(position, _)| !missed.contains(position));
+        let rows: Vec<_> = rows.map(|(_, row)| row).collect();
         for (key, operation) in &rows {
             self.refused.release(key);
             if !shows(*key, &operation.write) {
@@ -298,6 +286,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         &mut self,
         id: BatchId,
         failure: &Failure,
+        retry: Retry,
         errors: &mut Errors,
         now: Millis,
     ) -> Option<Refused<K, R>> {
@@ -323,7 +312,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         match failure.kind {
             FailureKind::Unavailable | FailureKind::Refused => {
                 self.refusals = self.refusals.saturating_add(1);
-                let pause = self.retry.pause(self.refusals, id.0);
+                let pause = retry.pause(self.refusals, id.0);
                 self.pause_until = now.after(pause.min(LONGEST_PAUSE_MS));
                 refused.others = rows;
             }
@@ -336,7 +325,6 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
                 self.halves.push_front(rows);
             }
             _ => {
-                let retry = self.retry;
                 for (salt, (key, reason)) in (id.0..).zip(rows) {
                     if !at_fault.is_empty() && !at_fault.contains(&key) {
                         refused.others.push((key, reason));
