@@ -15,7 +15,6 @@ use super::{
     remote::{ConnectError, Remote},
     replica::Replica,
     session::{Session, Transaction},
-    steps::Steps,
 };
 
 /// The task behind a [`super::Client`].
@@ -43,7 +42,6 @@ impl Driver {
         let (options, shared) = (&*self.options, &*self.shared);
         let transactions = &mut self.transactions;
         let mut replica = Replica::default();
-        replica.cache.steps = Steps(options.on_step);
         let mut cause = None;
         let mut failures = 0;
         loop {

@@ -146,7 +146,7 @@ impl Attachments {
         let Some(mut attempt) = self.attempts.remove(from) else {
             return;
         };
-        match datapath::rename(&self.bpffs, from, to) {
+        match watchdog::with_network_lock(|| datapath::rename(&self.bpffs, from, to)) {
             Ok(true) => {
                 tracing::info!(%from, interface = %to, "datapath goes on under another name");
                 to.clone_into(&mut attempt.options.interface);
@@ -164,7 +164,7 @@ impl Attachments {
         if self.attempts.values().all(|it| it.result.is_err()) {
             return;
         }
-        let pinned = match datapath::attachments(&self.bpffs) {
+        let pinned = match watchdog::with_network_lock(|| datapath::attachments(&self.bpffs)) {
             Ok(pinned) => pinned,
             Err(error) => return tracing::warn!(%error, "attachments not looked at"),
         };
@@ -184,7 +184,7 @@ impl Attachments {
                 tracing::warn!(%interface, "datapath is not attached any more");
             } else if !stays {
                 // Virtual machines come and go, each with an interface of its own: their maps must not add up.
-                match datapath::detach(interface, &self.bpffs) {
+                match watchdog::with_network_lock(|| datapath::detach(interface, &self.bpffs)) {
                     Ok(_) => tracing::info!(%interface, "the interface is gone, and its counters with it"),
                     Err(error) => tracing::warn!(%interface, %error, "pins stay"),
                 }

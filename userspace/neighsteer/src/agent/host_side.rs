@@ -83,7 +83,8 @@ impl HostSide {
             interfaces.filter(|it| !matches!(&*it.kind, "patch" | "internal" | "geneve" | "vxlan"));
         for interface in ordinary {
             if !self.dpu.representors.knows(&interface.name) {
-                let reading = sysfs::read(&self.sysfs, &interface.name);
+                let read = || sysfs::read(&self.sysfs, &interface.name);
+                let reading = super::watchdog::with_network_lock(read);
                 if let Ok(Some(port)) = &reading {
                     tracing::debug!(interface = %interface.name, port = %port.name, "port of an embedded switch");
                 }

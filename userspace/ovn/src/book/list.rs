@@ -85,7 +85,8 @@ pub struct ListedClaim {
     pub last_ms: i64,
 }
 
-/// All neighbours of a bridge, by VLAN and address.
+/// The neighbours of a bridge, by VLAN and address. Of those that only routers know, no more than the book holds: a host can
+/// forge any number.
 #[must_use]
 pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
     let (group, book, mirror) = (evidence.group, evidence.book, evidence.mirror);
@@ -100,6 +101,7 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
         address,
     };
     let known = mirror.iter().flat_map(|mirror| mirror.known());
+    let known = known.take(super::neighbours::MOST_NEIGHBOURS);
     let places = known.chain(asked.keys().copied()).map(own);
     let seen = book.neighbours().map(|(place, _)| *place);
     let places: BTreeSet<Place> = seen.chain(places).collect();
@@ -128,14 +130,17 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
             },
             node,
             claims: claims
-                .map(|claim| ListedClaim {
-                    mac: claim.mac,
-                    port: claim.port.clone(),
-                    asked: claim.frames[0],
-                    answered: claim.frames[1],
-                    announced: claim.frames[2],
-                    first_ms: now.wall_ms_of(claim.first),
-                    last_ms: now.wall_ms_of(claim.last),
+                .map(|claim| {
+                    let [asked, answered, announced] = claim.frames;
+                    ListedClaim {
+                        mac: claim.mac,
+                        port: claim.port.clone(),
+                        asked,
+                        answered,
+                        announced,
+                        first_ms: now.wall_ms_of(claim.first),
+                        last_ms: now.wall_ms_of(claim.last),
+                    }
                 })
                 .collect(),
             is_disputed: neighbour.is_some_and(|it| it.is_disputed(now.at)),

@@ -13,7 +13,7 @@ use super::Station;
 use crate::{ids::Mac, mirror::Millis};
 
 /// How many neighbours a book has room for. Of more, those that were here for the shortest time go.
-const MOST_NEIGHBOURS: usize = 10_000;
+pub(super) const MOST_NEIGHBOURS: usize = 10_000;
 /// How many MAC addresses of one neighbour are kept.
 const MOST_CLAIMS: usize = 4;
 /// Two hosts have one address where it changes hands so often within [`DISPUTE_MS`].

@@ -19,7 +19,7 @@ use std::{
 };
 
 use self::work::Stretch;
-pub(super) use self::work::{job, step};
+pub(crate) use self::work::{job, step, with_network_lock};
 use super::service::Feeding;
 
 const THREAD: &str = "watchdog";
@@ -85,19 +85,20 @@ fn hangs(beats: &Receiver<()>, agent: Option<&process::Thread>, mut silence: Sil
     loop {
         let due = Instant::now() + PERIOD;
         thread::park_timeout(PERIOD);
+        let new_step = work::new_step();
         let is_alive = match beats.try_recv() {
             Err(TryRecvError::Disconnected) => return false,
             beat => beat.is_ok(),
         };
         // A step may begin between a sign of life and the look that finds it.
-        let new_step = work::new_step();
         bytes = new_step.unwrap_or(if is_alive { 0 } else { bytes });
-        if is_alive {
+        let is_excused = is_alive || work::needs_network_lock();
+        if is_excused {
             step = None;
         } else if new_step.is_some() || step.is_none() {
             step = agent.and_then(|it| Stretch::begin(Arc::clone(it), bytes));
         }
-        let now = (!is_alive).then(process::sleeps).flatten();
+        let now = (!is_excused).then(process::sleeps).flatten();
         let before = std::mem::replace(&mut slept, now);
         let seen = if step.as_mut().is_some_and(loops) || work::any_job(loops) {
             Seen::Looping
