@@ -76,7 +76,7 @@ impl Workspace {
         })
     }
 
-    /// The manifest in a folder of the clone: `ebpf` and `fuzz` are workspaces of their own.
+    /// The manifest in a folder of the clone, `""` for its top: `ebpf` and `fuzz` are workspaces of their own.
     pub(crate) fn manifest(&self, folder: &str) -> PathBuf {
         self.root.join(folder).join("Cargo.toml")
     }

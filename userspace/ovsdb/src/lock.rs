@@ -184,6 +184,7 @@ impl HeldLocks {
 
     /// Whether news of this lock are about our last request for it.
     pub(crate) fn knows(&self, name: &str) -> bool {
+        // Asked for, and answered.
         self.0.get(name) == Some(&None)
     }
 }

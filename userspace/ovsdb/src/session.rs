@@ -26,7 +26,7 @@ use super::{
 
 /// A transaction on its way.
 pub(crate) struct Transaction {
-    /// The params of `transact`, as JSON.
+    /// The params of `transact`, as JSON; empty once it is sent.
     pub(crate) params: Vec<u8>,
     /// How many operations they hold.
     pub(crate) operations: usize,

@@ -145,6 +145,7 @@ impl Datum {
             .into_iter()
             .map(|(key, value)| (key.into(), value.into()))
             .collect();
+        // The sort is stable, and `dedup_by` keeps the first.
         pairs.reverse();
         pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
         pairs.dedup_by(|(a, _), (b, _)| a == b);

@@ -74,7 +74,7 @@ pub(super) fn has_test(share: &Path, name: &str, filter: &str) -> bool {
     listed.map_or(true, |names| !names.trim().is_empty())
 }
 
-/// These tiers run in the machines; the latter nowhere else.
+/// Whether a test runs in the machines: those of the tiers `kernel` and `vm` do.
 fn is_ours(target: &Target) -> bool {
     target.is("test") && matches!(Tier::of(&target.name), Tier::Kernel | Tier::Vm)
 }

@@ -189,6 +189,7 @@ struct Driver {
     datapaths: BTreeSet<Uuid>,
     /// `None` where the host is on this machine.
     host: Option<HostSide>,
+    /// News of interfaces, for `host`.
     links: Option<LinkWatch>,
     /// `None` while the gate is off: then nothing is written to the southbound database.
     mirrors: Option<Mirrors>,
@@ -241,7 +242,7 @@ impl Driver {
                         mirrors.settle(done);
                     }
                 }
-                changed = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if changed? {
+                are_nodes_new = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if are_nodes_new? {
                     self.nodes_changed();
                 },
                 changed = if_any(self.links.as_mut().map(LinkWatch::changed)) => {

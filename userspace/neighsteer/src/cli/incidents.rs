@@ -71,10 +71,11 @@ fn print(incident: &Value, now_ms: i64, output: &mut Output<'_>) -> io::Result<(
         false => format!("began {}", when("since_ms")),
     };
     let head = match incident["bridge"].is_string() {
-        true => "{bridge}: {what} ({cause}",
-        false => "{what} ({cause}",
+        true => "{bridge}: {what}",
+        false => "{what}",
     };
-    writeln!(output, "{}, {state})", fill(head, incident))?;
+    let (head, cause) = (fill(head, incident), fill("{cause}", incident));
+    writeln!(output, "{head} ({cause}, {state})")?;
     let more = ["effect: {effect}", "to do:  {advice}"];
     output.lines("  ", more.map(|line| fill(line, incident)))
 }

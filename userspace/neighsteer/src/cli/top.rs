@@ -176,8 +176,8 @@ impl View {
     }
 
     fn row(&self, neighbour: &Value) -> Row<'static> {
-        let first = last_claim(neighbour);
-        let mac = first.get("mac").unwrap_or(&neighbour["source"]);
+        let claim = last_claim(neighbour);
+        let mac = claim.get("mac").unwrap_or(&neighbour["source"]);
         let note = match (neighbour["is_disputed"] == true, neighbour["role"].as_str()) {
             (true, _) => "disputed".to_owned(),
             (false, role) => role.unwrap_or_default().replace('-', " "),
@@ -186,7 +186,7 @@ impl View {
             shown(&neighbour["address"]),
             shown(mac),
             frames(neighbour).to_string(),
-            last_seen(first, self.now_ms),
+            last_seen(claim, self.now_ms),
             neighbour["routers"].to_string(),
             note,
         ])

@@ -78,7 +78,7 @@ impl Evidence<'_> {
 pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
     let mut found = Vec::from_iter(evidence.flood());
     found.extend(evidence.fan_out());
-    evidence.ports(&mut found);
+    evidence.forwarding(&mut found);
     evidence.addresses(&mut found, now);
     evidence.questions(&mut found, now);
     found.extend(evidence.mirror_full());

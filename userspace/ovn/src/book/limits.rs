@@ -97,7 +97,7 @@ impl Evidence<'_> {
     }
 
     /// By which ports the bridge sends.
-    pub(super) fn ports(&self, found: &mut Vec<Issue>) {
+    pub(super) fn forwarding(&self, found: &mut Vec<Issue>) {
         let (group, forwarding) = (self.group, self.forwarding);
         let bridge = &group.bridge;
         let (entries, most) = forwarding.size();

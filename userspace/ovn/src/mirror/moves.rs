@@ -53,7 +53,7 @@ pub(super) struct Moves {
 
 impl Moves {
     /// The source has another MAC for a neighbour. Where that happens too often, followers keep to one MAC
-    /// for a while: how often they had to, this time included.
+    /// for a while. Returns whether such a pause begins.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], wait: Retry, now: Millis) -> bool {
         let [former, last] = macs;
         let new = || Mover {

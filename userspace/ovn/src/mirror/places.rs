@@ -40,7 +40,7 @@ enum Stay {
 /// The neighbours that are mirrored, and those that wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
-    /// How many there are.
+    /// How many places there are.
     pub(super) most: usize,
     held: BTreeMap<IpAddr, Place>,
     by_mac: BTreeMap<Mac, usize>,

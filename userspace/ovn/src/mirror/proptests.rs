@@ -136,7 +136,7 @@ proptest! {
         world.pass(6_000);
         let held = world.mirror.held_back(world.now);
         let mut planned = Vec::new();
-        world.mirror.limit(usize::MAX);
+        world.mirror.limit_in_flight(usize::MAX);
         while let Some(batch) = world.mirror.take_batch(world.now) {
             planned.extend(batch.operations);
         }

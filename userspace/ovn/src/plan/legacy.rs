@@ -103,7 +103,10 @@ fn untracked(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item
     let types = [ROUTER_ADVERTISEMENT, NEIGHBOR_ADVERTISEMENT].into_iter();
     types.filter(|_| group.ipv6).map(move |icmpv6_type| {
         let matches = icmpv6(&Match::default(), icmpv6_type);
-        let flow = flow(UNTRACKED_PRIORITY, matches, actions.clone());
-        Flow { table: 1, ..flow }
+        let untracked = flow(UNTRACKED_PRIORITY, matches, actions.clone());
+        Flow {
+            table: 1,
+            ..untracked
+        }
     })
 }

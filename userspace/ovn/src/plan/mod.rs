@@ -191,7 +191,7 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
 #[must_use]
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     let mut changes = openflow::diff(COOKIE, desired, installed.iter().map(|it| &it.flow));
-    // A new bridge has one.
+    // A new bridge has a catch-all.
     let catch_all = design::catch_all();
     let is_catch_all = |it: &Flow| it.key() == catch_all.key() && it.actions == catch_all.actions;
     changes.foreign.retain(|flow| !is_catch_all(flow));

@@ -14,7 +14,7 @@ impl Mirror {
         &self.clock
     }
 
-    pub(in crate::mirror) const fn limit(&mut self, in_flight: usize) {
+    pub(in crate::mirror) const fn limit_in_flight(&mut self, in_flight: usize) {
         self.settings.in_flight = in_flight;
     }
 

@@ -129,6 +129,7 @@ impl Mirror {
         if self.pace.holds_back(now.at) {
             return false;
         }
+        // Suspects take turns with the lanes, and go on where those are empty.
         self.last_was_suspect = has_suspects && !self.last_was_suspect;
         if !self.last_was_suspect {
             let mut lanes = self.turns.next_order().into_iter();

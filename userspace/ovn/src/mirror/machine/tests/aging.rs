@@ -179,10 +179,7 @@ fn a_clock_that_is_an_hour_behind_does_not_write_rows_that_expire_at_once() {
     bench.pass(100);
     assert_eq!(bench.settle(), [(Reason::Refresh, 1)]);
     let clock = bench.mirror.status(bench.now).clock;
-    assert!(matches!(
-        clock,
-        ClockState::Ahead(_) | ClockState::Behind(_)
-    ));
+    assert!(matches!(clock, ClockState::Behind(_)));
 }
 
 #[test]
