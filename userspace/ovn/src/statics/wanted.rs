@@ -107,7 +107,10 @@ pub enum Warning {
         problem: Problem,
     },
     /// Several nodes have one address.
-    #[error("nodes {} report different MACs for {ip}; existing bindings are unchanged", nodes.join(", "))]
+    #[error(
+        "nodes {} report different MACs for {ip}; existing bindings are unchanged",
+        crate::book::names(nodes)
+    )]
     Conflict {
         /// The address.
         ip: IpAddr,
@@ -145,7 +148,10 @@ pub enum Warning {
         node: Arc<str>,
     },
     /// Several nodes report this node's chassis.
-    #[error("nodes {} report the chassis of this node, which is taken to be {chosen}", nodes.join(", "))]
+    #[error(
+        "nodes {} report the chassis of this node, which is taken to be {chosen}",
+        crate::book::names(nodes)
+    )]
     SameChassis {
         /// The nodes.
         nodes: Vec<Arc<str>>,
