@@ -28,6 +28,9 @@ pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Resu
     // Help needs no set-up; without the binary nothing could print it yet.
     let asks_for_help = arguments.iter().any(|it| it == "--help" || it == "-h");
     if !(asks_for_help && binary.exists()) {
+        if asks_for_help {
+            eprintln!("the lab's own program prints this help; it is built first, once");
+        }
         build(workspace, PROFILE, LAB)?;
     }
     // Its tree is fetched only where it is asked for.
