@@ -8,11 +8,14 @@ tags:
 
 # In the chart of OVN-Kubernetes, these values are in its own `global`.
 global:
+  # The agent's image, where this chart is installed alone. In the chart of OVN-Kubernetes it is the image of ovnkube.
+  # image:
+  #   repository: neighsteer
+  #   tag: "" # the chart's appVersion
+  #   pullPolicy: IfNotPresent
   neighsteer:
-    image:
-      repository: neighsteer
-      tag: ""
-      pullPolicy: IfNotPresent
+    # The same keys. They go before those of `global.image`, and count in a subchart, too.
+    image: {}
     # Settings of all agents, by the names of flags: see `neighsteer agent --help`.
     settings:
       nodes: kubernetes

@@ -66,12 +66,17 @@ def main(folder, to):
     chart = Chart.load(folder)
     wrongs = [{"global": {"neighsteer": {"localPort": 0}}}, {"monitoring": {"enable": True}}, {"networkPolicy": {"from": []}}]
     wrongs.append({"neighsteer-node": {"updateStrategie": "OnDelete"}})
+    wrongs.append({"global": {"image": {"pullPolicy": "Sometimes"}}})
     for wrong in wrongs:
         try:
             chart.validate_schema(merged(chart.values, wrong))
         except Exception:
             continue
         sys.exit(f"the schema takes {wrong}")
+    image = {"repository": "registry/agent", "tag": "1", "pullPolicy": "Never"}
+    text = manifest(folder, {"global": {"image": image, "neighsteer": {"image": {"tag": "2"}}}})
+    if "image: registry/agent:2" not in text or "imagePullPolicy: Never" not in text:
+        sys.exit("global.image, with global.neighsteer.image over it, does not reach the agents")
     # No profile has it.
     rendered = chart.render(values={"global": {"neighsteer": {"metricsFrom": ["10.0.0.7/32"]}}})
     if 'metrics-from = ["10.0.0.7/32"]' not in "".join(rendered.values()):

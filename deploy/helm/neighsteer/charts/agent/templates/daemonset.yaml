@@ -1,4 +1,12 @@
 {{- $shared := .Values.global.neighsteer }}
+{{- /* Below another chart, `global.image` is that chart's program. */}}
+{{- $isAlone := hasPrefix "neighsteer/" .Template.BasePath }}
+{{- $image := dict "repository" "neighsteer" "tag" .Chart.AppVersion "pullPolicy" "IfNotPresent" }}
+{{- range $given := list ($isAlone | ternary .Values.global.image nil) $shared.image }}
+{{- range $key, $value := $given }}
+{{- $_ := set $image $key ($value | default (get $image $key)) }}
+{{- end }}
+{{- end }}
 {{- $name := eq .Values.mode "full" | ternary "neighsteer" (printf "neighsteer-%s" .Values.mode) }}
 {{- $ports := dict "http" (printf "127.0.0.1:%v" $shared.localPort) "metrics" (printf "%s:%v" $shared.metricsAddress $shared.metricsPort) }}
 {{- with $shared.metricsFrom }}
@@ -72,8 +80,8 @@ spec:
       {{- range $command := ternary (list "cleanup" "agent") (list "agent") (default false $shared.remove) }}
       {{ eq $command "agent" | ternary "containers" "initContainers" }}:
         - name: {{ $command }}
-          image: {{ $shared.image.repository }}:{{ $shared.image.tag | default $.Chart.AppVersion }}
-          imagePullPolicy: {{ $shared.image.pullPolicy }}
+          image: {{ $image.repository }}:{{ $image.tag }}
+          imagePullPolicy: {{ $image.pullPolicy }}
           args: ["{{ $command }}", "--config", "/etc/neighsteer/config.toml"]
           env:
             - name: NEIGHSTEER_NODE_NAME
