@@ -26,7 +26,9 @@ const THREAD: &str = "watchdog";
 /// How often the watchdog looks. It counts looks and not time, so a machine that was paused has no hang.
 const PERIOD: Duration = Duration::from_millis(100);
 /// For how many looks a silent agent may sleep on, after one that has found it asleep.
-const BLOCKED: u32 = 6;
+const BLOCKED: u32 = 4;
+/// The same for one wait in the kernel (state D), which a busy disk can make long.
+const IN_KERNEL: u32 = 6;
 /// For how many it may be silent at all.
 const SILENT: u32 = 300;
 
@@ -104,10 +106,12 @@ fn hangs(beats: &Receiver<()>, agent: Option<&process::Thread>, mut silence: Sil
             Seen::Looping
         } else if is_alive {
             Seen::Alive
-        } else if slept.is_some() && slept == before {
-            Seen::Blocked
         } else {
-            Seen::Busy
+            match slept.filter(|_| slept == before) {
+                Some((_, true)) => Seen::InKernel,
+                Some((_, false)) => Seen::Blocked,
+                None => Seen::Busy,
+            }
         };
         if silence.is_hang(seen) {
             return true;
@@ -124,6 +128,7 @@ enum Seen {
     Alive,
     Busy,
     Blocked,
+    InKernel,
     Looping,
 }
 
@@ -148,11 +153,16 @@ impl Silence {
         (self.silent, self.blocked) = match seen {
             Seen::Alive => (0, 0),
             Seen::Busy => (self.silent + 1, 0),
-            Seen::Blocked => (self.silent + 1, self.blocked + 1),
+            Seen::Blocked | Seen::InKernel => (self.silent + 1, self.blocked + 1),
             Seen::Looping => (SILENT, 0),
         };
         self.grace = self.grace.saturating_sub(1);
-        self.grace == 0 && (self.blocked >= BLOCKED || self.silent >= SILENT)
+        let most = if matches!(seen, Seen::InKernel) {
+            IN_KERNEL
+        } else {
+            BLOCKED
+        };
+        self.grace == 0 && (self.blocked >= most || self.silent >= SILENT)
     }
 }
 
@@ -169,9 +179,10 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_agent_hangs_within_a_second_and_a_busy_one_after_thirty() {
-        let asleep = [Busy, Blocked, Blocked, Blocked, Blocked, Blocked, Blocked];
-        assert_eq!(hangs_after(false, &asleep), Some(700));
+    fn a_blocked_agent_hangs_after_half_a_second_and_a_busy_one_after_thirty() {
+        let asleep = [Busy, Blocked, Blocked, Blocked, Blocked];
+        assert_eq!(hangs_after(false, &asleep), Some(500));
+        assert_eq!(hangs_after(false, &[InKernel]), Some(600));
         assert_eq!(hangs_after(false, &[Busy, Blocked]), Some(30_000));
         assert_eq!(hangs_after(false, &[Busy, Blocked, Alive]), None);
     }

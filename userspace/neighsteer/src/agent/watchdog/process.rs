@@ -13,10 +13,10 @@ fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
     value.split_whitespace().next()
 }
 
-/// How often the other threads have gone to sleep; the agent may wait for any of them. `None` where one wants a CPU, or
-/// the kernel does not say.
-pub(super) fn sleeps() -> Option<u64> {
-    let mut sleeps = 0;
+/// How often the other threads have gone to sleep, and whether one is in state D; the agent may wait for any of them. `None`
+/// where one wants a CPU, or the kernel does not say.
+pub(super) fn sleeps() -> Option<(u64, bool)> {
+    let (mut sleeps, mut in_kernel) = (0, false);
     for thread in fs::read_dir("/proc/self/task").ok()? {
         let status = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
         let field = |name| field(&status, name);
@@ -26,9 +26,10 @@ pub(super) fn sleeps() -> Option<u64> {
         if field("State:")? == "R" {
             return None;
         }
+        in_kernel |= field("State:")? == "D";
         sleeps += field("voluntary_ctxt_switches:")?.parse::<u64>().ok()?;
     }
-    Some(sleeps)
+    Some((sleeps, in_kernel))
 }
 
 /// A thread's folder of `/proc`.
