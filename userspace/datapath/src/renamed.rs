@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     io,
     path::Path,
+    sync::{Mutex, MutexGuard, PoisonError},
     thread,
     time::{Duration, Instant},
 };
@@ -29,9 +30,16 @@ pub fn rename(bpffs: &Path, from: &str, to: &str) -> Result<bool, DatapathError>
     put(&Pins::new(bpffs, from), &Pins::new(bpffs, to))
 }
 
-/// Keeps other threads and processes from moving pins until the file is closed: a list of them would be
-/// out of date. A process that cannot open bpffs moves nothing either.
-pub(super) fn lock(bpffs: &Path) -> Option<File> {
+/// Keeps other threads and processes from moving pins until the result is dropped: a list of them would be
+/// out of date. It waits for a thread of this process without a deadline, however slow the machine is.
+pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
+    static THREADS: Mutex<()> = Mutex::new(());
+    let threads = THREADS.lock().unwrap_or_else(PoisonError::into_inner);
+    (lock_file(bpffs), threads)
+}
+
+/// A process that cannot open bpffs moves nothing either.
+fn lock_file(bpffs: &Path) -> Option<File> {
     let directory = File::open(bpffs).ok()?;
     let deadline = Instant::now() + MOVING;
     while directory.try_lock().is_err() {
@@ -108,5 +116,24 @@ fn put(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
             from.display(),
             directory.display()
         ))(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_waits_for_a_slow_one_past_the_deadline_for_processes() {
+        let bpffs = tempfile::tempdir().unwrap();
+        let (got, gets) = mpsc::channel();
+        thread::scope(|scope| {
+            let _slow = lock(bpffs.path());
+            scope.spawn(|| got.send(lock(bpffs.path()).0.is_some()));
+            assert!(gets.recv_timeout(MOVING * 3 / 2).is_err());
+        });
+        assert_eq!(gets.try_recv(), Ok(true));
     }
 }
