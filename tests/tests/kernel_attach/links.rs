@@ -20,7 +20,7 @@ fn news_that_the_socket_could_not_hold_are_listed_again() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let mut watch = LinkWatch::start().unwrap();
+        let mut watch = LinkWatch::start().await.unwrap();
         assert_eq!(many(&mut watch), 0);
         let lines = |verb: &str| -> String {
             let lines = (0..PAIRS).map(|number| match verb {
@@ -71,7 +71,7 @@ fn an_interface_keeps_its_index_with_another_name_and_a_new_one_has_another() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let mut watch = LinkWatch::start().unwrap();
+        let mut watch = LinkWatch::start().await.unwrap();
         let mut index_of = async |name: &'static str| {
             let found = timeout(DEADLINE, async {
                 loop {

@@ -91,6 +91,8 @@ const WAIT_IN_THE_KERNEL: &[u8] = match cfg!(target_arch = "aarch64") {
 const EACH_TURN: *const () = nix::libc::epoll_wait as *const ();
 /// What a helper thread calls each time that it has read the events of a program.
 const EACH_READING: *const () = nix::libc::munmap as *const ();
+/// What the agent calls when it looks whether its programs are still attached.
+const EACH_SURVEY: *const () = nix::libc::if_nametoindex as *const ();
 
 /// Replaces a function of libc in the memory of a process with machine code.
 fn make_it_run(process: u32, function: *const (), code: &[u8]) {
@@ -167,6 +169,31 @@ fn an_agent_whose_helper_thread_is_in_an_endless_loop_begins_anew() {
     make_it_run(agent.id(), EACH_READING, LOOP);
     wait_until_begun_anew(&mut agent, PATIENCE * 2 / 3);
     wait_until_steered(&rig);
+    agent.kill().unwrap();
+    agent.wait().unwrap();
+}
+
+#[test]
+fn an_agent_goes_on_while_the_kernel_does_not_say_what_is_attached() {
+    let rig = Rig::start(1, &[]);
+    let (mut agent, _log) = with_log(&rig);
+    make_it_run(agent.id(), EACH_SURVEY, BLOCK);
+    let call = if cfg!(target_arch = "aarch64") {
+        "73 "
+    } else {
+        "34 "
+    };
+    let waits = |thread: fs::DirEntry| {
+        fs::read_to_string(thread.path().join("syscall")).is_ok_and(|it| it.starts_with(call))
+    };
+    wait_until(PATIENCE, "a thread that waits", || {
+        let threads = fs::read_dir(format!("/proc/{}/task", agent.id())).unwrap();
+        threads.flatten().any(waits).then_some(()).ok_or("none")
+    })
+    .inspect_err(|_| agent.kill().unwrap())
+    .unwrap();
+    steers_and_mirrors(&rig, "172.18.7.7");
+    assert!(!has_begun_anew(agent.id()));
     agent.kill().unwrap();
     agent.wait().unwrap();
 }

@@ -35,12 +35,12 @@ impl LinkWatch {
     ///
     /// # Errors
     /// Where the kernel gives no socket, or no list.
-    pub fn start() -> io::Result<Self> {
+    pub async fn start() -> io::Result<Self> {
         let socket = open(SockProtocol::NetlinkRoute, SockFlag::SOCK_NONBLOCK)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, LINK_GROUP))?;
         // tokio waits for a pipe's bytes as for a socket's datagrams.
         let news = pipe::Receiver::from_owned_fd_unchecked(socket)?;
-        let (sender, table) = watch::channel(links()?);
+        let (sender, table) = watch::channel(spawn_blocking(links).await??);
         let task = tokio::spawn(follow(news, sender));
         Ok(Self { table, task })
     }
@@ -102,14 +102,14 @@ mod tests {
 
     #[tokio::test]
     async fn the_loopback_interface_is_listed() {
-        let mut watch = LinkWatch::start().unwrap();
+        let mut watch = LinkWatch::start().await.unwrap();
         let table = watch.table();
         assert!(table.values().any(|link| &*link.name == "lo"), "{table:?}");
     }
 
     #[tokio::test]
     async fn the_task_ends_with_the_watch() {
-        let watch = LinkWatch::start().unwrap();
+        let watch = LinkWatch::start().await.unwrap();
         let task = watch.task.abort_handle();
         drop(watch);
         while !task.is_finished() {

@@ -1,8 +1,13 @@
 //! Attaches the datapath to every group's uplink, with the group's policy. On a DPU, also to the host's
 //! representor.
+//!
+//! All calls into the kernel run on a helper thread, one job after the other.
+
+mod survey;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     path::PathBuf,
     sync::Arc,
     time::Duration,
@@ -13,9 +18,10 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
+use self::survey::{Findings, Survey};
 use super::{config::AgentConfig, status::DatapathStatus, watchdog};
 use crate::{
-    datapath::{self, AttachOptions, Attached, DatapathError, Direction, Hook, State, attach},
+    datapath::{AttachOptions, Attached, DatapathError, Direction, Hook, attach},
     topology::Topology,
 };
 use neighsteer_common::{Policy, Validate, backoff::Backoff};
@@ -30,6 +36,9 @@ const RETRY: Backoff = Backoff {
 /// agent's other work.
 const FIRST_ATTEMPTS: Duration = Duration::from_secs(5);
 
+/// So many renames wait for their turn at most. A survey finds the others by their links.
+const MOST_RENAMES: usize = 256;
+
 /// What is behind an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behind {
@@ -41,8 +50,14 @@ pub enum Behind {
     Host,
 }
 
-/// The result of an attempt to attach.
-pub type Outcome = (AttachOptions, Result<Attached, DatapathError>);
+/// The result of a job.
+#[derive(Debug)]
+pub enum Outcome {
+    /// An attempt to attach.
+    Attempted(AttachOptions, Result<Attached, DatapathError>),
+    /// A look at what is attached.
+    Surveyed(Findings),
+}
 
 /// The last attempt on an interface.
 #[derive(Debug)]
@@ -63,9 +78,12 @@ pub struct Attachments {
     bpffs: PathBuf,
     wanted: BTreeMap<String, AttachOptions>,
     attempts: BTreeMap<String, Attempt>,
-    /// Interfaces that may need an attempt, and the one that has its attempt now.
+    /// Interfaces that may need an attempt.
     waiting: BTreeSet<String>,
-    under_way: Option<String>,
+    /// Former and present names of interfaces whose pins have not moved yet, the oldest first.
+    renames: Vec<(String, String)>,
+    is_survey_due: bool,
+    /// One at most: each attempt reads the kernel's types, which takes some 10 MB for a moment.
     tasks: JoinSet<Outcome>,
     /// The task that empties each program's log.
     #[cfg(feature = "log")]
@@ -84,7 +102,8 @@ impl Attachments {
             wanted: BTreeMap::new(),
             attempts: BTreeMap::new(),
             waiting: BTreeSet::new(),
-            under_way: None,
+            renames: Vec::new(),
+            is_survey_due: false,
             tasks: JoinSet::new(),
             #[cfg(feature = "log")]
             logs: BTreeMap::new(),
@@ -143,61 +162,17 @@ impl Attachments {
 
     /// An interface was renamed: its program and its counters go on under the new name.
     pub fn renamed(&mut self, from: &str, to: &str) {
-        let Some(mut attempt) = self.attempts.remove(from) else {
-            return;
-        };
-        match watchdog::with_network_lock(|| datapath::rename(&self.bpffs, from, to)) {
-            Ok(true) => {
-                tracing::info!(%from, interface = %to, "datapath goes on under another name");
-                to.clone_into(&mut attempt.options.interface);
-                self.attempts.insert(to.to_owned(), attempt);
-            }
-            Ok(false) => {}
-            Err(error) => {
-                tracing::warn!(%from, interface = %to, %error, "pins keep the former name");
-            }
+        let is_ours = self.attempts.contains_key(from) || !self.tasks.is_empty();
+        let is_ours = is_ours || self.renames.iter().any(|(_, name)| name == from);
+        if is_ours && self.renames.len() < MOST_RENAMES {
+            self.renames.push((from.to_owned(), to.to_owned()));
         }
     }
 
-    /// Forgets what is not attached any more: the interface was made anew, or its program detached.
-    fn forget_lost(&mut self) {
-        if self.attempts.values().all(|it| it.result.is_err()) {
-            return;
-        }
-        let pinned = match watchdog::with_network_lock(|| datapath::attachments(&self.bpffs)) {
-            Ok(pinned) => pinned,
-            Err(error) => return tracing::warn!(%error, "attachments not looked at"),
-        };
-        // An interface may have its new name before the news of it arrives.
-        let renamed = pinned.iter().find_map(|it| {
-            let is_ours = self.attempts.contains_key(&it.interface);
-            Some((&it.interface, it.renamed.as_ref().filter(|_| is_ours)?))
-        });
-        if let Some((from, to)) = renamed {
-            self.renamed(from, to);
-            return self.forget_lost();
-        }
-        self.attempts.retain(|interface, it| {
-            let mut attached = pinned.iter().filter(|it| it.state == State::Attached);
-            let stays = it.result.is_err() || attached.any(|it| it.interface == *interface);
-            if !stays && self.wanted.contains_key(interface) {
-                tracing::warn!(%interface, "datapath is not attached any more");
-            } else if !stays {
-                // Virtual machines come and go, each with an interface of its own: their maps must not add up.
-                match watchdog::with_network_lock(|| datapath::detach(interface, &self.bpffs)) {
-                    Ok(_) => tracing::info!(%interface, "the interface is gone, and its counters with it"),
-                    Err(error) => tracing::warn!(%interface, %error, "pins stay"),
-                }
-            }
-            stays
-        });
-    }
-
-    /// Starts an attempt for each interface that lacks its program. The pauses get longer with each failure.
-    /// A new policy replaces the old one without a gap: a program is replaced, never detached.
+    /// Looks at what is attached, and starts an attempt for each interface that lacks its program. The pauses get
+    /// longer with each failure. A new policy replaces the old one without a gap: a program is replaced, never detached.
     pub fn check(&mut self) {
-        self.forget_lost();
-        self.waiting.extend(self.wanted.keys().cloned());
+        self.is_survey_due = true;
         self.start_next();
     }
 
@@ -210,19 +185,40 @@ impl Attachments {
         (!is_settled).then(|| options.clone())
     }
 
-    /// Starts one attempt: each reads the kernel's types, which takes some 10 MB for a moment.
+    /// Starts the next job. Pins move before an attempt looks for them, and frequent checks delay no attempt.
     fn start_next(&mut self) {
-        while self.under_way.is_none()
-            && let Some(interface) = self.waiting.pop_first()
-        {
-            if let Some(options) = self.due(&interface) {
-                self.under_way = Some(interface);
+        while self.tasks.is_empty() {
+            if self.renames.is_empty()
+                && let Some(interface) = self.waiting.pop_first()
+            {
+                let Some(options) = self.due(&interface) else {
+                    continue;
+                };
                 self.tasks.spawn_blocking(move || {
                     let result = watchdog::job(|| attach(&options));
-                    (options, result)
+                    Outcome::Attempted(options, result)
                 });
+            } else if mem::take(&mut self.is_survey_due) || !self.renames.is_empty() {
+                self.start_survey();
+            } else {
+                return;
             }
         }
+    }
+
+    fn start_survey(&mut self) {
+        let attached = self.attempts.iter().filter(|(_, it)| it.result.is_ok());
+        let survey = Survey {
+            bpffs: self.bpffs.clone(),
+            renames: mem::take(&mut self.renames),
+            attached: attached.map(|(name, _)| name.clone()).collect(),
+            wanted: self.wanted.keys().cloned().collect(),
+        };
+        if survey.attached.is_empty() {
+            return self.waiting.extend(survey.wanted);
+        }
+        self.tasks
+            .spawn_blocking(|| Outcome::Surveyed(watchdog::job(|| survey.run())));
     }
 
     /// Attaches for the first time. The status shows a failure, and the attempt is repeated later: neither
@@ -235,23 +231,37 @@ impl Attachments {
         }
     }
 
-    /// The next attempt that is over; `None` where none is under way. Cancel-safe.
+    /// The next job that is over; `None` where none is under way. Cancel-safe.
     pub async fn finished(&mut self) -> Option<Outcome> {
         loop {
             match self.tasks.join_next().await? {
                 Ok(outcome) => return Some(outcome),
-                Err(error) => {
-                    tracing::error!(%error, "an attachment's task ended early");
-                    self.under_way = None;
-                }
+                Err(error) => tracing::error!(%error, "an attachment's task ended early"),
             }
         }
     }
 
-    /// Keeps the result of an attempt.
-    pub fn note(&mut self, (options, result): Outcome) {
+    /// Keeps the result of a job, and starts the next one.
+    pub fn note(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Attempted(options, result) => self.attempted(options, result),
+            Outcome::Surveyed(Findings { moved, attached }) => {
+                for (from, to) in moved {
+                    if let Some(mut attempt) = self.attempts.remove(&from) {
+                        to.clone_into(&mut attempt.options.interface);
+                        self.attempts.insert(to, attempt);
+                    }
+                }
+                self.attempts
+                    .retain(|name, it| it.result.is_err() || attached.contains(name));
+                self.waiting.extend(self.wanted.keys().cloned());
+            }
+        }
+        self.start_next();
+    }
+
+    fn attempted(&mut self, options: AttachOptions, result: Result<Attached, DatapathError>) {
         let interface = options.interface.clone();
-        self.under_way = None;
         let wanted = self.wanted.get(&interface);
         if wanted.is_some_and(|it| *it != options) {
             // The address or the VLAN changed meanwhile.
@@ -280,7 +290,7 @@ impl Attachments {
                     tracing::warn!(%interface, error = %text, "datapath not attached; going on without");
                 }
                 if wanted.is_none() {
-                    return self.start_next();
+                    return;
                 }
                 attempt.failures = former.map_or(0, |it| it.failures).saturating_add(1);
                 // To look for an interface costs nothing.
@@ -291,7 +301,6 @@ impl Attachments {
             }
         }
         self.attempts.insert(interface, attempt);
-        self.start_next();
     }
 
     #[cfg(feature = "log")]
@@ -361,7 +370,8 @@ mod tests {
             wanted: BTreeMap::new(),
             attempts: BTreeMap::new(),
             waiting: BTreeSet::new(),
-            under_way: None,
+            renames: Vec::new(),
+            is_survey_due: false,
             tasks: JoinSet::new(),
             #[cfg(feature = "log")]
             logs: BTreeMap::new(),
@@ -376,23 +386,23 @@ mod tests {
         let options = attachments.wanted["nowhere0"].clone();
         let refused = || {
             let interface = "nowhere0".to_owned();
-            (options.clone(), Err(DatapathError::XdpBusy { interface }))
+            Outcome::Attempted(options.clone(), Err(DatapathError::XdpBusy { interface }))
         };
         for wait in [5, 10, 20, 40, 80, 160, 300, 300] {
             attachments.note(refused());
             tokio::time::advance(Duration::from_secs(wait - 1)).await;
             attachments.check();
-            assert!(attachments.under_way.is_none(), "after {wait} s less one");
+            assert!(attachments.tasks.is_empty(), "after {wait} s less one");
             tokio::time::advance(Duration::from_secs(1)).await;
             attachments.check();
-            assert!(attachments.under_way.is_some(), "{wait}");
+            assert!(attachments.finished().await.is_some(), "{wait}");
         }
         assert!(attachments.status(&[])[0].error.is_some());
         // What is wanted otherwise now is tried at once.
         attachments.note(refused());
         attachments.want_only([("nowhere0".into(), Behind::Host)].into_iter());
         attachments.check();
-        assert!(attachments.under_way.is_some());
+        assert!(attachments.finished().await.is_some());
     }
 
     #[tokio::test]
@@ -401,9 +411,12 @@ mod tests {
         let options = attachments.wanted["nowhere0"].clone();
         attachments.check();
         attachments.check();
-        let interface = "nowhere0".to_owned();
-        attachments.note((options, Err(DatapathError::XdpBusy { interface })));
-        assert_eq!(attachments.under_way, None);
+        attachments.finished().await.unwrap();
+        let refused = Err(DatapathError::XdpBusy {
+            interface: "nowhere0".to_owned(),
+        });
+        attachments.note(Outcome::Attempted(options, refused));
+        assert!(attachments.tasks.is_empty());
     }
 
     #[test]
@@ -412,7 +425,7 @@ mod tests {
         let options = attachments.wanted["eth0"].clone();
         let failed = || {
             let interface = "eth0".to_owned();
-            (
+            Outcome::Attempted(
                 options.clone(),
                 Err(DatapathError::NoInterface { interface }),
             )

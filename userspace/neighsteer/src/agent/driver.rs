@@ -82,7 +82,10 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let minds_static_rows =
         config.nodes.source.is_some() || !recorded.is_empty() || config.is_on_guard();
     let mut host = HostSide::of(node);
-    let links = host.as_mut().map(host::watch_links).transpose()?;
+    let links = match &mut host {
+        Some(host) => Some(host::watch_links(host).await?),
+        None => None,
+    };
     http::start(&config, &mut control);
     service::ready();
     let switch = Switch::new(ovs_run_directory);
@@ -97,7 +100,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         for batch in batches {
             model.apply(&batch.changes);
         }
-        host_side::rebuild(&mut model, host.as_mut());
+        host_side::read_and_rebuild(&mut model, host.as_mut()).await?;
         if let Err(error) = model.check_bridges() {
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
@@ -248,6 +251,10 @@ impl Driver {
                 changed = if_any(self.links.as_mut().map(LinkWatch::changed)) => {
                     changed?;
                     self.links_changed();
+                }
+                read = if_any(self.host.as_mut().map(HostSide::read)) => {
+                    read?;
+                    self.host_read();
                 }
                 () = if_any(due.map(|due| sleep_until(due.into()))) => {}
                 Some(outcome) = self.attachments.finished() => self.attachments.note(outcome),

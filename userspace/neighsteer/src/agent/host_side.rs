@@ -7,15 +7,22 @@ use std::{
     sync::Arc,
 };
 
+use tokio::task::{JoinError, JoinSet};
+
 use super::{
     mode::{HostConfig, NodeMode},
     model::Model,
     sysfs,
 };
-use crate::{datapath::netlink::LinkTable, representor::Representors, rows::Rows, topology::Dpu};
+use crate::{
+    datapath::netlink::LinkTable,
+    representor::{Reading, Representors},
+    rows::Rows,
+    topology::Dpu,
+};
 
 /// The host's half of a DPU.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct HostSide {
     sysfs: PathBuf,
     /// What the topology is built with.
@@ -23,6 +30,10 @@ pub struct HostSide {
     links: LinkTable,
     /// The index that a named interface had when it was last seen.
     indexes: BTreeMap<Arc<str>, u32>,
+    /// Reads sysfs on a helper thread: the kernel takes its lock of all interfaces (RTNL) for that.
+    reader: JoinSet<Vec<(Arc<str>, Reading)>>,
+    /// The interfaces that it reads, without those that have changed meanwhile.
+    reading: BTreeSet<Arc<str>>,
 }
 
 /// The differences between two tables of interfaces.
@@ -53,12 +64,30 @@ impl LinkChanges {
 }
 
 /// Computes the groups again, on a DPU with its host. Returns whether they have changed.
+///
+/// While sysfs is read for an interface, the groups stay: call it again after [`HostSide::read`].
 pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
     if let Some(host) = host {
-        host.learn(model.rows());
+        if !host.knows_all(model.rows()) {
+            return false;
+        }
         model.dpu = Some(host.dpu.clone());
     }
     model.rebuild()
+}
+
+/// The same, but it waits for sysfs, and reads again what was unreadable.
+///
+/// # Errors
+/// As [`HostSide::read`].
+pub async fn read_and_rebuild(
+    model: &mut Model,
+    mut host: Option<&mut HostSide>,
+) -> Result<bool, JoinError> {
+    if let Some(host) = &mut host {
+        host.learn(model.rows()).await?;
+    }
+    Ok(rebuild(model, host))
 }
 
 impl HostSide {
@@ -73,33 +102,73 @@ impl HostSide {
             },
             links: LinkTable::new(),
             indexes: BTreeMap::new(),
+            reader: JoinSet::new(),
+            reading: BTreeSet::new(),
         })
     }
 
-    /// Reads sysfs for unknown interfaces of Open vSwitch: two short files each.
-    pub fn learn(&mut self, rows: &Rows) {
-        let interfaces = rows.interfaces.values();
-        let ordinary =
-            interfaces.filter(|it| !matches!(&*it.kind, "patch" | "internal" | "geneve" | "vxlan"));
-        for interface in ordinary {
-            if !self.dpu.representors.knows(&interface.name) {
-                let read = || sysfs::read(&self.sysfs, &interface.name);
-                let reading = super::watchdog::with_network_lock(read);
-                if let Ok(Some(port)) = &reading {
-                    tracing::debug!(interface = %interface.name, port = %port.name, "port of an embedded switch");
-                }
-                self.dpu.representors.learn(&interface.name, reading);
-            }
-        }
-        let names: BTreeSet<&Arc<str>> = rows.interfaces.values().map(|it| &it.name).collect();
+    /// Whether sysfs was read for all interfaces of Open vSwitch. Otherwise it starts to read: two short files each.
+    fn knows_all(&mut self, rows: &Rows) -> bool {
+        let ordinary = (rows.interfaces.values())
+            .filter(|it| !matches!(&*it.kind, "patch" | "internal" | "geneve" | "vxlan"));
+        let mut names: BTreeSet<_> = ordinary.map(|it| Arc::clone(&it.name)).collect();
         let representors = &mut self.dpu.representors;
         representors.retain(|name, _| names.contains(name));
+        names.retain(|name| !representors.knows(name));
+        if names.is_empty() {
+            return true;
+        }
+        if !self.is_reading() {
+            self.reading.clone_from(&names);
+            let root = self.sysfs.clone();
+            // No job of the watchdog: older kernels spin while they wait for the lock.
+            let read = move |name: Arc<str>| (Arc::clone(&name), sysfs::read(&root, &name));
+            self.reader
+                .spawn_blocking(|| names.into_iter().map(read).collect());
+        }
+        false
     }
 
-    /// Whether sysfs has attributes that could not be read or understood: a driver may still change them.
+    /// Whether sysfs is being read.
     #[must_use]
-    pub fn is_to_be_read_again(&self) -> bool {
-        self.dpu.representors.has_problems()
+    pub fn is_reading(&self) -> bool {
+        !self.reader.is_empty()
+    }
+
+    /// Waits until sysfs has been read: for ever where it is not being read. Cancel-safe.
+    ///
+    /// # Errors
+    /// Where the helper thread has panicked.
+    pub async fn read(&mut self) -> Result<(), JoinError> {
+        let Some(readings) = self.reader.join_next().await else {
+            return std::future::pending().await;
+        };
+        for (interface, reading) in readings? {
+            if let Ok(Some(port)) = &reading {
+                tracing::debug!(%interface, port = %port.name, "port of an embedded switch");
+            }
+            if self.reading.remove(&interface) {
+                self.dpu.representors.learn(&interface, reading);
+            }
+        }
+        Ok(())
+    }
+
+    async fn learn(&mut self, rows: &Rows) -> Result<(), JoinError> {
+        self.forget_problems();
+        while !self.knows_all(rows) {
+            self.read().await?;
+        }
+        Ok(())
+    }
+
+    /// Has sysfs read again where attributes could not be read or understood: a driver may still change them. Returns
+    /// whether there are any.
+    pub fn forget_problems(&mut self) -> bool {
+        let representors = &mut self.dpu.representors;
+        let has_problems = representors.has_problems();
+        representors.retain(|_, reading| reading.is_ok());
+        has_problems
     }
 
     /// Has sysfs read again for every interface without attributes of a switch: its driver may still add
@@ -125,6 +194,7 @@ impl HostSide {
         let changes = LinkChanges::between(&self.links, &links);
         let representors = &mut self.dpu.representors;
         representors.retain(|name, _| !changes.names.contains(name));
+        self.reading.retain(|name| !changes.names.contains(name));
         self.links = links;
         self.follow_names();
         changes
@@ -208,36 +278,48 @@ mod tests {
         (host.unwrap(), node.rows())
     }
 
-    #[test]
-    fn what_sysfs_did_not_tell_is_read_again_until_it_does() {
+    #[tokio::test]
+    async fn what_sysfs_did_not_tell_is_read_again_until_it_does() {
         let sysfs = tempfile::tempdir().unwrap();
         let port = sysfs.path().join("class/net/pf0hpf");
         std::fs::create_dir_all(&port).unwrap();
         std::fs::write(port.join("phys_switch_id"), "abc").unwrap();
         let (mut host, rows) = reading(sysfs.path());
-        host.learn(&rows);
-        assert!(host.is_to_be_read_again());
+        host.learn(&rows).await.unwrap();
+        assert!(host.dpu.representors.has_problems());
         assert_eq!(found(&host, &["pf0hpf"]), None);
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
-        host.learn(&rows);
-        assert!(!host.is_to_be_read_again());
+        host.learn(&rows).await.unwrap();
+        assert!(!host.dpu.representors.has_problems());
         assert_eq!(found(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
-    #[test]
-    fn sysfs_that_told_nothing_is_read_again_where_a_bridge_lacks_its_host() {
+    #[tokio::test]
+    async fn sysfs_that_told_nothing_is_read_again_where_a_bridge_lacks_its_host() {
         let sysfs = tempfile::tempdir().unwrap();
         let port = sysfs.path().join("class/net/pf0hpf");
         std::fs::create_dir_all(&port).unwrap();
         let (mut host, rows) = reading(sysfs.path());
-        host.learn(&rows);
+        host.learn(&rows).await.unwrap();
         std::fs::write(port.join("phys_switch_id"), "abc").unwrap();
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
-        host.learn(&rows);
+        host.learn(&rows).await.unwrap();
         assert_eq!(found(&host, &["pf0hpf"]), None, "it is known to be plain");
         host.forget_what_told_nothing();
-        host.learn(&rows);
+        host.learn(&rows).await.unwrap();
         assert_eq!(found(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
+    }
+
+    #[tokio::test]
+    async fn an_interface_that_is_made_anew_while_sysfs_is_read_is_read_again() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let (mut host, rows) = reading(sysfs.path());
+        assert!(!host.knows_all(&rows));
+        host.links_changed(table(&[(3, "pf0hpf")]));
+        host.read().await.unwrap();
+        assert!(!host.knows_all(&rows));
+        host.read().await.unwrap();
+        assert!(host.knows_all(&rows));
     }
 
     #[test]

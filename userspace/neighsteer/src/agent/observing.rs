@@ -71,7 +71,9 @@ pub(super) async fn run(
         () = &mut shutdown => return Ok(()),
     };
     http::start(&config, &mut control);
-    let mut watch = LinkWatch::start().context("cannot follow the interfaces")?;
+    let mut watch = LinkWatch::start()
+        .await
+        .context("cannot follow the interfaces")?;
     let mut links = watch.table();
     let mut attachments = Attachments::new(&config);
     let host = &config.connection.host;

@@ -82,7 +82,7 @@ async fn read(
         }
     }
     // On a DPU the host is behind a representor.
-    host_side::rebuild(&mut model, HostSide::of(&connection.host).as_mut());
+    host_side::read_and_rebuild(&mut model, HostSide::of(&connection.host).as_mut()).await?;
     Ok(model)
 }
 

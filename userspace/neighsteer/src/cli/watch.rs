@@ -66,7 +66,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
     for batch in &batches {
         watcher.model.apply(&batch.changes);
     }
-    host_side::rebuild(&mut watcher.model, watcher.host.as_mut());
+    host_side::read_and_rebuild(&mut watcher.model, watcher.host.as_mut()).await?;
     watcher.regroup()?;
     if watcher.groups.is_empty() {
         let name = args.bridge.as_deref().unwrap_or("a bridge");
@@ -104,7 +104,7 @@ impl Watcher<'_> {
             () = sleep_until(self.due.unwrap_or_else(Instant::now)), if self.due.is_some() => self.print(output)?,
             event = self.databases.next() => {
                 let (database, event) = event?;
-                self.event(database, event)?;
+                self.event(database, event).await?;
             }
         }
         // Rows of ports that come under the monitor, or leave it, may arrive in pieces.
@@ -114,7 +114,7 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    fn event(&mut self, database: Database, event: Event) -> anyhow::Result<()> {
+    async fn event(&mut self, database: Database, event: Event) -> anyhow::Result<()> {
         let name = database.name();
         let is_live = matches!(event, Event::Changes(_));
         let batch = match event {
@@ -134,7 +134,7 @@ impl Watcher<'_> {
             self.bindings_changed(&batch, is_live);
         }
         if self.model.apply(&batch.changes)
-            && host_side::rebuild(&mut self.model, self.host.as_mut())
+            && host_side::read_and_rebuild(&mut self.model, self.host.as_mut()).await?
         {
             self.regroup()?;
         }

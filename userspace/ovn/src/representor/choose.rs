@@ -69,10 +69,10 @@ impl Representors {
         &self.configured
     }
 
-    /// Whether an interface was read. A driver may still name an unreadable one later.
+    /// Whether an interface was read, or found unreadable.
     #[must_use]
     pub fn knows(&self, interface: &str) -> bool {
-        self.readings.get(interface).is_some_and(Result::is_ok)
+        self.readings.contains_key(interface)
     }
 
     /// Whether any interface could not be read or understood.

@@ -10,8 +10,10 @@ use crate::{
 };
 
 /// Follows the interfaces of a DPU.
-pub(super) fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch> {
-    let mut watch = LinkWatch::start().context("cannot follow the interfaces")?;
+pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch> {
+    let mut watch = LinkWatch::start()
+        .await
+        .context("cannot follow the interfaces")?;
     host.links_changed(watch.table());
     Ok(watch)
 }
@@ -31,9 +33,20 @@ impl Driver {
         }
         if rebuild(&mut self.model, self.host.as_mut()) {
             self.groups_changed();
-        } else if self.attachments.concern(changes.names.iter()) {
+        } else if self.attachments.concern(changes.names.iter())
+            && !self.host.as_ref().is_some_and(HostSide::is_reading)
+        {
             self.attachments.check();
         }
+    }
+
+    /// Sysfs has been read: what has waited for it is done now.
+    pub(super) fn host_read(&mut self) {
+        if rebuild(&mut self.model, self.host.as_mut()) {
+            return self.groups_changed();
+        }
+        self.attachments.check();
+        self.carry_out();
     }
 
     /// Reads sysfs again where its attributes were missing or unreadable: they can change without an event.
@@ -44,7 +57,7 @@ impl Driver {
         if is_left_out {
             host.forget_what_told_nothing();
         }
-        let is_due = is_left_out || host.is_to_be_read_again();
+        let is_due = host.forget_problems() || is_left_out;
         if is_due && rebuild(&mut self.model, Some(host)) {
             self.groups_changed();
         }

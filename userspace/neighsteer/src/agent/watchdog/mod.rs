@@ -3,7 +3,8 @@
 //! Silence alone is no hang: an agent on a busy node may wait seconds for a CPU. The kernel knows the difference. The threads
 //! of a blocked agent never wake up, and an endless loop uses more CPU time than any step of its work.
 //!
-//! A task that waits for another program is no hang: each such wait has a deadline of its own.
+//! A task that waits for another program is no hang: each such wait has a deadline of its own. Only helper
+//! threads wait for the kernel's lock of all interfaces (RTNL): a driver can hold that for seconds.
 
 mod process;
 mod work;
@@ -19,7 +20,7 @@ use std::{
 };
 
 use self::work::Stretch;
-pub(crate) use self::work::{job, step, with_network_lock};
+pub(crate) use self::work::{job, step};
 use super::service::Feeding;
 
 const THREAD: &str = "watchdog";
@@ -94,13 +95,12 @@ fn hangs(beats: &Receiver<()>, agent: Option<&process::Thread>, mut silence: Sil
         };
         // A step may begin between a sign of life and the look that finds it.
         bytes = new_step.unwrap_or(if is_alive { 0 } else { bytes });
-        let is_excused = is_alive || work::needs_network_lock();
-        if is_excused {
+        if is_alive {
             step = None;
         } else if new_step.is_some() || step.is_none() {
             step = agent.and_then(|it| Stretch::begin(Arc::clone(it), bytes));
         }
-        let now = (!is_excused).then(process::sleeps).flatten();
+        let now = (!is_alive).then(process::sleeps).flatten();
         let before = std::mem::replace(&mut slept, now);
         let seen = if step.as_mut().is_some_and(loops) || work::any_job(loops) {
             Seen::Looping

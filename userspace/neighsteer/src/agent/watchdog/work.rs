@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     sync::{
         LazyLock, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     thread::{self, ThreadId},
     time::Duration,
@@ -20,7 +20,6 @@ const LEAST_MIB: u32 = 80;
 /// The bytes of the step that has begun since the watchdog last looked.
 static STEP: AtomicUsize = AtomicUsize::new(NONE);
 const NONE: usize = usize::MAX;
-static NEEDS_NETWORK_LOCK: AtomicBool = AtomicBool::new(false);
 static JOBS: LazyLock<Mutex<HashMap<ThreadId, Stretch>>> = LazyLock::new(Mutex::default);
 
 /// Says that the agent's thread begins another step of long work, such as one row of many, and how many bytes of JSON this
@@ -32,19 +31,6 @@ pub(crate) fn step(bytes: usize) {
 /// The bytes of the newest step, if one has begun since the last call.
 pub(super) fn new_step() -> Option<usize> {
     Some(STEP.swap(NONE, Ordering::Relaxed)).filter(|bytes| *bytes != NONE)
-}
-
-/// Makes a call on the agent's thread for which the kernel takes its lock of all interfaces (RTNL). A driver or many new pods
-/// can hold that for seconds, and a new agent would wait as well.
-pub(crate) fn with_network_lock<T>(call: impl FnOnce() -> T) -> T {
-    NEEDS_NETWORK_LOCK.store(true, Ordering::Relaxed);
-    let result = call();
-    NEEDS_NETWORK_LOCK.store(false, Ordering::Relaxed);
-    result
-}
-
-pub(super) fn needs_network_lock() -> bool {
-    NEEDS_NETWORK_LOCK.load(Ordering::Relaxed)
 }
 
 /// Does one step of work on a helper thread, where the watchdog notices an endless loop. It may wait for the kernel as long
