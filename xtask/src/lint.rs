@@ -107,21 +107,23 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
-    component("cargo-clippy", "clippy")?;
-    let logging = "--features=neighsteer/log,neighsteer-datapath/log";
-    for selection in ["--all-targets", logging] {
-        let mut userspace = workspace.cargo();
-        userspace
-            .args(["clippy", "--workspace", "--locked", selection])
-            .args(["--", "--deny=warnings"]);
-        if selection == logging {
-            // Nothing is run: any object will do in the place of the one that logs.
-            let shipped = build_ebpf::object(workspace, build_ebpf::SHIPPED);
-            userspace.env("NEIGHSTEER_BPF_OBJECT", shipped);
-        }
-        exec::inherit(&mut userspace)?;
-    }
-    Ok(())
+    exec::inherit(userspace(workspace, "check")?.arg("--all-targets"))
+}
+
+/// A call of cargo for all crates, with clippy for their compiler and with the code that logs. rustdoc gets the
+/// features of the tests too, so that it finds every crate checked.
+fn userspace(workspace: &Workspace, verb: &str) -> anyhow::Result<Command> {
+    component("clippy-driver", "clippy")?;
+    let mut cargo = workspace.cargo();
+    // Nothing is run: any object will do in the place of the one that logs.
+    let shipped = build_ebpf::object(workspace, build_ebpf::SHIPPED);
+    cargo
+        .args([verb, "--workspace", "--locked"])
+        .arg("--features=neighsteer/log,neighsteer-ovn/fixtures,tokio/test-util")
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+        .env("CLIPPY_ARGS", "--deny=warnings")
+        .env("NEIGHSTEER_BPF_OBJECT", shipped);
+    Ok(cargo)
 }
 
 fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
@@ -140,10 +142,9 @@ fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 fn docs(workspace: &Workspace) -> anyhow::Result<()> {
-    let mut cargo = workspace.cargo();
+    let mut cargo = userspace(workspace, "doc")?;
     cargo
-        .args(["doc", "--workspace", "--no-deps", "--locked"])
-        .arg("--document-private-items")
+        .args(["--no-deps", "--document-private-items"])
         .env("RUSTDOCFLAGS", "--deny=warnings");
     exec::inherit(&mut cargo)
 }
