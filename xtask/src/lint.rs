@@ -110,8 +110,8 @@ fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
     exec::inherit(userspace(workspace, "check")?.arg("--all-targets"))
 }
 
-/// A call of cargo for all crates, with clippy for their compiler and with the code that logs. rustdoc gets the
-/// features of the tests too, so that it finds every crate checked.
+/// Runs cargo on all crates, with clippy as their compiler and the feature `log` on. Both checks use the same features,
+/// so rustdoc reuses clippy's work. `cargo clippy` sets the two variables in the same way.
 fn userspace(workspace: &Workspace, verb: &str) -> anyhow::Result<Command> {
     component("clippy-driver", "clippy")?;
     let mut cargo = workspace.cargo();

@@ -10,7 +10,7 @@ use std::{
             net::{UnixDatagram, UnixStream},
         },
     },
-    process::Child,
+    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 
@@ -76,6 +76,11 @@ const BLOCK: &[u8] = match cfg!(target_arch = "aarch64") {
     ],
     false => &[0xb8, 34, 0, 0, 0, 0x0f, 0x05, 0xeb, 0xf7],
 };
+/// The number of that call, as `/proc` shows it.
+const BLOCKED_IN: &str = match cfg!(target_arch = "aarch64") {
+    true => "73 ",
+    false => "34 ",
+};
 
 /// `clone` of a thread with `CLONE_VFORK`: the caller waits in the kernel, in state D, until that thread ends.
 const WAIT_IN_THE_KERNEL: &[u8] = match cfg!(target_arch = "aarch64") {
@@ -91,7 +96,7 @@ const WAIT_IN_THE_KERNEL: &[u8] = match cfg!(target_arch = "aarch64") {
 const EACH_TURN: *const () = nix::libc::epoll_wait as *const ();
 /// What a helper thread calls each time that it has read the events of a program.
 const EACH_READING: *const () = nix::libc::munmap as *const ();
-/// What the agent calls when it looks whether its programs are still attached.
+/// What the agent calls when it looks at its programs, and when it reads their counters.
 const EACH_SURVEY: *const () = nix::libc::if_nametoindex as *const ();
 
 /// Replaces a function of libc in the memory of a process with machine code.
@@ -176,19 +181,17 @@ fn an_agent_whose_helper_thread_is_in_an_endless_loop_begins_anew() {
 #[test]
 fn an_agent_goes_on_while_the_kernel_does_not_say_what_is_attached() {
     let rig = Rig::start(1, &[]);
-    let (mut agent, _log) = with_log(&rig);
+    let flags = [&["agent", "--check-interval", "1"], &STEER[..]].concat();
+    let mut agent = rig.command(&flags).stderr(Stdio::null()).spawn().unwrap();
+    wait_until_steered(&rig);
     make_it_run(agent.id(), EACH_SURVEY, BLOCK);
-    let call = if cfg!(target_arch = "aarch64") {
-        "73 "
-    } else {
-        "34 "
+    let waits = |thread: &fs::DirEntry| {
+        fs::read_to_string(thread.path().join("syscall")).is_ok_and(|it| it.starts_with(BLOCKED_IN))
     };
-    let waits = |thread: fs::DirEntry| {
-        fs::read_to_string(thread.path().join("syscall")).is_ok_and(|it| it.starts_with(call))
-    };
-    wait_until(PATIENCE, "a thread that waits", || {
+    wait_until(PATIENCE, "the survey and the reading to wait", || {
         let threads = fs::read_dir(format!("/proc/{}/task", agent.id())).unwrap();
-        threads.flatten().any(waits).then_some(()).ok_or("none")
+        let waiting = threads.flatten().filter(waits).count();
+        (waiting >= 2).then_some(()).ok_or(waiting)
     })
     .inspect_err(|_| agent.kill().unwrap())
     .unwrap();

@@ -38,7 +38,7 @@ pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
     (lock_file(bpffs), threads)
 }
 
-/// A process that cannot open bpffs moves nothing either.
+/// Locks bpffs against other processes. `None` after [`MOVING`], or where it cannot open bpffs: then it moves nothing either.
 fn lock_file(bpffs: &Path) -> Option<File> {
     let directory = File::open(bpffs).ok()?;
     let deadline = Instant::now() + MOVING;

@@ -1,7 +1,7 @@
 //! Attaches the datapath to every group's uplink, with the group's policy. On a DPU, also to the host's
 //! representor.
 //!
-//! All calls into the kernel run on a helper thread, one job after the other.
+//! A helper thread attaches and surveys, one job at a time.
 
 mod survey;
 
@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use self::survey::{Findings, Survey};
+use self::survey::Survey;
 use super::{config::AgentConfig, status::DatapathStatus, watchdog};
 use crate::{
     datapath::{AttachOptions, Attached, DatapathError, Direction, Hook, attach},
@@ -36,7 +36,7 @@ const RETRY: Backoff = Backoff {
 /// agent's other work.
 const FIRST_ATTEMPTS: Duration = Duration::from_secs(5);
 
-/// So many renames wait for their turn at most. A survey finds the others by their links.
+/// At most this many renames wait. A survey finds the others by their links.
 const MOST_RENAMES: usize = 256;
 
 /// What is behind an interface.
@@ -56,7 +56,7 @@ pub enum Outcome {
     /// An attempt to attach.
     Attempted(AttachOptions, Result<Attached, DatapathError>),
     /// A look at what is attached.
-    Surveyed(Findings),
+    Surveyed(Survey),
 }
 
 /// The last attempt on an interface.
@@ -82,6 +82,8 @@ pub struct Attachments {
     waiting: BTreeSet<String>,
     /// Former and present names of interfaces whose pins have not moved yet, the oldest first.
     renames: Vec<(String, String)>,
+    /// Interfaces that have lost their program. Their pins go once they are not wanted.
+    lost: BTreeSet<String>,
     is_survey_due: bool,
     /// One at most: each attempt reads the kernel's types, which takes some 10 MB for a moment.
     tasks: JoinSet<Outcome>,
@@ -103,6 +105,7 @@ impl Attachments {
             attempts: BTreeMap::new(),
             waiting: BTreeSet::new(),
             renames: Vec::new(),
+            lost: BTreeSet::new(),
             is_survey_due: false,
             tasks: JoinSet::new(),
             #[cfg(feature = "log")]
@@ -160,8 +163,9 @@ impl Attachments {
         interfaces.any(|it| self.wanted.contains_key(&**it) || self.attempts.contains_key(&**it))
     }
 
-    /// An interface was renamed: its program and its counters go on under the new name.
+    /// Notes a rename. The next survey moves the pins, so that program and counters go on.
     pub fn renamed(&mut self, from: &str, to: &str) {
+        // A running job may add this name.
         let is_ours = self.attempts.contains_key(from) || !self.tasks.is_empty();
         let is_ours = is_ours || self.renames.iter().any(|(_, name)| name == from);
         if is_ours && self.renames.len() < MOST_RENAMES {
@@ -212,9 +216,10 @@ impl Attachments {
             bpffs: self.bpffs.clone(),
             renames: mem::take(&mut self.renames),
             attached: attached.map(|(name, _)| name.clone()).collect(),
+            lost: self.lost.clone(),
             wanted: self.wanted.keys().cloned().collect(),
         };
-        if survey.attached.is_empty() {
+        if survey.attached.is_empty() && survey.lost.is_empty() {
             return self.waiting.extend(survey.wanted);
         }
         self.tasks
@@ -245,15 +250,16 @@ impl Attachments {
     pub fn note(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Attempted(options, result) => self.attempted(options, result),
-            Outcome::Surveyed(Findings { moved, attached }) => {
-                for (from, to) in moved {
+            Outcome::Surveyed(survey) => {
+                self.lost = survey.lost;
+                for (from, to) in survey.renames {
                     if let Some(mut attempt) = self.attempts.remove(&from) {
                         to.clone_into(&mut attempt.options.interface);
                         self.attempts.insert(to, attempt);
                     }
                 }
                 self.attempts
-                    .retain(|name, it| it.result.is_err() || attached.contains(name));
+                    .retain(|name, it| it.result.is_err() || survey.attached.contains(name));
                 self.waiting.extend(self.wanted.keys().cloned());
             }
         }
@@ -371,6 +377,7 @@ mod tests {
             attempts: BTreeMap::new(),
             waiting: BTreeSet::new(),
             renames: Vec::new(),
+            lost: BTreeSet::new(),
             is_survey_due: false,
             tasks: JoinSet::new(),
             #[cfg(feature = "log")]

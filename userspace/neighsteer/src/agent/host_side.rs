@@ -33,7 +33,7 @@ pub struct HostSide {
     /// Reads sysfs on a helper thread: the kernel takes its lock of all interfaces (RTNL) for that.
     reader: JoinSet<Vec<(Arc<str>, Reading)>>,
     /// The interfaces that it reads, without those that have changed meanwhile.
-    reading: BTreeSet<Arc<str>>,
+    awaited: BTreeSet<Arc<str>>,
 }
 
 /// The differences between two tables of interfaces.
@@ -65,10 +65,10 @@ impl LinkChanges {
 
 /// Computes the groups again, on a DPU with its host. Returns whether they have changed.
 ///
-/// While sysfs is read for an interface, the groups stay: call it again after [`HostSide::read`].
+/// It keeps the groups while a helper thread reads sysfs: call it again after [`HostSide::read`].
 pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
     if let Some(host) = host {
-        if !host.knows_all(model.rows()) {
+        if host.read_unknown(model.rows()) {
             return false;
         }
         model.dpu = Some(host.dpu.clone());
@@ -90,6 +90,22 @@ pub async fn read_and_rebuild(
     Ok(rebuild(model, host))
 }
 
+/// The interfaces that may be an uplink or lead to the host. Those of pods are on the integration bridge: however many
+/// come and go, no group waits for them.
+fn external_interfaces(rows: &Rows) -> BTreeSet<Arc<str>> {
+    let named = (rows.open_vswitch.values()).find_map(|it| it.external_ids.get("ovn-bridge"));
+    let integration = named.map_or("br-int", |name| name);
+    (rows.bridges.values())
+        .filter(|bridge| &*bridge.name != integration)
+        .flat_map(|bridge| &bridge.ports)
+        .filter_map(|port| rows.ports.get(port))
+        .flat_map(|port| &port.interfaces)
+        .filter_map(|interface| rows.interfaces.get(interface))
+        .filter(|it| !matches!(&*it.kind, "patch" | "internal" | "geneve" | "vxlan"))
+        .map(|it| Arc::clone(&it.name))
+        .collect()
+}
+
 impl HostSide {
     /// The host's half, where this is a DPU.
     #[must_use]
@@ -103,30 +119,26 @@ impl HostSide {
             links: LinkTable::new(),
             indexes: BTreeMap::new(),
             reader: JoinSet::new(),
-            reading: BTreeSet::new(),
+            awaited: BTreeSet::new(),
         })
     }
 
-    /// Whether sysfs was read for all interfaces of Open vSwitch. Otherwise it starts to read: two short files each.
-    fn knows_all(&mut self, rows: &Rows) -> bool {
-        let ordinary = (rows.interfaces.values())
-            .filter(|it| !matches!(&*it.kind, "patch" | "internal" | "geneve" | "vxlan"));
-        let mut names: BTreeSet<_> = ordinary.map(|it| Arc::clone(&it.name)).collect();
+    /// Starts to read sysfs for unknown interfaces: two short files each. Returns whether there are any.
+    fn read_unknown(&mut self, rows: &Rows) -> bool {
+        let mut names = external_interfaces(rows);
         let representors = &mut self.dpu.representors;
         representors.retain(|name, _| names.contains(name));
         names.retain(|name| !representors.knows(name));
-        if names.is_empty() {
-            return true;
-        }
-        if !self.is_reading() {
-            self.reading.clone_from(&names);
+        let has_unknown = !names.is_empty();
+        if has_unknown && !self.is_reading() {
+            self.awaited.clone_from(&names);
             let root = self.sysfs.clone();
-            // No job of the watchdog: older kernels spin while they wait for the lock.
+            // The watchdog does not watch this thread: older kernels spin on the lock, which looks like an endless loop.
             let read = move |name: Arc<str>| (Arc::clone(&name), sysfs::read(&root, &name));
             self.reader
                 .spawn_blocking(|| names.into_iter().map(read).collect());
         }
-        false
+        has_unknown
     }
 
     /// Whether sysfs is being read.
@@ -147,7 +159,7 @@ impl HostSide {
             if let Ok(Some(port)) = &reading {
                 tracing::debug!(%interface, port = %port.name, "port of an embedded switch");
             }
-            if self.reading.remove(&interface) {
+            if self.awaited.remove(&interface) {
                 self.dpu.representors.learn(&interface, reading);
             }
         }
@@ -156,14 +168,13 @@ impl HostSide {
 
     async fn learn(&mut self, rows: &Rows) -> Result<(), JoinError> {
         self.forget_problems();
-        while !self.knows_all(rows) {
+        while self.read_unknown(rows) {
             self.read().await?;
         }
         Ok(())
     }
 
-    /// Has sysfs read again where attributes could not be read or understood: a driver may still change them. Returns
-    /// whether there are any.
+    /// Forgets failed readings, so that the next rebuild reads them again. Returns whether there were any.
     pub fn forget_problems(&mut self) -> bool {
         let representors = &mut self.dpu.representors;
         let has_problems = representors.has_problems();
@@ -194,7 +205,7 @@ impl HostSide {
         let changes = LinkChanges::between(&self.links, &links);
         let representors = &mut self.dpu.representors;
         representors.retain(|name, _| !changes.names.contains(name));
-        self.reading.retain(|name| !changes.names.contains(name));
+        self.awaited.retain(|name| !changes.names.contains(name));
         self.links = links;
         self.follow_names();
         changes
@@ -286,11 +297,11 @@ mod tests {
         std::fs::write(port.join("phys_switch_id"), "abc").unwrap();
         let (mut host, rows) = reading(sysfs.path());
         host.learn(&rows).await.unwrap();
-        assert!(host.dpu.representors.has_problems());
         assert_eq!(found(&host, &["pf0hpf"]), None);
+        assert!(host.forget_problems());
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
         host.learn(&rows).await.unwrap();
-        assert!(!host.dpu.representors.has_problems());
+        assert!(!host.forget_problems());
         assert_eq!(found(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
@@ -314,12 +325,20 @@ mod tests {
     async fn an_interface_that_is_made_anew_while_sysfs_is_read_is_read_again() {
         let sysfs = tempfile::tempdir().unwrap();
         let (mut host, rows) = reading(sysfs.path());
-        assert!(!host.knows_all(&rows));
+        assert!(host.read_unknown(&rows));
         host.links_changed(table(&[(3, "pf0hpf")]));
         host.read().await.unwrap();
-        assert!(!host.knows_all(&rows));
+        assert!(host.read_unknown(&rows));
         host.read().await.unwrap();
-        assert!(host.knows_all(&rows));
+        assert!(!host.read_unknown(&rows));
+    }
+
+    #[test]
+    fn no_group_waits_for_the_interface_of_a_pod() {
+        let mut node = Node::default();
+        node.bridge("br-ex", "p0", &[]);
+        node.bridge("br-int", "pf0vf7", &[]);
+        assert_eq!(external_interfaces(&node.rows()), ["p0".into()].into());
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl Model {
         &self.topology
     }
 
-    /// This chassis' gateway routers as of the last [`Model::rebuild`].
+    /// This chassis' gateway routers.
     #[must_use]
     pub fn places(&self) -> &[Place] {
         self.places.get_or_init(|| topology::places(&self.rows))
@@ -66,6 +66,9 @@ impl Model {
                 }
             }
         }
+        if changed {
+            self.places = OnceLock::new();
+        }
         changed
     }
 
@@ -75,7 +78,6 @@ impl Model {
             Some(dpu) => topology::build_on_dpu(&self.rows, &self.incumbents, dpu),
             None => topology::build(&self.rows, &self.incumbents),
         };
-        self.places = OnceLock::new();
         let changed = topology != self.topology;
         let bridges = self.rows.bridges.values();
         let bridges: BTreeSet<_> = bridges.map(|bridge| &bridge.name).collect();

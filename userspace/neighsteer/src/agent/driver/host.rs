@@ -36,11 +36,12 @@ impl Driver {
         } else if self.attachments.concern(changes.names.iter())
             && !self.host.as_ref().is_some_and(HostSide::is_reading)
         {
+            // While sysfs is read, the groups have former names: `host_read` checks then.
             self.attachments.check();
         }
     }
 
-    /// Sysfs has been read: what has waited for it is done now.
+    /// Rebuilds the groups and checks the programs, which both have waited for sysfs.
     pub(super) fn host_read(&mut self) {
         if rebuild(&mut self.model, self.host.as_mut()) {
             return self.groups_changed();
