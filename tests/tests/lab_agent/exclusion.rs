@@ -38,6 +38,10 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     };
     let printed = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(keys(printed), keys(rig.status()));
+    // A row of the first snapshot has no lag.
+    rig.wait_for_status("the first snapshot", |status| {
+        (status["mirror"]["br-ex"]["synced"] == true).then_some(())
+    });
     let [one, two] = ["172.18.7.7", "172.18.7.8"].map(|ip| ip.parse().unwrap());
     rig.source_learns("172.18.7.7");
     only_the_source_has(&rig, one);
