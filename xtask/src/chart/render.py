@@ -31,6 +31,14 @@ def manifest(folder, values, part=""):
     return "\n---\n".join(texts) + "\n"
 
 
+def fails(call):
+    try:
+        call()
+    except Exception:
+        return True
+    return False
+
+
 def check_as_subchart(folder, profiles):
     """An umbrella chart makes the same objects. It has `global` and `tags` at its top, the rest under `neighsteer`."""
     dependency = {"name": "neighsteer", "version": "*", "tags": ["neighsteer"]}
@@ -67,12 +75,13 @@ def main(folder, to):
     wrongs = [{"global": {"neighsteer": {"localPort": 0}}}, {"monitoring": {"enable": True}}, {"networkPolicy": {"from": []}}]
     wrongs.append({"neighsteer-node": {"updateStrategie": "OnDelete"}})
     wrongs.append({"global": {"image": {"pullPolicy": "Sometimes"}}})
+    wrongs += [{"updateStrategy": "OnDelete"}, {"global": {"neighsteer": {"metricsFrom": ["banana"]}}}]
+    wrongs += [{"global": {"neighsteer": {"settings": it}}} for it in [{"mirrror": "all"}, {"node-bindings": "all"}]]
     for wrong in wrongs:
-        try:
-            chart.validate_schema(merged(chart.values, wrong))
-        except Exception:
-            continue
-        sys.exit(f"the schema takes {wrong}")
+        if not fails(lambda: chart.validate_schema(merged(chart.values, wrong))):
+            sys.exit(f"the schema takes {wrong}")
+    if not fails(lambda: manifest(folder, {"neighsteer-node": {"settings": {"disable-udn-arp-ndp-flood": True}}})):
+        sys.exit("the chart takes one gate without the other")
     image = {"repository": "registry/agent", "tag": "1", "pullPolicy": "Never"}
     text = manifest(folder, {"global": {"image": image, "neighsteer": {"image": {"tag": "2"}}}})
     if "image: registry/agent:2" not in text or "imagePullPolicy: Never" not in text:

@@ -258,6 +258,18 @@ mod tests {
     }
 
     #[test]
+    fn the_schema_of_the_chart_names_every_setting_and_no_other() {
+        let schema = include_str!("../../../../deploy/helm/neighsteer/values.schema.json");
+        let schema: serde_json::Value = serde_json::from_str(schema).unwrap();
+        let settings = <AgentSettings as clap::Args>::augment_args(clap::Command::new("agent"));
+        let names = settings.get_arguments().filter_map(clap::Arg::get_long);
+        let mut names: Vec<_> = names.collect();
+        names.sort_unstable();
+        let named = &schema["definitions"]["settings"]["propertyNames"]["enum"];
+        assert_eq!(*named, serde_json::json!(names));
+    }
+
+    #[test]
     fn the_command_line_goes_before_the_file_and_the_file_before_defaults() {
         let text = "disable-udn-arp-ndp-flood = true\ncheck-interval = 7\nmirror = \"asked\"\n\
                     node-address = [\"172.18.0.7\", \"172.18.0.8\"]\n";

@@ -21,6 +21,9 @@
 {{- /* After `cleanup`, an agent that adds nothing keeps the pod ready. */}}
 {{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "disable-udn-arp-ndp-flood" "flows" "tag") (dict "datapath" "none") }}
 {{- end }}
+{{- if and (get $settings "disable-udn-arp-ndp-flood") (not (get $settings "enable-network-segmentation")) }}
+{{- fail "the setting disable-udn-arp-ndp-flood needs enable-network-segmentation: set both, as values-steer.yaml does" }}
+{{- end }}
 # Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
 apiVersion: apps/v1
 kind: DaemonSet
