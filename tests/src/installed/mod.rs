@@ -124,9 +124,10 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     is_clean()?;
     progress.end();
     println!(
-        "{} frames: none was lost, and each was counted once",
-        sent + more + last
+        "the package: {} frames, none was lost; the {sent} before its removal were each counted once",
+        sent + more
     );
+    println!("the image: {last} frames, each was counted once");
     println!("after kill -9 another agent steers in {killed:.1?}, after a hang in {hung:.1?}");
     Ok(())
 }
