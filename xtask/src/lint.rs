@@ -107,23 +107,21 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
-    exec::inherit(userspace(workspace, "check")?.arg("--all-targets"))
-}
-
-/// Runs cargo on all crates, with clippy as their compiler and the feature `log` on. Both checks use the same features,
-/// so rustdoc reuses clippy's work. `cargo clippy` sets the two variables in the same way.
-fn userspace(workspace: &Workspace, verb: &str) -> anyhow::Result<Command> {
-    component("clippy-driver", "clippy")?;
-    let mut cargo = workspace.cargo();
-    // Nothing is run: any object will do in the place of the one that logs.
-    let shipped = build_ebpf::object(workspace, build_ebpf::SHIPPED);
-    cargo
-        .args([verb, "--workspace", "--locked"])
-        .arg("--features=neighsteer/log,neighsteer-ovn/fixtures,tokio/test-util")
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        .env("CLIPPY_ARGS", "--deny=warnings")
-        .env("NEIGHSTEER_BPF_OBJECT", shipped);
-    Ok(cargo)
+    component("cargo-clippy", "clippy")?;
+    let logging = "--features=neighsteer/log,neighsteer-datapath/log";
+    for selection in ["--all-targets", logging] {
+        let mut userspace = workspace.cargo();
+        userspace
+            .args(["clippy", "--workspace", "--locked", selection])
+            .args(["--", "--deny=warnings"]);
+        if selection == logging {
+            // Nothing is run: any object will do in the place of the one that logs.
+            let shipped = build_ebpf::object(workspace, build_ebpf::SHIPPED);
+            userspace.env("NEIGHSTEER_BPF_OBJECT", shipped);
+        }
+        exec::inherit(&mut userspace)?;
+    }
+    Ok(())
 }
 
 fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
@@ -142,9 +140,10 @@ fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 fn docs(workspace: &Workspace) -> anyhow::Result<()> {
-    let mut cargo = userspace(workspace, "doc")?;
+    let mut cargo = workspace.cargo();
     cargo
-        .args(["--no-deps", "--document-private-items"])
+        .args(["doc", "--workspace", "--no-deps", "--locked"])
+        .arg("--document-private-items")
         .env("RUSTDOCFLAGS", "--deny=warnings");
     exec::inherit(&mut cargo)
 }
