@@ -118,11 +118,10 @@ async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_r
                 }
                 other => panic!("{}: no frame to be steered by {other}", entry.name),
             };
-            rig.receive(&[]).await;
-            rig.receive_by_known_flows(&[well_formed]).await;
+            rig.fill_the_cache(well_formed, kind(decision)).await;
             let before = (rig.steered().await, Rig::delivered(SINK));
             let frames = vec![entry.case.on_the_wire(); 3];
-            rig.receive_by_known_flows(&frames).await;
+            rig.receive(&frames).await;
             let steered = growth(&before.0, &rig.steered().await);
             assert_eq!(steered, [(decision, 3)].into(), "{}", entry.name);
             assert_eq!(Rig::delivered(SINK) - before.1, 3, "{}", entry.name);

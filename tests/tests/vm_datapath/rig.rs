@@ -37,7 +37,7 @@ pub const OUTSIDE: &str = "outside";
 /// The gateway router that gets what is steered.
 pub const SOURCE: &str = "default";
 
-/// A frame to this address comes after those under test, and is counted by a flow of its own.
+/// A frame to this address comes after those under test.
 const LAST: Mac = Mac([0x02, 0, 0, 0, 0, 0xfe]);
 const LAST_PRIORITY: u16 = 60;
 const LAST_COOKIE: Cookie = Cookie(1);
@@ -58,7 +58,8 @@ pub struct Rig {
     control: UnixCtlSession,
     ports: BTreeMap<String, OfPort>,
     outside: PacketSocket,
-    last: u64,
+    /// Frames to [`LAST`] so far.
+    last: u16,
     /// Holds the mount point of this test's bpffs.
     directory: tempfile::TempDir,
 }
@@ -70,14 +71,12 @@ impl Rig {
             return None;
         }
         make_namespaces();
-        // Looked for changes and counters so often, and kept for so long.
-        let often = [
-            "other_config:max-revalidator=50",
+        // Revalidators run on changes only, and take no flow away for being slow or idle.
+        let quiet = [
+            "other_config:max-revalidator=600000",
             "other_config:max-idle=600000",
-            // However slow the machine is and however few frames they take.
-            "other_config:min-revalidate-pps=0",
         ];
-        let switch = KernelSwitch::start(&[&often, settings].concat()).unwrap();
+        let switch = KernelSwitch::start(&[&quiet, settings].concat()).unwrap();
         switch
             .add_bridge(BRIDGE, &shape.mac.to_string(), &[UPLINK])
             .unwrap();
@@ -154,15 +153,12 @@ impl Rig {
             .daemons()
             .ofctl(&["del-flows"], BRIDGE, &[])
             .unwrap();
-        let last = format!(
-            "cookie={LAST_COOKIE},priority={LAST_PRIORITY},in_port={},dl_dst={LAST},actions=drop",
+        // It reads the source, so each such frame gets a flow of its own in the kernel.
+        self.add_flow(&format!(
+            "cookie={LAST_COOKIE},priority={LAST_PRIORITY},in_port={},dl_dst={LAST},\
+             actions=move:eth_src->xreg0[0..47]",
             self.ports[UPLINK]
-        );
-        self.switch
-            .daemons()
-            .ofctl(&["add-flow"], BRIDGE, &[&last])
-            .unwrap();
-        self.last = 0;
+        ));
         let gates = Gates::new(true, true).unwrap();
         let plan = plan::plan(&self.group(), gates, Install::Complete);
         let changes = plan::diff(&plan.flows, &[]);
@@ -227,47 +223,52 @@ impl Rig {
     /// with all of them. The kernel has no flow left then: each frame, or the first of some that are
     /// alike, is read by ovs-vswitchd.
     pub async fn receive(&mut self, frames: &[Vec<u8>]) {
-        self.receive_all(frames).await;
-        // Their counters go into the bridge's flows.
-        self.control.call("revalidator/purge", &[]).await.unwrap();
-    }
-
-    /// As [`Rig::receive`], but leaves the kernel the flows that it has.
-    pub async fn receive_by_known_flows(&mut self, frames: &[Vec<u8>]) {
-        self.receive_all(frames).await;
-        // Until the counters of every flow in the kernel have been read from now on: a look that is
-        // under way may be past some.
-        for _ in 0..2 {
-            self.control.call("revalidator/wait", &[]).await.unwrap();
+        self.receive_and_keep_flows(frames).await;
+        let deadline = Instant::now() + vm::patience(PATIENCE);
+        // Their counters go into the bridge's flows. A purge skips a flow that another thread holds.
+        loop {
+            self.control.call("revalidator/purge", &[]).await.unwrap();
+            let left = self.kernel_flows().await;
+            if !left.contains(UPLINK) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "flows are left: {left}");
+            sleep(Duration::from_millis(5)).await;
         }
     }
 
+    /// As [`Rig::receive`], but leaves the kernel its flows. The bridge's flows count the frames
+    /// that these take only after the next [`Rig::receive`].
+    ///
     /// One processor sends, and so one of the switch's threads takes what the kernel does not know:
     /// the order of frames is kept.
-    async fn receive_all(&mut self, frames: &[Vec<u8>]) {
-        let mut last = [LAST.0, [0x02, 0, 0, 0, 0, 1]].concat();
-        last.extend([0x88, 0xb5]);
+    pub async fn receive_and_keep_flows(&mut self, frames: &[Vec<u8>]) {
+        self.last += 1;
+        let [high, low] = self.last.to_be_bytes();
+        let source = Mac([0x02, 0, 0, 1, high, low]);
+        let mut last = [&LAST.0[..], &source.0, &[0x88, 0xb5]].concat();
         last.resize(60, 0);
         for frame in frames.iter().chain([&last]) {
             self.outside.send(frame).unwrap();
         }
-        self.last += 1;
         let deadline = Instant::now() + vm::patience(PATIENCE);
-        // Flows get into the kernel later than their first frames are counted, in the order of these.
-        while !self.kernel_flows().await.contains(&format!("dst={LAST}")) {
+        // Its flow gets into the kernel after the frames before it were counted and sent on.
+        while !self.kernel_flows().await.contains(&format!("src={source}")) {
             assert!(Instant::now() < deadline, "no flow for the last frame");
             sleep(Duration::from_millis(5)).await;
         }
-        loop {
-            let flows = self.native.dump_flows(BRIDGE, Some(LAST_COOKIE)).await;
-            let counted: u64 = flows.unwrap().iter().map(|it| it.packets).sum();
-            if counted >= self.last {
-                return;
-            }
-            let seen = format!("{counted} of {} frames that come last", self.last);
-            assert!(Instant::now() < deadline, "{seen}");
-            // A flow that was there before is counted by the kernel.
-            self.control.call("revalidator/wait", &[]).await.unwrap();
+    }
+
+    /// Lets `frame` come in until the kernel has a flow that contains `kind`.
+    ///
+    /// ovs-vswitchd may forward a frame and install no flow for it: it does so while a revalidator
+    /// holds its record of the former one.
+    pub async fn fill_the_cache(&mut self, frame: Vec<u8>, kind: &str) {
+        let deadline = Instant::now() + vm::patience(PATIENCE);
+        while !self.kernel_flows().await.contains(kind) {
+            assert!(Instant::now() < deadline, "no flow of {kind}");
+            self.receive_and_keep_flows(std::slice::from_ref(&frame))
+                .await;
         }
     }
 
@@ -386,6 +387,16 @@ impl Rig {
             *sum = (sum.0 + packets, sum.1 + bytes);
         }
         sums
+    }
+}
+
+/// How the kernel's flows name the frames that `decision` steers.
+pub fn kind(decision: Decision) -> &'static str {
+    match decision {
+        Decision::SteerArp => "eth_type(0x0806)",
+        Decision::SteerNs => "icmpv6(type=135",
+        Decision::SteerNa => "icmpv6(type=136",
+        _ => "icmpv6(type=134",
     }
 }
 

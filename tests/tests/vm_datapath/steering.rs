@@ -64,7 +64,7 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
     for (decision, frame) in frames {
         let before = (rig.steered().await, rig.received().await, counted(&rig));
         let delivered = [BRIDGE, SINK].map(Rig::delivered);
-        rig.receive_by_known_flows(&vec![frame; TIMES]).await;
+        rig.receive_and_keep_flows(&vec![frame; TIMES]).await;
         if decision != Decision::Flood {
             assert_eq!(
                 outputs(&mut rig, decision).await,
@@ -99,12 +99,7 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
 
 /// The ports that the kernel's own flow of such frames leads to.
 async fn outputs(rig: &mut Rig, decision: Decision) -> Vec<String> {
-    let kind = match decision {
-        Decision::SteerArp => "eth_type(0x0806)",
-        Decision::SteerNs => "icmpv6(type=135",
-        Decision::SteerNa => "icmpv6(type=136",
-        _ => "icmpv6(type=134",
-    };
+    let kind = kind(decision);
     let flows = rig.kernel_flows().await;
     let of_kind: Vec<_> = flows
         .lines()
