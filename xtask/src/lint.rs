@@ -106,22 +106,26 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks all targets with the feature `log`, and then the crates as they are shipped.
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
-    component("cargo-clippy", "clippy")?;
-    let logging = "--features=neighsteer/log,neighsteer-datapath/log";
-    for selection in ["--all-targets", logging] {
-        let mut userspace = workspace.cargo();
-        userspace
-            .args(["clippy", "--workspace", "--locked", selection])
-            .args(["--", "--deny=warnings"]);
-        if selection == logging {
-            // Nothing is run: any object will do in the place of the one that logs.
-            let shipped = build_ebpf::object(workspace, build_ebpf::SHIPPED);
-            userspace.env("NEIGHSTEER_BPF_OBJECT", shipped);
-        }
-        exec::inherit(&mut userspace)?;
-    }
-    Ok(())
+    let mut all = userspace(workspace, "check")?;
+    // Nothing is run: any object will do in the place of the one that logs.
+    let object = build_ebpf::object(workspace, build_ebpf::SHIPPED);
+    all.args(["--all-targets", "--features=neighsteer/log"])
+        .env("NEIGHSTEER_BPF_OBJECT", object);
+    exec::inherit(&mut all)?;
+    exec::inherit(&mut userspace(workspace, "check")?)
+}
+
+/// Runs cargo on all crates with clippy as their compiler, as `cargo clippy` does. So rustdoc reuses clippy's work.
+fn userspace(workspace: &Workspace, verb: &str) -> anyhow::Result<Command> {
+    component("clippy-driver", "clippy")?;
+    let mut cargo = workspace.cargo();
+    cargo
+        .args([verb, "--workspace", "--locked"])
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+        .env("CLIPPY_ARGS", "--deny=warnings");
+    Ok(cargo)
 }
 
 fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
@@ -140,10 +144,9 @@ fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 fn docs(workspace: &Workspace) -> anyhow::Result<()> {
-    let mut cargo = workspace.cargo();
+    let mut cargo = userspace(workspace, "doc")?;
     cargo
-        .args(["doc", "--workspace", "--no-deps", "--locked"])
-        .arg("--document-private-items")
+        .args(["--no-deps", "--document-private-items"])
         .env("RUSTDOCFLAGS", "--deny=warnings");
     exec::inherit(&mut cargo)
 }
