@@ -464,19 +464,23 @@ fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path) -> Reading
             checks: datapath::checks(interface, bpffs)?,
         })
     };
+    // These may wait long for RTNL. They come first, so that `now_ns` is the time of the counters.
+    let hosts = bridges.keys().map(|bridge| {
+        watchdog::job(|| netlink::neighbours(bridge)).unwrap_or_else(|error| {
+            tracing::debug!(%bridge, %error, "the host's neighbours are not read");
+            BTreeMap::new()
+        })
+    });
+    let hosts: Vec<_> = hosts.collect();
     let now_ns = read::now_ns();
-    let bridges = bridges.into_iter().map(|(bridge, interfaces)| {
+    let bridges = bridges.into_iter().zip(hosts);
+    let bridges = bridges.map(|((bridge, interfaces), host)| {
         let interfaces = interfaces.into_iter().filter_map(|it| {
             // `status` says why nothing is attached.
             let counted = watchdog::job(|| read(&it)).inspect_err(
                 |error| tracing::debug!(interface = %it, %error, "neighbours not read"),
             );
             Some((it, counted.ok()?))
-        });
-        let host = watchdog::job(|| netlink::neighbours(&bridge));
-        let host = host.unwrap_or_else(|error| {
-            tracing::debug!(%bridge, %error, "the host's neighbours are not read");
-            BTreeMap::new()
         });
         let reading = BridgeReading {
             interfaces: interfaces.collect(),
