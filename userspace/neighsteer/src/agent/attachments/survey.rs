@@ -69,7 +69,8 @@ impl Survey {
     }
 
     fn rename(&mut self, from: &str, to: &str) {
-        if !self.attached.remove(from) {
+        // Names may have gone round, and the pins at `to` be in use: the next attempt moves all.
+        if !self.attached.remove(from) || self.attached.remove(to) {
             return;
         }
         match datapath::rename(&self.bpffs, from, to) {
@@ -83,5 +84,33 @@ impl Survey {
                 tracing::warn!(%from, interface = %to, %error, "pins keep the former name");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::datapath::pins::Pins;
+
+    /// Without a link among them, as on clsact, pins do not say whether their interface exists.
+    #[test]
+    fn no_pin_is_lost_where_two_interfaces_swap_their_names() {
+        let bpffs = tempfile::tempdir().unwrap();
+        let pin = |name: &str| Pins::new(bpffs.path(), name).directory().join(name);
+        for name in ["a", "b"] {
+            fs::create_dir_all(pin(name)).unwrap();
+        }
+        let both = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
+        let survey = Survey {
+            bpffs: bpffs.path().to_owned(),
+            renames: vec![("a".into(), "b".into()), ("b".into(), "a".into())],
+            attached: both.clone(),
+            lost: BTreeSet::new(),
+            wanted: both,
+        };
+        assert_eq!(survey.run().attached, [].into(), "both are attached anew");
+        assert!(pin("a").exists() && pin("b").exists());
     }
 }
