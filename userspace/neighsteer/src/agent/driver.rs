@@ -82,14 +82,14 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let minds_static_rows =
         config.nodes.source.is_some() || !recorded.is_empty() || config.is_on_guard();
     let mut host = HostSide::of(node);
-    let links = match &mut host {
-        Some(host) => Some(host::watch_links(host).await?),
-        None => None,
-    };
     http::start(&config, &mut control);
     service::ready();
     let switch = Switch::new(ovs_run_directory);
     let start = async {
+        let links = match &mut host {
+            Some(host) => Some(host::watch_links(host).await?),
+            None => None,
+        };
         let (databases, batches) =
             Databases::connect(&config.connection, minds_static_rows).await?;
         if minds_static_rows && recorded.is_empty() {
@@ -109,10 +109,10 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         let mut attachments = Attachments::new(&config);
         attachments.want(model.topology());
         attachments.attach_first().await;
-        anyhow::Ok((databases, model, attachments))
+        anyhow::Ok((databases, model, attachments, links))
     };
     // Probes and signals are answered meanwhile.
-    let (databases, model, attachments) = tokio::select! {
+    let (databases, model, attachments, links) = tokio::select! {
         started = start => started?,
         () = &mut shutdown => return Ok(()),
         error = control.put_off() => return Err(error),

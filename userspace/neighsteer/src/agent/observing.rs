@@ -71,15 +71,25 @@ pub(super) async fn run(
         () = &mut shutdown => return Ok(()),
     };
     http::start(&config, &mut control);
-    let mut watch = LinkWatch::start()
-        .await
-        .context("cannot follow the interfaces")?;
-    let mut links = watch.table();
-    let mut attachments = Attachments::new(&config);
     let host = &config.connection.host;
-    attachments.want_only(present(&interfaces(host)?, &links));
-    attachments.attach_first().await;
+    let first = interfaces(host)?;
     service::ready();
+    let mut attachments = Attachments::new(&config);
+    let start = async {
+        let mut watch = LinkWatch::start()
+            .await
+            .context("cannot follow the interfaces")?;
+        let links = watch.table();
+        attachments.want_only(present(&first, &links));
+        attachments.attach_first().await;
+        anyhow::Ok((watch, links))
+    };
+    // Probes and signals are answered meanwhile.
+    let (mut watch, mut links) = tokio::select! {
+        started = start => started?,
+        () = &mut shutdown => return Ok(()),
+        error = control.put_off() => return Err(error),
+    };
     let mut check = interval(config.check_interval);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
