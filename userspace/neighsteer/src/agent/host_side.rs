@@ -18,7 +18,7 @@ use crate::{
     datapath::netlink::LinkTable,
     representor::{Reading, Representors},
     rows::Rows,
-    topology::Dpu,
+    topology::{Dpu, is_mapped},
 };
 
 /// The host's half of a DPU.
@@ -34,6 +34,10 @@ pub struct HostSide {
     reader: JoinSet<Vec<(Arc<str>, Reading)>>,
     /// The interfaces that it reads, without those that have changed meanwhile.
     awaited: BTreeSet<Arc<str>>,
+    /// Known interfaces that it is to read again. Their former readings hold until then.
+    again: BTreeSet<Arc<str>>,
+    /// Whether the groups wait for a reading.
+    has_unknown: bool,
 }
 
 /// The differences between two tables of interfaces.
@@ -65,7 +69,7 @@ impl LinkChanges {
 
 /// Computes the groups again, on a DPU with its host. Returns whether they have changed.
 ///
-/// It keeps the groups while a helper thread reads sysfs: call it again after [`HostSide::read`].
+/// It keeps the groups while a helper thread reads sysfs for a new interface: call it again after [`HostSide::read`].
 pub fn rebuild(model: &mut Model, host: Option<&mut HostSide>) -> bool {
     if let Some(host) = host {
         if host.read_unknown(model.rows()) {
@@ -90,13 +94,11 @@ pub async fn read_and_rebuild(
     Ok(rebuild(model, host))
 }
 
-/// The interfaces that may be an uplink or lead to the host. Those of pods are on the integration bridge: however many
-/// come and go, no group waits for them.
+/// The interfaces that may be an uplink or lead to the host. Those of pods are on bridges without a mapping: however
+/// many come and go, no group waits for them.
 fn external_interfaces(rows: &Rows) -> BTreeSet<Arc<str>> {
-    let named = (rows.open_vswitch.values()).find_map(|it| it.external_ids.get("ovn-bridge"));
-    let integration = named.map_or("br-int", |name| name);
     (rows.bridges.values())
-        .filter(|bridge| &*bridge.name != integration)
+        .filter(|bridge| is_mapped(rows, &bridge.name))
         .flat_map(|bridge| &bridge.ports)
         .filter_map(|port| rows.ports.get(port))
         .flat_map(|port| &port.interfaces)
@@ -120,17 +122,21 @@ impl HostSide {
             indexes: BTreeMap::new(),
             reader: JoinSet::new(),
             awaited: BTreeSet::new(),
+            again: BTreeSet::new(),
+            has_unknown: false,
         })
     }
 
-    /// Starts to read sysfs for unknown interfaces: two short files each. Returns whether there are any.
+    /// Starts to read sysfs for unknown interfaces and for those of `again`: two short files each. Returns whether
+    /// any is unknown.
     fn read_unknown(&mut self, rows: &Rows) -> bool {
         let mut names = external_interfaces(rows);
         let representors = &mut self.dpu.representors;
-        representors.retain(|name, _| names.contains(name));
-        names.retain(|name| !representors.knows(name));
-        let has_unknown = !names.is_empty();
-        if has_unknown && !self.is_reading() {
+        representors.retain(|name| names.contains(name));
+        self.has_unknown = names.iter().any(|name| !representors.knows(name));
+        names.retain(|name| !representors.knows(name) || self.again.contains(name));
+        if !names.is_empty() && self.reader.is_empty() {
+            self.again.clear();
             self.awaited.clone_from(&names);
             let root = self.sysfs.clone();
             // The watchdog does not watch this thread: older kernels spin on the lock, which looks like an endless loop.
@@ -138,13 +144,13 @@ impl HostSide {
             self.reader
                 .spawn_blocking(|| names.into_iter().map(read).collect());
         }
-        has_unknown
+        self.has_unknown
     }
 
-    /// Whether sysfs is being read.
+    /// Whether the groups are out of date, because sysfs is being read for an unknown interface.
     #[must_use]
-    pub fn is_reading(&self) -> bool {
-        !self.reader.is_empty()
+    pub const fn has_unknown(&self) -> bool {
+        self.has_unknown
     }
 
     /// Waits until sysfs has been read: for ever where it is not being read. Cancel-safe.
@@ -167,26 +173,20 @@ impl HostSide {
     }
 
     async fn learn(&mut self, rows: &Rows) -> Result<(), JoinError> {
-        self.forget_problems();
-        while self.read_unknown(rows) {
+        self.read_again(false);
+        while self.read_unknown(rows) || !self.reader.is_empty() {
             self.read().await?;
         }
         Ok(())
     }
 
-    /// Forgets failed readings, so that the next rebuild reads them again. Returns whether there were any.
-    pub fn forget_problems(&mut self) -> bool {
-        let representors = &mut self.dpu.representors;
-        let has_problems = representors.has_problems();
-        representors.retain(|_, reading| reading.is_ok());
-        has_problems
-    }
-
-    /// Has sysfs read again for every interface without attributes of a switch: its driver may still add
-    /// them.
-    pub fn forget_what_told_nothing(&mut self) {
-        let representors = &mut self.dpu.representors;
-        representors.retain(|_, reading| matches!(reading, Ok(Some(_))));
+    /// Has the next rebuild read again what was unreadable. Returns whether there is any. `plain` adds each interface
+    /// without attributes of a switch: its driver may still add them.
+    pub fn read_again(&mut self, plain: bool) -> bool {
+        let readings = self.dpu.representors.readings();
+        let doubtful = readings.filter(|(_, it)| it.is_err() || plain && **it == Ok(None));
+        self.again = doubtful.map(|(name, _)| Arc::clone(name)).collect();
+        !self.again.is_empty()
     }
 
     /// Takes the host's address from its Node object. Returns whether it has changed.
@@ -204,7 +204,7 @@ impl HostSide {
     pub fn links_changed(&mut self, links: LinkTable) -> LinkChanges {
         let changes = LinkChanges::between(&self.links, &links);
         let representors = &mut self.dpu.representors;
-        representors.retain(|name, _| !changes.names.contains(name));
+        representors.retain(|name| !changes.names.contains(name));
         self.awaited.retain(|name| !changes.names.contains(name));
         self.links = links;
         self.follow_names();
@@ -286,6 +286,7 @@ mod tests {
         });
         let mut node = Node::default();
         node.bridge("br-ex", "pf0hpf", &[]);
+        node.map("physnet", "br-ex");
         (host.unwrap(), node.rows())
     }
 
@@ -298,10 +299,10 @@ mod tests {
         let (mut host, rows) = reading(sysfs.path());
         host.learn(&rows).await.unwrap();
         assert_eq!(found(&host, &["pf0hpf"]), None);
-        assert!(host.forget_problems());
+        assert!(host.read_again(false));
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
         host.learn(&rows).await.unwrap();
-        assert!(!host.forget_problems());
+        assert!(!host.read_again(false));
         assert_eq!(found(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
@@ -316,8 +317,9 @@ mod tests {
         std::fs::write(port.join("phys_port_name"), "pf0hpf").unwrap();
         host.learn(&rows).await.unwrap();
         assert_eq!(found(&host, &["pf0hpf"]), None, "it is known to be plain");
-        host.forget_what_told_nothing();
-        host.learn(&rows).await.unwrap();
+        assert!(host.read_again(true));
+        assert!(!host.read_unknown(&rows), "no group waits for it");
+        host.read().await.unwrap();
         assert_eq!(found(&host, &["pf0hpf"]).as_deref(), Some("pf0hpf"));
     }
 
@@ -337,7 +339,9 @@ mod tests {
     fn no_group_waits_for_the_interface_of_a_pod() {
         let mut node = Node::default();
         node.bridge("br-ex", "p0", &[]);
+        node.map("physnet", "br-ex");
         node.bridge("br-int", "pf0vf7", &[]);
+        node.bridge("br-pods", "pf0vf8", &[]);
         assert_eq!(external_interfaces(&node.rows()), ["p0".into()].into());
     }
 

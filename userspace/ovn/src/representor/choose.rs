@@ -75,10 +75,9 @@ impl Representors {
         self.readings.contains_key(interface)
     }
 
-    /// Whether any interface could not be read or understood.
-    #[must_use]
-    pub fn has_problems(&self) -> bool {
-        self.readings.values().any(Result::is_err)
+    /// The interfaces that were read, or found unreadable.
+    pub fn readings(&self) -> impl Iterator<Item = (&Arc<str>, &Reading)> {
+        self.readings.iter()
     }
 
     /// Keeps the reading of an interface.
@@ -87,9 +86,8 @@ impl Representors {
     }
 
     /// Forgets the interfaces that are not wanted.
-    pub fn retain(&mut self, is_wanted: impl Fn(&Arc<str>, &Reading) -> bool) {
-        self.readings
-            .retain(|name, reading| is_wanted(name, reading));
+    pub fn retain(&mut self, is_wanted: impl Fn(&Arc<str>) -> bool) {
+        self.readings.retain(|name, _| is_wanted(name));
     }
 
     /// Keeps the present name of a configured interface; its own name ends that.

@@ -31,6 +31,32 @@ pub fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology
     Builder::new(rows, Some(dpu)).build(incumbents)
 }
 
+/// Whether `ovn-bridge-mappings` names a bridge. No other bridge gets a group.
+#[must_use]
+pub fn is_mapped(rows: &Rows, bridge: &str) -> bool {
+    mappings(rows).any(|pair| pair.split_once(':').is_some_and(|(_, it)| it == bridge))
+}
+
+pub(super) fn chassis(rows: &Rows) -> Option<&Arc<str>> {
+    let id = (rows.open_vswitch.values()).find_map(|row| row.external_ids.get("system-id"));
+    id.filter(|id| !id.is_empty())
+}
+
+/// The entries of `ovn-bridge-mappings`, or of the key of this chassis alone that goes before it
+/// (ovn-controller(8)).
+fn mappings(rows: &Rows) -> impl Iterator<Item = &str> {
+    let text = chassis(rows).and_then(|chassis| {
+        let own = format!("ovn-bridge-mappings-{chassis}");
+        rows.open_vswitch.values().find_map(|row| {
+            let ids = &row.external_ids;
+            ids.get(own.as_str())
+                .or_else(|| ids.get("ovn-bridge-mappings"))
+        })
+    });
+    let pairs = text.into_iter().flat_map(|text| text.split(','));
+    pairs.map(str::trim).filter(|pair| !pair.is_empty())
+}
+
 /// A router, and the values that only the construction of its group needs.
 pub(super) struct Member {
     pub(super) router: GatewayRouter,
@@ -102,9 +128,9 @@ impl<'a> Builder<'a> {
             let reason = format!("its {} row cannot be read: {error}", table.name());
             self.skip(&uuid.to_string(), SkipReason::Other(reason));
         }
-        let chassis = self.chassis();
+        let chassis = chassis(self.rows).cloned();
         let groups = if let Some(chassis) = &chassis {
-            self.read_mappings(chassis);
+            self.read_mappings();
             let members = self.members(chassis);
             self.groups(members, incumbents)
         } else {
@@ -117,7 +143,7 @@ impl<'a> Builder<'a> {
             |root: &OpenVSwitch| root.other_config.get("hw-offload") == Some(&"true".into());
         Topology {
             chassis,
-            hardware_offload: self.root().any(offload),
+            hardware_offload: self.rows.open_vswitch.values().any(offload),
             groups,
             skipped: self.skipped.into_iter().collect(),
         }
@@ -127,28 +153,9 @@ impl<'a> Builder<'a> {
         self.skipped.insert(Skipped::new(object, reason));
     }
 
-    fn root(&self) -> impl Iterator<Item = &'a OpenVSwitch> + use<'a> {
-        self.rows.open_vswitch.values()
-    }
-
-    pub(super) fn chassis(&self) -> Option<Arc<str>> {
-        let id = self
-            .root()
-            .find_map(|row| row.external_ids.get("system-id"));
-        id.filter(|id| !id.is_empty()).cloned()
-    }
-
-    /// Reads `ovn-bridge-mappings`, or the key of this chassis alone that goes before it
-    /// (ovn-controller(8)). Of two bridges for one network the first counts.
-    pub(super) fn read_mappings(&mut self, chassis: &str) {
-        let own = format!("ovn-bridge-mappings-{chassis}");
-        let text = self.root().find_map(|row| {
-            let ids = &row.external_ids;
-            ids.get(own.as_str())
-                .or_else(|| ids.get("ovn-bridge-mappings"))
-        });
-        let pairs = text.into_iter().flat_map(|text| text.split(','));
-        for pair in pairs.map(str::trim).filter(|pair| !pair.is_empty()) {
+    /// Reads the mappings. Of two bridges for one network the first counts.
+    pub(super) fn read_mappings(&mut self) {
+        for pair in mappings(self.rows) {
             match pair.split_once(':') {
                 Some((network, bridge)) if !network.is_empty() && !bridge.is_empty() => {
                     self.mappings

@@ -21,7 +21,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 pub use address::{ParsePrefixError, Prefix};
 pub use age::AgeThreshold;
-pub use build::{build, build_on_dpu};
+pub use build::{build, build_on_dpu, is_mapped};
 pub use host::{Dpu, HostEndpoint};
 pub use on_link::OnLink;
 pub use places::{Place, places};

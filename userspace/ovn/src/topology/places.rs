@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Prefix, build::Builder};
+use super::{
+    Prefix,
+    build::{self, Builder},
+};
 use crate::{ovsdb::Uuid, rows::Rows};
 
 /// A gateway router of this chassis, whether or not it is in a group or has a patch port.
@@ -31,12 +34,12 @@ pub struct Place {
 #[must_use]
 pub fn places(rows: &Rows) -> Vec<Place> {
     let mut builder = Builder::new(rows, None);
-    let Some(chassis) = builder.chassis() else {
+    let Some(chassis) = build::chassis(rows) else {
         return Vec::new();
     };
-    builder.read_mappings(&chassis);
+    builder.read_mappings();
     let routers = rows.routers.iter().filter(|(_, router)| {
-        router.name.starts_with("GR_") && router.options.get("chassis") == Some(&chassis)
+        router.name.starts_with("GR_") && router.options.get("chassis") == Some(chassis)
     });
     let mut places = Vec::new();
     for (row, router) in routers {

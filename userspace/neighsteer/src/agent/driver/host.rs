@@ -34,7 +34,7 @@ impl Driver {
         if rebuild(&mut self.model, self.host.as_mut()) {
             self.groups_changed();
         } else if self.attachments.concern(changes.names.iter())
-            && !self.host.as_ref().is_some_and(HostSide::is_reading)
+            && !self.host.as_ref().is_some_and(HostSide::has_unknown)
         {
             // While sysfs is read, the groups have former names: `host_read` checks then.
             self.attachments.check();
@@ -55,11 +55,7 @@ impl Driver {
         let lacks_host = |it: &Skipped| matches!(it.reason, SkipReason::NoRepresentor(_));
         let is_left_out = self.model.topology().skipped.iter().any(lacks_host);
         let Some(host) = &mut self.host else { return };
-        if is_left_out {
-            host.forget_what_told_nothing();
-        }
-        let is_due = host.forget_problems() || is_left_out;
-        if is_due && rebuild(&mut self.model, Some(host)) {
+        if host.read_again(is_left_out) && rebuild(&mut self.model, Some(host)) {
             self.groups_changed();
         }
     }

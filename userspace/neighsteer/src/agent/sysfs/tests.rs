@@ -392,7 +392,7 @@ fn what_was_forgotten_is_known_no_more() {
     }
     let ports = ["p0", "pf0hpf"];
     let mut representors = known(root.path(), &ports, &[]);
-    representors.retain(|name, _| &**name != "pf0hpf");
+    representors.retain(|name| &**name != "pf0hpf");
     assert!(!representors.knows("pf0hpf"));
     assert!(representors.host_of("br-ex", true, &ports).is_err());
 }
