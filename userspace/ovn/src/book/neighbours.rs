@@ -27,6 +27,8 @@ const HEARD_MS: u64 = 10_000;
 const BOTH_MS: u64 = 4_000;
 /// Hosts that answer one question do so within this time.
 const TOGETHER_MS: u64 = 200;
+/// A question is repeated within this time. A reading may fall between the two.
+const REPEAT_MS: u64 = 1_000;
 /// A dispute is over when the address has stayed with one host for so long.
 const PEACE_MS: u64 = 12_000;
 
@@ -153,10 +155,13 @@ impl Neighbour {
         self.turns.len() >= TURNS && last.is_some_and(|last| now.since(*last) < PEACE_MS)
     }
 
-    /// Whether a host that was first heard after `before` answers, and one that was there already answers the same
-    /// question. One that gave the address away is silent.
+    /// Whether a host that was first heard around `before` or later answers, and one that was there already answers the
+    /// same question. One that gave the address away is silent.
     fn has_two_answers(&self, before: Millis) -> bool {
-        let new = self.claims.iter().filter(|it| it.first >= before);
+        let new = self
+            .claims
+            .iter()
+            .filter(|it| before.since(it.first) < REPEAT_MS);
         let mut answers = new.filter_map(|new| Some((new, new.last_answer?)));
         answers.any(|(new, answer)| {
             let is_same =

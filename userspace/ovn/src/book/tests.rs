@@ -555,6 +555,21 @@ fn two_hosts_that_answer_one_question_after_another_have_one_address() {
 }
 
 #[test]
+fn two_hosts_with_one_address_are_found_where_a_reading_falls_between_their_answers() {
+    let mut segment = Segment::new();
+    for _question in 0..2 {
+        for mac in [A, B] {
+            segment.now.at = segment.now.at.after(10);
+            segment.answer("172.18.0.9", mac, 1);
+        }
+        let sent = segment.sent.iter().cloned();
+        segment.book.read(sent, 2, segment.now.at.after(1));
+    }
+    segment.pass(1);
+    assert_eq!(segment.open()[0].0, Cause::AddressDisputed);
+}
+
+#[test]
 fn a_host_that_asks_by_one_port_and_answers_by_another_is_one_host() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 1);
