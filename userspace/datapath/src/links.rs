@@ -73,13 +73,15 @@ impl Pinned {
     pub(crate) fn wait_until_gone(self, interface_index: u32) -> bool {
         drop(self.link);
         let deadline = Instant::now() + DETACH_DEADLINE;
-        while runs(interface_index, self.link_type, self.way, self.program_id) == Some(true) {
-            if Instant::now() > deadline {
-                return false;
+        loop {
+            // Before the look: on a slow machine its answer may be old when it is here.
+            let is_late = Instant::now() > deadline;
+            let runs = runs(interface_index, self.link_type, self.way, self.program_id);
+            if runs != Some(true) || is_late {
+                return runs != Some(true);
             }
             thread::sleep(DETACH_POLL);
         }
-        true
     }
 }
 
