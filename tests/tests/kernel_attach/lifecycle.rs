@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use aya::programs::{SchedClassifier, TcAttachType};
 use neighsteer::datapath::{self, AttachOptions, DatapathError, Hook, Mode, State};
 use neighsteer_common::{Decision, Kind, Policy};
 use neighsteer_tests::{lab::wait_until, vm};
@@ -233,6 +234,14 @@ fn what_a_killed_process_leaves_is_taken_over() {
         send(&arp_reply(BRIDGE_MAC));
         rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
         let _ = fs::remove_file(pins.join("link"));
+        // A link ends some time after its pin, and that of a killed process is long gone.
+        wait_until(DEADLINE, "the link to end", || {
+            let tcx = SchedClassifier::query_tcx(UPLINK, TcAttachType::Ingress);
+            let has_xdp = run("ip", &["link", "show", UPLINK]).contains("xdp");
+            let runs = has_xdp || tcx.is_ok_and(|(_, programs)| !programs.is_empty());
+            (!runs).then_some(()).ok_or("it runs")
+        })
+        .unwrap();
         fs::rename(pins.join("program"), pins.join("program-next")).unwrap();
         assert!(rig.attach(hook).counters_kept);
         send(&arp_reply(BRIDGE_MAC));

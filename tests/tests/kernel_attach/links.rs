@@ -3,6 +3,7 @@
 use std::{io::Write as _, process::Stdio};
 
 use neighsteer::datapath::netlink::LinkWatch;
+use neighsteer_tests::vm;
 use tokio::time::timeout;
 
 use crate::rig::{DEADLINE, Rig, ip};
@@ -31,7 +32,7 @@ fn news_that_the_socket_could_not_hold_are_listed_again() {
         };
         for (verb, wanted) in [("add", PAIRS), ("del", 0)] {
             batch(&lines(verb));
-            let seen = timeout(DEADLINE, async {
+            let seen = timeout(vm::patience(DEADLINE), async {
                 while many(&mut watch) != wanted {
                     watch.changed().await.unwrap();
                 }
@@ -73,7 +74,7 @@ fn an_interface_keeps_its_index_with_another_name_and_a_new_one_has_another() {
     runtime.block_on(async {
         let mut watch = LinkWatch::start().await.unwrap();
         let mut index_of = async |name: &'static str| {
-            let found = timeout(DEADLINE, async {
+            let found = timeout(vm::patience(DEADLINE), async {
                 loop {
                     let table = watch.table();
                     if let Some((index, link)) = table.iter().find(|(_, it)| &*it.name == name) {

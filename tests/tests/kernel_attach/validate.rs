@@ -6,8 +6,11 @@ use neighsteer::datapath::packet::PacketSocket;
 use neighsteer::datapath::{self, Checks, Hook, Mode};
 use neighsteer_common::{Check, Validate};
 use neighsteer_tests::frames::{HOST_IP6, HOST_MAC, Ipv6, Mac, NODE_IP6, Ndp};
+use neighsteer_tests::vm;
 use nix::{
+    errno::Errno,
     net::if_::if_nametoindex,
+    sched::{CpuSet, sched_getcpu, sched_setaffinity},
     sys::{
         socket::{
             AddressFamily, LinkAddr, SockFlag, SockProtocol, SockType, recvfrom, setsockopt,
@@ -15,6 +18,7 @@ use nix::{
         },
         time::TimeVal,
     },
+    unistd::Pid,
 };
 
 use crate::rig::*;
@@ -82,18 +86,26 @@ impl Receiver {
     fn open(interface: &str) -> Self {
         let (family, kind) = (AddressFamily::Packet, SockType::Raw);
         let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, SockProtocol::EthIpv6).unwrap();
-        setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(10, 0)).unwrap();
+        let patience = TimeVal::new(vm::patience(DEADLINE).as_secs().cast_signed(), 0);
+        setsockopt(&socket, sockopt::ReceiveTimeout, &patience).unwrap();
+        // Frames keep their order only where one processor sends them.
+        let mut this = CpuSet::new();
+        this.set(sched_getcpu().unwrap()).unwrap();
+        sched_setaffinity(Pid::from_raw(0), &this).unwrap();
         Self {
             socket,
             interface_index: if_nametoindex(interface).unwrap() as usize,
         }
     }
 
-    /// The next frame; an error where none comes for ten seconds.
+    /// The next frame; an error where none comes in time.
     fn next(&self) -> io::Result<Vec<u8>> {
         let mut frame = vec![0; 65_536];
         loop {
-            let (length, from) = recvfrom::<LinkAddr>(self.socket.as_raw_fd(), &mut frame)?;
+            let (length, from) = match recvfrom::<LinkAddr>(self.socket.as_raw_fd(), &mut frame) {
+                Err(Errno::EINTR) => continue,
+                received => received?,
+            };
             if from.is_some_and(|from| from.ifindex() == self.interface_index) {
                 frame.truncate(length);
                 return Ok(frame);

@@ -51,7 +51,7 @@ fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
     let flags = GATES.iter().chain(further).map(|flag| (*flag).to_owned());
     let agent = lab.agent(flags.chain(pins(lab))).unwrap();
     wait_until(PATIENCE, "steering flows and a program", || {
-        let status = status(lab);
+        let status = lab.status().unwrap_or_default();
         let bridge = &status["steering"][0];
         // Four that steer, two shadows, and two for each follower's questions.
         let flows = 6 + 2 * lab.udns().count();
@@ -66,16 +66,21 @@ fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
     agent
 }
 
+/// The agent hangs up on a client that stands still, as all of a virtual machine may: so it is asked until it answers.
 fn status(lab: &Lab) -> Value {
-    lab.status().unwrap_or_default()
+    wait_until(PATIENCE, "the agent's status", || lab.status()).unwrap()
 }
 
-/// What a command that asks the agent prints.
+/// What a command that asks the agent prints, once it has an answer.
 fn tell(lab: &Lab, command: &[&str]) -> Value {
     let directory = lab.state_directory().display().to_string();
     let flags = ["--output", "json", "--state-dir", &directory];
     let mut command = lab.neighsteer(&[command, &flags].concat()).unwrap();
-    serde_json::from_slice(&command.output().unwrap().stdout).unwrap_or(Value::Null)
+    wait_until(PATIENCE, "the agent's answer", || {
+        let output = command.output().unwrap();
+        serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))
+    })
+    .unwrap()
 }
 
 /// A host's unicast Router Advertisement, which nothing else on the link sends.

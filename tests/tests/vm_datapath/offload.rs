@@ -43,7 +43,10 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_starts_anew()
     let attached = rig.attach(Hook::Tc);
     let mode = if has_tcx() { Mode::Tcx } else { Mode::Clsact };
     assert_eq!(attached.mode, mode);
-    rig.receive(&vec![reply(); 5]).await;
+    // One by one: an offloaded flow is a filter ahead of ours, and would take the later ones.
+    for _ in 0..5 {
+        rig.receive(&[reply()]).await;
+    }
     assert_eq!(counted(&rig), 5);
     assert_eq!(rig.steered().await, [(Decision::SteerArp, 5)].into());
 

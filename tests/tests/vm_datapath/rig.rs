@@ -96,7 +96,7 @@ impl Rig {
         for interface in [BRIDGE, SINK] {
             ip(&["link", "set", interface, "up"]);
         }
-        let native = Switch::new(daemons.run_directory());
+        let native = Switch::new(daemons.run_directory()).with_timeout(vm::patience(PATIENCE));
         let mut ports = BTreeMap::new();
         let columns = ["--bare", "--columns=name,ofport", "list", "interface"];
         let listed = daemons.vsctl(&columns).unwrap();
@@ -107,6 +107,7 @@ impl Rig {
             }
         }
         let control = UnixCtl::of_vswitchd(daemons.run_directory()).unwrap();
+        let control = control.with_timeout(vm::patience(PATIENCE));
         let mut rig = Self {
             control: control.connect().await.unwrap(),
             outside: PacketSocket::open(OUTSIDE).unwrap(),
