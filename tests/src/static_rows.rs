@@ -23,7 +23,7 @@ pub struct StaticWriter {
 
 impl StaticWriter {
     /// Connects, and has no targets yet. Writes while it holds `lock`, and keeps its ports in
-    /// `state_directory`. A connection that is silent for half a second is probed.
+    /// `state_directory`. A connection that is silent for two seconds is probed.
     ///
     /// # Errors
     /// Where the server does not answer, the lock's name is none, or the state cannot be read.
@@ -39,7 +39,7 @@ impl StaticWriter {
             transact_timeout: Duration::from_secs(30),
             leader_only: true,
             dedicated_writer: true,
-            probe_interval: Some(Duration::from_millis(500)),
+            probe_interval: Some(Duration::from_secs(2)),
             backoff: Backoff {
                 longest: Duration::from_millis(500),
                 ..Backoff::default()

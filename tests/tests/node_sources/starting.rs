@@ -18,6 +18,8 @@ use crate::common::{follow, follow_with, has_nodes, patience, says, serving, wat
 struct Warnings {
     directory: TempDir,
     _guard: DefaultGuard,
+    /// With one subscriber alone, tracing caches what the first thread at a `warn!` wants: that may be another test's.
+    _second: tracing::Dispatch,
 }
 
 impl Warnings {
@@ -30,6 +32,7 @@ impl Warnings {
             .finish();
         Self {
             directory,
+            _second: tracing_subscriber::registry().into(),
             _guard: tracing::subscriber::set_default(subscriber),
         }
     }

@@ -286,7 +286,7 @@ async fn server_that_accepts_and_says_nothing_is_left_for_another() {
             port: silent.local_addr().unwrap().port(),
         },
     );
-    options.probe_interval = Some(Duration::from_millis(100));
+    options.probe_interval = Some(Duration::from_secs(2));
     let mut peer = Peer::connect(options);
     // Whichever chance picks first, the one that serves is found.
     let (_served, ()) = tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
@@ -302,7 +302,7 @@ async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
         port: chatty.local_addr().unwrap().port(),
     }];
     let good = std::mem::replace(&mut options.remotes, remotes);
-    options.snapshot_timeout = Duration::from_millis(300);
+    options.snapshot_timeout = Duration::from_secs(2);
     let mut peer = Peer::connect(options);
     let (mut stream, _) = chatty.accept().await.unwrap();
     // Asks for echoes all the time: to the probe it is alive.

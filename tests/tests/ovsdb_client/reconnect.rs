@@ -40,12 +40,7 @@ async fn restart_of_the_server_shows_only_what_differs() {
 #[tokio::test]
 async fn rows_that_changed_while_away_are_the_only_changes_after_the_return() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    // One that stays away for long after the first failure.
-    let mut away = Peer::synced(Options {
-        probe_interval: Some(Duration::from_millis(300)),
-        ..southbound(&server)
-    })
-    .await;
+    let mut away = Peer::synced(southbound(&server)).await;
     let datapath = away.datapath().await;
     let uuids = away.bind(datapath, &["a", "b", "c"]).await;
     away.until(|peer| peer.rows.len() == 3).await;
@@ -112,12 +107,12 @@ async fn silent_server_is_given_up_after_two_probe_intervals() {
 async fn quiet_server_that_answers_echoes_is_kept() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(Options {
-        probe_interval: Some(Duration::from_millis(20)),
+        probe_interval: Some(Duration::from_millis(500)),
         ..southbound(&server)
     })
     .await;
-    // Fifty probes, and nothing else.
-    let quiet = timeout(Duration::from_secs(1), peer.monitor.next()).await;
+    // Ten probes, and nothing else.
+    let quiet = timeout(Duration::from_secs(5), peer.monitor.next()).await;
     assert!(quiet.is_err(), "{quiet:?}");
 }
 

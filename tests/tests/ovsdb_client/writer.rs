@@ -76,10 +76,11 @@ impl Writer {
 /// Checks that nothing is lost and nothing wrong: every commit is there, nothing is there that was
 /// refused, and the peer has what a server of `options` has.
 pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) {
-    let name = format!("marker{}", fastrand::u64(..));
     let checked = timeout(DEADLINE, async {
         // The last commit of all: a client that has it has everything before it.
         let marker = loop {
+            // A former one may be committed although its answer was lost.
+            let name = format!("marker{}", fastrand::u64(..));
             let (uuid, insert) = binding(written.datapath, &name, "10.0.0.2");
             match peer.client.transact(&[insert]).await {
                 Ok(_) => break uuid,

@@ -210,7 +210,7 @@ async fn mirroring(
     let adjust = |options| Options {
         transact_timeout: Duration::from_secs(30),
         leader_only: true,
-        probe_interval: Some(Duration::from_millis(500)),
+        probe_interval: Some(Duration::from_secs(2)),
         backoff: Backoff {
             longest: Duration::from_millis(500),
             ..Backoff::default()

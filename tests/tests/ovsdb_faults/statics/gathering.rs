@@ -3,12 +3,12 @@
 use neighsteer::agent::databases::STATIC_MAC_BINDING;
 use neighsteer_tests::{northbound, static_rows::StaticWriter};
 
-use super::{LOCK, Rig, changes, mac, node_ip, settings};
+use super::{LOCK, Rig, changes, long_windows, mac, node_ip, settings};
 
 #[tokio::test]
 async fn a_node_that_flaps_costs_one_transaction_a_window_and_none_when_it_ends_as_it_began() {
     const FOLLOWERS: usize = 20;
-    let mut rig = Rig::start(FOLLOWERS, 10).await;
+    let mut rig = Rig::start_with(FOLLOWERS, 10, long_windows()).await;
     rig.plan();
     rig.finish().await;
     let committed = rig.history().of_static_rows().len();

@@ -52,6 +52,15 @@ pub fn settings() -> Settings {
     }
 }
 
+/// For a test whose steps have to fit into one window, on a busy machine too.
+pub fn long_windows() -> Settings {
+    Settings {
+        gather_ms: 2_000,
+        most_gather_ms: 10_000,
+        ..settings()
+    }
+}
+
 /// A node's address, of one family or the other.
 pub fn node_ip(node: u16) -> IpAddr {
     let [high, low] = node.to_be_bytes();

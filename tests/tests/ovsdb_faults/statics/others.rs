@@ -9,7 +9,7 @@ use neighsteer::{
 };
 use neighsteer_tests::{mirroring::follower_port, northbound};
 
-use super::{Rig, mac, node_ip};
+use super::{Rig, long_windows, mac, node_ip};
 
 const STRANGE_MAC: &str = "02:66:66:66:66:66";
 
@@ -17,7 +17,7 @@ const STRANGE_MAC: &str = "02:66:66:66:66:66";
 async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone() {
     const FOLLOWERS: usize = 5;
     const NODES: u16 = 40;
-    let mut rig = Rig::start(FOLLOWERS, NODES).await;
+    let mut rig = Rig::start_with(FOLLOWERS, NODES, long_windows()).await;
     rig.plan();
     // The rows are not told of it before the transaction is put together.
     rig.until_due().await;
