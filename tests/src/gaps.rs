@@ -145,9 +145,10 @@ async fn collect(
     let mut lost: HashMap<FlowKey, Instant> = HashMap::new();
     let mut first = None;
     let start = Instant::now();
+    let mut is_stopped = false;
     loop {
         let event = tokio::select! {
-            _ = &mut stopped => break,
+            biased;
             event = flows.next() => event?,
             event = ports.next() => {
                 if let PortEvent::Deleted(_) = event? {
@@ -155,6 +156,12 @@ async fn collect(
                 }
                 continue;
             }
+            _ = &mut stopped, if !is_stopped => {
+                is_stopped = true;
+                continue;
+            }
+            // Events of before the stop may wait in the sockets. The runtime looks at these before any timer.
+            () = tokio::time::sleep(Duration::from_millis(20)), if is_stopped => break,
         };
         let now = Instant::now();
         match event {

@@ -20,12 +20,12 @@ use neighsteer_tests::{
     frames::{arp_reply, hex},
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,
-        GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion,
+        GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion, wait_until,
     },
 };
 use serde_json::Value;
 
-use crate::rig::{Rig, STEER};
+use crate::rig::{PATIENCE, Rig, STEER};
 
 const UDNS: u16 = 3;
 /// What traces say that the gateway's address is at.
@@ -202,6 +202,14 @@ fn speak(rig: &Rig, mac: Mac, ip: Ipv4Addr) {
 /// What is other than before `look`.
 fn written(rig: &Rig, look: impl FnOnce()) -> Vec<String> {
     speak(rig, GATEWAY_MAC, GATEWAY_IPV4);
+    wait_until(PATIENCE, "the four bindings to be flows", || {
+        let is_binding =
+            |it: &&String| it.contains("table=66") && it.contains(&GATEWAY_MAC.to_string());
+        let flows = rig.lab.flows("br-int").unwrap();
+        let bindings = flows.iter().filter(is_binding).count();
+        (bindings == 4).then_some(()).ok_or(bindings)
+    })
+    .unwrap();
     let before = state(rig);
     look();
     // OVN takes frames in order: it has learned what there was to learn.

@@ -101,7 +101,12 @@ fn two_labs_at_once_do_not_know_of_each_other_and_leave_nothing() {
         .ping(Network(1), GATEWAY_IPV4.into(), PATIENCE)
         .unwrap();
     assert!(learned.is_some());
-    assert_eq!(first.mac_bindings(GATEWAY_IPV4.into()).unwrap().len(), 2);
+    // OVN may let the packet go before it has committed the rows.
+    wait_until(PATIENCE, "a binding on both routers", || {
+        let rows = first.mac_bindings(GATEWAY_IPV4.into()).unwrap().len();
+        (rows == 2).then_some(()).ok_or(rows)
+    })
+    .unwrap();
     assert!(second.mac_bindings(GATEWAY_IPV4.into()).unwrap().is_empty());
 
     for lab in [first, second] {

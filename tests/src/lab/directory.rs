@@ -158,9 +158,11 @@ impl Directory {
                 let _ = fs::remove_dir_all(version.path().join(self.uplink()));
             }
         }
-        result.and(
-            fs::remove_dir_all(&self.path).map_err(LabError::io("remove", self.path.display())),
-        )
+        result.and(match fs::remove_dir_all(&self.path) {
+            // Its owner has ended it meanwhile.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(LabError::io("remove", self.path.display())),
+        })
     }
 }
 

@@ -45,6 +45,8 @@ pub fn a_router_asks_for_its_first_neighbour_and_then_knows_the_others(version: 
     rig.wait_for_bindings(first, &[0, 2, 4]);
     ping(&rig, 4, second);
     rig.wait_for_bindings(second, &[0, 2, 4]);
+    // The row has to be a flow.
+    rig.lab.sync().unwrap();
     ping(&rig, 2, second);
     let mirror = rig.wait_for_status("three answers", |status| {
         let mirror = &status["mirror"]["br-ex"];

@@ -356,7 +356,10 @@ fn a_network_that_scans_and_a_host_that_floods_are_named() {
     wait_for(&rig, &[scans, "flood uplink".to_owned()], || {
         thread::scope(|scope| {
             scope.spawn(scan);
-            arping(&rig, ONE, SHARED, 4_000).wait();
+            // Unlike arping, it makes up for delays.
+            let flood = vec![arp_reply(ONE, SHARED, BRIDGE_MAC, NODE_IPV4); 4_000];
+            let pace = Duration::from_micros(250);
+            rig.lab.send_from_outside(&flood, pace).unwrap();
         });
     });
     assert_eq!(part("tenant-2").as_deref(), Some("incident"));

@@ -70,6 +70,14 @@ fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
         is_there.then_some(()).ok_or(listed)
     })
     .unwrap();
+    // OVN hears of it by another way than the book.
+    wait_until(PATIENCE, "no router with another MAC", || {
+        let rows = rig.lab.mac_bindings(address).unwrap();
+        let is_current = rows.iter().all(|row| row.mac == mac.to_string());
+        is_current.then_some(()).ok_or(format!("{rows:?}"))
+    })
+    .unwrap();
+    rig.lab.sync().unwrap();
     assert!(rig.lab.ping(Network(1), address, PING).unwrap().is_some());
 }
 

@@ -86,7 +86,8 @@ fn past_the_bound_a_router_gets_the_nodes_that_it_asks_for_and_status_says_so() 
     let mut agent = nodes.agent(&PAST_THE_BOUND);
     let why = nodes.rig.wait_for_status("no static rows", |status| {
         let nodes = &status["nodes"];
-        let asked = nodes["strategy"] == "asked" && nodes["static_rows"]["ours"] == 0;
+        let rows = &nodes["static_rows"];
+        let asked = nodes["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;
         asked.then(|| nodes["why"].to_string())
     });
     assert!(why.contains("beyond the bound of 0"), "{why}");

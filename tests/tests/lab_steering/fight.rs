@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Of the other's deletions.
-const PACE: Duration = Duration::from_millis(50);
+const PACE: Duration = Duration::from_millis(20);
 
 #[test]
 fn in_a_fight_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {

@@ -9,10 +9,13 @@ use neighsteer_tests::{
         Arp, arp_reply, neighbor_advertisement, neighbor_solicitation, unicast_solicitation,
         who_has,
     },
-    lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
+    lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network, OvnVersion, wait_until},
 };
 
-use crate::{rig, rig::Rig};
+use crate::{
+    rig,
+    rig::{PATIENCE, Rig},
+};
 
 /// Addresses on the external network that no host has.
 const NOBODY: (Ipv4Addr, Ipv6Addr) = (
@@ -66,6 +69,17 @@ fn known(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
     })
 }
 
+/// OVN delays what a broadcast teaches by up to 50 ms, so later frames may overtake it.
+fn wait_until_known(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>; 2]) {
+    wait_until(PATIENCE, format!("{expected:?} of {neighbour:?}"), || {
+        let known = known(rig, neighbour);
+        (known == *expected)
+            .then_some(())
+            .ok_or(format!("{known:?}"))
+    })
+    .unwrap();
+}
+
 pub fn a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only_changes_one(
     version: OvnVersion,
 ) {
@@ -84,14 +98,16 @@ pub fn a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only
         neighbor_solicitation(by_others.mac, by_others.ipv6, NOBODY.1),
     ];
     send(&rig, &first, by_reply);
+    let ipv4_alone = |neighbour: Neighbour| [Some(neighbour.mac.to_string()), None];
+    wait_until_known(&rig, by_broadcast, &ipv4_alone(by_broadcast));
+    send(&rig, &[], by_reply_too);
     for neighbour in [by_broadcast, by_unicast] {
-        let expected = [Some(neighbour.mac.to_string()), None];
+        let expected = ipv4_alone(neighbour);
         assert_eq!(known(&rig, neighbour), expected, "{neighbour:?}");
     }
     assert_eq!(known(&rig, by_others), [None, None]);
 
     // Any request of a known neighbour updates its binding.
-    send(&rig, &[], by_reply_too);
     let moved = by_reply.at(Mac([0x02, 0xcc, 0, 0, 0, 1]));
     let moved_too = by_reply_too.at(Mac([0x02, 0xcc, 0, 0, 0, 2]));
     let then = [
@@ -103,6 +119,6 @@ pub fn a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only
     send(&rig, &then, last);
     for neighbour in [moved, moved_too] {
         let mac = Some(neighbour.mac.to_string());
-        assert_eq!(known(&rig, neighbour), [mac.clone(), mac]);
+        wait_until_known(&rig, neighbour, &[mac.clone(), mac]);
     }
 }
