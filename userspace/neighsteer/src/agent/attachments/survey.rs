@@ -20,8 +20,17 @@ pub struct Survey {
 impl Survey {
     /// Moves pins to the present names, and removes those of interfaces that are gone and not wanted.
     pub(super) fn run(mut self) -> Self {
-        for (from, to) in mem::take(&mut self.renames) {
-            self.rename(&from, &to);
+        let mut renames = mem::take(&mut self.renames).into_iter();
+        while let Some((from, to)) = renames.next() {
+            let is_in_use = renames.as_slice().iter().any(|(next, _)| *next == to);
+            if is_in_use && self.attached.contains(&from) && self.attached.remove(&to) {
+                // Names have gone round, and both are attached anew. With TCX their pins move then. On clsact each
+                // goes on with the counters under its present name.
+                self.attached.remove(&from);
+                self.lost.extend([from, to]);
+            } else {
+                self.rename(&from, &to);
+            }
         }
         let pinned = loop {
             let pinned = match datapath::attachments(&self.bpffs) {
@@ -69,8 +78,7 @@ impl Survey {
     }
 
     fn rename(&mut self, from: &str, to: &str) {
-        // Names may have gone round, and the pins at `to` be in use: the next attempt moves all.
-        if !self.attached.remove(from) || self.attached.remove(to) {
+        if !self.attached.remove(from) {
             return;
         }
         match datapath::rename(&self.bpffs, from, to) {
@@ -94,23 +102,35 @@ mod tests {
     use super::*;
     use crate::datapath::pins::Pins;
 
-    /// Without a link among them, as on clsact, pins do not say whether their interface exists.
-    #[test]
-    fn no_pin_is_lost_where_two_interfaces_swap_their_names() {
+    /// What the pins of `a` and `b` hold after these renames: at first their own names. They have no link, as on
+    /// clsact, and so do not say whether their interface exists.
+    fn after(renames: &[(&str, &str)]) -> [Option<String>; 2] {
         let bpffs = tempfile::tempdir().unwrap();
-        let pin = |name: &str| Pins::new(bpffs.path(), name).directory().join(name);
+        let pins = |name: &str| Pins::new(bpffs.path(), name).directory().to_owned();
         for name in ["a", "b"] {
-            fs::create_dir_all(pin(name)).unwrap();
+            fs::create_dir_all(pins(name)).unwrap();
+            fs::write(pins(name).join("counters"), name).unwrap();
         }
         let both = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
+        let renames = renames.iter().map(|&(from, to)| (from.into(), to.into()));
         let survey = Survey {
             bpffs: bpffs.path().to_owned(),
-            renames: vec![("a".into(), "b".into()), ("b".into(), "a".into())],
+            renames: renames.collect(),
             attached: both.clone(),
             lost: BTreeSet::new(),
             wanted: both,
         };
-        assert_eq!(survey.run().attached, [].into(), "both are attached anew");
-        assert!(pin("a").exists() && pin("b").exists());
+        survey.run();
+        ["a", "b"].map(|name| fs::read_to_string(pins(name).join("counters")).ok())
+    }
+
+    #[test]
+    fn no_pin_is_lost_where_two_interfaces_swap_their_names() {
+        assert!(after(&[("a", "b"), ("b", "a")]).iter().all(Option::is_some));
+    }
+
+    #[test]
+    fn pins_move_to_the_name_of_an_interface_that_is_gone() {
+        assert_eq!(after(&[("a", "b")]), [None, Some("a".into())]);
     }
 }
