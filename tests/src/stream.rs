@@ -16,6 +16,8 @@ const PACE: Duration = Duration::from_millis(1);
 const MORE: u64 = 500;
 /// A packet socket holds four times as many frames.
 const BACKLOG: u64 = 64;
+/// Frames that are later than this count as lost.
+const LATE: Duration = Duration::from_secs(2);
 /// How long they may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -67,7 +69,7 @@ pub fn in_a_stream_to<T>(
     let arrived = || capture.count(|it| it == frame) as u64;
     let before = arrived();
     let wait = |sent: u64| {
-        wait_until(PATIENCE, "the stream's frames", || {
+        wait_until(LATE, "the stream's frames", || {
             let missing = (before + sent).saturating_sub(arrived());
             (missing <= BACKLOG).then_some(()).ok_or(missing)
         })

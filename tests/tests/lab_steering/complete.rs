@@ -46,7 +46,7 @@ fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_g
     let mut agent = agent_of_all(&rig, &STEER);
     let all = rig.lab.flows("br-ex").unwrap();
     // Also those that ours have learnt, where a router has announced itself.
-    let is_ours = |flow: &String| flow.contains("cookie=0x6e656967");
+    let is_ours = |flow: &String| flow.contains(crate::manager::OURS);
     assert!(all.iter().all(is_ours), "all are ours: {all:?}");
     assert_eq!(receivers(&rig, &reply()), 1);
     let question = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);

@@ -46,7 +46,6 @@ async fn rows_that_changed_while_away_are_the_only_changes_after_the_return() {
     away.until(|peer| peer.rows.len() == 3).await;
     server.kill().unwrap();
     away.until(|peer| !peer.errors.is_empty()).await;
-    // The one is kept away by a full backlog of nothing: it asks at another place.
     server.resurrect().unwrap();
     let writer = Peer::synced(southbound(&server)).await;
     writer

@@ -7,8 +7,7 @@ use serde_json::json;
 
 use super::{PATIENCE, agent, start, tell};
 
-/// Short, so that the next ping repeats a lost question before that is an incident.
-const PING: Duration = Duration::from_secs(1);
+const PING: Duration = Duration::from_secs(5);
 /// How often a bond asks for this node.
 const ASKS: u64 = 3;
 /// The MAC addresses of the bond's ports.

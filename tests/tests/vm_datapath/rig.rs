@@ -7,7 +7,7 @@ use neighsteer::{
     datapath::{self, AttachOptions, Attached, Counter, Direction, Hook},
     ids::OfPort,
     openflow::{
-        Cookie, Switch,
+        Switch,
         unixctl::{UnixCtl, UnixCtlSession},
     },
     plan::{self, COOKIE, Gates, Install},
@@ -40,7 +40,6 @@ pub const SOURCE: &str = "default";
 /// A frame to this address comes after those under test.
 const LAST: Mac = Mac([0x02, 0, 0, 0, 0, 0xfe]);
 const LAST_PRIORITY: u16 = 60;
-const LAST_COOKIE: Cookie = Cookie(1);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How a bridge is to be.
@@ -156,7 +155,7 @@ impl Rig {
             .unwrap();
         // It reads the source, so each such frame gets a flow of its own in the kernel.
         self.add_flow(&format!(
-            "cookie={LAST_COOKIE},priority={LAST_PRIORITY},in_port={},dl_dst={LAST},\
+            "priority={LAST_PRIORITY},in_port={},dl_dst={LAST},\
              actions=move:eth_src->xreg0[0..47]",
             self.ports[UPLINK]
         ));
