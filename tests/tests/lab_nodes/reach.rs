@@ -1,9 +1,12 @@
 //! Pods reach other nodes without a word on the wire.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    fs,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network, OvnVersion, wait_until};
+use neighsteer_tests::lab::{BRIDGE, BRIDGE_MAC, Lab, Network, OvnVersion, wait_until};
 
 use crate::{
     rig::{PATIENCE, PING, Rig},
@@ -46,6 +49,10 @@ fn asks_for(frame: &[u8], address: IpAddr) -> bool {
 
 fn start() -> Nodes {
     let rig = Rig::build(Lab::builder(), UDNS, &[UDNS]);
+    // The host has the routers' MAC. It would probe a node 5 s after it has answered that node's question.
+    let delay = format!("/proc/sys/net/ipv6/neigh/{BRIDGE}/delay_first_probe_time");
+    let written = rig.lab.node_netns().enter(|| fs::write(delay, "3600"));
+    written.unwrap().unwrap();
     Nodes::on(rig, 3)
 }
 
