@@ -1,5 +1,7 @@
 //! A segment over time: what hosts send, and what is found of it.
 
+mod disputes;
+
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::*;
@@ -126,42 +128,6 @@ impl Segment {
 }
 
 #[test]
-fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_closed_within_thirty()
-{
-    let mut segment = Segment::new();
-    for _ in 0..3 {
-        segment.answer("172.18.0.9", A, 1);
-        segment.answer("172.18.0.9", B, 1);
-        segment.pass(1);
-    }
-    let [(Cause::AddressDisputed, "172.18.0.9", what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
-    };
-    assert!(
-        what.contains("52:00:00:00:00:0a") && what.contains("52:00:00:00:00:0b"),
-        "{what}"
-    );
-    segment.answer("172.18.0.9", B, 1);
-    let news = segment.pass(13);
-    assert!(matches!(&*news, [incident] if incident.is_over), "{news:?}");
-    assert_eq!(segment.open(), []);
-    assert_eq!(segment.incidents.over().count(), 1);
-}
-
-#[test]
-fn an_address_that_moves_to_another_host_and_back_is_no_dispute() {
-    let mut segment = Segment::new();
-    segment.answer("172.18.0.9", A, 5);
-    segment.pass(2);
-    // As keepalived does: the other node takes over at once, and gives the address back.
-    segment.answer("172.18.0.9", A, 1);
-    segment.answer("172.18.0.9", B, 3);
-    segment.pass(4);
-    segment.answer("172.18.0.9", A, 3);
-    assert_eq!(segment.pass(4), []);
-}
-
-#[test]
 fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
     let mut segment = Segment::new();
     let vrrp = Mac([0, 0, 0x5e, 0, 1, 7]);
@@ -193,42 +159,6 @@ fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
         assert_eq!(segment.pass(1), [], "{period}");
     }
     assert!(frames > 10_000);
-}
-
-#[test]
-fn an_address_that_was_on_many_hosts_is_no_dispute_while_one_has_it() {
-    let mut segment = Segment::new();
-    // As the address of a load balancer does while its nodes restart, one after the other.
-    for host in 0..7 {
-        segment.answer("172.18.0.9", Mac([0x52, 0, 0, 0, 5, host]), 3);
-        segment.pass(40);
-    }
-    for _ in 0..10 {
-        segment.answer("172.18.0.9", Mac([0x52, 0, 0, 0, 5, 6]), 1);
-        assert_eq!(segment.pass(1), []);
-    }
-}
-
-#[test]
-fn a_next_hop_is_named_however_many_other_addresses_are_in_dispute() {
-    let mut segment = Segment::new();
-    let hop = "172.18.0.99".to_owned();
-    segment.group.on_link = Arc::new(OnLink::new([], [ip(&hop)]));
-    for _ in 0..3 {
-        for host in 10..60 {
-            segment.answer(&format!("172.18.0.{host}"), A, 1);
-            segment.answer(&format!("172.18.0.{host}"), B, 1);
-        }
-        segment.answer(&hop, A, 1);
-        segment.answer(&hop, B, 1);
-        segment.pass(1);
-    }
-    let subjects: Vec<_> = segment
-        .open()
-        .iter()
-        .map(|(_, subject, _)| (*subject).to_owned())
-        .collect();
-    assert_eq!(subjects, [hop, "many".to_owned()]);
 }
 
 #[test]
@@ -313,25 +243,6 @@ fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
         Cause::AnswerLost,
         "{:?}",
         segment.open()
-    );
-}
-
-#[test]
-fn many_addresses_in_dispute_are_one_incident() {
-    let mut segment = Segment::new();
-    for _ in 0..3 {
-        for host in 10..60 {
-            segment.answer(&format!("172.18.0.{host}"), A, 1);
-            segment.answer(&format!("172.18.0.{host}"), B, 1);
-        }
-        segment.pass(1);
-    }
-    let [(Cause::AddressDisputed, "many", what)] = *segment.open() else {
-        panic!("{:?}", segment.open());
-    };
-    assert!(
-        what.starts_with("50 at the same time: 172.18.0.10, "),
-        "{what}"
     );
 }
 
@@ -528,58 +439,6 @@ fn the_hosts_kernel_is_named_where_it_keeps_an_old_mac() {
         what.ends_with("Still with 52:00:00:00:00:0b: the host"),
         "{what}"
     );
-}
-
-#[test]
-fn two_hosts_that_answer_one_question_after_another_have_one_address() {
-    let mut segment = Segment::new();
-    let mut answer = |mac, after| {
-        segment.now.at = segment.now.at.after(after);
-        segment.answer("172.18.0.9", mac, 1);
-    };
-    // The question is asked twice, and both answer it.
-    answer(A, 1);
-    answer(B, 1);
-    answer(A, 20);
-    answer(B, 1);
-    segment.pass(1);
-    assert_eq!(segment.open()[0].0, Cause::AddressDisputed);
-
-    // An address that goes from one host to the other is at one of them at a time.
-    let mut segment = Segment::new();
-    for mac in [A, A, B, B] {
-        segment.now.at = segment.now.at.after(10);
-        segment.answer("172.18.0.9", mac, 1);
-    }
-    assert_eq!(segment.pass(1), []);
-}
-
-#[test]
-fn two_hosts_with_one_address_are_found_where_a_reading_falls_between_their_answers() {
-    let mut segment = Segment::new();
-    for _question in 0..2 {
-        for mac in [A, B] {
-            segment.now.at = segment.now.at.after(10);
-            segment.answer("172.18.0.9", mac, 1);
-        }
-        let sent = segment.sent.iter().cloned();
-        segment.book.read(sent, 2, segment.now.at.after(1));
-    }
-    segment.pass(1);
-    assert_eq!(segment.open()[0].0, Cause::AddressDisputed);
-}
-
-#[test]
-fn a_host_that_asks_by_one_port_and_answers_by_another_is_one_host() {
-    let mut segment = Segment::new();
-    segment.answer("172.18.0.9", A, 1);
-    segment.answer("172.18.0.9", B, 0);
-    for _ in 0..10 {
-        segment.sent[1].frames[0] += 1;
-        segment.answer("172.18.0.9", A, 1);
-        segment.sent[1].last = segment.now.at;
-        assert_eq!(segment.pass(1), []);
-    }
 }
 
 #[test]
