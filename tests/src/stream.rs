@@ -8,16 +8,12 @@ use std::{
 
 use neighsteer::datapath::packet::PacketSocket;
 
-use crate::lab::{Capture, EXTERNAL_INTERFACE, Lab, wait_until};
+use crate::lab::{EXTERNAL_INTERFACE, Lab, wait_until};
 
 /// Between two frames of a stream: 1,000 a second, less where sleeping takes longer.
 const PACE: Duration = Duration::from_millis(1);
 /// How many frames come before something happens, and after it.
 const MORE: u64 = 500;
-/// A packet socket holds four times as many frames.
-const BACKLOG: u64 = 64;
-/// Frames that are later than this count as lost.
-const LATE: Duration = Duration::from_secs(2);
 /// How long they may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -52,39 +48,6 @@ pub fn beside<S: Send, T>(
 /// # Panics
 /// Where a frame cannot be sent, or `middle` does.
 pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], middle: impl FnOnce() -> T) -> (u64, T) {
-    stream(lab, frame, |_| {}, middle)
-}
-
-/// The same, but the stream waits where the frames are late at `capture`. Otherwise a switch or a capture that a busy
-/// machine keeps waiting would lose them in its socket.
-///
-/// # Panics
-/// As [`in_a_stream`], and where many frames never arrive.
-pub fn in_a_stream_to<T>(
-    lab: &Lab,
-    frame: &[u8],
-    capture: &Capture,
-    middle: impl FnOnce() -> T,
-) -> (u64, T) {
-    let arrived = || capture.count(|it| it == frame) as u64;
-    let before = arrived();
-    let wait = |sent: u64| {
-        wait_until(LATE, "the stream's frames", || {
-            let missing = (before + sent).saturating_sub(arrived());
-            (missing <= BACKLOG).then_some(()).ok_or(missing)
-        })
-        .unwrap();
-    };
-    stream(lab, frame, wait, middle)
-}
-
-/// `wait` gets the number of frames so far, after each [`BACKLOG`] of them.
-fn stream<T>(
-    lab: &Lab,
-    frame: &[u8],
-    wait: impl Fn(u64) + Sync,
-    middle: impl FnOnce() -> T,
-) -> (u64, T) {
     let sent = AtomicU64::new(0);
     let after = |frames: u64| {
         wait_until(PATIENCE, "the stream to go on", || {
@@ -100,10 +63,7 @@ fn stream<T>(
             let socket = PacketSocket::open(EXTERNAL_INTERFACE).unwrap();
             while !stop.load(Ordering::Relaxed) {
                 socket.send(frame).unwrap();
-                let sent = sent.fetch_add(1, Ordering::Relaxed) + 1;
-                if sent.is_multiple_of(BACKLOG) {
-                    wait(sent);
-                }
+                sent.fetch_add(1, Ordering::Relaxed);
                 // The stream's rate.
                 thread::sleep(PACE);
             }

@@ -6,7 +6,7 @@ use neighsteer_common::abi;
 use neighsteer_tests::{
     frames::{Mac, arp_reply},
     lab::{BRIDGE, BRIDGE_MAC, FlowSet, NODE_IPV4, wait_until},
-    stream::in_a_stream_to,
+    stream::in_a_stream,
 };
 
 use crate::rig::{COOKIE, PATIENCE, Rig, packets};
@@ -37,7 +37,7 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
     let host = lab.capture(lab.node_netns(), BRIDGE).unwrap();
 
     let mut first = rig.steering_agent();
-    let (sent, mut last) = in_a_stream_to(lab, &reply, &host, || {
+    let (sent, mut last) = in_a_stream(lab, &reply, || {
         first.terminate(PATIENCE).unwrap();
         hand_to(&rig, "v4", &["neighbours", "events"]);
         let mut upgraded = rig.steering_agent();
@@ -56,16 +56,11 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
     })
     .unwrap();
 
-    let (more, removed) = in_a_stream_to(lab, &reply, &host, || {
+    let (more, removed) = in_a_stream(lab, &reply, || {
         last.terminate(PATIENCE).unwrap();
         rig.run(&["cleanup"])
     });
     assert!(removed.status.success(), "{removed:?}");
-    wait_until(PATIENCE, "every frame at the host", || {
-        let got = host.count(|frame| frame == reply) as u64;
-        (got >= sent + more).then_some(()).ok_or(got)
-    })
-    .unwrap();
     let got = host.count_when_quiet(QUIET, |frame| frame == reply);
     assert_eq!(u64::try_from(got.unwrap()).unwrap(), sent + more);
     assert_eq!(lab.bridge_state().unwrap(), before);

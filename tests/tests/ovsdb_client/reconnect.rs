@@ -106,12 +106,12 @@ async fn silent_server_is_given_up_after_two_probe_intervals() {
 async fn quiet_server_that_answers_echoes_is_kept() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(Options {
-        probe_interval: Some(Duration::from_millis(500)),
+        probe_interval: Some(Duration::from_millis(200)),
         ..southbound(&server)
     })
     .await;
-    // Ten probes, and nothing else.
-    let quiet = timeout(Duration::from_secs(5), peer.monitor.next()).await;
+    // Fifty probes, and nothing else.
+    let quiet = timeout(Duration::from_secs(10), peer.monitor.next()).await;
     assert!(quiet.is_err(), "{quiet:?}");
 }
 

@@ -43,10 +43,7 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_starts_anew()
     let attached = rig.attach(Hook::Tc);
     let mode = if has_tcx() { Mode::Tcx } else { Mode::Clsact };
     assert_eq!(attached.mode, mode);
-    // On clsact an offloaded flow is a filter ahead of ours: there no frame may meet the flow of a former one.
-    for frames in vec![reply(); 5].chunks(if has_tcx() { 5 } else { 1 }) {
-        rig.receive(frames).await;
-    }
+    rig.receive(&vec![reply(); 5]).await;
     assert_eq!(counted(&rig), 5);
     assert_eq!(rig.steered().await, [(Decision::SteerArp, 5)].into());
 
