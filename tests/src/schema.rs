@@ -32,7 +32,7 @@ impl AsRef<Path> for Schema {
     /// When the programs are not there.
     fn as_ref(&self) -> &Path {
         static FILES: LazyLock<[PathBuf; 3]> = LazyLock::new(|| {
-            let programs = OvnVersion::default().programs();
+            let programs = OvnVersion::V23_03.programs();
             let programs = programs.unwrap_or_else(|error| panic!("{error}"));
             [Schema::OpenVswitch, Schema::Northbound, Schema::Southbound]
                 .map(|schema| programs.schema(schema))

@@ -159,7 +159,7 @@ fn an_interrupted_owner_leaves_nothing() {
 
 #[test]
 fn a_lab_ends_with_the_panic_of_its_owner() {
-    for version in OvnVersion::ALL {
+    for version in OvnVersion::STABLE {
         ends_with_the_panic_of_its_owner(version);
     }
 }

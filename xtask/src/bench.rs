@@ -15,8 +15,6 @@ const BINARY: &str = "neighsteer-bench";
 const BENCHES: [&str; 8] = [
     "asking", "bpf", "mirror", "nodes", "ovsdb", "steering", "versions", "wire",
 ];
-/// Those that run the newer versions of Open vSwitch and OVN too.
-const WITH_NEWER: [&str; 3] = ["asking", "nodes", "versions"];
 /// The cargo profile of what is shipped: that is what is measured.
 const PROFILE: &str = "release";
 
@@ -76,9 +74,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         names.join(", ")
     );
     lab::build(workspace, PROFILE, BINARY)?;
-    if names.iter().any(|name| WITH_NEWER.contains(name)) {
-        trees::NEWER.ensure(workspace)?;
-    }
+    lab::fetch_chosen(workspace, &args.arguments)?;
     if names.contains(&"bpf") {
         trees::CLANG.ensure(workspace)?;
     }
@@ -114,7 +110,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// The report of all benches, which draws its own progress.
 fn report(workspace: &Workspace, options: &[OsString]) -> anyhow::Result<ExitCode> {
     lab::build(workspace, PROFILE, BINARY)?;
-    trees::NEWER.ensure(workspace)?;
+    lab::fetch_chosen(workspace, options)?;
     trees::CLANG.ensure(workspace)?;
     let mut report = Command::new(workspace.target.join(PROFILE).join(BINARY));
     report.current_dir(&workspace.root);

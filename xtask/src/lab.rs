@@ -19,8 +19,6 @@ const LAB: &str = "neighsteer-lab";
 const PROFILE: &str = "lab";
 /// What it takes for `--ovn` where that is not given.
 const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
-/// The newer of its versions.
-const NEWER: &str = "25.03";
 
 /// Runs the lab's binary with these arguments; returns only with an error.
 pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
@@ -33,31 +31,51 @@ pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Resu
         }
         build(workspace, PROFILE, LAB)?;
     }
-    // Its tree is fetched only where it is asked for.
-    let by_environment = env::var_os(VERSION_VARIABLE);
-    let mut said = arguments.iter().chain(&by_environment);
-    if said.any(names_newer) {
-        trees::NEWER.ensure(workspace)?;
-    }
+    fetch_chosen(workspace, arguments)?;
     let mut lab = Command::new(&binary);
     lab.args(arguments);
     // In this process's place: the terminal's signals are for the lab, which cleans up after itself.
     Err(anyhow!(lab.exec()).context(format!("cannot run {}", exec::shown(&lab))))
 }
 
-/// Whether an argument asks for the newer version: `25.03` after `--ovn`, or `--ovn=25.03`.
-fn names_newer(argument: &OsString) -> bool {
-    let text = argument.to_str().unwrap_or_default();
-    text.strip_prefix("--ovn=").unwrap_or(text) == NEWER
+/// Fetches the trees of the releases that the arguments or the environment choose; benches take a list.
+pub(crate) fn fetch_chosen(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<()> {
+    let releases = chosen(arguments).or_else(|| env::var(VERSION_VARIABLE).ok());
+    let mut releases = releases.iter().flat_map(|it| it.split(','));
+    releases.try_for_each(|release| trees::ensure_ovn(workspace, release))
+}
+
+/// What follows `--ovn` or `--ovn=`, but for a command after `--`.
+fn chosen(arguments: &[OsString]) -> Option<String> {
+    let words = arguments.iter().filter_map(|it| it.to_str());
+    let mut words = words
+        .take_while(|it| *it != "--")
+        .flat_map(|it| it.splitn(2, '='));
+    words.find(|it| *it == "--ovn")?;
+    words.next().map(str::to_owned)
 }
 
 /// Builds the agent and a binary of the tests crate.
 pub(crate) fn build(workspace: &Workspace, profile: &str, binary: &str) -> anyhow::Result<()> {
     trees::LAB.ensure(workspace)?;
+    trees::NEWER.ensure(workspace)?;
     build_ebpf::ensure(workspace)?;
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--profile", profile]);
     cargo.args(["--package", "neighsteer", "--package", "neighsteer-tests"]);
     cargo.args(["--bin", AGENT, "--bin", binary]);
     exec::step("building neighsteer and its lab", &mut cargo)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_release_is_what_follows_the_flag_in_either_form() {
+        let of = |line: &str| chosen(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        assert_eq!(of("demo --ovn 26.03").as_deref(), Some("26.03"));
+        assert_eq!(of("up --ovn=newest --udns 2").as_deref(), Some("newest"));
+        assert_eq!(of("shell -- echo --ovn 26.03"), None);
+    }
 }

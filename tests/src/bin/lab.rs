@@ -73,7 +73,8 @@ struct Demo {
 
 #[derive(Debug, Args)]
 struct Versions {
-    /// OVN 23.03 with Open vSwitch 3.1, or 25.03 with 3.5
+    /// OVN 23.03 with Open vSwitch 3.1, 25.03 with 3.5, or a release that Debian's sid or experimental has, such as
+    /// 26.03; `newest` is sid's
     #[arg(long, value_name = "RELEASE", env = VERSION_VARIABLE, default_value_t)]
     ovn: OvnVersion,
 }

@@ -1,11 +1,13 @@
 //! Which Open vSwitch and OVN a lab runs: those of a tree that `cargo xtask` has fetched.
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use super::Lab;
+use super::command::run;
 use super::daemon::Daemon;
 use super::error::{LabError, Result};
 use crate::schema::Schema;
@@ -16,53 +18,89 @@ pub const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 const TREES: &str = "NEIGHSTEER_TREES";
 /// The folder of a tree that has a script for each program; `.cargo/run` knows it too.
 const WRAPPERS: &str = "wrappers";
+/// The trees of Debian's suites whose packages change; the first has the newest pair of the tests.
+const MOVING: [&str; 2] = ["sid", "experimental"];
 
-/// A pair of versions.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum OvnVersion {
-    /// OVN 23.03 and Open vSwitch 3.1, Debian 12's.
-    #[default]
-    #[serde(rename = "23.03")]
-    V23_03,
-    /// OVN 25.03 and Open vSwitch 3.5, Debian 13's.
-    #[serde(rename = "25.03")]
-    V25_03,
+/// A release of OVN, with the Open vSwitch that Debian has beside it. Older ones are less.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct OvnVersion {
+    year: u8,
+    month: u8,
 }
 
 impl OvnVersion {
-    /// Both, the older one first.
-    pub const ALL: [Self; 2] = [Self::V23_03, Self::V25_03];
+    /// OVN 23.03 and Open vSwitch 3.1, Debian 12's.
+    pub const V23_03: Self = Self { year: 23, month: 3 };
+    /// OVN 25.03 and Open vSwitch 3.5, Debian 13's.
+    pub const V25_03: Self = Self { year: 25, month: 3 };
+    /// OVN 26.03 and Open vSwitch 4.0, while Debian's sid has them. Tests take [`Self::newest`].
+    pub const V26_03: Self = Self { year: 26, month: 3 };
+    /// OVN 26.09, while Debian's sid or experimental has it.
+    pub const V26_09: Self = Self { year: 26, month: 9 };
+    /// Those of Debian's releases, which can always be had; the older one first.
+    pub const STABLE: [Self; 2] = [Self::V23_03, Self::V25_03];
 
-    /// The OVN release, as `--ovn` takes it.
+    /// The release that came from Debian's sid.
+    ///
+    /// # Panics
+    /// When that tree is not there.
     #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::V23_03 => "23.03",
-            Self::V25_03 => "25.03",
-        }
+    pub fn newest() -> Self {
+        "newest".parse().unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Its programs and schemas.
     ///
     /// # Errors
-    /// When its tree is not there.
+    /// When no tree has it.
     pub(crate) fn programs(self) -> Result<Programs> {
-        let name = match self {
-            Self::V23_03 => "bookworm",
-            Self::V25_03 => "trixie",
-        };
-        find_tree(name).map(|tree| Programs { tree })
+        match self {
+            Self::V23_03 => return Programs::of("bookworm"),
+            Self::V25_03 => return Programs::of("trixie"),
+            _ => {}
+        }
+        let mut others = String::new();
+        for suite in MOVING {
+            let Ok(programs) = Programs::of(suite) else {
+                continue;
+            };
+            match programs.release()? {
+                release if release == self => return Ok(programs),
+                release => others += &format!(", {release} (Debian's {suite})"),
+            }
+        }
+        Err(LabError::Choice(format!(
+            "no OVN {self} for labs; there are 23.03, 25.03{others}. `cargo xtask lab` and `demo` fetch \
+             what sid and experimental have today, unless it is in target/trees already"
+        )))
     }
 
     /// What the environment asks for, or else the default.
     pub(crate) fn of_environment() -> Result<Self> {
         std::env::var(VERSION_VARIABLE).map_or(Ok(Self::default()), |name| name.parse())
     }
+
+    /// Of `26.03`.
+    fn of_release(name: &str) -> Option<Self> {
+        let (year, month) = name.split_once('.')?;
+        let version = Self {
+            year: year.parse().ok()?,
+            month: month.parse().ok()?,
+        };
+        (version.to_string() == name).then_some(version)
+    }
+}
+
+impl Default for OvnVersion {
+    fn default() -> Self {
+        Self::V23_03
+    }
 }
 
 impl std::fmt::Display for OvnVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.name())
+        f.pad(&format!("{}.{:02}", self.year, self.month))
     }
 }
 
@@ -70,10 +108,28 @@ impl FromStr for OvnVersion {
     type Err = LabError;
 
     fn from_str(name: &str) -> Result<Self> {
-        let found = Self::ALL.into_iter().find(|version| version.name() == name);
-        found.ok_or_else(|| {
-            LabError::Choice(format!("no OVN {name} for labs; there are 23.03 and 25.03"))
+        if name == "newest" {
+            return Programs::of(MOVING[0])?.release();
+        }
+        Self::of_release(name).ok_or_else(|| {
+            LabError::Choice(format!(
+                "no OVN {name} for labs; name a release such as 25.03, or `newest`"
+            ))
         })
+    }
+}
+
+impl TryFrom<String> for OvnVersion {
+    type Error = LabError;
+
+    fn try_from(name: String) -> Result<Self> {
+        name.parse()
+    }
+}
+
+impl From<OvnVersion> for String {
+    fn from(version: OvnVersion) -> Self {
+        version.to_string()
     }
 }
 
@@ -118,6 +174,21 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
+    fn of(suite: &str) -> Result<Self> {
+        find_tree(suite).map(|tree| Self { tree })
+    }
+
+    /// The release of its OVN, by `ovn-controller 26.03.1`.
+    fn release(&self) -> Result<OvnVersion> {
+        let text = run(Command::new(self.path("ovn-controller")).arg("--version"))?;
+        let version = text.split_whitespace().nth(1);
+        let release = version.and_then(|it| OvnVersion::of_release(it.rsplit_once('.')?.0));
+        release.ok_or(LabError::Unexpected {
+            what: "ovn-controller's version",
+            text,
+        })
+    }
+
     /// What to run for a program of Open vSwitch's or OVN's.
     pub(crate) fn path(&self, program: &str) -> PathBuf {
         self.folder().join(program)
@@ -152,4 +223,25 @@ fn find_tree(name: &str) -> Result<PathBuf> {
         .ok_or_else(|| LabError::NoTree {
             name: name.to_owned(),
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_is_read_as_it_is_written() {
+        assert_eq!("26.03".parse::<OvnVersion>().unwrap(), OvnVersion::V26_03);
+        assert_eq!(serde_json::json!(OvnVersion::V26_09), "26.09");
+        for wrong in ["26.3", "26.03.1", "26", "sid", ""] {
+            assert!(wrong.parse::<OvnVersion>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_release_that_no_tree_has_is_refused_with_those_that_there_are() {
+        let version: OvnVersion = "24.09".parse().unwrap();
+        let error = version.programs().unwrap_err().to_string();
+        assert!(error.starts_with("no OVN 24.09 for labs; there are 23.03, 25.03"));
+    }
 }

@@ -36,11 +36,16 @@ on_both_versions! {
 fn rig(version: OvnVersion, udns: u16) -> Rig {
     let rig = Rig::build(Lab::builder().version(version), udns, &[udns]);
     let running = rig.lab.versions().unwrap();
-    let (ovn, open_vswitch) = match version {
-        OvnVersion::V23_03 => ("23.03.", "3.1."),
-        OvnVersion::V25_03 => ("25.03.", "3.5."),
+    assert!(
+        running.ovn.starts_with(&format!("{version}.")),
+        "{running:?}"
+    );
+    let open_vswitch = match version {
+        OvnVersion::V23_03 => "3.1.",
+        OvnVersion::V25_03 => "3.5.",
+        // Debian's sid moves.
+        _ => return rig,
     };
-    assert!(running.ovn.starts_with(ovn), "{running:?}");
     assert!(
         running.open_vswitch.starts_with(open_vswitch),
         "{running:?}"

@@ -63,8 +63,14 @@ impl Suite {
         for below in ["lists/partial", "cache/archives/partial"] {
             files::make_folder(&folder.join(below))?;
         }
-        files::write(&folder.join("sources.list"), source(archive, name))?;
-        let configuration = configuration(&folder.display().to_string(), &architecture);
+        let mut sources = source(archive, name);
+        let mut configuration = configuration(&folder.display().to_string(), &architecture);
+        // It has only what is newer than in sid, and apt takes that only on demand.
+        if name == "experimental" {
+            sources += &source(archive, "sid");
+            configuration += "APT::Default-Release \"experimental\";\n";
+        }
+        files::write(&folder.join("sources.list"), sources)?;
         files::write(&folder.join("apt.conf"), configuration)?;
         let suite = Self {
             folder,

@@ -1,8 +1,12 @@
 //! The programs that the lab, the tests and the virtual machines run, in trees below the target folder:
 //! what the machine has installed is neither used nor changed.
 
+use std::process::Command;
+
+use anyhow::Context as _;
+
 use super::{archive::Suite, kept::Kept, wrappers};
-use crate::{files, workspace::Workspace};
+use crate::{exec, files, workspace::Workspace};
 
 /// To be raised when a tree made by an older xtask would not do.
 const RECIPE: u32 = 4;
@@ -51,13 +55,29 @@ pub(crate) const LAB: Tree = Tree {
     ],
 };
 
-/// The newer pair of versions.
+/// The pair of versions of Debian 13.
 pub(crate) const NEWER: Tree = Tree {
     name: "trixie",
     what: "Open vSwitch 3.5 with OVN 25.03",
     suite: "trixie",
     packages: &["openvswitch-switch", "ovn-central", "ovn-host"],
     programs: &["ovs-", "ovsdb-", "ovn-"],
+};
+
+/// The newest pair of the tests. The suite moves: the tree has what was there when it was fetched.
+pub(crate) const NEWEST: Tree = Tree {
+    name: "sid",
+    what: "Open vSwitch and OVN of Debian's sid",
+    suite: "sid",
+    ..NEWER
+};
+
+/// A pair that is fetched only if it is chosen by hand.
+const EXPERIMENTAL: Tree = Tree {
+    name: "experimental",
+    what: "Open vSwitch and OVN of Debian's experimental",
+    suite: "experimental",
+    ..NEWER
 };
 
 /// What some tests run beside a lab, and what makes and checks an RPM.
@@ -114,9 +134,39 @@ pub(crate) const ARM64: Tree = Tree {
 };
 
 /// All of them.
-pub(super) const ALL: [Tree; 5] = [LAB, NEWER, OTHERS, MACHINES, ARM64];
+pub(super) const ALL: [Tree; 6] = [LAB, NEWER, NEWEST, OTHERS, MACHINES, ARM64];
+
+/// Fetches the tree that may have a release of OVN, as `--ovn` names it. The lab refuses a release that none has.
+pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result<()> {
+    match release {
+        "23.03" => LAB.ensure(workspace),
+        "25.03" => NEWER.ensure(workspace),
+        "newest" => NEWEST.ensure(workspace),
+        _ if is_release(release) && release > "25.03" => {
+            NEWEST.ensure(workspace)?;
+            if release > NEWEST.ovn_version(workspace)?.as_str() {
+                EXPERIMENTAL.ensure(workspace)?;
+            }
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether it is like `26.03`: such texts sort as their releases do.
+fn is_release(text: &str) -> bool {
+    matches!(text.as_bytes(), [a, b, b'.', c, d] if [a, b, c, d].iter().all(|it| it.is_ascii_digit()))
+}
 
 impl Tree {
+    /// The version of its OVN, such as `26.03.1`.
+    pub(crate) fn ovn_version(&self, workspace: &Workspace) -> anyhow::Result<String> {
+        let program = self.kept(workspace).folder.join("wrappers/ovn-controller");
+        let said = exec::stdout(Command::new(program).arg("--version"))?;
+        let version = said.split_whitespace().nth(1).map(str::to_owned);
+        version.with_context(|| format!("ovn-controller names no version: {said}"))
+    }
+
     /// Fetches the tree where it is missing; says nothing when it is there.
     pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<()> {
         self.kept(workspace)

@@ -73,9 +73,13 @@ impl Row {
 /// # Errors
 /// When the set-up or a build fails; failed tests are in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    for tree in [trees::LAB, trees::NEWER, trees::OTHERS] {
+    for tree in [trees::LAB, trees::NEWER, trees::NEWEST, trees::OTHERS] {
         tree.ensure(workspace)?;
     }
+    println!(
+        "the newest OVN is {}",
+        trees::NEWEST.ovn_version(workspace)?
+    );
     build_ebpf::ensure(workspace)?;
     // Every target in one build: binaries built apart would get other features of the dependencies,
     // and so most of these twice.

@@ -151,7 +151,7 @@ pub(crate) fn print(points: &[Point]) {
             )
         );
     }
-    for ovn in OvnVersion::ALL {
+    for ovn in OvnVersion::STABLE {
         let mut of_version = points.iter().filter(|point| point.ovn == ovn);
         if let Some(point) = of_version.find(|point| !point.is_usable()) {
             println!(
