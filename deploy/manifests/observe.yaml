@@ -66,11 +66,11 @@ spec:
             periodSeconds: 5
             failureThreshold: 720
           livenessProbe:
-            # One that reads 60,000 rows on a busy node may be silent for 5 s. Kubernetes delays each restart more than the last.
+            # After 30 s of silence the agent logs where it stood, and aborts. The probe leaves it the time for that.
             httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 5
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 8
             # An agent that hangs ignores SIGTERM.
             terminationGracePeriodSeconds: 1
           readinessProbe:

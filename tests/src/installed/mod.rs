@@ -25,8 +25,9 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The host has got all that will come.
 const QUIET: Duration = Duration::from_secs(1);
-/// systemd notices a hang within half a second; twice that on a busy machine.
-const HANG: Duration = Duration::from_secs(1);
+/// The operator's `WatchdogSec`: shorter than the unit's, so that a frozen agent is soon replaced.
+const WATCHDOG: Duration = Duration::from_secs(5);
+const DROP_INS: &str = "/run/systemd/system/neighsteer.service.d";
 /// A neighbour that only the stream knows.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
 /// The steps that [`run`] announces.
@@ -76,15 +77,21 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         service.install("new.deb")?;
         service.wait_until_it_steers()?;
         progress.step("kill -9");
+        service.set_watchdog()?;
         let killed = service.restarts_after("KILL")?;
         progress.step("the agent hangs");
-        service.wait_for_a_short_watchdog()?;
+        service.keeps_the_operators_watchdog()?;
         let hung = service.restarts_after("STOP")?;
         Ok::<_, LabError>([killed, hung])
     });
     let [killed, hung] = result?;
-    let is_noticed_soon = hung < killed + HANG;
-    expect("whether a hang is noticed soon", &is_noticed_soon, &true)?;
+    machine.run(&format!("rm -r {DROP_INS} && systemctl daemon-reload"))?;
+    let is_noticed_in_time = hung < killed + WATCHDOG * 2;
+    expect(
+        "whether a hang is noticed in time",
+        &is_noticed_in_time,
+        &true,
+    )?;
     service.wait_until_all_are_counted(&lab, sent)?;
 
     progress.step("1,000 frames a second: removal");
@@ -167,17 +174,22 @@ impl Service<'_> {
         })
     }
 
-    /// Waits until systemd ends the agent after half a second of silence.
-    fn wait_for_a_short_watchdog(&self) -> Result<()> {
-        wait_until(PATIENCE, "a watchdog of half a second", || {
-            let shown = self
-                .0
-                .run("systemctl show --property WatchdogUSec neighsteer");
-            match shown {
-                Ok(shown) if shown.trim() == "WatchdogUSec=500ms" => Ok(()),
-                shown => Err(format!("{shown:?}")),
-            }
-        })
+    /// Sets `WatchdogSec` for the next start.
+    fn set_watchdog(&self) -> Result<()> {
+        let written = self.0.run(&format!(
+            "mkdir -p {DROP_INS} && printf '[Service]\\nWatchdogSec={WATCHDOG:?}\\n' > {DROP_INS}/watchdog.conf \
+             && systemctl daemon-reload"
+        ));
+        written.map(drop)
+    }
+
+    fn keeps_the_operators_watchdog(&self) -> Result<()> {
+        let shown = (self.0).run("systemctl show --value --property WatchdogUSec neighsteer")?;
+        expect(
+            "the unit's WatchdogSec",
+            &shown.trim(),
+            &&*format!("{WATCHDOG:?}"),
+        )
     }
 
     /// How long after a signal another agent steers.

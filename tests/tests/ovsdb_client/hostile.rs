@@ -1,13 +1,10 @@
 //! Servers that do what none should.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
 use neighsteer::ovsdb::{
     Backoff, ConnectError, MonitorCondition, MonitorRequest, Operation, Options, Remote,
-    SessionError, Snapshot, TableRequest, TransactError,
+    SessionError, TableRequest, TransactError,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -394,18 +391,4 @@ async fn server_that_answers_echoes_and_no_request_for_a_lock_or_other_rows_is_l
         let error = &*peer.errors[0];
         assert!(matches!(error, SessionError::Unanswered { .. }), "{error}");
     }
-}
-
-#[tokio::test]
-async fn a_snapshot_tells_of_each_row_that_it_reads() {
-    static HAS_READ_THE_ROW: AtomicBool = AtomicBool::new(false);
-    let puppet = Puppet::new().await;
-    let mut options = puppet.options();
-    options.on_step = |bytes| {
-        let is_row = bytes == r#"{"initial":{"a":1}}"#.len();
-        HAS_READ_THE_ROW.fetch_or(is_row, Ordering::Relaxed);
-    };
-    let (rows, _) = tokio::join!(Snapshot::fetch_with(options), puppet.serve(snapshot()));
-    assert_eq!(rows.unwrap().rows("T").count(), 1);
-    assert!(HAS_READ_THE_ROW.load(Ordering::Relaxed));
 }

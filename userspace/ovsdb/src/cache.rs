@@ -13,7 +13,6 @@ use serde::{
 use serde_json::{Error, value::RawValue};
 
 use super::{
-    steps::Steps,
     value::{Datum, Row, Uuid},
     wire::schema::Layout,
 };
@@ -39,7 +38,6 @@ pub struct Cache {
     tables: Vec<Table>,
     /// Shared texts.
     interner: Interner,
-    pub(crate) steps: Steps,
 }
 
 #[derive(Debug)]
@@ -117,7 +115,7 @@ impl Cache {
         changes: &mut Vec<Change>,
     ) -> Result<Uuid, Error> {
         let (is_difference, transaction, updates): (bool, Uuid, Updates<'_>) =
-            self.steps.parse(result)?;
+            serde_json::from_slice(result)?;
         self.apply(&updates, !is_difference, changes)?;
         Ok(transaction)
     }
@@ -133,12 +131,12 @@ impl Cache {
         monitor: &str,
         changes: &mut Vec<Change>,
     ) -> Result<Option<Uuid>, Error> {
-        let [owner, transaction, updates]: [&RawValue; 3] = self.steps.parse(params)?;
+        let [owner, transaction, updates]: [&RawValue; 3] = serde_json::from_slice(params)?;
         if serde_json::from_str(owner.get()).ok() != Some(monitor) {
             return Ok(None);
         }
         let transaction = serde_json::from_str(transaction.get())?;
-        self.apply(&self.steps.parse(updates.get().as_bytes())?, false, changes)?;
+        self.apply(&serde_json::from_str(updates.get())?, false, changes)?;
         Ok(Some(transaction))
     }
 
@@ -151,7 +149,7 @@ impl Cache {
     ) -> Result<(), Error> {
         for Table { layout, rows } in &mut self.tables {
             let updates: BTreeMap<Uuid, &RawValue> = match updates.get(&*layout.table) {
-                Some(updates) => self.steps.parse(updates.get().as_bytes())?,
+                Some(updates) => serde_json::from_str(updates.get())?,
                 None => BTreeMap::new(),
             };
             if is_snapshot {
@@ -168,7 +166,6 @@ impl Cache {
             };
             if is_snapshot {
                 rows.retain(|uuid, row| {
-                    self.steps.begin(0);
                     let stays = updates.contains_key(uuid);
                     if !stays {
                         change(*uuid, Some(row.clone()), None);
@@ -177,7 +174,6 @@ impl Cache {
                 });
             }
             for (uuid, update) in updates {
-                self.steps.begin(update.get().len());
                 let known = rows.get(&uuid);
                 let new = match serde_json::from_str(update.get())? {
                     RowUpdate::Insert(columns) => {

@@ -58,8 +58,8 @@ pub struct Options {
     pub dedicated_writer: bool,
     /// Between rounds of attempts to connect.
     pub backoff: Backoff,
-    /// Called before each step of reading, with the bytes that this step may look at. A large message keeps the driver's
-    /// thread for seconds: by this a watchdog can tell that from a hang.
+    /// Never called.
+    #[deprecated(note = "it is never called: leave it out")]
     pub on_step: fn(usize),
 }
 
@@ -105,6 +105,7 @@ impl Options {
             max_in_flight: 32,
             dedicated_writer: false,
             backoff: Backoff::default(),
+            #[expect(deprecated, reason = "the field stays for callers that set it")]
             on_step: |_| {},
         }
     }

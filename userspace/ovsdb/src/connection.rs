@@ -14,7 +14,6 @@ use super::{
     error::SessionError,
     remote::{ConnectError, Remote, Transport},
     served::{self, Newest, Served, concerns_server},
-    steps::Steps,
     tls::TlsError,
     wire::{
         frame::Framer,
@@ -33,7 +32,6 @@ pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Transport>>,
     writer: WriteHalf<Box<dyn Transport>>,
     framer: Framer,
-    steps: Steps,
     /// `None` for a server that says nothing of itself (before OVS 2.9).
     served: Option<Served>,
     input: BytesMut,
@@ -79,7 +77,6 @@ impl Connection {
         });
         let probe = (!probe.is_zero()).then_some(probe);
         let mut this = Self::new(stream, options.max_message_bytes, probe, remote.is_tls());
-        this.steps = Steps(options.on_step);
         let schema = match this.schema(served::DATABASE).await {
             Err(SessionError::Refused { error, .. }) => {
                 tracing::debug!(%remote, %error, "the server says nothing of itself");
@@ -109,7 +106,6 @@ impl Connection {
             reader,
             writer,
             framer: Framer::new(max_message_bytes),
-            steps: Steps::default(),
             served: None,
             input: BytesMut::new(),
             output: BytesMut::new(),
@@ -175,9 +171,7 @@ impl Connection {
     /// When the connection has ended or must, or the server has ceased to be of use.
     pub(crate) async fn next(&mut self) -> Result<Incoming, SessionError> {
         loop {
-            self.steps.begin(0);
             while let Some(frame) = self.framer.take(&mut self.input)? {
-                self.steps.begin(frame.len());
                 if let Some(message) =
                     self.sort(Incoming::parse(&frame).map_err(SessionError::Message)?)?
                 {

@@ -14,7 +14,6 @@ mod replica;
 mod served;
 mod session;
 mod snapshot;
-mod steps;
 mod tls;
 pub mod value;
 pub mod wire;

@@ -7,7 +7,6 @@ use super::{
     error::{SessionError, unreadable},
     remote::Remote,
     served::Newest,
-    steps::Steps,
     value::Uuid,
     wire::{
         message::write_params,
@@ -51,7 +50,6 @@ impl Replica {
         wanted: Conditions,
         changes: &mut Vec<Change>,
     ) -> Result<Connection, SessionError> {
-        self.cache.steps = Steps(options.on_step);
         let database = &*options.database;
         let mut connection = Connection::open(remote, options, Some(self.newest)).await?;
         let schema = connection.schema(database).await?;

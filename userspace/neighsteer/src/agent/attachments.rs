@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use self::survey::Survey;
-use super::{config::AgentConfig, status::DatapathStatus, watchdog};
+use super::{config::AgentConfig, status::DatapathStatus};
 use crate::{
     datapath::{AttachOptions, Attached, DatapathError, Direction, Hook, attach},
     topology::Topology,
@@ -199,7 +199,7 @@ impl Attachments {
                     continue;
                 };
                 self.tasks.spawn_blocking(move || {
-                    let result = watchdog::job(|| attach(&options));
+                    let result = attach(&options);
                     Outcome::Attempted(options, result)
                 });
             } else if mem::take(&mut self.is_survey_due) || !self.renames.is_empty() {
@@ -223,7 +223,7 @@ impl Attachments {
             return self.waiting.extend(survey.wanted);
         }
         self.tasks
-            .spawn_blocking(|| Outcome::Surveyed(watchdog::job(|| survey.run())));
+            .spawn_blocking(|| Outcome::Surveyed(survey.run()));
     }
 
     /// Attaches for the first time. The status shows a failure, and the attempt is repeated later: neither

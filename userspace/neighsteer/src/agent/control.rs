@@ -19,7 +19,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::lock::{LockError, NodeLock, is_full};
+use super::{
+    lock::{LockError, NodeLock, is_full},
+    service::Heartbeat,
+    watchdog::Activity,
+};
 
 /// The longest request that is read.
 const REQUEST_BYTES: u64 = 4096;
@@ -79,6 +83,7 @@ impl Call {
         carry_out: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>,
     ) {
         if !self.answer.is_closed() {
+            let _activity = Activity::begin("answering a command");
             let value = carry_out(self.command)
                 .unwrap_or_else(|error| serde_json::json!({ "error": super::chain(&*error) }));
             // A client that has gone away needs no answer.
@@ -155,13 +160,14 @@ pub enum ControlError {
     },
 }
 
-/// An agent's place on the node: its locks and its control socket.
+/// An agent's place on the node: its locks, its control socket and its heartbeat.
 #[derive(Debug)]
 pub(super) struct Control {
     calls: mpsc::Receiver<Call>,
     caller: Caller,
     /// The tasks that listen for clients. None ends.
     serving: JoinSet<()>,
+    pub(super) heartbeat: Heartbeat,
     _lock: NodeLock,
 }
 
@@ -176,7 +182,9 @@ impl Control {
         ovs_run_directory: Option<&Path>,
     ) -> anyhow::Result<Self> {
         let mut told = false;
+        let mut heartbeat = Heartbeat::new();
         let lock = loop {
+            heartbeat.feed();
             match NodeLock::acquire(state_directory, ovs_run_directory) {
                 Err(LockError::Io { path, source }) if is_full(&source) => {
                     if !told {
@@ -216,6 +224,7 @@ impl Control {
             calls,
             caller,
             serving,
+            heartbeat,
             _lock: lock,
         })
     }
@@ -228,11 +237,15 @@ impl Control {
         self.serving.spawn(task(self.caller.clone()));
     }
 
-    /// The next command. Cancel-safe.
+    /// The next command. A loop that waits for it feeds the watchdogs. Cancel-safe.
     pub(super) async fn next(&mut self) -> anyhow::Result<Call> {
-        tokio::select! {
-            Some(call) = self.calls.recv() => Ok(call),
-            ended = self.serving.join_next() => anyhow::bail!("a task that listens for clients has ended: {ended:?}"),
+        loop {
+            tokio::select! {
+                biased;
+                () = self.heartbeat.tick() => {}
+                ended = self.serving.join_next() => anyhow::bail!("a task that listens for clients has ended: {ended:?}"),
+                Some(call) = self.calls.recv() => return Ok(call),
+            }
         }
     }
 

@@ -57,7 +57,6 @@ impl Followed {
             leader_only: writes,
             // A packet that waits for a binding need not wait for the monitor's news of it.
             dedicated_writer: writes,
-            on_step: super::watchdog::step,
             ..Options::new(remotes.clone(), database.name(), request)
         };
         let (client, monitor, driver) = Client::connect(options);
@@ -65,7 +64,7 @@ impl Followed {
             database,
             client,
             monitor,
-            task: tokio::spawn(driver.run()),
+            task: tokio::spawn(super::watchdog::task("reading a database", driver.run())),
             remotes,
         }
     }

@@ -7,7 +7,6 @@ mod nodes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Instant,
 };
 
 use tokio::{
@@ -39,7 +38,7 @@ use super::{
     state::StateFile,
     status::DatabaseStatus,
     steering::{Desired, Statuses, Steering},
-    watchdog,
+    watchdog::Activity,
 };
 use crate::{
     audit::Neighbour,
@@ -224,7 +223,6 @@ impl Driver {
         tokio::pin!(shutdown);
         let mut check = interval(self.config.check_interval);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut gave_way = Instant::now();
         loop {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
             let rows_due = (self.nodes.as_ref()).and_then(|nodes| nodes.rows.next_deadline());
@@ -278,12 +276,13 @@ impl Driver {
                 }
             }
             self.pump();
-            watchdog::give_way(&mut gave_way).await;
+            self.control.heartbeat.end_turn().await;
         }
     }
 
     /// Sends what is due.
     fn pump(&mut self) {
+        let _activity = Activity::begin("making transactions");
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.pump();
         }
@@ -296,6 +295,7 @@ impl Driver {
     }
 
     fn event(&mut self, database: Database, event: Event) {
+        let _activity = Activity::begin("applying a database update");
         let status = self.statuses.entry(database.name()).or_default();
         match event {
             Event::Synced(batch) => {
@@ -477,6 +477,7 @@ impl Driver {
 
     /// Looks at the neighbours on the wire.
     fn neighbours_seen(&mut self, brought: Brought) {
+        let _activity = Activity::begin("looking for incidents");
         let topology = self.model.topology();
         match brought {
             Brought::Due => {

@@ -139,7 +139,6 @@ impl HostSide {
             self.again.clear();
             self.awaited.clone_from(&names);
             let root = self.sysfs.clone();
-            // The watchdog does not watch this thread: older kernels spin on the lock, which looks like an endless loop.
             let read = move |name: Arc<str>| (Arc::clone(&name), sysfs::read(&root, &name));
             self.reader
                 .spawn_blocking(|| names.into_iter().map(read).collect());

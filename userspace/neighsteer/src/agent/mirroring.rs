@@ -6,7 +6,6 @@ use super::{
     chain,
     clock::Clock,
     questions::Question,
-    watchdog,
     writing::{self, Writing},
 };
 use crate::{
@@ -121,7 +120,6 @@ impl Mirrors {
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.clock.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
-            watchdog::step(0);
             let new = change.new.as_ref();
             let row = match new.map(|row| BindingRow::parse(change.uuid, row)) {
                 Some(Ok(row)) if self.ipv4_only && row.ip.is_ipv6() => continue,

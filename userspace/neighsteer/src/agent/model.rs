@@ -52,7 +52,6 @@ impl Model {
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
         for change in changes {
-            super::watchdog::step(0);
             let is_named = |table: &Table| table.name() == &*change.table;
             let Some(table) = Table::ALL.into_iter().find(is_named) else {
                 continue;

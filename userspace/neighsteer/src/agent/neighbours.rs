@@ -33,7 +33,6 @@ use super::{
     metrics::{self, Samples},
     mirroring::Mirrors,
     node_bindings::NodeBindings,
-    watchdog,
 };
 use crate::{
     audit::PortNames,
@@ -466,7 +465,7 @@ fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path) -> Reading
     };
     // These may wait long for RTNL. They come first, so that `now_ns` is the time of the counters.
     let hosts = bridges.keys().map(|bridge| {
-        watchdog::job(|| netlink::neighbours(bridge)).unwrap_or_else(|error| {
+        netlink::neighbours(bridge).unwrap_or_else(|error| {
             tracing::debug!(%bridge, %error, "the host's neighbours are not read");
             BTreeMap::new()
         })
@@ -477,7 +476,7 @@ fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path) -> Reading
     let bridges = bridges.map(|((bridge, interfaces), host)| {
         let interfaces = interfaces.into_iter().filter_map(|it| {
             // `status` says why nothing is attached.
-            let counted = watchdog::job(|| read(&it)).inspect_err(
+            let counted = read(&it).inspect_err(
                 |error| tracing::debug!(interface = %it, %error, "neighbours not read"),
             );
             Some((it, counted.ok()?))

@@ -18,7 +18,6 @@ fn options(connection: &Connection, request: MonitorRequest) -> Options {
     Options {
         connect_timeout: PATIENCE,
         tls: connection.tls.clone(),
-        on_step: super::watchdog::step,
         ..Options::new(remotes, Database::Northbound.name(), request)
     }
 }

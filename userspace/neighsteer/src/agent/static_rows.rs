@@ -127,7 +127,6 @@ impl StaticRows {
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
-            super::watchdog::step(0);
             let row = change.new.as_ref();
             match row.map(|row| StaticRow::parse(change.uuid, row)) {
                 Some(Ok(row)) => self.machine.upsert(&row, now),

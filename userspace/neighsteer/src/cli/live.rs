@@ -123,8 +123,6 @@ async fn fetch(
     let snapshot = Snapshot::fetch_with(Options {
         connect_timeout: PATIENCE,
         tls: connection.tls.clone(),
-        // The agent reads by this before a reload.
-        on_step: crate::agent::watchdog::step,
         ..Options::new(remotes, database.name(), request)
     })
     .await?;

@@ -17,7 +17,7 @@ use tracing_subscriber::{EnvFilter, fmt, prelude::*};
 
 use super::{Cli, Command, output::Format, terminal::Terminal};
 
-/// How long the agent waits for a slow reader, ms: less than the watchdog waits for the agent.
+/// How long the agent waits for a slow reader, ms.
 const PATIENCE_MS: u8 = 100;
 /// How often lost lines are told of.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -257,7 +257,7 @@ fn run(cli: &Cli, matches: &ArgMatches, output: &mut Output<'_>) -> anyhow::Resu
 
 fn block_on(command: impl Future<Output = anyhow::Result<Finding>>) -> anyhow::Result<Finding> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    // Busy tasks must not keep timers waiting: the watchdog would miss its signs of life.
+    // Busy tasks must not keep timers and sockets waiting.
     runtime.event_interval(1);
     let runtime = runtime.enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    agent::{Connection, databases::STATIC_MAC_BINDING, northbound, watchdog},
+    agent::{Connection, databases::STATIC_MAC_BINDING, northbound},
     ovsdb::{MonitorRequest, SnapshotError, TableRequest},
     rows::Table,
 };
@@ -20,7 +20,7 @@ pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>
         .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]));
     let snapshot = northbound::read(connection, request).await?;
     let texts = |table, column| {
-        let rows = snapshot.rows(table).inspect(|_| watchdog::step(0));
+        let rows = snapshot.rows(table);
         rows.filter_map(move |(_, row)| row.string(column).ok())
     };
     let ports: BTreeSet<Arc<str>> = texts(Table::LogicalRouterPort.name(), "name").collect();

@@ -21,7 +21,10 @@ use tokio::{
 pub use record::BridgeSteering;
 
 use self::task::BridgeTask;
-use super::state::{BridgeState, StateFile};
+use super::{
+    state::{BridgeState, StateFile},
+    watchdog,
+};
 use crate::{ids::OfPort, openflow::Switch, plan::BridgePlan};
 
 /// The desired state of every bridge of the node, by name. An empty plan removes everything of ours from the
@@ -78,7 +81,7 @@ impl Steering {
             for bridge in wanted.keys() {
                 handles.entry(Arc::clone(bridge)).or_insert_with(|| {
                     let task = BridgeTask::new(Arc::clone(&steering), Arc::clone(bridge));
-                    tasks.spawn(task.run())
+                    tasks.spawn(watchdog::task("steering a bridge", task.run()))
                 });
             }
             tokio::select! {

@@ -1,8 +1,8 @@
-//! The agent's process: it ends at a signal, and begins anew at SIGHUP or where it hangs.
+//! The agent's process: it ends at a signal, and begins anew at SIGHUP.
 
 use std::{
     cell::Cell,
-    env, io,
+    io,
     os::unix::process::CommandExt as _,
     process::Command,
     sync::{
@@ -18,19 +18,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::dry_run;
 use crate::{
-    agent::{self, AgentConfig},
+    agent::{self, AgentConfig, watchdog},
     cli::{self, Cli},
 };
-
-/// Set for an agent that takes the place of one that hung.
-const HUNG: &str = "_NEIGHSTEER_HUNG";
 
 /// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it begins anew with the settings as they are then, unless no agent
 /// would start with them.
 pub(super) async fn run(config: AgentConfig) -> anyhow::Result<()> {
     let ended = cli::ended()?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
-    // This works while the agent hangs, too.
+    // A signal to end may come after the agent has stopped for a reload.
     let is_ending = Arc::new(AtomicBool::new(false));
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         signal_hook::flag::register(signal as i32, Arc::clone(&is_ending))
@@ -57,25 +54,10 @@ pub(super) async fn run(config: AgentConfig) -> anyhow::Result<()> {
             never = cli::log::tell_of_losses() => match never {},
         }
     };
-    let follows_hang = env::var_os(HUNG).is_some();
-    let agent = async {
-        if follows_hang {
-            tracing::warn!("the agent hung, and has begun anew");
-        }
-        agent::run(config, stop).await
-    };
-    // It logs nothing, since the thread that hangs may hold the log.
-    let after_hang = {
-        let is_ending = Arc::clone(&is_ending);
-        move || match begin_anew(this_command().env(HUNG, "1"), &is_ending) {
-            Ok(()) => signal_hook::low_level::exit(0),
-            Err(_left_to_the_service_manager) => std::process::abort(),
-        }
-    };
-    let watched = agent::watchdog::watched(agent, follows_hang, after_hang);
-    watched.await.context("the watchdog does not run")??;
+    watchdog::start().context("cannot start the watchdog's thread")?;
+    watchdog::task("running the main loop", agent::run(config, stop)).await?;
     if begins_anew.get() {
-        begin_anew(this_command().env_remove(HUNG), &is_ending).context("cannot begin anew")?;
+        begin_anew(&mut this_command(), &is_ending).context("cannot begin anew")?;
     }
     Ok(())
 }
