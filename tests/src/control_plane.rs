@@ -49,12 +49,20 @@ pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
 /// # Errors
 /// When it cannot send.
 pub fn scan(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
+    scan_at(lab, 10_000, stop)
+}
+
+/// The same with so many packets a second.
+///
+/// # Errors
+/// When it cannot send.
+pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> {
     let bind = || UdpSocket::bind("0.0.0.0:0");
     let socket = lab.pod_netns(Network(1)).enter(bind)??;
     let start = Instant::now();
     for sent in 0_u32.. {
         if sent % 10 == 0 {
-            let due = Duration::from_millis(u64::from(sent / 10));
+            let due = Duration::from_secs(sent.into()) / rate;
             let pause = due.saturating_sub(start.elapsed());
             if stop.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                 break;

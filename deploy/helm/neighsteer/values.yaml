@@ -21,6 +21,8 @@ global:
       nodes: kubernetes
       # Static rows for 500 networks and 500 nodes would take gigabytes.
       node-bindings: asked
+      # A meter of its own for the router of a tenant that scans. It writes a column that ovnkube owns.
+      # scan-limit: true
     # ["DAC_OVERRIDE"] where Open vSwitch runs as a user of its own, as on OpenShift.
     addedCapabilities: []
     # Where all can read the metrics: "[::]" in a cluster that has only IPv6.

@@ -26,5 +26,6 @@ on_both_versions! {
     a_gateway_reaches_all_routers_and_with_another_mac_again,
     a_question_that_the_switch_forgot_is_healed,
     a_router_whose_reply_went_to_another_gets_a_row,
+    a_limited_router_keeps_its_gateway_in_both_families,
     a_tenant_that_scans_is_limited_so_that_others_can_ask,
 }

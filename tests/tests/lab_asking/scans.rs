@@ -4,7 +4,7 @@ use std::{net::Ipv4Addr, sync::mpsc::channel, thread};
 
 use neighsteer_tests::{
     control_plane,
-    lab::{Daemon, Lab, Network, OvnVersion, wait_until},
+    lab::{Daemon, GATEWAY_IPV4, GATEWAY_IPV6, Lab, Network, OvnVersion, wait_until},
 };
 use serde_json::{Value, json};
 
@@ -37,7 +37,8 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
     let lab = &rig.lab;
     control_plane::set(lab, control_plane::RATE).unwrap();
     let before = policies(lab);
-    let agent = rig.steering_agent_with(&[&STEER[..], &["--check-interval=1"]].concat());
+    let agent =
+        rig.steering_agent_with(&[&STEER[..], &["--scan-limit", "--check-interval=1"]].concat());
     thread::scope(|scope| {
         let (_stop, stopped) = channel();
         scope.spawn(move || control_plane::scan(lab, &stopped).unwrap());
@@ -93,4 +94,70 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
         assert!(said.contains("scan limits deleted: 1"), "{output:?}");
         assert_eq!(policies(lab), left);
     }
+}
+
+pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[1]);
+    let lab = &rig.lab;
+    control_plane::set(lab, control_plane::RATE).unwrap();
+    let before = policies(lab);
+    let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
+    command.env("NEIGHSTEER_SCAN_LIMIT", "true");
+    let agent = lab.start_agent(command).unwrap();
+    thread::scope(|scope| {
+        let (_stop, stopped) = channel();
+        // A faster scan would fill the queue of the pod's port, and pings would be lost there.
+        scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
+        rig.wait_for_status("a limit", |status| {
+            (status["limited_routers"] == json!([Network(1).gateway_router()])).then_some(())
+        });
+        lab.sync().unwrap();
+        // Cached flows still have the shared meter.
+        lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])
+            .unwrap();
+        for _ in 0..2 {
+            // As when they have aged: the source's rows go too.
+            lab.clear_mac_bindings().unwrap();
+            wait_until(PATIENCE, "the limited router's row of its gateway", || {
+                let rows = lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
+                let has_it = (rows.iter()).any(|it| it.logical_port == Network(1).external_port());
+                has_it.then_some(()).ok_or(format!("{rows:?}"))
+            })
+            .unwrap();
+            lab.sync().unwrap();
+            for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
+                let answer = lab.ping(Network(1), gateway, PING).unwrap();
+                assert!(answer.is_some(), "no answer of {gateway}");
+            }
+        }
+    });
+    let [_, limited, ..] = policies(lab);
+    let protocols = |policy: &Value| {
+        let meters = policy["meters"][1].as_array().unwrap();
+        Vec::from_iter(meters.iter().map(|pair| pair[0].clone()))
+    };
+    let [ours, theirs] = &*limited else {
+        panic!("{limited:?}");
+    };
+    assert_eq!(protocols(ours), protocols(theirs));
+
+    // An observer removes the limit that was left; the next one finds none, and opens no transaction.
+    drop(agent);
+    let observer = rig.agent(&[]);
+    wait_until(PATIENCE, "the former policies", || {
+        let now = policies(lab);
+        (now == before).then_some(()).ok_or(format!("{now:?}"))
+    })
+    .unwrap();
+    drop(observer);
+    lab.sync().unwrap();
+    lab.appctl(Daemon::Northbound, &["vlog/set", "jsonrpc:file:dbg"])
+        .unwrap();
+    let mut observer = rig.agent(&[]);
+    let log = || lab.daemon_log(Daemon::Northbound).unwrap();
+    rig.wait_for_status("a search for limits", |status| {
+        (status["settled"] == true && log().contains(r#""Meter":[{"#)).then_some(())
+    });
+    observer.terminate(PATIENCE).unwrap();
+    assert!(!log().contains(r#"method="transact""#), "{}", log());
 }

@@ -17,7 +17,10 @@ use nix::{
 };
 
 use crate::rig::{PATIENCE, PING, Rig, STEER};
-pub use crate::scans::a_tenant_that_scans_is_limited_so_that_others_can_ask;
+pub use crate::scans::{
+    a_limited_router_keeps_its_gateway_in_both_families,
+    a_tenant_that_scans_is_limited_so_that_others_can_ask,
+};
 
 const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
 

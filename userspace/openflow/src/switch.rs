@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    Cookie, Flow, FlowChanges, InstalledFlow, Mac, OfPort,
+    Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, OfPort,
     session::Session,
     wire::{Message, Request, Version, WireError},
 };
@@ -74,13 +74,54 @@ impl Switch {
         bridge: &str,
         cookie: Option<Cookie>,
     ) -> Result<Vec<InstalledFlow>, SwitchError> {
+        self.list_flows(bridge, Request::Flows(cookie)).await
+    }
+
+    /// The flows of a bridge whose match is this one or a narrower one.
+    ///
+    /// # Errors
+    /// As [`SwitchError`] says.
+    pub async fn dump_flows_matching(
+        &self,
+        bridge: &str,
+        matches: &Match,
+    ) -> Result<Vec<InstalledFlow>, SwitchError> {
+        self.list_flows(bridge, Request::FlowsMatching(matches))
+            .await
+    }
+
+    async fn list_flows(
+        &self,
+        bridge: &str,
+        request: Request<'_>,
+    ) -> Result<Vec<InstalledFlow>, SwitchError> {
         let mut session = Session::connect(self, bridge, "list the flows", Version::V1_3).await?;
-        let parts = session.list(Request::Flows(cookie)).await?;
+        let parts = session.list(request).await?;
         let flows = parts.into_iter().filter_map(|part| match part {
             Message::Flows(flows) => Some(flows),
             _ => None,
         });
         Ok(flows.flatten().collect())
+    }
+
+    /// Switches frames as `NORMAL` does, as if they had come by this port.
+    ///
+    /// # Errors
+    /// As [`SwitchError`] says.
+    pub async fn switch_frames(
+        &self,
+        bridge: &str,
+        from: OfPort,
+        frames: &[Vec<u8>],
+    ) -> Result<(), SwitchError> {
+        let mut session = Session::connect(self, bridge, "send frames", Version::V1_0).await?;
+        for frame in frames {
+            session.send(Request::Switch { from, frame })?;
+        }
+        match session.settle(Request::Barrier).await? {
+            Some((_, error)) => Err(session.rejected("a frame", &error)),
+            None => Ok(()),
+        }
     }
 
     /// The meters of a bridge.

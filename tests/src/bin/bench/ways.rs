@@ -47,10 +47,11 @@ impl<'a> Mirror<'a> {
     pub(crate) fn start(lab: &'a Lab, way: Way, age: u32) -> anyhow::Result<Self> {
         let flags: &[&str] = match way {
             Way::Asked => &[
+                "--scan-limit",
                 "--mirror=asked",
                 "--log=info,neighsteer::agent::questions=debug",
             ],
-            _ => &[],
+            _ => &["--scan-limit"],
         };
         let agent = node::agent(lab, flags)?;
         Ok(match way {

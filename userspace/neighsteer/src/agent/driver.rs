@@ -260,6 +260,7 @@ impl Driver {
                 due = self.scans.due() => {
                     due?;
                     self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|it| it.know(ip)));
+                    self.scans.resolve_next_hops(self.model.topology());
                 }
                 call = self.control.next() => call?.answer(|command| self.call(command)),
                 Ok(()) = self.steering.changed() => if self.silenced != self.silenced() {

@@ -6,13 +6,16 @@ use neighsteer_common::backoff::Backoff;
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Interval, MissedTickBehavior, interval, sleep},
+    time::{Instant, Interval, MissedTickBehavior, interval, sleep},
 };
 
 use super::{AgentConfig, Connection, chain, if_any, northbound};
 use crate::{
+    openflow::Switch,
     ovsdb::Uuid,
-    scans::{RATE, Routers, Scanners, policy},
+    scans::{RATE, Routers, Scanners, next_hop_requests, policy},
+    statics::Masquerade,
+    topology::Topology,
 };
 
 /// How often rows are compared in a row at most.
@@ -27,13 +30,19 @@ const RETRY: Backoff = Backoff {
 pub(super) struct Scans {
     pub(super) scanners: Scanners,
     seconds: Interval,
+    last_tick: Instant,
     wanted: watch::Sender<Routers>,
     written: watch::Receiver<Routers>,
     task: JoinSet<()>,
+    switch: Switch,
+    masquerade: Masquerade,
+    /// ARP requests for next hops that are being sent.
+    sending: JoinSet<()>,
 }
 
 impl Scans {
-    /// Starts the task. It first takes away the limits of a former run.
+    /// Starts the task. It first takes away the limits of a former run, which it finds by a monitor: without any, it
+    /// opens no transaction.
     pub(super) fn start(config: &AgentConfig, chassis: &str) -> Self {
         let (wanted, written) = (watch::Sender::default(), watch::Sender::default());
         let mut scans = Self {
@@ -42,6 +51,10 @@ impl Scans {
             written: written.subscribe(),
             wanted,
             task: JoinSet::new(),
+            last_tick: Instant::now(),
+            switch: Switch::new(&config.connection.ovs_run_directory),
+            masquerade: config.nodes.settings.masquerade.clone(),
+            sending: JoinSet::new(),
         };
         (scans.seconds).set_missed_tick_behavior(MissedTickBehavior::Delay);
         let wanted = scans.wanted.subscribe();
@@ -62,9 +75,34 @@ impl Scans {
 
     /// Hands the task the routers that need a limit now.
     pub(super) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) {
-        let routers = self.scanners.tick(has_answered);
+        let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
+        let routers = self.scanners.tick_after(elapsed, has_answered);
         if routers != *self.wanted.borrow() {
             self.wanted.send_replace(routers);
+        }
+    }
+
+    /// Sends ARP requests for the next hops of routers that use up their limit. Called at each tick.
+    pub(super) fn resolve_next_hops(&mut self, topology: &Topology) {
+        while self.sending.try_join_next().is_some() {}
+        let limited = self.limited();
+        if limited.is_empty() || !self.sending.is_empty() {
+            return;
+        }
+        for group in &topology.groups {
+            let mut names = group.followers.iter().map(|router| &router.name);
+            if !names.any(|it| limited.contains(it) && self.scanners.is_saturated(it)) {
+                continue;
+            }
+            let requests = next_hop_requests(group, &self.masquerade);
+            let (switch, bridge) = (self.switch.clone(), group.bridge.to_string());
+            let source = group.source.ofport;
+            self.sending.spawn(async move {
+                // The next tick tries again, and `status` reports a bridge that does not answer.
+                if let Err(error) = switch.switch_frames(&bridge, source, &requests).await {
+                    tracing::debug!(bridge, error = %chain(&error), "ARP requests for next hops were not sent");
+                }
+            });
         }
     }
 
@@ -84,20 +122,23 @@ async fn keep(
     let mut failures = 0;
     loop {
         let routers = wanted.borrow_and_update().clone();
-        if let Err(error) = converge(&config.connection, &chassis, &routers, false).await {
-            if failures == 0 {
-                tracing::warn!(error = %chain(error.as_ref()), "scan limits are not up to date; trying again");
+        let limited = match write(&config.connection, &chassis, &routers, false).await {
+            Ok((limited, _)) => limited,
+            Err(error) => {
+                if failures == 0 {
+                    tracing::warn!(error = %chain(error.as_ref()), "scan limits are not up to date; trying again");
+                }
+                failures += 1;
+                sleep(RETRY.wait(failures, fastrand::f64())).await;
+                continue;
             }
-            failures += 1;
-            sleep(RETRY.wait(failures, fastrand::f64())).await;
-            continue;
-        }
+        };
         failures = 0;
-        let former = written.send_replace(routers.clone());
-        for router in routers.difference(&former) {
-            tracing::warn!(%router, a_second = RATE, "a router asks in vain too often: it has a limit of its own now");
+        let former = written.send_replace(limited.clone());
+        for router in limited.difference(&former) {
+            tracing::warn!(%router, a_second = RATE, "a router sends too many unanswered ARP requests: it has a limit of its own now");
         }
-        for router in former.difference(&routers) {
+        for router in former.difference(&limited) {
             tracing::info!(%router, "a router has no limit of its own any more");
         }
         // OVN-Kubernetes sets its own policy again whenever it writes a router.
@@ -121,6 +162,17 @@ pub(crate) async fn converge(
     routers: &Routers,
     dry_run: bool,
 ) -> anyhow::Result<usize> {
+    let (_, removed) = write(connection, chassis, routers, dry_run).await?;
+    Ok(removed)
+}
+
+/// Returns the routers that have a limit in the end, and how many limits go.
+async fn write(
+    connection: &Connection,
+    chassis: &str,
+    routers: &Routers,
+    dry_run: bool,
+) -> anyhow::Result<(Routers, usize)> {
     let mut removed = 0;
     // A write misses a router that has changed since it was read.
     for _ in 0..COMPARISONS {
@@ -128,7 +180,7 @@ pub(crate) async fn converge(
         let difference = policy::difference(&rows, chassis, routers, Uuid::random);
         removed += difference.removed;
         if dry_run || difference.operations.is_empty() {
-            return Ok(removed);
+            return Ok((policy::limited(&rows, chassis), removed));
         }
         northbound::write(connection, [&*difference.operations]).await?;
     }

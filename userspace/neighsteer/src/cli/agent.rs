@@ -138,8 +138,11 @@ pub(super) struct AgentSettings {
     /// How long each database may take to answer at start. The databases of a node that boots may come late
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = Ranged::<u64>::new().range(1..=3600))]
     startup_timeout: u64,
-    /// Give a router that scans no meter of its own. Its tenant then keeps other networks from resolving new
-    /// neighbours
+    /// Give a router that scans a meter of its own for ARP requests, so that other networks can still resolve new
+    /// neighbours. This writes the router's column copp, which ovnkube owns
+    #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", gate())]
+    scan_limit: bool,
+    /// Give no router a meter of its own, even with --scan-limit
     #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT")]
     no_scan_limit: bool,
     /// An address that is never mirrored. Repeatable
@@ -254,7 +257,7 @@ impl AgentSettings {
                 neighbours: mirror.mirror_neighbours,
                 ..Settings::default()
             },
-            limit_scans: !self.no_scan_limit,
+            limit_scans: self.scan_limit && !self.no_scan_limit,
             node_addresses: self.node_address.iter().copied().collect(),
             nodes: NodeConfig {
                 keep_rows: self.keep_rows && !gates.steering(),
@@ -270,5 +273,30 @@ pub(super) async fn run(args: &AgentArgs, output: &mut Output<'_>) -> anyhow::Re
     match args.dry_run {
         true => dry_run::dry_run(&config, output).await,
         false => process::run(config).await.map(|()| Finding::Clean),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::cli::{Cli, Command};
+
+    #[test]
+    fn scans_are_limited_only_with_the_flag_and_its_former_opposite_overrides_it() {
+        for (flags, is_on) in [
+            ("", false),
+            ("--scan-limit", true),
+            ("--scan-limit=false", false),
+            ("--no-scan-limit", false),
+            ("--scan-limit --no-scan-limit", false),
+        ] {
+            let cli = Cli::parse_from(format!("neighsteer agent {flags}").split_whitespace());
+            let Command::Agent(args) = cli.command else {
+                panic!("no agent");
+            };
+            let config = args.settings.config().unwrap();
+            assert_eq!(config.limit_scans, is_on, "{flags}");
+        }
     }
 }

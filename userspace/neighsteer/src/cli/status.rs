@@ -178,7 +178,7 @@ fn print(status: &Value, output: &mut Output<'_>) -> io::Result<()> {
     for router in objects(status, "limited_routers").filter_map(|(_, it)| it.as_str()) {
         writeln!(
             output,
-            "limited: {router} has asked in vain too often, and may ask {RATE} times a second"
+            "limited: {router} has sent too many unanswered ARP requests, and may send {RATE} a second"
         )?;
     }
     output.lines("", nodes::lines(status))?;

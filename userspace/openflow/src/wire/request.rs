@@ -52,6 +52,8 @@ pub(crate) enum Request<'a> {
     Meters,
     /// List the flows with a cookie, or all (1.3).
     Flows(Option<Cookie>),
+    /// List the flows that this covers (1.3).
+    FlowsMatching(&'a Match),
     /// List the flows that one of these covers, then report their events (1.3).
     FlowEvents(&'a [Match]),
     /// Begin a bundle; a connection makes one at most (1.3).
@@ -101,6 +103,22 @@ fn put_header(to: &mut BytesMut, version: Version, kind: u8, xid: u32) {
     to.put_u32(xid);
 }
 
+fn put_flow_list(
+    cookie: Option<Cookie>,
+    matches: &Match,
+    to: &mut BytesMut,
+) -> Result<(), Unwritable> {
+    put_multipart(to, FLOWS);
+    to.put_u8(ALL_TABLES);
+    to.put_bytes(0, 3);
+    to.put_u32(ANY);
+    to.put_u32(ANY);
+    to.put_u32(0);
+    to.put_u64(cookie.unwrap_or_default().0);
+    to.put_u64(if cookie.is_some() { u64::MAX } else { 0 });
+    put_match(matches, to).map(drop)
+}
+
 fn put_multipart(to: &mut BytesMut, kind: u16) {
     to.put_u16(kind);
     to.put_bytes(0, 2 + 4);
@@ -140,7 +158,9 @@ impl Request<'_> {
             (Self::NoFlood { .. }, _) => 15,
             (Self::Ports, _) => 16,
             (Self::Barrier, Version::V1_0)
-            | (Self::Flows(_) | Self::FlowEvents(_) | Self::Meters, _) => 18,
+            | (Self::Flows(_) | Self::FlowsMatching(_) | Self::FlowEvents(_) | Self::Meters, _) => {
+                18
+            }
             (Self::Barrier, Version::V1_3) => 20,
             (
                 Self::ChooseEvents(_)
@@ -206,17 +226,8 @@ impl Request<'_> {
                 to.put_u32(ANY);
                 to.put_bytes(0, 4);
             }
-            Self::Flows(cookie) => {
-                put_multipart(to, FLOWS);
-                to.put_u8(ALL_TABLES);
-                to.put_bytes(0, 3);
-                to.put_u32(ANY);
-                to.put_u32(ANY);
-                to.put_u32(0);
-                to.put_u64(cookie.unwrap_or_default().0);
-                to.put_u64(if cookie.is_some() { u64::MAX } else { 0 });
-                put_match(&Match::default(), to)?;
-            }
+            Self::Flows(cookie) => put_flow_list(cookie, &Match::default(), to)?,
+            Self::FlowsMatching(matches) => put_flow_list(None, matches, to)?,
             Self::FlowEvents(matches) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);

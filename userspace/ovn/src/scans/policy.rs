@@ -1,9 +1,12 @@
 //! The northbound rows that give a router a limit of its own (`Copp` and `Meter`, ovn-nb(5)).
 //!
-//! The router gets a copy of its control-plane policy in which questions have another meter. Both rows name the
+//! The router gets a copy of its control-plane policy in which ARP requests have another meter. Both rows name the
 //! chassis, the router and the former policy, so that either one is enough to take the limit back.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{RATE, Routers};
 use crate::ovsdb::{Clause, Datum, MonitorRequest, Operation, Row, Snapshot, TableRequest, Uuid};
@@ -15,8 +18,8 @@ const METER: &str = "Meter";
 const CHASSIS: &str = "neighsteer-chassis";
 const LIMITED: &str = "neighsteer-router";
 const FORMER: &str = "neighsteer-former-copp";
-/// What a policy calls the ARP requests and NS of a router.
-const QUESTIONS: [&str; 2] = ["arp-resolve", "nd-ns-resolve"];
+/// What a policy calls the ARP requests of a router.
+const ARP_RESOLVE: &str = "arp-resolve";
 
 /// The rows that [`difference`] needs.
 #[must_use]
@@ -38,7 +41,7 @@ pub struct Difference {
 }
 
 /// The next step after which these routers of a chassis have a limit, and its others have none. Limits go before any
-/// come: a new one is a copy of the policy that its router gets back.
+/// come: a new one is a copy of the policy that its router gets back. A router whose ARP requests have no meter gets none.
 pub fn difference(
     rows: &Snapshot,
     chassis: &str,
@@ -61,7 +64,11 @@ pub fn difference(
                 let mut meters = ours(METER).map(|(_, meter)| name(meter));
                 kept.extend(meters.find(|meter| *meter == name(policy)));
             }
-            former => come.extend(limit(router, former, chassis, [new_uuid(), new_uuid()])),
+            Some(former @ (_, policy)) if meters(policy).contains_key(ARP_RESOLVE) => {
+                come.extend(limit(router, former, chassis, [new_uuid(), new_uuid()]));
+            }
+            // Its requests take nothing from a shared meter.
+            _ => {}
         }
     }
     let mut removed = BTreeSet::new();
@@ -88,20 +95,18 @@ pub fn difference(
 
 fn limit(
     router: Uuid,
-    former: Option<(Uuid, &Row)>,
+    (former, row): (Uuid, &Row),
     chassis: &str,
     [policy, band]: [Uuid; 2],
 ) -> [Operation; 4] {
     let name: Arc<str> = format!("neighsteer-{policy}").into();
-    let (former, row) = former.unzip();
-    let meters = row.and_then(|row| row.string_map("meters").ok());
-    let mut meters = meters.unwrap_or_default();
-    meters.extend(QUESTIONS.map(|protocol| (protocol.into(), Arc::clone(&name))));
-    let mut ids: Vec<(_, Arc<str>)> = vec![
+    let mut meters = meters(row);
+    meters.insert(ARP_RESOLVE.into(), Arc::clone(&name));
+    let ids = [
         (CHASSIS, chassis.into()),
         (LIMITED, router.to_string().into()),
+        (FORMER, self::name(row)),
     ];
-    ids.extend(row.map(|former| (FORMER, self::name(former))));
     [
         Operation::insert("Meter_Band")
             .uuid(band)
@@ -123,10 +128,29 @@ fn limit(
         // A policy that the router has got meanwhile stays.
         Operation::update(ROUTER)
             .by_uuid(router)
-            .filter(Clause::equal("copp", Datum::set(former)))
+            .filter(Clause::equal("copp", former))
             .set("copp", policy)
             .into(),
     ]
+}
+
+/// The routers of a chassis that have a limit.
+#[must_use]
+pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
+    let policies = rows.rows(POLICY);
+    let ours = policies.filter(|(_, row)| id(row, CHASSIS).is_some_and(|it| *it == *chassis));
+    let ours: BTreeSet<Uuid> = ours.map(|(uuid, _)| uuid).collect();
+    let has_ours = |row: &Row| {
+        let has = row.uuids("copp").unwrap_or_default();
+        has.iter().any(|policy| ours.contains(policy))
+    };
+    let routers = rows.rows(ROUTER).filter(|(_, row)| has_ours(row));
+    routers.map(|(_, row)| name(row)).collect()
+}
+
+/// The meters of a policy, by protocol.
+fn meters(policy: &Row) -> BTreeMap<Arc<str>, Arc<str>> {
+    policy.string_map("meters").unwrap_or_default()
 }
 
 fn name(row: &Row) -> Arc<str> {

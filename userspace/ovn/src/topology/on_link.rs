@@ -43,6 +43,11 @@ impl OnLink {
             || self.is_next_hop(ip)
     }
 
+    /// The addresses that routes lead through.
+    pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
+        self.next_hops.iter().copied()
+    }
+
     /// Whether routes lead through an address.
     #[must_use]
     pub fn is_next_hop(&self, ip: IpAddr) -> bool {
