@@ -198,8 +198,11 @@ impl Rig {
         self.command(arguments).output().unwrap()
     }
 
-    /// Takes OVN-Kubernetes' flows off br-ex: what is left has no manager, and switches.
+    /// Takes OVN-Kubernetes' flows off br-ex: what is left switches, and has a flow of another program,
+    /// without which the agent would wait for them.
     pub fn remove_manager(&self) {
+        let other = ["priority=1,actions=NORMAL"];
+        self.lab.ofctl_on("br-ex", &["add-flow"], &other).unwrap();
         let theirs = ["cookie=0xdeff105/-1"];
         self.lab.ofctl_on("br-ex", &["del-flows"], &theirs).unwrap();
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use neighsteer_tests::{
     frames::{arp_reply, neighbor_advertisement},
     lab::{
-        BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6,
-        Network, wait_until,
+        BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4,
+        NODE_IPV6, Network, wait_until,
     },
 };
 
@@ -77,6 +77,10 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
         (status["steering"][0]["flows_added"] == rig.flows()).then_some(())
     });
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
+    wait_until(PATIENCE, "the flows of ovnkube-node", || {
+        rig.lab.set_flows(FlowSet::Base)
+    })
+    .unwrap();
     wait_until(PATIENCE, "flows, flags and entry", || {
         // The bridge is not there at first.
         let Ok(flows) = rig.lab.flows("br-ex") else {

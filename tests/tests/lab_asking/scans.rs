@@ -106,7 +106,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     let agent = lab.start_agent(command).unwrap();
     thread::scope(|scope| {
         let (_stop, stopped) = channel();
-        // A faster scan would fill the queue of the pod's port, and pings would be lost there.
+        // At 10,000 a second, the lab's switch loses this pod's pings with or without a row.
         scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
         rig.wait_for_status("a limit", |status| {
             (status["limited_routers"] == json!([Network(1).gateway_router()])).then_some(())

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use neighsteer_tests::{
     frames::arp_reply,
-    lab::{BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, Network, wait_until},
+    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, Network, wait_until},
 };
 
 use crate::{
@@ -20,10 +20,14 @@ fn what_a_killed_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent()
     rig.lab.kill_daemon(Daemon::Vswitchd).unwrap();
     let started = Instant::now();
     rig.lab.start_daemon(Daemon::Vswitchd).unwrap();
+    wait_until(PATIENCE, "the flows of ovnkube-node", || {
+        rig.lab.set_flows(FlowSet::Base)
+    })
+    .unwrap();
     let there = started.elapsed();
     wait_complete(&rig, 1, &[1, 2, 3]);
     println!(
-        "vswitchd killed: bridges there {there:?} after its start, all of ours after {:?}",
+        "vswitchd killed: the manager's flows there {there:?} after its start, all of ours after {:?}",
         started.elapsed()
     );
 }

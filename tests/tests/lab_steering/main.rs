@@ -1,6 +1,7 @@
 //! Steering that is kept true, whatever else touches the bridge.
 
 mod address;
+mod bootstrap;
 mod complete;
 mod dry_run;
 mod events;

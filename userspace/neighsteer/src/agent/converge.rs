@@ -17,10 +17,10 @@ use super::{
 };
 use crate::{
     ids::OfPort,
-    openflow::{FlowChanges, Switch},
+    openflow::{FlowChanges, Match, Switch},
     plan::{
-        self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, is_steered_by_others, is_steering,
-        manager_flows,
+        self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, awaits_manager, is_steered_by_others,
+        is_steering, manager_flows,
     },
 };
 
@@ -35,6 +35,14 @@ pub struct Managed {
     /// The manager's flows.
     pub flows: String,
 }
+
+/// Nothing of ours is put on the default network's bridge before another program's flows: see [`awaits_manager`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "waiting for the flows of ovnkube-node, since ours would keep it from installing port security at its start. If they do not \
+     come, check ovnkube-node; on a bridge without a manager, use `--flows complete`"
+)]
+pub(crate) struct AwaitsManager;
 
 /// Refuses the complete set of flows at start if OVN-Kubernetes manages a bridge. If a bridge does not
 /// answer, steering checks it later.
@@ -74,6 +82,8 @@ pub struct Difference {
     taken_over: bool,
     /// The manager's flows on a bridge that should have no other manager.
     managed: Option<String>,
+    /// Whether the bridge has no manager's flows yet.
+    awaits_manager: bool,
     /// The record of our changes after this pass.
     record: BridgeState,
 }
@@ -88,6 +98,12 @@ impl Difference {
     /// Changes to static FDB entries.
     pub fn fdb(&self) -> impl Iterator<Item = &FdbWrite> {
         self.fdb_missing.iter().chain(&self.fdb_undone)
+    }
+
+    /// Whether nothing of ours is wanted yet, because the bridge has no manager's flows.
+    #[must_use]
+    pub const fn awaits_manager(&self) -> bool {
+        self.awaits_manager
     }
 
     /// Whether the agent stands down: another program steers the bridge.
@@ -115,7 +131,8 @@ impl Bridge<'_> {
     ///
     /// # Errors
     /// Where the switch or the state file refuses. Changes up to then stay, and the next pass goes on from
-    /// there. [`Managed`] where `--flows complete` is not for the bridge.
+    /// there. [`Managed`] where `--flows complete` is not for the bridge, and an error too while the bridge
+    /// [awaits its manager](Difference::awaits_manager).
     pub async fn converge(&self) -> anyhow::Result<Difference> {
         let difference = self.compare().await?;
         let written = self.carry_out(&difference).await;
@@ -123,6 +140,9 @@ impl Bridge<'_> {
         if let Some(flows) = difference.managed {
             let bridge = self.name.to_owned();
             return Err(Managed { bridge, flows }.into());
+        }
+        if difference.awaits_manager {
+            return Err(AwaitsManager.into());
         }
         Ok(difference)
     }
@@ -140,12 +160,15 @@ impl Bridge<'_> {
         let DesiredBridge { plan, alone, .. } = self.desired;
         let ours = self.switch.dump_flows(self.name, Some(COOKIE)).await?;
         let mut flows = plan::diff(&plan.flows, &ours);
-        let mut managed = None;
+        let (mut managed, mut awaits) = (None, false);
         // Others' flows matter only where ours are missing, since they could stand in their place: to
         // list all of them costs more than all the rest.
-        if !plan.flows.is_empty() && (*alone || !flows.add.is_empty()) {
+        if !plan.flows.is_empty()
+            && (*alone || !flows.add.is_empty() || self.may_await_manager().await?)
+        {
             let all = self.switch.dump_flows(self.name, None).await?;
             managed = manager_flows(&all).filter(|_| *alone);
+            awaits = self.is_bootstrapped_by_manager() && awaits_manager(&all);
             flows = plan::diff(&plan.flows, &all);
         }
         let record = self.state.bridge(self.name);
@@ -153,7 +176,8 @@ impl Bridge<'_> {
             self.is_taken_over(&record).await? || flows.foreign.iter().any(is_steering);
         let nothing = BridgePlan::empty(&plan.bridge);
         let mut wanted = plan;
-        if managed.is_some() || !flows.foreign.is_empty() {
+        // No-flood flags and the static entry go with the flows: alone, they would keep replies from the routers.
+        if awaits || managed.is_some() || !flows.foreign.is_empty() {
             wanted = &nothing;
             flows.add.clear();
             flows.delete = ours.into_iter().map(|it| it.flow).collect();
@@ -162,6 +186,7 @@ impl Bridge<'_> {
             flows,
             taken_over,
             managed,
+            awaits_manager: awaits,
             record,
             ..Difference::default()
         };
@@ -172,6 +197,24 @@ impl Bridge<'_> {
             self.compare_fdb(wanted, &mut difference).await?;
         }
         Ok(difference)
+    }
+
+    /// Whether a starting ovnkube-node counts this bridge's flows: it is the default network's, and has a manager.
+    const fn is_bootstrapped_by_manager(&self) -> bool {
+        self.desired.plan.shares_no_flood && !self.desired.alone
+    }
+
+    /// Rules out cheaply that the bridge awaits its manager, which has several flows for the source's port.
+    async fn may_await_manager(&self) -> anyhow::Result<bool> {
+        if !self.is_bootstrapped_by_manager() {
+            return Ok(false);
+        }
+        let from_source = Match {
+            in_port: self.desired.plan.flood.first().map(|port| (*port).into()),
+            ..Match::default()
+        };
+        let flows = self.switch.dump_flows_matching(self.name, &from_source);
+        Ok(awaits_manager(&flows.await?))
     }
 
     /// Whether OVN-Kubernetes steers a bridge on which we want nothing any more, and which may have something of

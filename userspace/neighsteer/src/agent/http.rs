@@ -259,6 +259,12 @@ fn not_ready(status: &Value) -> Option<String> {
             ["object", "reason"].map(|key| skipped[key].as_str().unwrap_or_default());
         return Some(format!("all bridges are left out; {object}: {reason}"));
     }
+    let mut bridges = status["steering"].as_array().into_iter().flatten();
+    if let Some(it) = bridges.find(|it| it["waits_for_manager"] == true) {
+        let [bridge, reason] =
+            ["bridge", "last_error"].map(|key| it[key].as_str().unwrap_or_default());
+        return Some(format!("bridge {bridge}: {reason}"));
+    }
     (status["settled"] == false).then(|| "a bridge has not converged".to_owned())
 }
 

@@ -202,7 +202,10 @@ impl Samples {
         }
         for bridge in &status.steering {
             let name = [&*bridge.bridge];
-            let is_steering = status.steering_gate && !status.paused && !bridge.standing_down;
+            let is_steering = status.steering_gate
+                && !status.paused
+                && !bridge.standing_down
+                && !bridge.waits_for_manager;
             samples.add(STEERING, name, f64::from(is_steering));
             samples.add(CONVERGED, name, f64::from(bridge.converged));
             samples.add(CONTENDED, name, f64::from(bridge.contended));

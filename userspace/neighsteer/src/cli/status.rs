@@ -124,12 +124,14 @@ fn doing(status: &Value) -> &'static str {
     let mut bridges = objects(status, "steering").peekable();
     let is_left_to_others =
         bridges.peek().is_some() && bridges.all(|(_, bridge)| bridge["standing_down"] == true);
+    let waits = objects(status, "steering").any(|(_, it)| it["waits_for_manager"] == true);
     match (status["steering_gate"] == false, status["paused"] == true) {
         (true, false) => "observing",
         (true, true) => "observing, and paused (`neighsteer resume` ends that)",
         (false, true) => "paused (`neighsteer resume` ends that)",
         (false, false) if objects(status, "groups").next().is_none() => "nothing to steer",
         (false, false) if is_left_to_others => "another program steers every bridge; observing",
+        (false, false) if waits => "waiting for the flows of ovnkube-node",
         (false, false) if status["settled"] == false => "steering, but not all is in place yet",
         (false, false) => "steering and mirroring",
     }

@@ -14,7 +14,9 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 pub use design::{CONTROLLER_ID, STEERING_PRIORITY};
-pub use others::{MANAGER_COOKIE, foreign_gate, is_steered_by_others, manager_flows};
+pub use others::{
+    MANAGER_COOKIE, awaits_manager, foreign_gate, is_steered_by_others, manager_flows,
+};
 pub use ports::{PortChanges, StaticFdb, host_port, port_changes};
 
 use crate::{

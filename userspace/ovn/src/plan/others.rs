@@ -36,6 +36,17 @@ pub fn manager_flows(installed: &[InstalledFlow]) -> Option<String> {
     Some(std::iter::once(first).chain(others).collect())
 }
 
+/// Whether these flows of a bridge leave it as ovs-vswitchd has made it: with one flow at most, ours aside.
+///
+/// A starting ovnkube-node installs its port-security flows on the default network's bridge only if that has no more than
+/// one flow (`bootstrapOVSFlows`). Any flow of ours would keep it from that.
+#[must_use]
+pub fn awaits_manager(installed: &[InstalledFlow]) -> bool {
+    // Flows that ours have learnt share the upper half of the cookie.
+    let is_ours = |it: &&InstalledFlow| it.flow.cookie.0 >> 32 == COOKIE.0 >> 32;
+    installed.iter().filter(|it| !is_ours(it)).count() <= 1
+}
+
 /// Whether another program steers a bridge with these flows. It mirrors there, too.
 #[must_use]
 pub fn is_steered_by_others(installed: &[InstalledFlow]) -> bool {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::DesiredBridge;
 use crate::agent::{
     chain,
-    converge::{Difference, Managed},
+    converge::{AwaitsManager, Difference, Managed},
 };
 
 /// The state of one bridge.
@@ -17,6 +17,8 @@ pub struct BridgeSteering {
     pub converged: bool,
     /// Whether the agent stands down: another program steers the bridge.
     pub standing_down: bool,
+    /// Whether nothing of ours is installed yet, because the bridge has no flows of ovnkube-node.
+    pub waits_for_manager: bool,
     /// Whether another program undoes our changes so often that repairs are slowed down.
     pub contended: bool,
     /// Whether the switch reports changes to the bridge as they happen.
@@ -61,6 +63,7 @@ impl BridgeSteering {
     pub fn note(&mut self, desired: &DesiredBridge, result: anyhow::Result<Difference>) {
         self.checks += 1;
         self.converged = result.is_ok();
+        self.waits_for_manager = result.as_ref().is_err_and(|it| it.is::<AwaitsManager>());
         let bridge = &self.bridge;
         let changes = match result {
             Ok(changes) => changes,
@@ -69,11 +72,16 @@ impl BridgeSteering {
                 if self.last_error.as_ref() != Some(&text) {
                     tracing::warn!(bridge, error = %text, "bridge not converged");
                 }
-                if error.is::<Managed>() {
+                if self.waits_for_manager || error.is::<Managed>() {
                     // Ours was taken off.
                     (self.flows, self.no_flood_ports) = (0, 0);
                 }
-                self.failures += 1;
+                if self.waits_for_manager {
+                    self.standing_down = false;
+                    self.foreign_flows.clear();
+                } else {
+                    self.failures += 1;
+                }
                 self.last_error = Some(text);
                 return;
             }

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     agent::{
         chain,
-        converge::{Bridge, Difference, Managed},
+        converge::{AwaitsManager, Bridge, Managed},
         if_any,
     },
     openflow::{Flow, FlowEvent, FlowKey},
@@ -27,6 +27,8 @@ use crate::{
 /// How long after a quick repair the bridge is compared as a whole: repairs in between share one
 /// comparison.
 const VERIFY_AFTER: Duration = Duration::from_millis(250);
+/// How often a bridge is compared that awaits its manager. It has one flow, and no watch covers those that are to come.
+const MANAGER_POLL: Duration = Duration::from_millis(250);
 /// How many events are read before the task acts on them.
 const NEWS_AT_ONCE: usize = 4096;
 
@@ -192,7 +194,10 @@ impl BridgeTask {
         let result = bridge.converge().await;
         let time = Instant::now();
         // A pass that failed may have done something, and is not to be repeated at once either.
-        let has_repaired = !result.as_ref().is_ok_and(Difference::is_empty);
+        let has_repaired = match &result {
+            Ok(changes) => !changes.is_empty(),
+            Err(error) => !error.is::<AwaitsManager>(),
+        };
         self.contention.passed(time.into_std(), has_repaired);
         let longest = self.steering.check_interval;
         self.due = match &result {
@@ -202,6 +207,10 @@ impl BridgeTask {
                 // Nothing of ours comes there by itself, and to look at br-int costs more than all the rest.
                 let is_done = self.desired.plan.is_empty() && !changes.stands_down();
                 (!is_done).then(|| time + longest)
+            }
+            Err(error) if error.is::<AwaitsManager>() => {
+                (self.withdrawn, self.failures) = (true, 0);
+                Some(time + MANAGER_POLL)
             }
             Err(error) => {
                 self.withdrawn |= error.is::<Managed>();

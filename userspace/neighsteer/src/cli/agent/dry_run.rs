@@ -35,6 +35,7 @@ struct DryRun {
 struct BridgeChanges {
     bridge: Arc<str>,
     standing_down: bool,
+    waits_for_manager: bool,
     delete_flows: Vec<String>,
     add_flows: Vec<String>,
     foreign_flows: Vec<String>,
@@ -123,6 +124,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         report.bridges.push(BridgeChanges {
             bridge: Arc::clone(name),
             standing_down: difference.stands_down(),
+            waits_for_manager: difference.awaits_manager(),
             delete_flows: texts(&difference.flows.delete),
             add_flows: texts(&difference.flows.add),
             foreign_flows: texts(&difference.flows.foreign),
@@ -210,6 +212,9 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         let name = &bridge.bridge;
         if bridge.standing_down {
             writeln!(output, "{name}: stand down, another program steers")?;
+        }
+        if bridge.waits_for_manager {
+            writeln!(output, "{name}: {}", crate::agent::converge::AwaitsManager)?;
         }
         for (verb, changes) in [
             ("delete flow ", &bridge.delete_flows),
