@@ -30,4 +30,5 @@ pub mod southbound;
 pub mod static_rows;
 pub mod stream;
 pub mod tools;
+pub mod twins;
 pub mod vm;

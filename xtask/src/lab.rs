@@ -14,7 +14,7 @@ use crate::{build_ebpf, exec, setup::trees, workspace::Workspace};
 /// The agent's binary.
 const AGENT: &str = "neighsteer";
 /// The lab's binary, of the tests crate.
-const LAB: &str = "neighsteer-lab";
+pub(crate) const LAB: &str = "neighsteer-lab";
 /// The cargo profile that is there within minutes; benches take `release`.
 const PROFILE: &str = "lab";
 /// What it takes for `--ovn` where that is not given.

@@ -15,6 +15,7 @@ mod package;
 mod progress;
 mod setup;
 mod test;
+mod twins;
 mod vm;
 mod workspace;
 
@@ -56,6 +57,13 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
+    /// Play histories on labs with and without the agent, and compare them
+    #[command(disable_help_flag = true)]
+    Twins {
+        /// For example --seeds 0..200 --ovn 25.03,26.03; --help lists them all
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Run every test, tier by tier, and sum up
     Test(test::Args),
     /// Run the tests of the kernel in virtual machines with other kernels
@@ -91,6 +99,7 @@ fn run(verb: Verb) -> anyhow::Result<ExitCode> {
         Verb::Demo { arguments } => {
             lab::run(&workspace, &[vec!["demo".into()], arguments].concat())
         }
+        Verb::Twins { arguments } => twins::run(&workspace, &arguments),
         Verb::Test(args) => test::run(&workspace, &args),
         Verb::Vm(args) => vm::run(&workspace, &args),
         Verb::Lint(args) => lint::run(&workspace, &args),

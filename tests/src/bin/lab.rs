@@ -31,6 +31,9 @@ enum Verb {
     /// Show what steering changes, in a lab that comes and goes with it
     #[command(override_usage = "cargo xtask demo [OPTIONS]")]
     Demo(Demo),
+    /// Play histories on labs with and without the agent, and compare them
+    #[command(override_usage = "cargo xtask twins [OPTIONS]")]
+    Twins(neighsteer_tests::twins::Options),
     /// Install the packages of a Debian's root in it, beside a lab
     #[command(hide = true)]
     Installed {
@@ -113,6 +116,7 @@ fn main() -> ExitCode {
         }
         Verb::Shell(shell) => open_shell(&shell),
         Verb::Demo(demo) => show(&demo),
+        Verb::Twins(options) => Ok(options.run()),
         Verb::Installed { root } => {
             installed::run(&root, &mut Progress::new()).map(|()| ExitCode::SUCCESS)
         }

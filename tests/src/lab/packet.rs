@@ -242,7 +242,7 @@ fn collect(socket: &OwnedFd, frames: &Frames, stop: &AtomicBool) {
 }
 
 /// A packet socket (packet(7)) bound to an interface of the calling thread's namespace.
-fn packet_socket(interface: &str) -> Result<(OwnedFd, LinkAddr)> {
+pub(crate) fn packet_socket(interface: &str) -> Result<(OwnedFd, LinkAddr)> {
     let address = link_address(interface)?;
     let socket = socket(
         AddressFamily::Packet,

@@ -1,0 +1,221 @@
+//! Many histories on several sets of labs at once.
+
+use std::fmt::Write as _;
+use std::iter;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+use super::generate::generate;
+use super::history::History;
+use super::judge::{Difference, Verdict, judge};
+use super::node::{Mode, Node};
+use super::record::Record;
+use super::shrink::shrink;
+use super::summary::{Finding, Outcome, Summary};
+use crate::lab::OvnVersion;
+
+/// A difference counts if it shows again in so many …
+const CONFIRMATIONS: usize = 2;
+/// … of at most so many reruns. A race of the agent shows often, and noise seldom twice at one step.
+const RERUNS: usize = 3;
+
+/// A history and what it is called in reports.
+#[derive(Debug, Clone)]
+pub struct Case {
+    /// Such as `seed 7`.
+    pub name: String,
+    /// What is played.
+    pub history: History,
+}
+
+impl Case {
+    /// The history of a seed.
+    #[must_use]
+    pub fn of_seed(seed: u64) -> Self {
+        Self {
+            name: format!("seed {seed}"),
+            history: generate(seed),
+        }
+    }
+}
+
+/// How histories are played.
+#[derive(Debug, Clone)]
+pub struct Campaign {
+    /// The OVN of all labs.
+    pub version: OvnVersion,
+    /// Each has a lab of its own, and all are compared with one lab without the agent.
+    pub modes: Vec<Mode>,
+    /// How many histories are played at once.
+    pub jobs: usize,
+    /// How long a difference is shrunk at most.
+    pub shrink: Duration,
+}
+
+impl Campaign {
+    /// Plays and judges the cases. `report` gets each outcome as soon as it is known.
+    ///
+    /// # Errors
+    /// When a lab fails, or an agent does not start or ends by itself.
+    pub fn run(&self, cases: &[Case], report: impl Fn(&Outcome) + Sync) -> Result<Summary> {
+        let (next, failed) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let outcomes = Mutex::new(Vec::new());
+        let work = || {
+            let modes = iter::once(Mode::NoAgent).chain(self.modes.iter().copied());
+            let mut nodes = at_once(modes, |mode| Node::start(self.version, mode))?;
+            while !failed.load(Ordering::Relaxed)
+                && let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed))
+            {
+                let judged = self.examine(&mut nodes, case);
+                for outcome in judged.with_context(|| format!("{}: {}", case.name, case.history))? {
+                    report(&outcome);
+                    let mut all = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+                    all.push(outcome);
+                }
+            }
+            Ok(())
+        };
+        at_once(0..self.jobs.min(cases.len()), |_| {
+            work().inspect_err(|_| failed.store(true, Ordering::Relaxed))
+        })?;
+        let outcomes = outcomes.into_inner();
+        Ok(Summary {
+            outcomes: outcomes.unwrap_or_else(PoisonError::into_inner),
+        })
+    }
+
+    /// The first of the nodes has no agent.
+    fn examine(&self, nodes: &mut [Node], case: &Case) -> Result<Vec<Outcome>> {
+        let history = &case.history;
+        let records = at_once(nodes.iter_mut(), |node| node.play(history))?;
+        let (plain, nodes) = nodes.split_first_mut().context("no lab")?;
+        let (without, records) = records.split_first().context("no record")?;
+        let mut outcomes = Vec::new();
+        for ((node, with), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
+            let first = Play::new(history, without, with, node);
+            let mut twins = Twins([&mut *plain, node]);
+            let finding = match twins.confirm(history, &first.verdict.differences)? {
+                Some((difference, play)) => Some(twins.shorten(difference, play, self.shrink)?),
+                None => None,
+            };
+            outcomes.push(Outcome {
+                name: case.name.clone(),
+                version: self.version,
+                mode: *mode,
+                limits: first.verdict.limits,
+                first: first.verdict.differences.into_iter().next(),
+                table: first.table,
+                finding,
+            });
+        }
+        Ok(outcomes)
+    }
+}
+
+/// A history as it went on two labs.
+struct Play {
+    history: History,
+    verdict: Verdict,
+    /// Each step with what was seen.
+    table: String,
+}
+
+impl Play {
+    fn new(history: &History, without: &Record, with: &Record, node: &Node) -> Self {
+        let mut table = String::new();
+        let seen = without.steps.iter().zip(&with.steps);
+        for (number, (step, (without, with))) in (1..).zip(history.steps.iter().zip(seen)) {
+            let _ = writeln!(table, "  {number:2}  {step}");
+            let (without, with) = (without.to_string(), with.to_string());
+            if without != with {
+                let _ = writeln!(table, "        without: {without}\n        with:    {with}");
+            } else if !with.is_empty() {
+                let _ = writeln!(table, "        both:    {with}");
+            }
+        }
+        Self {
+            history: history.clone(),
+            verdict: judge(history, without, with, node.setting()),
+            table,
+        }
+    }
+}
+
+/// The lab without the agent, and one with it.
+struct Twins<'a>([&'a mut Node; 2]);
+
+impl Twins<'_> {
+    fn play(&mut self, history: &History) -> Result<Play> {
+        let records = at_once(&mut self.0, |node| node.play(history))?;
+        Ok(Play::new(history, &records[0], &records[1], self.0[1]))
+    }
+
+    /// The first of the suspects that shows again often enough, and the last play that showed it.
+    fn confirm(
+        &mut self,
+        history: &History,
+        suspects: &[Difference],
+    ) -> Result<Option<(Difference, Play)>> {
+        let mut suspects: Vec<_> = suspects.iter().map(|it| (it, 0)).collect();
+        for left in (0..RERUNS).rev() {
+            let Some(last) = suspects.iter().map(|(it, _)| it.step).max() else {
+                break;
+            };
+            let play = self.play(&history.keeping(|index, _| index <= last))?;
+            for (suspect, shown) in &mut suspects {
+                let mut differences = play.verdict.differences.iter();
+                let again = differences.find(|it| it.is_like(suspect)).cloned();
+                *shown += usize::from(again.is_some());
+                if let Some(difference) = again.filter(|_| *shown == CONFIRMATIONS) {
+                    return Ok(Some((difference, play)));
+                }
+            }
+            suspects.retain(|(_, shown)| shown + left >= CONFIRMATIONS);
+        }
+        Ok(None)
+    }
+
+    fn shorten(&mut self, difference: Difference, play: Play, time: Duration) -> Result<Finding> {
+        let start = Instant::now();
+        let history = play.history.keeping(|index, _| index <= difference.step);
+        let (kind, address) = (difference.kind, difference.address);
+        let mut shortest = Ok((difference, play));
+        shrink(history, |candidate| {
+            if start.elapsed() >= time {
+                return None;
+            }
+            let play = self.play(candidate);
+            let play = play.map_err(|error| shortest = Err(error)).ok()?;
+            let mut differences = play.verdict.differences.iter();
+            let same = differences.find(|it| (it.kind, it.address) == (kind, address));
+            let same = same.cloned().map(|it| shortest = Ok((it, play)));
+            Some(same.is_some())
+        });
+        let (difference, play) = shortest?;
+        Ok(Finding {
+            difference,
+            history: play.history,
+            table: play.table,
+        })
+    }
+}
+
+/// Runs a closure for each item in a thread of its own.
+fn at_once<I: Send, T: Send>(
+    items: impl IntoIterator<Item = I>,
+    work: impl Fn(I) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    thread::scope(|scope| {
+        let threads = items.into_iter().map(|item| scope.spawn(|| work(item)));
+        let threads: Vec<_> = threads.collect();
+        let results = threads.into_iter().map(|thread| match thread.join() {
+            Ok(result) => result,
+            Err(panic) => std::panic::resume_unwind(panic),
+        });
+        results.collect()
+    })
+}

@@ -1,0 +1,116 @@
+//! `cargo xtask twins`.
+
+use std::ops::Range;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::campaign::{Campaign, Case};
+use super::history::History;
+use super::node::Mode;
+use super::summary::Summary;
+use crate::lab::OvnVersion;
+
+/// Which histories are played, and on what.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Seeds and ranges of seeds, such as 7 or 0..200
+    #[arg(long, value_delimiter = ',', value_parser = seeds, default_value = "0..20")]
+    seeds: Vec<Range<u64>>,
+    /// Play this history instead, and print what each step did. Repeatable
+    #[arg(long, value_name = "HISTORY", conflicts_with = "seeds")]
+    replay: Vec<History>,
+    /// Print the histories, and play none
+    #[arg(long)]
+    list: bool,
+    /// Releases of OVN
+    #[arg(
+        long,
+        value_name = "RELEASE",
+        value_delimiter = ',',
+        default_value = "25.03"
+    )]
+    ovn: Vec<OvnVersion>,
+    /// Values of the agent's --mirror
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "auto")]
+    mirror: Vec<Mode>,
+    /// Histories at once; each takes a lab without the agent, and one for each value of --mirror
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: u8,
+    /// How long each difference is shrunk at most [default: 120, and 0 with --replay]
+    #[arg(long, value_name = "SECONDS")]
+    shrink: Option<u64>,
+    /// Print every history with what each step did
+    #[arg(long)]
+    verbose: bool,
+}
+
+fn seeds(text: &str) -> Result<Range<u64>> {
+    let range = match text.split_once("..") {
+        Some((start, end)) => start.parse()?..end.parse()?,
+        None => text.parse().map(|seed: u64| seed..seed.saturating_add(1))?,
+    };
+    ensure!(!range.is_empty(), "the range has no seed");
+    Ok(range)
+}
+
+impl Options {
+    /// Plays the histories, and prints each difference and a summary. A difference is in the exit code.
+    #[must_use]
+    pub fn run(&self) -> ExitCode {
+        let cases = self.cases();
+        if self.list {
+            for case in cases {
+                println!("{}: {}", case.name, case.history);
+            }
+            return ExitCode::SUCCESS;
+        }
+        let start = Instant::now();
+        match self.play(&cases) {
+            Ok(summary) => {
+                println!("\n{summary}{} s", start.elapsed().as_secs());
+                ExitCode::from(u8::from(summary.differences().next().is_some()))
+            }
+            Err(error) => {
+                eprintln!("neighsteer-lab: {error:#}");
+                ExitCode::from(2)
+            }
+        }
+    }
+
+    fn cases(&self) -> Vec<Case> {
+        if self.replay.is_empty() {
+            let seeds = self.seeds.iter().cloned().flatten();
+            return seeds.map(Case::of_seed).collect();
+        }
+        let case = |(number, history): (usize, &History)| Case {
+            name: format!("history {number}"),
+            history: history.clone(),
+        };
+        (1..).zip(&self.replay).map(case).collect()
+    }
+
+    fn play(&self, cases: &[Case]) -> Result<Summary> {
+        let replays = !self.replay.is_empty();
+        let shrink = self.shrink.unwrap_or(if replays { 0 } else { 120 });
+        let mut summary = Summary::default();
+        for version in &self.ovn {
+            let campaign = Campaign {
+                version: *version,
+                modes: self.mirror.clone(),
+                jobs: self.jobs.into(),
+                shrink: Duration::from_secs(shrink),
+            };
+            let played = campaign.run(cases, |outcome| {
+                if outcome.finding.is_none() && (replays || self.verbose) {
+                    print!("{outcome}\n{}", outcome.table);
+                } else {
+                    println!("{outcome}");
+                }
+            })?;
+            summary.outcomes.extend(played.outcomes);
+        }
+        Ok(summary)
+    }
+}

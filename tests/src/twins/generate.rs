@@ -1,0 +1,293 @@
+//! A history for each seed.
+
+use clap::ValueEnum as _;
+use fastrand::Rng;
+
+use super::history::{
+    Address, AgentStep, Form, HOSTS, History, Host, MacKind, NETWORKS, Networks, Owner, Reply,
+    Step, USUAL_THRESHOLD,
+};
+use super::hosts::Hosts;
+
+/// The age threshold of the histories in which OVN's own timers run.
+const SHORT_THRESHOLD: u8 = 5;
+
+/// The history of a seed: some episodes on one or two addresses, so that they build on each other.
+#[must_use]
+pub fn generate(seed: u64) -> History {
+    let mut rng = Rng::with_seed(seed);
+    // One in eight: they take several times as long.
+    let timers = rng.u8(..8) == 0;
+    let mut writer = Writer {
+        rng,
+        hosts: Hosts::default(),
+        steps: Vec::new(),
+        running: false,
+        timers,
+    };
+    let addresses: Vec<_> = (0..writer.rng.u8(1..=2))
+        .map(|_| writer.address())
+        .collect();
+    if writer.percent(70) {
+        writer.start();
+    }
+    for _ in 0..writer.rng.u8(if timers { 4..=6 } else { 6..=10 }) {
+        let address = writer.one_of(&addresses);
+        writer.episode(address);
+        if writer.percent(40) {
+            writer.start();
+        }
+    }
+    writer.start();
+    for address in addresses {
+        writer.push(Step::Ping(address, (0..NETWORKS).collect()));
+    }
+    writer.steps.dedup();
+    History {
+        threshold: if timers {
+            SHORT_THRESHOLD.into()
+        } else {
+            USUAL_THRESHOLD
+        },
+        steps: writer.steps,
+    }
+}
+
+struct Writer {
+    rng: Rng,
+    hosts: Hosts,
+    steps: Vec<Step>,
+    running: bool,
+    timers: bool,
+}
+
+impl Writer {
+    fn push(&mut self, step: Step) {
+        self.hosts.apply(&step);
+        self.steps.push(step);
+    }
+
+    fn percent(&mut self, percent: u8) -> bool {
+        self.rng.u8(..100) < percent
+    }
+
+    fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        // Not `usize`, whose numbers depend on the machine's word.
+        choices[self.rng.u32(..choices.len() as u32) as usize]
+    }
+
+    fn address(&mut self) -> Address {
+        let choices = match self.rng.u8(..10) {
+            0 => [Address::Peer4, Address::Peer6].as_slice(),
+            1 | 2 => &[Address::Gateway4, Address::Gateway6],
+            _ => &[Address::A4, Address::B4, Address::A6, Address::B6],
+        };
+        self.one_of(choices)
+    }
+
+    fn networks(&mut self) -> Networks {
+        if self.percent(50) {
+            return [self.rng.u8(..NETWORKS)].into();
+        }
+        let bits = self.rng.u8(1..1 << NETWORKS);
+        (0..NETWORKS).filter(|it| bits >> it & 1 == 1).collect()
+    }
+
+    /// A host that does not own the address, if there is one.
+    fn other_host(&mut self, address: Address) -> Host {
+        let hosts = (1..=HOSTS).map(Host);
+        let free: Vec<_> = hosts
+            .filter(|host| self.hosts.owner(address, *host).is_none())
+            .collect();
+        if free.is_empty() {
+            return Host(1);
+        }
+        self.one_of(&free)
+    }
+
+    fn new_owner(&mut self, address: Address) -> Owner {
+        let mut owner = Owner::plain(self.other_host(address));
+        if !address.is_peer() && self.percent(25) {
+            owner.mac = self.one_of(&[MacKind::VirtualMac, MacKind::MulticastMac]);
+        }
+        if self.percent(25) {
+            owner.reply = Reply::BroadcastReplies;
+            if address.is_ipv6() && self.percent(50) {
+                owner.reply = Reply::BareReplies;
+            }
+        }
+        owner
+    }
+
+    fn send(&mut self, address: Address, host: Host) {
+        let mut forms = Form::value_variants().to_vec();
+        if !address.is_ipv6() {
+            forms.retain(|form| !matches!(form, Form::NoOverride | Form::NoLinkLayer));
+        }
+        forms.extend([Form::Announcement; 2]);
+        let form = self.one_of(&forms);
+        self.push(Step::Send(address, host, form));
+    }
+
+    fn ping(&mut self, address: Address) {
+        let networks = self.networks();
+        self.push(Step::Ping(address, networks));
+    }
+
+    fn start(&mut self) {
+        if !self.running {
+            self.running = true;
+            self.push(Step::Agent(AgentStep::Start));
+        }
+    }
+
+    fn episode(&mut self, address: Address) {
+        let Some(owner) = self.hosts.owners(address).first().copied() else {
+            return self.arrive(address);
+        };
+        if self.timers && self.percent(45) {
+            return self.pass_time(address);
+        }
+        match self.rng.u8(..100) {
+            0..20 => self.ping(address),
+            20..45 => self.fail_over(address),
+            45..55 => self.send(address, owner.host),
+            55..73 => self.age(address),
+            73..79 => self.share(address, owner),
+            79..84 => {
+                let (host, seconds) = (self.other_host(address), self.rng.u8(1..=3));
+                self.push(Step::Dispute(address, host, seconds));
+                self.ping(address);
+            }
+            84..87 => {
+                self.push(Step::Leave(address, owner.host));
+                if self.percent(40) {
+                    self.ping(address);
+                }
+            }
+            87..90 => {
+                let host = self.other_host(address);
+                self.push(Step::Send(address, host, Form::Probe));
+            }
+            90..93 => self.push(Step::ReplaceFlows),
+            _ => self.end_agent(),
+        }
+    }
+
+    fn arrive(&mut self, address: Address) {
+        // A packet that OVN buffers for a host that is not there yet.
+        if self.percent(8) {
+            self.ping(address);
+        }
+        let owner = self.new_owner(address);
+        self.push(Step::Move(address, owner));
+        if self.percent(40) {
+            self.send(address, owner.host);
+        }
+        if self.percent(75) {
+            self.ping(address);
+        }
+    }
+
+    fn fail_over(&mut self, address: Address) {
+        let owner = self.new_owner(address);
+        self.push(Step::Move(address, owner));
+        if self.percent(92) {
+            self.send(address, owner.host);
+        }
+        if self.percent(75) {
+            self.ping(address);
+        }
+    }
+
+    fn age(&mut self, address: Address) {
+        // The rows of all but the networks that went on talking.
+        let mut networks: Networks = (0..NETWORKS).collect();
+        if self.percent(70) {
+            let talking = self.networks();
+            networks.retain(|it| !talking.contains(it));
+        }
+        if !networks.is_empty() {
+            self.push(Step::Age(address, networks));
+        }
+        match self.rng.u8(..3) {
+            0 => self.fail_over(address),
+            1 => self.ping(address),
+            _ => {}
+        }
+    }
+
+    fn share(&mut self, address: Address, first: Owner) {
+        let second = self.new_owner(address);
+        self.push(Step::Share(address, second));
+        if self.percent(60) {
+            self.send(address, second.host);
+        }
+        self.ping(address);
+        let (goes, stays) = self.one_of(&[(first, second), (second, first)]);
+        self.push(Step::Leave(address, goes.host));
+        self.push(Step::Send(address, stays.host, Form::Announcement));
+        self.ping(address);
+    }
+
+    fn end_agent(&mut self) {
+        if self.running {
+            self.running = false;
+            let step = self.one_of(&[AgentStep::Kill, AgentStep::Kill, AgentStep::Stop]);
+            self.push(Step::Agent(step));
+            if self.percent(25) {
+                self.push(Step::ReplaceFlows);
+            }
+        }
+    }
+
+    fn pass_time(&mut self, address: Address) {
+        let networks = self.networks();
+        // A row that was in use lasts for two thresholds, and for three if OVN probes it.
+        let thresholds = self.one_of(&[1, 1, 2, 3]);
+        let seconds = thresholds * SHORT_THRESHOLD + 2;
+        if thresholds < 3 && self.percent(60) {
+            self.push(Step::Talk(address, networks, seconds));
+        } else {
+            self.push(Step::Wait(seconds));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::twins::text::word;
+
+    #[test]
+    fn a_seed_has_one_history_and_another_seed_another() {
+        assert_eq!(generate(7), generate(7));
+        assert_ne!(generate(7), generate(8));
+    }
+
+    #[test]
+    fn two_hundred_histories_have_every_step_form_and_kind_of_owner() {
+        let text: String = (0..200).map(|it| format!("{}\n", generate(it))).collect();
+        let steps = "threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
+                     virtual-mac,multicast-mac,broadcast-replies,bare-replies";
+        let words = steps.split(',').map(str::to_owned);
+        let forms = Form::value_variants().iter().map(word);
+        let addresses = Address::value_variants().iter().map(word);
+        for word in words.chain(forms).chain(addresses) {
+            assert!(text.matches(&word).count() >= 5, "{word}");
+        }
+    }
+
+    #[test]
+    fn every_history_ends_with_a_running_agent_and_a_ping_from_all_networks() {
+        for history in (0..200).map(generate) {
+            let agent = history
+                .steps
+                .iter()
+                .rfind(|it| matches!(it, Step::Agent(_)));
+            assert_eq!(agent, Some(&Step::Agent(AgentStep::Start)));
+            let last = history.steps.last();
+            assert!(matches!(last, Some(Step::Ping(_, all)) if all.len() == 4));
+        }
+    }
+}

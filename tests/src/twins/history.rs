@@ -1,0 +1,205 @@
+//! What can happen on the external network and on the node, step by step.
+
+use std::collections::BTreeSet;
+
+use clap::ValueEnum;
+
+/// The default network and three UDNs: few enough for the fan-out.
+pub(super) const NETWORKS: u8 = 4;
+/// Hosts on the external network, numbered from 1.
+pub(super) const HOSTS: u8 = 4;
+/// ovnkube's `mac_binding_age_threshold`. No history lasts until OVN's first probe, at 3/16 of it.
+pub(super) const USUAL_THRESHOLD: u32 = 300;
+
+/// Networks by their number; 0 is the default one, whose router is the source.
+pub(super) type Networks = BTreeSet<u8>;
+
+/// A sequence of steps. It begins with no rows and no agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct History {
+    /// `mac_binding_age_threshold` in seconds.
+    pub(super) threshold: u32,
+    pub(super) steps: Vec<Step>,
+}
+
+impl History {
+    /// Whether OVN's own timers age and probe rows while it is played.
+    pub(super) fn has_timers(&self) -> bool {
+        self.threshold < USUAL_THRESHOLD
+    }
+
+    /// The addresses that its steps name.
+    pub(super) fn addresses(&self) -> BTreeSet<Address> {
+        self.steps.iter().filter_map(Step::address).collect()
+    }
+
+    /// The same with only the steps that are wanted, by their index.
+    pub(super) fn keeping(&self, wanted: impl Fn(usize, &Step) -> bool) -> Self {
+        let steps = self.steps.iter().enumerate();
+        let kept = steps.filter(|(index, step)| wanted(*index, step));
+        Self {
+            threshold: self.threshold,
+            steps: kept.map(|(_, step)| step.clone()).collect(),
+        }
+    }
+}
+
+/// One event. Every step is valid after any other, so that the shrinker may leave any out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Happens on the lab with the agent only.
+    Agent(AgentStep),
+    /// ovnkube replaces all flows of the bridge.
+    ReplaceFlows,
+    /// A host becomes the only owner of an address, and sends nothing.
+    Move(Address, Owner),
+    /// A host becomes one more owner of an address, and sends nothing.
+    Share(Address, Owner),
+    /// A host gives up an address.
+    Leave(Address, Host),
+    /// A host sends one frame. Only probes come from a host that does not own the address.
+    Send(Address, Host, Form),
+    /// Another host and the owner announce the address in turn for some seconds, the owner last.
+    Dispute(Address, Host, u8),
+    /// Pods send an echo request at the same moment, and retry each second as ping(8) does.
+    Ping(Address, Networks),
+    /// Pods send five echo requests a second for some seconds.
+    Talk(Address, Networks, u8),
+    /// The routers' rows are deleted, as northd deletes rows that have aged.
+    Age(Address, Networks),
+    /// Nothing happens for some seconds.
+    Wait(u8),
+}
+
+impl Step {
+    pub(super) fn address(&self) -> Option<Address> {
+        match self {
+            Self::Agent(_) | Self::ReplaceFlows | Self::Wait(_) => None,
+            Self::Move(address, _)
+            | Self::Share(address, _)
+            | Self::Leave(address, _)
+            | Self::Send(address, ..)
+            | Self::Dispute(address, ..)
+            | Self::Ping(address, _)
+            | Self::Talk(address, ..)
+            | Self::Age(address, _) => Some(*address),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum AgentStep {
+    Start,
+    /// SIGKILL.
+    Kill,
+    /// SIGTERM.
+    Stop,
+}
+
+/// An address on the external network, by its role and family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(super) enum Address {
+    A4,
+    B4,
+    A6,
+    B6,
+    /// The routers' next hop. Pods reach an address beyond it.
+    Gateway4,
+    Gateway6,
+    /// Another node, whose Node object keeps the MAC of the first owner.
+    Peer4,
+    Peer6,
+}
+
+impl Address {
+    pub(super) fn is_ipv6(self) -> bool {
+        matches!(self, Self::A6 | Self::B6 | Self::Gateway6 | Self::Peer6)
+    }
+
+    pub(super) fn is_gateway(self) -> bool {
+        matches!(self, Self::Gateway4 | Self::Gateway6)
+    }
+
+    pub(super) fn is_peer(self) -> bool {
+        matches!(self, Self::Peer4 | Self::Peer6)
+    }
+
+    /// The host that owns it before the first step.
+    pub(super) fn first_owner(self) -> Option<Host> {
+        match self {
+            Self::Gateway4 | Self::Gateway6 => Some(Host(1)),
+            Self::Peer4 | Self::Peer6 => Some(Host(2)),
+            Self::A4 | Self::B4 | Self::A6 | Self::B6 => None,
+        }
+    }
+}
+
+/// A host on the external network, with a MAC of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Host(pub(super) u8);
+
+/// A host as the owner of one address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Owner {
+    pub(super) host: Host,
+    pub(super) mac: MacKind,
+    pub(super) reply: Reply,
+}
+
+impl Owner {
+    /// With the host's own MAC and ordinary replies.
+    pub(super) fn plain(host: Host) -> Self {
+        Self {
+            host,
+            mac: MacKind::OwnMac,
+            reply: Reply::UnicastReplies,
+        }
+    }
+}
+
+/// The MAC that an owner puts into ARP and NDP. The frame's source is always the host's own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[expect(clippy::enum_variant_names, reason = "they are words of the text form")]
+pub(super) enum MacKind {
+    OwnMac,
+    /// VRRP's, which moves with the address.
+    VirtualMac,
+    /// A load-balancing cluster's.
+    MulticastMac,
+}
+
+/// How an owner replies to a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[expect(clippy::enum_variant_names, reason = "they are words of the text form")]
+pub(super) enum Reply {
+    UnicastReplies,
+    /// To the broadcast address, or to all nodes.
+    BroadcastReplies,
+    /// An NA without a link-layer option; ARP replies are ordinary.
+    BareReplies,
+}
+
+/// A frame that a host sends unasked, as ARP or NDP by the family of the address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(super) enum Form {
+    /// A gratuitous ARP request; an unsolicited NA with the override flag.
+    Announcement,
+    /// A gratuitous ARP reply; an unsolicited NA from the host's link-local address.
+    GratuitousReply,
+    /// A reply for the node's address, to the broadcast address or all nodes.
+    BroadcastReply,
+    /// A reply to the node's MAC that nobody has requested.
+    UnicastReply,
+    /// An unsolicited NA without the override flag; for IPv4 an announcement.
+    NoOverride,
+    /// An unsolicited NA without a link-layer option; for IPv4 an announcement.
+    NoLinkLayer,
+    /// An ARP probe (RFC 5227); the NS of duplicate address detection.
+    Probe,
+    /// A broadcast request or multicast NS for the node's address.
+    RequestForNode,
+    /// The same to the node's MAC.
+    UnicastRequest,
+    /// A request for a third host.
+    RequestForOther,
+}

@@ -1,0 +1,204 @@
+//! Whether the node did worse with the agent than without it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use super::history::{Address, History, Step};
+use super::limits::{Limit, Moment, Past};
+use super::record::{Record, Seen};
+
+/// A delay from which on a pod has waited for a retry or a timer: the shortest of those is half a second.
+const NOTICEABLE: Duration = Duration::from_millis(400);
+/// How much of a delay a busy machine may explain. The stall is a sum over all threads, and must not hide a retry.
+const MAX_STALL: Duration = Duration::from_millis(400);
+/// Echo requests of a `talk` that may be lost or late: as many as fit into [`NOTICEABLE`].
+const TALK_TOLERANCE: usize = 2;
+
+/// What the judge has to know of the labs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Setting {
+    /// Whether this OVN probes rows that no packet has used.
+    pub probes_unused_rows: bool,
+    /// Whether the agent was told to mirror all rows, whatever that costs.
+    pub mirrors_all: bool,
+}
+
+/// How the node did worse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A pod reached less, or noticeably later.
+    Reach,
+    /// The node sent more ARP requests and NS.
+    Requests,
+}
+
+/// One way in which the node did worse with the agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    /// Which promise is broken.
+    pub kind: Kind,
+    pub(super) address: Option<Address>,
+    /// The index of the last step that it depends on.
+    pub(super) step: usize,
+    text: String,
+}
+
+impl Difference {
+    /// Whether another play of the same history has shown the same, whatever the figures.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        (self.kind, self.address, self.step) == (other.kind, other.address, other.step)
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// What two records of a history differ in.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// What no limit explains: for each address the first.
+    pub differences: Vec<Difference>,
+    /// The limits that explain the rest.
+    pub limits: BTreeSet<Limit>,
+}
+
+/// Compares what a history did without the agent and with it.
+#[must_use]
+pub fn judge(history: &History, without: &Record, with: &Record, setting: Setting) -> Verdict {
+    let mut verdict = Verdict::default();
+    let mut past = Past::default();
+    let mut counts: BTreeMap<Option<Address>, Requests> = BTreeMap::new();
+    let seen = without.steps.iter().zip(&with.steps);
+    for (index, (step, (without, with))) in history.steps.iter().zip(seen).enumerate() {
+        for (target, requests) in &without.requests {
+            counts.entry(*target).or_default().without += requests;
+        }
+        for (target, requests) in &with.requests {
+            counts.entry(*target).or_default().with += requests;
+        }
+        past.note(step, without, with);
+        let Some(address) = step.address() else {
+            continue;
+        };
+        let count = counts.entry(Some(address)).or_default();
+        for &network in with.echoes.keys() {
+            let moment = Moment {
+                address,
+                network,
+                without,
+                with,
+            };
+            let worse = worse(step, &moment);
+            let limit = match &worse {
+                Some(_) => past.explains_loss(&moment),
+                None => past.explains_requests(&moment),
+            };
+            if let Some(limit) = limit {
+                // Each echo request of a router without a row is one request on the wire.
+                let sent = with.echoes_of(network).len();
+                let requests = sent.min(with.requests_for(Some(address)));
+                *count.explained.entry(limit).or_default() += requests;
+                verdict.limits.extend(worse.is_some().then_some(limit));
+            } else if let Some(text) = worse {
+                verdict.add(Difference {
+                    kind: Kind::Reach,
+                    address: Some(address),
+                    step: index,
+                    text: format!("step {}, `{step}`: network {network} {text}", index + 1),
+                });
+            }
+        }
+    }
+    for (address, count) in counts {
+        verdict.count(history, setting, address, &count);
+    }
+    verdict
+}
+
+/// The node's requests for one target in a whole history.
+#[derive(Debug, Default)]
+struct Requests {
+    without: usize,
+    with: usize,
+    /// How many of `with` each limit explains at most.
+    explained: BTreeMap<Limit, usize>,
+}
+
+impl Verdict {
+    /// Later differences of an address mostly follow from the first.
+    fn add(&mut self, difference: Difference) {
+        let mut known = self.differences.iter();
+        if !known.any(|it| it.address == difference.address) {
+            self.differences.push(difference);
+        }
+    }
+
+    fn count(
+        &mut self,
+        history: &History,
+        setting: Setting,
+        address: Option<Address>,
+        count: &Requests,
+    ) {
+        // The number of OVN's probes depends on the phase of its timers, which the labs do not share.
+        let tolerance = if history.has_timers() {
+            count.without / 2 + 4
+        } else {
+            0
+        };
+        let more = count.with.saturating_sub(count.without + tolerance);
+        if more == 0 {
+            return;
+        }
+        if more <= count.explained.values().sum() {
+            let used = count.explained.iter().filter(|(_, most)| **most > 0);
+            self.limits.extend(used.map(|(limit, _)| *limit));
+        } else if history.has_timers() && setting.probes_unused_rows && setting.mirrors_all {
+            self.limits.insert(Limit::ProbesOfUnusedRows);
+        } else {
+            let target = address.map_or("other addresses".to_owned(), |it| it.to_string());
+            self.add(Difference {
+                kind: Kind::Requests,
+                address,
+                step: history.steps.len().saturating_sub(1),
+                text: format!(
+                    "the node sent {} requests for {target}, and {} without the agent",
+                    count.with, count.without
+                ),
+            });
+        }
+    }
+}
+
+/// How a network's echoes did worse with the agent, if they did.
+fn worse(step: &Step, moment: &Moment<'_>) -> Option<String> {
+    let (without, with, network) = (moment.without, moment.with, moment.network);
+    let noticeable = NOTICEABLE + with.stall.min(MAX_STALL);
+    if matches!(step, Step::Talk(..)) {
+        let missed = |seen: &Seen, late: Duration| {
+            let echoes = seen.echoes_of(network).iter();
+            let missed = echoes.filter(|it| it.answered.is_none_or(|time| time > it.sent + late));
+            missed.count()
+        };
+        let (usual, now) = (missed(without, NOTICEABLE), missed(with, noticeable));
+        return (now > usual + TALK_TOLERANCE)
+            .then(|| format!("had {now} echoes lost or late, and {usual} without the agent"));
+    }
+    let usual = without.first_reply(network)?;
+    let got = match with.first_reply(network) {
+        None => "no reply".to_owned(),
+        Some(time) if time > usual + noticeable => format!("a reply after {} ms", time.as_millis()),
+        Some(_) => return None,
+    };
+    Some(format!(
+        "got {got}, and one after {} ms without the agent",
+        usual.as_millis()
+    ))
+}
+
+#[cfg(test)]
+mod tests;

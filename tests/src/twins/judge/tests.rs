@@ -1,0 +1,222 @@
+use super::*;
+use crate::twins::history::Host;
+use crate::twins::record::Echo;
+
+const NEVER: Option<u64> = None;
+
+/// A history with what both labs saw; nothing, until a test says so.
+struct Twins {
+    history: History,
+    without: Record,
+    with: Record,
+    setting: Setting,
+}
+
+impl Twins {
+    fn of(text: &str) -> Self {
+        let history: History = text.parse().unwrap();
+        let record = Record {
+            steps: vec![Seen::default(); history.steps.len()],
+        };
+        Self {
+            history,
+            without: record.clone(),
+            with: record,
+            setting: Setting::default(),
+        }
+    }
+
+    /// Changes what was seen of the last step: without the agent, and with it.
+    fn last<T>(mut self, values: [T; 2], change: impl Fn(&mut Seen, T)) -> Self {
+        for (record, value) in [&mut self.without, &mut self.with].into_iter().zip(values) {
+            change(record.steps.last_mut().unwrap(), value);
+        }
+        self
+    }
+
+    /// One more echo request of network 1, and the milliseconds until its reply.
+    fn echo(self, replies: [Option<u64>; 2]) -> Self {
+        self.last(replies, |seen, reply| {
+            seen.echoes.entry(1).or_default().push(Echo {
+                sent: Duration::ZERO,
+                answered: reply.map(Duration::from_millis),
+            });
+        })
+    }
+
+    /// The hosts that the rows of networks 0 and 1 lead to; 0 is no row.
+    fn rows(self, hosts: [[u8; 2]; 2]) -> Self {
+        self.last(hosts, |seen, hosts| {
+            let rows = (0..).zip(hosts).filter(|(_, host)| *host > 0);
+            seen.rows = rows.map(|(it, host)| (it, Host(host).mac())).collect();
+        })
+    }
+
+    fn requests(self, requests: [usize; 2]) -> Self {
+        self.last(requests, |seen, requests| {
+            seen.requests.insert(Some(Address::A4), requests);
+        })
+    }
+
+    fn stall(self, milliseconds: u64) -> Self {
+        self.last([0, milliseconds], |seen, it| {
+            seen.stall = Duration::from_millis(it);
+        })
+    }
+
+    fn on_demand(self) -> Self {
+        self.last([false, true], |seen, it| seen.on_demand = it)
+    }
+
+    fn verdict(&self) -> (Vec<Kind>, Vec<Limit>) {
+        let verdict = judge(&self.history, &self.without, &self.with, self.setting);
+        let kinds = verdict.differences.iter().map(|it| it.kind);
+        (kinds.collect(), verdict.limits.into_iter().collect())
+    }
+}
+
+const SAME: (Vec<Kind>, Vec<Limit>) = (Vec::new(), Vec::new());
+
+fn differs(kind: Kind) -> (Vec<Kind>, Vec<Limit>) {
+    (vec![kind], Vec::new())
+}
+
+fn limited(limit: Limit) -> (Vec<Kind>, Vec<Limit>) {
+    (Vec::new(), vec![limit])
+}
+
+fn ping() -> Twins {
+    Twins::of("agent start; move a4 h1; ping a4 1")
+}
+
+/// Network 1 loses its echoes to the row of host 1, which it does not without the agent.
+fn stale(text: &str) -> Twins {
+    let twins = Twins::of(text).echo([Some(5), NEVER]);
+    twins.rows([[2, 2], [2, 1]])
+}
+
+#[test]
+fn a_lost_or_retried_ping_is_a_difference_only_if_the_agent_has_it() {
+    for (replies, wanted) in [
+        ([Some(30), NEVER], differs(Kind::Reach)),
+        ([Some(30), Some(530)], differs(Kind::Reach)),
+        ([Some(30), Some(300)], SAME),
+        ([Some(1030), Some(1100)], SAME),
+        ([NEVER, Some(2030)], SAME),
+        ([NEVER, NEVER], SAME),
+    ] {
+        assert_eq!(ping().echo(replies).verdict(), wanted, "{replies:?}");
+    }
+}
+
+#[test]
+fn a_busy_machine_explains_a_delay_but_never_a_retry() {
+    let verdict = |reply| ping().echo([Some(30), Some(reply)]).stall(5000).verdict();
+    assert_eq!(verdict(700), SAME);
+    assert_eq!(verdict(1030), differs(Kind::Reach));
+}
+
+#[test]
+fn a_conversation_may_lose_two_echoes_more_but_not_three() {
+    let talk = Twins::of("agent start; move a4 h1; talk a4 1 1").echo([Some(5), Some(5)]);
+    let talk = talk.echo([Some(5), NEVER]).echo([Some(5), Some(900)]);
+    assert_eq!(talk.verdict(), SAME);
+    assert_eq!(talk.echo([Some(5), NEVER]).verdict(), differs(Kind::Reach));
+}
+
+#[test]
+fn one_request_more_is_a_difference_unless_ovn_probes_rows_on_a_timer() {
+    assert_eq!(ping().requests([1, 2]).verdict(), differs(Kind::Requests));
+    assert_eq!(ping().requests([2, 1]).verdict(), SAME);
+    let idle = |requests| Twins::of("threshold 5; agent start; wait 7").requests(requests);
+    assert_eq!(idle([10, 14]).verdict(), SAME);
+    assert_eq!(idle([10, 40]).verdict(), differs(Kind::Requests));
+}
+
+#[test]
+fn probes_of_unused_rows_are_a_limit_only_if_all_rows_were_demanded_on_such_an_ovn() {
+    for (probes_unused_rows, mirrors_all, wanted) in [
+        (true, true, limited(Limit::ProbesOfUnusedRows)),
+        (true, false, differs(Kind::Requests)),
+        (false, true, differs(Kind::Requests)),
+    ] {
+        let mut idle = Twins::of("threshold 5; agent start; wait 7").requests([10, 40]);
+        idle.setting = Setting {
+            probes_unused_rows,
+            mirrors_all,
+        };
+        assert_eq!(idle.verdict(), wanted);
+    }
+}
+
+#[test]
+fn on_demand_a_follower_may_send_one_request_for_a_row_that_the_fan_out_would_have_brought() {
+    let resolved = |requests| {
+        let twins = ping().echo([Some(5), Some(30)]).rows([[1, 1], [1, 0]]);
+        twins.requests([0, requests])
+    };
+    assert_eq!(resolved(1).on_demand().verdict(), limited(Limit::OnDemand));
+    assert_eq!(resolved(2).on_demand().verdict(), differs(Kind::Requests));
+    assert_eq!(resolved(1).verdict(), differs(Kind::Requests));
+}
+
+#[test]
+fn a_failover_while_the_agent_is_dead_is_judged_again_once_it_is_back() {
+    let failover = "agent start; agent kill; move a4 h2; send a4 h2 announcement";
+    let dead = stale(&format!("{failover}; ping a4 1"));
+    assert_eq!(dead.verdict(), limited(Limit::AgentDead));
+    let mut back = stale(&format!("{failover}; agent start; ping a4 1"));
+    assert_eq!(back.verdict(), limited(Limit::MissedAnnouncement));
+    back.with.steps[3].rows.insert(0, Host(1).mac());
+    assert_eq!(back.verdict(), differs(Kind::Reach));
+}
+
+#[test]
+fn a_dead_agent_explains_no_loss_that_has_no_stale_row() {
+    let twins = Twins::of("agent start; agent kill; move a4 h1; ping a4 1");
+    let twins = twins.echo([Some(5), NEVER]).requests([1, 3]);
+    assert_eq!(twins.verdict(), differs(Kind::Reach));
+}
+
+#[test]
+fn a_stale_copy_is_a_limit_only_if_the_source_is_as_wrong_without_the_agent() {
+    let moved = || stale("agent start; move a4 h2; ping a4 1");
+    let copied = moved().rows([[1, 0], [1, 1]]);
+    assert_eq!(copied.verdict(), limited(Limit::StaleCopy));
+    assert_eq!(copied.on_demand().verdict(), differs(Kind::Reach));
+    let own = moved().rows([[2, 0], [1, 1]]);
+    assert_eq!(own.verdict(), differs(Kind::Reach));
+}
+
+#[test]
+fn an_announcement_ends_the_limits_of_two_owners_and_of_a_wrong_node_object() {
+    let shared = "agent start; move a4 h1; share a4 h2; leave a4 h1";
+    for (past, address, host, limit) in [
+        (shared, "a4", "h2", Limit::TwoOwners),
+        (
+            "agent start; move peer4 h3",
+            "peer4",
+            "h3",
+            Limit::WrongNodeObject,
+        ),
+    ] {
+        let silent = stale(&format!("{past}; ping {address} 1"));
+        assert_eq!(silent.verdict(), limited(limit));
+        let announced = format!("{past}; send {address} {host} announcement; ping {address} 1");
+        assert_eq!(stale(&announced).verdict(), differs(Kind::Reach));
+    }
+}
+
+#[test]
+fn after_a_dispute_a_follower_may_need_one_retry_but_not_two() {
+    let verdict = |past: &str, reply| {
+        let twins = Twins::of(&format!("agent start; move a4 h2; {past}; ping a4 1"));
+        let mut twins = twins.echo([Some(5), Some(reply)]).rows([[2, 2], [2, 1]]);
+        twins.with.steps[2].rows.insert(0, Host(2).mac());
+        twins.verdict()
+    };
+    assert_eq!(verdict("dispute a4 h1 1", 1005), limited(Limit::Flapping));
+    assert_eq!(verdict("dispute a4 h1 1", 2005), differs(Kind::Reach));
+    let once = verdict("send a4 h2 announcement", 1005);
+    assert_eq!(once, differs(Kind::Reach));
+}

@@ -1,0 +1,210 @@
+//! The known ways in which a node does worse with the agent, each as narrow as the records allow.
+//!
+//! docs/development.md lists them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use super::history::{Address, AgentStep, Form, Step};
+use super::hosts::Hosts;
+use super::record::Seen;
+use crate::frames::Mac;
+
+/// The network whose router is the source.
+const SOURCE: u8 = 0;
+/// How many changes of a neighbour's MAC in a minute the agent mirrors at once.
+const FREE_MOVES: usize = 3;
+/// A reply before this time is one to the first retry, a second after the step began.
+const FIRST_RETRY: Duration = Duration::from_millis(1900);
+
+/// A difference that is known, and its reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Limit {
+    /// While the agent is dead and its flows are still there, followers get no announcements and no replies to
+    /// others. Their rows are judged again once it is back.
+    AgentDead,
+    /// An address moved while the agent was dead, and the source had no row to note that in.
+    MissedAnnouncement,
+    /// A follower has a copy of the source's row, and the address has moved without a frame that corrects the source.
+    /// Without the copy the follower would have sent a request.
+    StaleCopy,
+    /// From the fourth change of a neighbour's MAC in a minute on, followers get it up to a second late. Each change
+    /// is a write for every follower, and anyone on the wire can cause one.
+    Flapping,
+    /// With `asked`, a follower sends one request for a neighbour whose reply the fan-out would have brought it.
+    OnDemand,
+    /// With `--mirror all`, an OVN that probes unused rows probes each copy.
+    ProbesOfUnusedRows,
+    /// Another node's address has moved, no frame has said so, and its Node object has the old MAC.
+    WrongNodeObject,
+    /// Two hosts replied for one address, and one has left without a frame from the other. It is chance whose reply
+    /// a router has kept, with the agent or without.
+    TwoOwners,
+}
+
+/// One network's echoes in one step, on both labs.
+pub(super) struct Moment<'a> {
+    pub(super) address: Address,
+    pub(super) network: u8,
+    pub(super) without: &'a Seen,
+    pub(super) with: &'a Seen,
+}
+
+impl Moment<'_> {
+    fn row_with(&self) -> Option<Mac> {
+        self.with.rows.get(&self.network).copied()
+    }
+
+    fn row_without(&self) -> Option<Mac> {
+        self.without.rows.get(&self.network).copied()
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Agent {
+    /// It has not started, or ovnkube has removed what it left: the fan-out works.
+    #[default]
+    Absent,
+    Running,
+    Dead,
+}
+
+/// What the limits depend on of the steps so far.
+#[derive(Debug, Default)]
+pub(super) struct Past {
+    hosts: Hosts,
+    agent: Agent,
+    /// Addresses for which a host has sent ARP or NDP that the followers missed, since the agent last ran.
+    unsteered: BTreeSet<Address>,
+    /// Those of them that the source had no row for.
+    missed: BTreeSet<Address>,
+    /// Addresses that have had two owners since their last announcement.
+    shared: BTreeSet<Address>,
+    /// Addresses whose owner has sent nothing that a running agent could have seen.
+    unannounced: BTreeSet<Address>,
+    /// The MAC of a stale copy that has kept a follower from sending a request, whose reply would have corrected all.
+    copied: BTreeMap<Address, Mac>,
+    /// The MACs that the source has had in turn, since the agent started.
+    macs: BTreeMap<Address, Vec<Mac>>,
+}
+
+impl Past {
+    /// Takes note of a step, before its echoes are judged.
+    pub(super) fn note(&mut self, step: &Step, without: &Seen, with: &Seen) {
+        self.hosts.apply(step);
+        if let Some((address, mac)) = step.address().zip(with.rows.get(&SOURCE)) {
+            let macs = self.macs.entry(address).or_default();
+            macs.push(*mac);
+            if let Step::Dispute(_, other, seconds) = *step {
+                macs.extend([other.mac(), *mac].repeat(2 * usize::from(seconds)));
+            }
+            macs.dedup();
+        }
+        match *step {
+            Step::Agent(AgentStep::Start) => {
+                self.agent = Agent::Running;
+                self.unsteered.clear();
+                self.macs.clear();
+            }
+            Step::Agent(_) if self.agent == Agent::Running => self.agent = Agent::Dead,
+            Step::ReplaceFlows if self.agent == Agent::Dead => self.agent = Agent::Absent,
+            Step::Move(address, _) | Step::Leave(address, _) => {
+                self.unannounced.insert(address);
+            }
+            Step::Share(address, _) if self.hosts.owners(address).len() > 1 => {
+                self.shared.insert(address);
+            }
+            Step::Send(address, host, form)
+                if form != Form::Probe && self.hosts.owner(address, host).is_some() =>
+            {
+                self.claimed(address, form, with);
+            }
+            Step::Dispute(address, ..) => self.claimed(address, Form::Announcement, with),
+            Step::Ping(address, ref networks) | Step::Talk(address, ref networks, _)
+                if !with.on_demand || address.is_gateway() =>
+            {
+                let source = without.rows.get(&SOURCE);
+                let stale = source.filter(|mac| !self.hosts.accepts(address, **mac));
+                let is_copy = |it| !without.rows.contains_key(it) && with.rows.get(it) == stale;
+                if let Some(mac) = stale.filter(|_| networks.iter().any(is_copy)) {
+                    self.copied.insert(address, *mac);
+                }
+            }
+            _ => {}
+        }
+        if self.agent == Agent::Dead {
+            // The replies to these requests did not reach the other followers either.
+            self.unsteered.extend(with.requests.keys().flatten());
+        }
+    }
+
+    fn claimed(&mut self, address: Address, form: Form, with: &Seen) {
+        // The fan-out brings neither NS nor requests for the node to the UDNs' routers.
+        let for_all = match form {
+            Form::RequestForNode | Form::UnicastRequest | Form::Probe => false,
+            Form::RequestForOther => !address.is_ipv6(),
+            _ => true,
+        };
+        if self.agent == Agent::Dead {
+            self.unsteered.insert(address);
+            if !with.rows.contains_key(&SOURCE) {
+                self.missed.insert(address);
+            }
+        } else if for_all {
+            self.unsteered.remove(&address);
+            self.missed.remove(&address);
+            self.copied.remove(&address);
+            if self.hosts.owners(address).len() == 1 {
+                self.shared.remove(&address);
+            }
+            if self.agent == Agent::Running {
+                self.unannounced.remove(&address);
+            }
+        }
+    }
+
+    /// The limit by which a network reached less or later.
+    pub(super) fn explains_loss(&self, moment: &Moment<'_>) -> Option<Limit> {
+        let address = moment.address;
+        let stale = moment.row_with();
+        let stale = stale.filter(|mac| !self.hosts.accepts(address, *mac));
+        if stale.is_some() && self.shared.contains(&address) {
+            return Some(Limit::TwoOwners);
+        }
+        if stale.is_some() && stale.as_ref() == self.copied.get(&address) {
+            return Some(Limit::StaleCopy);
+        }
+        if moment.network == SOURCE {
+            return None;
+        }
+        let first = address.first_owner().map(|host| host.mac());
+        let moved = first.is_some_and(|mac| !self.hosts.accepts(address, mac));
+        if address.is_peer() && moved && self.unannounced.contains(&address) {
+            return Some(Limit::WrongNodeObject);
+        }
+        stale?;
+        if self.unsteered.contains(&address) {
+            return Some(Limit::AgentDead);
+        }
+        if self.missed.contains(&address) {
+            return Some(Limit::MissedAnnouncement);
+        }
+        let moves = self.macs.get(&address).map_or(0, |macs| macs.len() - 1);
+        let reply = moment.with.first_reply(moment.network);
+        (moves > FREE_MOVES && reply.is_some_and(|it| it < FIRST_RETRY)).then_some(Limit::Flapping)
+    }
+
+    /// The limit by which a network sent requests that it did not send without the agent.
+    pub(super) fn explains_requests(&self, moment: &Moment<'_>) -> Option<Limit> {
+        let lacks_row = moment.row_with().is_none() && moment.row_without().is_some();
+        if !lacks_row || moment.network == SOURCE {
+            None
+        } else if self.unsteered.contains(&moment.address) {
+            Some(Limit::AgentDead)
+        } else {
+            (moment.with.on_demand && !moment.address.is_gateway()).then_some(Limit::OnDemand)
+        }
+    }
+}

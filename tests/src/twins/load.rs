@@ -1,0 +1,40 @@
+//! How the scheduler treats a lab's processes, to tell a busy machine from a timer.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The threads of a lab's daemons and agent, and of what plays its hosts and pods.
+#[derive(Debug, Default)]
+pub(super) struct Threads(Vec<PathBuf>);
+
+impl Threads {
+    pub(super) fn of(processes: impl IntoIterator<Item = u32>, own: [i32; 2]) -> Self {
+        let folders = processes.into_iter();
+        let folders = folders.filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
+        let threads = folders.flatten().flatten().map(|entry| entry.path());
+        let own = own.map(|thread| PathBuf::from(format!("/proc/self/task/{thread}")));
+        Self(threads.chain(own).collect())
+    }
+
+    fn read(&self, file: &str) -> impl Iterator<Item = String> {
+        let threads = self.0.iter();
+        threads.filter_map(move |thread| fs::read_to_string(thread.join(file)).ok())
+    }
+
+    /// How long they have waited for a processor, in sum; zero on a kernel without scheduler statistics.
+    pub(super) fn stall(&self) -> Duration {
+        let statistics = self.read("schedstat");
+        let waits = statistics.filter_map(|text| text.split(' ').nth(1)?.parse::<u64>().ok());
+        Duration::from_nanos(waits.sum())
+    }
+
+    /// Whether none has work to do, but for the caller.
+    pub(super) fn are_idle(&self) -> bool {
+        let busy = self.read("stat").filter(|text| {
+            let state = text.rsplit_once(") ").map(|(_, rest)| rest);
+            state.is_some_and(|rest| rest.starts_with(['R', 'D']))
+        });
+        busy.count() <= 1
+    }
+}

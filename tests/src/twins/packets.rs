@@ -1,0 +1,298 @@
+//! The frames that the hosts send, and what they make of the node's.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use clap::ValueEnum as _;
+use etherparse::{
+    Icmpv4Type, Icmpv6Type, LinkSlice, NetSlice, PacketBuilder, SlicedPacket, TransportSlice,
+};
+
+use super::history::{Address, Form, Owner, Reply};
+use super::hosts::Hosts;
+use crate::frames::ethernet::multicast_mac;
+use crate::frames::ndp::{ALL_NODES, NEIGHBOR_SOLICITATION, solicited_node};
+use crate::frames::{Arp, BROADCAST, EthernetFrame, Mac, Ndp, arp};
+use crate::lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6};
+
+/// The host that [`Form::RequestForOther`] is for. Nobody owns it.
+const OTHER: (Ipv4Addr, Ipv6Addr) = (
+    Ipv4Addr::new(172, 18, 0, 77),
+    Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77),
+);
+
+/// The IP addresses of one play. Each play has others, so that no packet that OVN has buffered, no connection and no
+/// neighbour entry of the last one counts.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Numbering(u8);
+
+impl Numbering {
+    pub(super) fn next(self) -> Self {
+        Self((self.0 + 1) % 200)
+    }
+
+    pub(super) fn ipv4(self, address: Address) -> Ipv4Addr {
+        Ipv4Addr::new(172, 18, 10 + self.0, 10 + address as u8)
+    }
+
+    pub(super) fn ipv6(self, address: Address) -> Ipv6Addr {
+        let (play, last) = (10 + u16::from(self.0), 10 + address as u16);
+        Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, play, last)
+    }
+
+    /// What a router resolves.
+    pub(super) fn ip(self, address: Address) -> IpAddr {
+        match address {
+            Address::Gateway4 => GATEWAY_IPV4.into(),
+            Address::Gateway6 => GATEWAY_IPV6.into(),
+            _ if address.is_ipv6() => self.ipv6(address).into(),
+            _ => self.ipv4(address).into(),
+        }
+    }
+
+    /// What a pod pings.
+    pub(super) fn destination(self, address: Address) -> IpAddr {
+        match address {
+            Address::Gateway4 => Ipv4Addr::new(192, 0, 2, 1 + self.0).into(),
+            Address::Gateway6 => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 1, self.0.into()).into(),
+            _ => self.ip(address),
+        }
+    }
+
+    /// The frame that an owner sends unasked.
+    pub(super) fn unasked(self, address: Address, owner: Owner, form: Form) -> Vec<u8> {
+        let mac = owner.mac_for(address);
+        let frame = match self.ip(address) {
+            IpAddr::V4(ip) => unasked_arp(ip, mac, form),
+            IpAddr::V6(ip) => unasked_ndp(ip, mac, owner, form),
+        };
+        sent_by(owner, frame)
+    }
+
+    /// What the hosts do with a frame on the wire.
+    pub(super) fn react(self, hosts: &Hosts, frame: &[u8]) -> Option<Reaction> {
+        let packet = SlicedPacket::from_ethernet(frame).ok()?;
+        let Some(LinkSlice::Ethernet2(link)) = &packet.link else {
+            return None;
+        };
+        if Mac(link.source()) != BRIDGE_MAC {
+            return None;
+        }
+        let to = Mac(link.destination());
+        let mut addresses = Address::value_variants().iter().copied();
+        let Some((sender, target)) = request(&packet) else {
+            let (ip, reply) = echo_reply(&packet)?;
+            let address = addresses.find(|it| self.destination(*it) == ip)?;
+            let mut owners = hosts.owners(address).iter();
+            let owner = owners.find(|owner| owner.accepts(address, to))?;
+            let link = [BRIDGE_MAC.0, owner.host.mac().0].concat();
+            return Some(Reaction::Echo([link.as_slice(), reply.get(12..)?].concat()));
+        };
+        // ovn-controller announces the node's addresses on a timer of its own.
+        if sender == target {
+            return None;
+        }
+        let address = addresses.find(|it| self.ip(*it) == target);
+        let replies = address.into_iter().flat_map(|address| {
+            let owners = hosts.owners(address).iter();
+            let owners = owners.filter(move |it| to.is_multicast() || it.accepts(address, to));
+            owners.filter_map(move |owner| reply(address, *owner, sender, target))
+        });
+        Some(Reaction::Request(address, replies.collect()))
+    }
+}
+
+/// What a frame of the node was, and the frames that answer it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reaction {
+    /// An ARP request or NS, for an address of the history or another.
+    Request(Option<Address>, Vec<Vec<u8>>),
+    Echo(Vec<u8>),
+}
+
+fn sent_by(owner: Owner, frame: EthernetFrame) -> Vec<u8> {
+    let source = owner.host.mac();
+    EthernetFrame { source, ..frame }.to_bytes()
+}
+
+fn unasked_arp(ip: Ipv4Addr, mac: Mac, form: Form) -> EthernetFrame {
+    let reply = Arp::reply(mac, ip, BRIDGE_MAC, NODE_IPV4);
+    match form {
+        Form::Announcement | Form::NoOverride | Form::NoLinkLayer => {
+            Arp::announcement(mac, ip).frame(BROADCAST)
+        }
+        Form::GratuitousReply => Arp::reply(mac, ip, mac, ip).frame(BROADCAST),
+        Form::BroadcastReply => reply.frame(BROADCAST),
+        Form::UnicastReply => reply.frame(BRIDGE_MAC),
+        Form::Probe => Arp::probe(mac, ip).frame(BROADCAST),
+        Form::RequestForNode => Arp::request(mac, ip, NODE_IPV4).frame(BROADCAST),
+        Form::UnicastRequest => Arp::request(mac, ip, NODE_IPV4).frame(BRIDGE_MAC),
+        Form::RequestForOther => Arp::request(mac, ip, OTHER.0).frame(BROADCAST),
+    }
+}
+
+fn unasked_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> EthernetFrame {
+    let announcement = Ndp::advertisement(ip, false, mac);
+    let solicit = |target| (Ndp::solicitation(target, mac), ip, solicited_node(target));
+    let (message, from, to) = match form {
+        Form::Announcement | Form::BroadcastReply => (announcement, ip, ALL_NODES),
+        Form::GratuitousReply => {
+            let link_local = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa, owner.host.0.into());
+            (announcement, link_local, ALL_NODES)
+        }
+        Form::UnicastReply => (announcement, ip, NODE_IPV6),
+        Form::NoOverride => {
+            let body = [[0; 4].as_slice(), &ip.octets()].concat();
+            let message = Ndp {
+                body,
+                ..announcement
+            };
+            (message, ip, ALL_NODES)
+        }
+        Form::NoLinkLayer => (bare(announcement), ip, ALL_NODES),
+        Form::Probe => (
+            bare(Ndp::solicitation(ip, mac)),
+            Ipv6Addr::UNSPECIFIED,
+            solicited_node(ip),
+        ),
+        Form::RequestForNode => solicit(NODE_IPV6),
+        Form::UnicastRequest => (Ndp::solicitation(NODE_IPV6, mac), ip, NODE_IPV6),
+        Form::RequestForOther => solicit(OTHER.1),
+    };
+    ndp_frame(&message, mac, from, to)
+}
+
+fn bare(mut message: Ndp) -> Ndp {
+    message.options.clear();
+    message
+}
+
+fn ndp_frame(message: &Ndp, mac: Mac, from: Ipv6Addr, to: Ipv6Addr) -> EthernetFrame {
+    let destination = if to.is_multicast() {
+        multicast_mac(to)
+    } else {
+        BRIDGE_MAC
+    };
+    message.packet(from, to).frame(mac, destination)
+}
+
+/// The sender and the target of an ARP request or NS.
+fn request(packet: &SlicedPacket<'_>) -> Option<(IpAddr, IpAddr)> {
+    match (packet.net.as_ref()?, &packet.transport) {
+        (NetSlice::Arp(body), _) if body.operation().0 == arp::REQUEST => {
+            let ip = |bytes| <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from);
+            let sender = ip(body.sender_protocol_addr())?;
+            Some((sender, ip(body.target_protocol_addr())?))
+        }
+        (NetSlice::Ipv6(ip), Some(TransportSlice::Icmpv6(icmp)))
+            if icmp.type_u8() == NEIGHBOR_SOLICITATION =>
+        {
+            let target = *icmp.payload().first_chunk::<16>()?;
+            Some((ip.header().source_addr().into(), target.into()))
+        }
+        _ => None,
+    }
+}
+
+fn reply(address: Address, owner: Owner, sender: IpAddr, target: IpAddr) -> Option<Vec<u8>> {
+    let mac = owner.mac_for(address);
+    let frame = match (sender, target) {
+        (IpAddr::V4(sender), IpAddr::V4(ip)) => {
+            Arp::reply(mac, ip, BRIDGE_MAC, sender).frame(match owner.reply {
+                Reply::BroadcastReplies => BROADCAST,
+                Reply::UnicastReplies | Reply::BareReplies => BRIDGE_MAC,
+            })
+        }
+        (IpAddr::V6(sender), IpAddr::V6(ip)) => {
+            let solicited = Ndp::advertisement(ip, true, mac);
+            let (message, to) = match owner.reply {
+                Reply::UnicastReplies => (solicited, sender),
+                // RFC 4861, 7.1.2: the solicited flag is invalid in a multicast.
+                Reply::BroadcastReplies => (Ndp::advertisement(ip, false, mac), ALL_NODES),
+                Reply::BareReplies => (bare(solicited), sender),
+            };
+            ndp_frame(&message, mac, ip, to)
+        }
+        _ => return None,
+    };
+    Some(sent_by(owner, frame))
+}
+
+/// The destination of an echo request, and its reply with the MACs left zero.
+fn echo_reply(packet: &SlicedPacket<'_>) -> Option<(IpAddr, Vec<u8>)> {
+    let link = PacketBuilder::ethernet2([0; 6], [0; 6]);
+    let mut frame = Vec::new();
+    let destination = match (packet.net.as_ref()?, packet.transport.as_ref()?) {
+        (NetSlice::Ipv4(ip), TransportSlice::Icmpv4(icmp)) => {
+            let Icmpv4Type::EchoRequest(echo) = icmp.icmp_type() else {
+                return None;
+            };
+            let header = ip.header();
+            let reply = link.ipv4(header.destination(), header.source(), 64);
+            let reply = reply.icmpv4_echo_reply(echo.id, echo.seq);
+            reply.write(&mut frame, icmp.payload()).ok()?;
+            header.destination_addr().into()
+        }
+        (NetSlice::Ipv6(ip), TransportSlice::Icmpv6(icmp)) => {
+            let Icmpv6Type::EchoRequest(echo) = icmp.icmp_type() else {
+                return None;
+            };
+            let header = ip.header();
+            let reply = link.ipv6(header.destination(), header.source(), 64);
+            let reply = reply.icmpv6_echo_reply(echo.id, echo.seq);
+            reply.write(&mut frame, icmp.payload()).ok()?;
+            header.destination_addr().into()
+        }
+        _ => return None,
+    };
+    Some((destination, frame))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frames::{arp_announcement, arp_reply, who_has};
+    use crate::twins::history::Host;
+
+    const NUMBERING: Numbering = Numbering(0);
+
+    fn react(frame: &[u8]) -> Option<Reaction> {
+        NUMBERING.react(&Hosts::default(), frame)
+    }
+
+    #[test]
+    fn a_host_replies_to_a_request_only_if_it_is_a_broadcast_or_for_its_mac() {
+        let request = Arp::request(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
+        let reply = arp_reply(Host(1).mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
+        for (to, replies) in [
+            (BROADCAST, vec![reply.clone()]),
+            (Host(1).mac(), vec![reply]),
+            (Host(2).mac(), vec![]),
+        ] {
+            let wanted = Reaction::Request(Some(Address::Gateway4), replies);
+            assert_eq!(react(&request.frame(to).to_bytes()), Some(wanted));
+        }
+    }
+
+    #[test]
+    fn an_echo_request_to_the_mac_of_another_host_is_lost() {
+        let echo = |host: Host| {
+            let mut frame = Vec::new();
+            let peer = NUMBERING.ipv4(Address::Peer4);
+            PacketBuilder::ethernet2(BRIDGE_MAC.0, host.mac().0)
+                .ipv4(NODE_IPV4.octets(), peer.octets(), 63)
+                .icmpv4_echo_request(1, 1)
+                .write(&mut frame, &[])
+                .unwrap();
+            react(&frame)
+        };
+        assert!(matches!(echo(Host(2)), Some(Reaction::Echo(_))));
+        assert_eq!(echo(Host(1)), None);
+    }
+
+    #[test]
+    fn a_request_for_any_address_counts_and_an_announcement_of_the_node_does_not() {
+        let stray = who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED);
+        assert_eq!(react(&stray), Some(Reaction::Request(None, vec![])));
+        assert_eq!(react(&arp_announcement(BRIDGE_MAC, NODE_IPV4)), None);
+    }
+}

@@ -1,0 +1,83 @@
+//! What was seen while a history was played on one lab.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use super::history::{Address, NETWORKS};
+use crate::frames::Mac;
+
+/// What was seen, for each step of a history.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Record {
+    pub(super) steps: Vec<Seen>,
+}
+
+/// What was seen of one step.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Seen {
+    /// Each network's `MAC_Binding` row for the step's address, before the step.
+    pub(super) rows: BTreeMap<u8, Mac>,
+    /// Each network's echo requests.
+    pub(super) echoes: BTreeMap<u8, Vec<Echo>>,
+    /// The node's ARP requests and NS until the next step; `None` for targets that no history has.
+    pub(super) requests: BTreeMap<Option<Address>, usize>,
+    /// How long the lab's threads waited for a processor during the echoes, in sum.
+    pub(super) stall: Duration,
+    /// Whether the agent had chosen `asked`, or was told to.
+    pub(super) on_demand: bool,
+}
+
+/// One echo request, with times since the step's start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Echo {
+    pub(super) sent: Duration,
+    pub(super) answered: Option<Duration>,
+}
+
+impl Seen {
+    pub(super) fn echoes_of(&self, network: u8) -> &[Echo] {
+        self.echoes.get(&network).map_or(&[], Vec::as_slice)
+    }
+
+    /// The time of the first reply to any of a network's echo requests.
+    pub(super) fn first_reply(&self, network: u8) -> Option<Duration> {
+        let echoes = self.echoes_of(network).iter();
+        echoes.filter_map(|echo| echo.answered).min()
+    }
+
+    pub(super) fn requests_for(&self, target: Option<Address>) -> usize {
+        self.requests.get(&target).copied().unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Seen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let row = |network| match self.rows.get(&network) {
+            None => "-".to_owned(),
+            Some(Mac([0x02, .., host])) => format!("h{host}"),
+            Some(mac) if mac.is_multicast() => "mc".to_owned(),
+            Some(_) => "vr".to_owned(),
+        };
+        let mut parts = Vec::new();
+        if !self.rows.is_empty() {
+            let rows: Vec<_> = (0..NETWORKS).map(row).collect();
+            parts.push(format!("rows {}", rows.join(" ")));
+        }
+        for (network, echoes) in &self.echoes {
+            let answered = echoes.iter().filter(|it| it.answered.is_some()).count();
+            let first = self.first_reply(*network);
+            let first = first.map(|time| format!(" {} ms", time.as_millis()));
+            let first = first.unwrap_or_default();
+            parts.push(format!("{network}: {answered}/{}{first}", echoes.len()));
+        }
+        let requests: usize = self.requests.values().sum();
+        if requests > 0 {
+            parts.push(format!("requests {requests}"));
+        }
+        if self.stall >= Duration::from_millis(100) {
+            parts.push(format!("stall {} ms", self.stall.as_millis()));
+        }
+        f.write_str(&parts.join(", "))
+    }
+}

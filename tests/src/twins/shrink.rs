@@ -1,0 +1,140 @@
+//! The shortest history that still shows a difference.
+
+use super::history::{History, Networks, Owner, Step, USUAL_THRESHOLD};
+
+/// Leaves steps out and simplifies the rest, as long as `shows` holds. It returns `None` once time is over.
+///
+/// The last step stays: it is the one that shows the difference.
+pub fn shrink(mut history: History, mut shows: impl FnMut(&History) -> Option<bool>) -> History {
+    let _ = reduce(&mut history, &mut shows);
+    history
+}
+
+fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool>) -> Option<()> {
+    // A play takes seconds, so none is made twice.
+    let mut refused = Vec::new();
+    let mut adopt = |history: &mut History, candidate: History| {
+        if candidate == *history || refused.contains(&candidate) {
+            return Some(false);
+        }
+        let shown = shows(&candidate)?;
+        if shown {
+            *history = candidate;
+        } else {
+            refused.push(candidate);
+        }
+        Some(shown)
+    };
+    for address in history.addresses() {
+        let candidate = history.keeping(|_, step| step.address() != Some(address));
+        if !candidate.addresses().is_empty() {
+            adopt(history, candidate)?;
+        }
+    }
+    let candidate = History {
+        threshold: USUAL_THRESHOLD,
+        ..history.keeping(|_, step| !matches!(step, Step::Wait(_)))
+    };
+    adopt(history, candidate)?;
+    let mut size = (history.steps.len() / 3).max(1);
+    loop {
+        let before = history.steps.len();
+        let mut end = before.saturating_sub(1);
+        while end > 0 {
+            let gone = end.saturating_sub(size)..end;
+            // Without any agent there is no difference to show.
+            let starts = history.steps.iter();
+            let first = starts
+                .take_while(|it| !matches!(it, Step::Agent(_)))
+                .count();
+            let only = !history.steps[end..]
+                .iter()
+                .any(|it| matches!(it, Step::Agent(_)));
+            let kept = |index, _: &Step| !gone.contains(&index) || (only && index == first);
+            adopt(history, history.keeping(kept))?;
+            end = gone.start;
+        }
+        if size == 1 && history.steps.len() == before {
+            break;
+        }
+        size = size.div_ceil(2);
+    }
+    for index in 0..history.steps.len() {
+        'simpler: loop {
+            for step in simpler(&history.steps[index]) {
+                let mut candidate = history.clone();
+                candidate.steps[index] = step;
+                if adopt(history, candidate)? {
+                    continue 'simpler;
+                }
+            }
+            break;
+        }
+    }
+    Some(())
+}
+
+/// Steps that do less than this one.
+fn simpler(step: &Step) -> Vec<Step> {
+    let fewer = |networks: &Networks| -> Vec<Networks> {
+        let without = |one| networks.iter().copied().filter(|it| it != one).collect();
+        let fewer = networks.iter().map(without);
+        fewer.filter(|it: &Networks| !it.is_empty()).collect()
+    };
+    let plainer = |owner: Owner| {
+        let Owner { mac, reply, .. } = Owner::plain(owner.host);
+        [Owner { mac, ..owner }, Owner { reply, ..owner }]
+    };
+    match *step {
+        Step::Move(address, owner) => plainer(owner).map(|it| Step::Move(address, it)).into(),
+        Step::Share(address, owner) => plainer(owner).map(|it| Step::Share(address, it)).into(),
+        Step::Ping(address, ref networks) => {
+            let fewer = fewer(networks).into_iter();
+            fewer.map(|it| Step::Ping(address, it)).collect()
+        }
+        Step::Age(address, ref networks) => {
+            let fewer = fewer(networks).into_iter();
+            fewer.map(|it| Step::Age(address, it)).collect()
+        }
+        Step::Talk(address, ref networks, _) => vec![Step::Ping(address, networks.clone())],
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: &str = "threshold 5; move b6 h1; agent start; ping b6 1; move a4 h2; wait 7; age a4 0,1; \
+                        move a4 h3 multicast-mac broadcast-replies; replace-flows; send a4 h3 announcement; \
+                        agent kill; agent start; ping b6 0; ping a4 0,1,2,3";
+
+    fn multicast_is_lost(history: &History) -> bool {
+        let text = history.to_string();
+        let parts = ["agent start", "multicast-mac", "announcement"];
+        let last = history.steps.last();
+        parts.iter().all(|part| text.contains(part))
+            && matches!(last, Some(Step::Ping(_, networks)) if networks.contains(&2))
+    }
+
+    #[test]
+    fn only_what_the_difference_needs_is_left() {
+        let short = shrink(LONG.parse().unwrap(), |it| Some(multicast_is_lost(it)));
+        assert_eq!(
+            short.to_string(),
+            "move a4 h3 multicast-mac; send a4 h3 announcement; agent start; ping a4 2"
+        );
+    }
+
+    #[test]
+    fn once_time_is_over_the_shortest_so_far_is_returned() {
+        let long: History = LONG.parse().unwrap();
+        let mut plays = 0;
+        let short = shrink(long.clone(), |history| {
+            plays += 1;
+            (plays <= 3).then(|| multicast_is_lost(history))
+        });
+        assert_eq!(plays, 4);
+        assert!(multicast_is_lost(&short) && short.steps.len() < long.steps.len());
+    }
+}

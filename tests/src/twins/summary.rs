@@ -1,0 +1,106 @@
+//! What came of the histories, as text.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::history::History;
+use super::judge::Difference;
+use super::limits::Limit;
+use super::node::Mode;
+use super::text::word;
+use crate::lab::OvnVersion;
+
+/// A difference that reruns have confirmed, in the shortest history that was found for it.
+#[derive(Debug, Clone)]
+pub struct Finding {
+    /// How the node did worse.
+    pub difference: Difference,
+    /// What shows it.
+    pub history: History,
+    /// Its steps with what was seen on both labs.
+    pub table: String,
+}
+
+/// What came of one history in one mode.
+#[derive(Debug, Clone)]
+pub struct Outcome {
+    /// The case's name.
+    pub name: String,
+    /// The labs' OVN.
+    pub version: OvnVersion,
+    /// What ran on the second lab.
+    pub mode: Mode,
+    /// The limits that the first play met.
+    pub limits: BTreeSet<Limit>,
+    /// The first play's first difference, confirmed or not.
+    pub first: Option<Difference>,
+    /// The first play's steps with what was seen on both labs.
+    pub table: String,
+    /// The difference, if it is confirmed.
+    pub finding: Option<Finding>,
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (version, mode) = (self.version, self.mode);
+        write!(f, "{}, OVN {version}, {mode}: ", self.name)?;
+        match (&self.finding, &self.first) {
+            (Some(finding), _) => write!(
+                f,
+                "DIFFERENCE: {}\n{}  cargo xtask twins --ovn {version} --mirror {mode} --replay '{}'",
+                finding.difference, finding.table, finding.history
+            ),
+            (None, Some(first)) => write!(f, "not confirmed: {first}"),
+            (None, None) => {
+                let mut limits = self.limits.iter();
+                write!(f, "no difference")?;
+                limits.try_for_each(|limit| write!(f, ", limit {}", word(limit)))
+            }
+        }
+    }
+}
+
+/// The outcomes of a campaign.
+#[derive(Debug, Clone, Default)]
+pub struct Summary {
+    /// In the order in which they ended.
+    pub outcomes: Vec<Outcome>,
+}
+
+impl Summary {
+    /// The outcomes with a confirmed difference.
+    pub fn differences(&self) -> impl Iterator<Item = &Outcome> {
+        self.outcomes.iter().filter(|it| it.finding.is_some())
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut groups: BTreeMap<_, Vec<&Outcome>> = BTreeMap::new();
+        for outcome in &self.outcomes {
+            let group = groups.entry((outcome.version, outcome.mode));
+            group.or_default().push(outcome);
+        }
+        writeln!(
+            f,
+            "OVN    mirror    histories  differences  not confirmed  histories with a limit"
+        )?;
+        for ((version, mode), outcomes) in groups {
+            let suspects = outcomes.iter().filter(|it| it.first.is_some()).count();
+            let found = outcomes.iter().filter(|it| it.finding.is_some()).count();
+            let mut limits: BTreeMap<Limit, usize> = BTreeMap::new();
+            for limit in outcomes.iter().flat_map(|it| &it.limits) {
+                *limits.entry(*limit).or_default() += 1;
+            }
+            let limits = limits.iter().map(|(it, n)| format!("{} {n}", word(it)));
+            writeln!(
+                f,
+                "{version:5}  {mode:8}  {:9}  {found:11}  {:13}  {}",
+                outcomes.len(),
+                suspects - found,
+                limits.collect::<Vec<_>>().join(", ")
+            )?;
+        }
+        Ok(())
+    }
+}

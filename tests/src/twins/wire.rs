@@ -1,0 +1,167 @@
+//! The hosts of the external network: one packet socket, and a thread that replies.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{MsgFlags, recv, send};
+
+use super::history::Address;
+use super::hosts::Hosts;
+use super::packets::{Numbering, Reaction};
+use crate::frames::ethernet::ETHERTYPE_ARP;
+use crate::lab::{EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, packet_socket};
+
+/// How long a host takes to reply to a request. Routers that resolve an address together have all sent theirs by then,
+/// so the number of requests does not depend on a race.
+const LATENCY: Duration = Duration::from_millis(10);
+/// How often the thread looks whether it is to end.
+const IDLE: Duration = Duration::from_millis(200);
+
+/// What the hosts are, and what they have seen.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) numbering: Numbering,
+    pub(super) hosts: Hosts,
+    /// The node's requests by their target.
+    pub(super) requests: BTreeMap<Option<Address>, usize>,
+    /// ARP frames that the hosts have sent.
+    pub(super) arp_frames: u32,
+}
+
+#[derive(Debug)]
+struct Shared {
+    socket: OwnedFd,
+    state: Mutex<State>,
+    stop: AtomicBool,
+}
+
+/// The external network of a lab.
+#[derive(Debug)]
+pub(super) struct Wire {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<Result<()>>>,
+    /// The kernel's number of the thread.
+    pub(super) thread_id: i32,
+}
+
+impl Wire {
+    /// Takes the place of the lab's external host, the gateway too.
+    pub(super) fn attach(lab: &Lab) -> Result<Self> {
+        lab.remove_external_host(GATEWAY_IPV4.into())?;
+        lab.remove_external_host(GATEWAY_IPV6.into())?;
+        let outside = lab.external_netns();
+        outside.sysctl("net/ipv6/conf/all/disable_ipv6", "1")?;
+        let (socket, _) = outside.enter(|| packet_socket(EXTERNAL_INTERFACE))??;
+        let shared = Arc::new(Shared {
+            socket,
+            state: Mutex::default(),
+            stop: AtomicBool::new(false),
+        });
+        let (started, id) = mpsc::channel();
+        let thread = thread::spawn({
+            let shared = Arc::clone(&shared);
+            move || {
+                started.send(nix::unistd::gettid().as_raw())?;
+                shared.serve()
+            }
+        });
+        Ok(Self {
+            shared,
+            thread: Some(thread),
+            thread_id: id.recv()?,
+        })
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.shared.state()
+    }
+
+    pub(super) fn send(&self, frame: &[u8]) -> Result<()> {
+        self.shared.send(frame)
+    }
+
+    /// Fails if the hosts no longer reply: a lab without them would agree with any other.
+    pub(super) fn check(&mut self) -> Result<()> {
+        if let Some(Ok(result)) = self
+            .thread
+            .take_if(|it| it.is_finished())
+            .map(JoinHandle::join)
+        {
+            result?;
+        }
+        ensure!(self.thread.is_some(), "the hosts' thread has ended");
+        Ok(())
+    }
+}
+
+impl Drop for Wire {
+    fn drop(&mut self) {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn send(&self, frame: &[u8]) -> Result<()> {
+        if frame.get(12..14) == Some(&ETHERTYPE_ARP.to_be_bytes()) {
+            self.state().arp_frames += 1;
+        }
+        send(self.socket.as_raw_fd(), frame, MsgFlags::empty()).context("a host cannot send")?;
+        Ok(())
+    }
+
+    fn serve(&self) -> Result<()> {
+        let mut replies: VecDeque<(Instant, Vec<u8>)> = VecDeque::new();
+        let mut buffer = [0; 2048];
+        while !self.stop.load(Ordering::Relaxed) {
+            let now = Instant::now();
+            while let Some((_, frame)) = replies.pop_front_if(|(due, _)| *due <= now) {
+                self.send(&frame)?;
+            }
+            let timeout = replies.front().map_or(IDLE, |(due, _)| *due - now);
+            wait_for_input(
+                &mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)],
+                timeout,
+            )?;
+            let length = match recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {
+                Err(Errno::EAGAIN | Errno::EINTR) => continue,
+                result => result.context("the hosts cannot receive")?,
+            };
+            let mut state = self.state();
+            match state.numbering.react(&state.hosts, &buffer[..length]) {
+                Some(Reaction::Request(target, frames)) => {
+                    *state.requests.entry(target).or_default() += 1;
+                    let due = Instant::now() + LATENCY;
+                    replies.extend(frames.into_iter().map(|frame| (due, frame)));
+                }
+                Some(Reaction::Echo(frame)) => {
+                    drop(state);
+                    self.send(&frame)?;
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns once a socket is readable, or after the timeout.
+pub(super) fn wait_for_input(sockets: &mut [PollFd<'_>], timeout: Duration) -> Result<()> {
+    // poll(2) counts whole milliseconds: rounding down would spin.
+    let timeout = PollTimeout::try_from(timeout + Duration::from_millis(1))?;
+    match poll(sockets, timeout) {
+        Ok(_) | Err(Errno::EINTR) => Ok(()),
+        Err(error) => Err(error).context("cannot poll"),
+    }
+}

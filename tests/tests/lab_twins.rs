@@ -1,0 +1,36 @@
+//! A few histories on twin labs. `cargo xtask twins` plays hundreds.
+
+use std::time::Duration;
+
+use neighsteer_tests::lab::OvnVersion;
+use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, judge};
+
+#[test]
+fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
+    let campaign = Campaign {
+        version: OvnVersion::newest(),
+        modes: vec![Mode::Auto, Mode::All],
+        jobs: 1,
+        shrink: Duration::from_secs(60),
+    };
+    let cases = [1, 3, 7].map(Case::of_seed);
+    let summary = campaign.run(&cases, |it| println!("{it}")).unwrap();
+    assert_eq!(summary.outcomes.len(), 6);
+    assert_eq!(summary.differences().count(), 0, "\n{summary}");
+}
+
+#[test]
+fn a_lab_that_misses_an_announcement_is_told_from_one_that_gets_it() {
+    let history = |form| {
+        let text = format!("move a4 h1; ping a4 1; move a4 h2; send a4 h2 {form}; ping a4 1");
+        text.parse().unwrap()
+    };
+    let mut node = Node::start(OvnVersion::V25_03, Mode::NoAgent).unwrap();
+    let announced = history("announcement");
+    let usual = node.play(&announced).unwrap();
+    // A probe has no sender address to learn.
+    let missed = node.play(&history("probe")).unwrap();
+    let verdict = judge(&announced, &usual, &missed, node.setting());
+    let kinds: Vec<_> = verdict.differences.iter().map(|it| it.kind).collect();
+    assert_eq!(kinds, [Kind::Reach], "{usual:#?}\n{missed:#?}");
+}
