@@ -66,6 +66,16 @@ pub enum Action {
         /// How many bytes of the frame are wanted. Open vSwitch may copy more.
         max_len: u16,
     },
+    /// The same behind a meter, which drops copies above [`PACKET_IN_RATE`](crate::PACKET_IN_RATE) in the
+    /// datapath. [`Switch::change_flows`](crate::Switch::change_flows) adds the meter.
+    MeteredController {
+        /// As of [`Action::Controller`].
+        id: u16,
+        /// As of [`Action::Controller`].
+        max_len: u16,
+        /// The meter's number.
+        meter: u32,
+    },
     /// What another table does with the frame.
     Resubmit(u8),
     /// A flow for the reply.
@@ -82,6 +92,9 @@ impl fmt::Display for Action {
             Self::Normal => f.write_str("NORMAL"),
             Self::Flood => f.write_str("FLOOD"),
             Self::Controller { id, max_len } => write!(f, "controller(max_len={max_len},id={id})"),
+            Self::MeteredController { id, max_len, meter } => {
+                write!(f, "controller(max_len={max_len},id={id},meter_id={meter})")
+            }
             Self::Resubmit(table) => write!(f, "resubmit(,{table})"),
             Self::Learn(learn) => learn.fmt(f),
             Self::Other(text) => f.write_str(text),

@@ -18,5 +18,5 @@ pub use learn::{LearnReply, Request};
 pub use matching::{Match, Protocol};
 pub use neighsteer_common::ids::{Mac, OfPort};
 pub use parse::{ParseFlowError, parse_dump};
-pub use switch::{Meter, PortDescription, Switch, SwitchError};
+pub use switch::{Meter, PACKET_IN_RATE, PortDescription, Switch, SwitchError};
 pub use watch::{FlowEvent, FlowWatch, FrameCopy, FrameWatch, PortEvent, PortWatch, Watch};

@@ -185,13 +185,23 @@ fn parse_actions(text: &str) -> Vec<Action> {
         .collect()
 }
 
-/// `controller(max_len=128,id=7)`. With other arguments, or without one of these, it is kept as text.
+/// `controller(max_len=128,id=7)`, perhaps with `,meter_id=3`. With other arguments, or without the first two, it
+/// is kept as text.
 fn parse_controller(text: &str) -> Option<Action> {
     let arguments = text.strip_prefix("controller(")?.strip_suffix(')')?;
-    let (max_len, id) = arguments.split_once(',')?;
-    Some(Action::Controller {
-        id: read_number(id.strip_prefix("id=")?)?,
-        max_len: read_number(max_len.strip_prefix("max_len=")?)?,
+    let (max_len, rest) = arguments.split_once(',')?;
+    let max_len = read_number(max_len.strip_prefix("max_len=")?)?;
+    let rest = rest.strip_prefix("id=")?;
+    Some(match rest.split_once(",meter_id=") {
+        Some((id, meter)) => Action::MeteredController {
+            id: read_number(id)?,
+            max_len,
+            meter: read_number(meter)?,
+        },
+        None => Action::Controller {
+            id: read_number(rest)?,
+            max_len,
+        },
     })
 }
 

@@ -1,17 +1,20 @@
 //! What a bridge is asked for.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use crate::{
-    Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, OfPort,
+    Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, OfPort,
     session::Session,
     wire::{Message, Request, Version, WireError},
 };
+
+/// The packets a second, and at once, that the meter of an [`Action::MeteredController`] lets pass.
+pub const PACKET_IN_RATE: u32 = 500;
 
 /// A port as the bridge describes it over OpenFlow.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,6 +155,17 @@ impl Switch {
             return Ok(());
         }
         let mut session = Session::connect(self, bridge, "change flows", Version::V1_3).await?;
+        let actions = changes.add.iter().flat_map(|flow| &flow.actions);
+        let meters = actions.filter_map(|action| match action {
+            Action::MeteredController { meter, .. } => Some(*meter),
+            _ => None,
+        });
+        for meter in BTreeSet::from_iter(meters) {
+            // A flow is bound to its meter when it is added. It is refused if the meter exists, or if the datapath
+            // has none: the flows work in both cases.
+            session.send(Request::AddMeter(meter))?;
+            session.settle(Request::Barrier).await?;
+        }
         session.send(Request::OpenBundle)?;
         let mut sent = BTreeMap::new();
         for flow in &changes.delete {
@@ -172,6 +186,31 @@ impl Switch {
             }
         }
         Ok(())
+    }
+
+    /// Deletes those of these meters that have the settings with which [`Switch::change_flows`] adds them. Sends
+    /// no change if there is none.
+    ///
+    /// # Errors
+    /// As [`SwitchError`] says.
+    pub async fn delete_packet_in_meters(
+        &self,
+        bridge: &str,
+        meters: &[u32],
+    ) -> Result<(), SwitchError> {
+        let mut session = Session::connect(self, bridge, "delete meters", Version::V1_3).await?;
+        for part in session.list(Request::MeterConfigs).await? {
+            let Message::PacketInMeters(there) = part else {
+                continue;
+            };
+            for meter in there.into_iter().filter(|it| meters.contains(it)) {
+                session.send(Request::DeleteMeter(meter))?;
+            }
+        }
+        match session.settle(Request::Barrier).await? {
+            Some((_, error)) => Err(session.rejected("to delete a meter", &error)),
+            None => Ok(()),
+        }
     }
 
     /// Adds flows in one bundle.

@@ -6,6 +6,7 @@ use super::{
     NICIRA,
     fields::{Field, hex, number, port, reserved},
     learn::{put_learn, read_learn},
+    meter::{put_controller, read_controller},
     reader::{Reader, WireError},
     request::{Unwritable, with_length},
 };
@@ -55,6 +56,14 @@ pub(super) fn put_actions(actions: &[Action], to: &mut BytesMut) -> Result<(), U
                     to.put_u16(*id);
                     to.put_u8(BY_ACTION);
                     to.put_u8(0);
+                    continue;
+                }
+                Action::MeteredController { id, max_len, meter } => {
+                    with_length(to, 2, |to| {
+                        to.put_u32(u32::from(EXPERIMENTER) << 16);
+                        put_controller(*id, *max_len, *meter, to);
+                        Ok(())
+                    })?;
                     continue;
                 }
                 Action::Resubmit(table) => {
@@ -153,6 +162,9 @@ fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
     }
     if let Some(learn) = read_learn(body) {
         return Some(Action::Learn(learn));
+    }
+    if let Some(controller) = read_controller(body) {
+        return Some(controller);
     }
     let mut fields = body.clone();
     let head = (body.rest().len(), fields.u32().ok()?, fields.u16().ok()?);

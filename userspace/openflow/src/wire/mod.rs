@@ -8,6 +8,7 @@ mod error_names;
 mod fields;
 mod learn;
 mod message;
+mod meter;
 mod reader;
 mod request;
 #[cfg(test)]
@@ -27,6 +28,7 @@ const EXPERIMENTER: u8 = 4;
 const MULTIPART_EXPERIMENTER: u16 = 0xffff;
 const FLOWS: u16 = 1;
 const METERS: u16 = 9;
+const METER_CONFIGS: u16 = 10;
 const PORTS: u16 = 13;
 
 /// `OFPPC_NO_FLOOD`.

@@ -3,12 +3,13 @@
 use bytes::{BufMut, BytesMut};
 
 use super::{
-    EXPERIMENTER, FLOW_MONITOR, FLOWS, METERS, MULTIPART_EXPERIMENTER, NICIRA, NO_FLOOD, ONF,
-    PORTS, Version, actions::put_actions, fields::put_match,
+    EXPERIMENTER, FLOW_MONITOR, FLOWS, METER_CONFIGS, METERS, MULTIPART_EXPERIMENTER, NICIRA,
+    NO_FLOOD, ONF, PORTS, Version, actions::put_actions, fields::put_match, meter::put_config,
 };
 use crate::{Cookie, Flow, Mac, Match, OfPort};
 
 const FLOW_MOD: u8 = 14;
+const METER_MOD: u8 = 29;
 const SET_ASYNC_CONFIG: u32 = 19;
 const SET_CONTROLLER_ID: u32 = 20;
 const BUNDLE_CONTROL: u32 = 2300;
@@ -50,6 +51,12 @@ pub(crate) enum Request<'a> {
     Output { to: OfPort, frame: &'a [u8] },
     /// List the meters (1.3).
     Meters,
+    /// List the meters' settings (1.3).
+    MeterConfigs,
+    /// Add a meter for packet-ins (1.3).
+    AddMeter(u32),
+    /// Delete a meter (1.3).
+    DeleteMeter(u32),
     /// List the flows with a cookie, or all (1.3).
     Flows(Option<Cookie>),
     /// List the flows that this covers (1.3).
@@ -158,9 +165,15 @@ impl Request<'_> {
             (Self::NoFlood { .. }, _) => 15,
             (Self::Ports, _) => 16,
             (Self::Barrier, Version::V1_0)
-            | (Self::Flows(_) | Self::FlowsMatching(_) | Self::FlowEvents(_) | Self::Meters, _) => {
-                18
-            }
+            | (
+                Self::Flows(_)
+                | Self::FlowsMatching(_)
+                | Self::FlowEvents(_)
+                | Self::Meters
+                | Self::MeterConfigs,
+                _,
+            ) => 18,
+            (Self::AddMeter(_) | Self::DeleteMeter(_), _) => METER_MOD,
             (Self::Barrier, Version::V1_3) => 20,
             (
                 Self::ChooseEvents(_)
@@ -221,10 +234,16 @@ impl Request<'_> {
             }
             Self::Switch { from, frame } => put_frame(from.get(), NORMAL, frame, to),
             Self::Output { to: port, frame } => put_frame(CONTROLLER, port.get(), frame, to),
-            Self::Meters => {
-                put_multipart(to, METERS);
-                to.put_u32(ANY);
-                to.put_bytes(0, 4);
+            Self::Meters => put_meter_list(METERS, to),
+            Self::MeterConfigs => put_meter_list(METER_CONFIGS, to),
+            Self::AddMeter(meter) => {
+                to.put_u16(0);
+                put_config(meter, to);
+            }
+            Self::DeleteMeter(meter) => {
+                to.put_u16(2);
+                to.put_u16(0);
+                to.put_u32(meter);
             }
             Self::Flows(cookie) => put_flow_list(cookie, &Match::default(), to)?,
             Self::FlowsMatching(matches) => put_flow_list(None, matches, to)?,
@@ -251,6 +270,12 @@ impl Request<'_> {
         }
         Ok(())
     }
+}
+
+fn put_meter_list(kind: u16, to: &mut BytesMut) {
+    put_multipart(to, kind);
+    to.put_u32(ANY);
+    to.put_bytes(0, 4);
 }
 
 fn put_bundle_control(step: u16, to: &mut BytesMut) {
