@@ -240,6 +240,13 @@ impl Bridge<'_> {
         if !flows.is_empty() {
             self.switch.change_flows(self.name, flows).await?;
         }
+        if !self.desired.plan.flows.iter().any(is_steering) || !flows.foreign.is_empty() {
+            // They outlast flows that a manager has removed.
+            let meters = self
+                .switch
+                .delete_packet_in_meters(self.name, &plan::METERS);
+            meters.await?;
+        }
         self.write_flags(no_flood, true).await?;
         self.write_fdb(&difference.fdb_undone).await?;
         self.state.settle(self.name, record.clone());

@@ -54,8 +54,8 @@ fn nicira(hex: &str, own: u8) -> Option<Option<u8>> {
         14 | 44 => Some(Some(table(8)?).map(|table| if table == 0xff { own } else { table })),
         // ct: behind flags (2 bytes) and the zone (6 bytes); 0xff where it does not recirculate
         35 => Some(table(20).filter(|table| *table != 0xff)),
-        // move, load, note, learn, dec_ttl, controller, the newer load, ct_clear, check_pkt_larger
-        6 | 7 | 8 | 16 | 18 | 20 | 33 | 43 | 49 => Some(None),
+        // move, load, note, learn, dec_ttl, controller, the newer load and controller, ct_clear, check_pkt_larger
+        6 | 7 | 8 | 16 | 18 | 20 | 33 | 37 | 43 | 49 => Some(None),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{FanOut, Finding, Lookups, Observed, TrafficKind, region::Region};
 use crate::{
     openflow::{Action, Flow, FlowKey, Port, Protocol},
-    plan::{BridgePlan, COOKIE, is_steered_by_others, is_steering},
+    plan::{BridgePlan, COOKIE, is_for_followers, is_steered_by_others, is_steering},
     topology::BridgeGroup,
 };
 
@@ -15,24 +15,21 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     let installed = observed.flows.iter().map(|it| (it.flow.key(), &it.flow));
     let mut installed: BTreeMap<FlowKey, &Flow> = installed.collect();
     let mut findings = Vec::new();
-    // Only our agent listens to questions: they are no part of the design.
-    let is_for_us = |action: &Action| matches!(action, Action::Controller { .. });
+    // Packet-ins and learnt flows are no part of the design, and neither are flows that are there for them alone.
     let is_theirs = is_steered_by_others(&observed.flows);
+    let is_ours_alone =
+        |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
+    let of_design = |flow: &Flow| {
+        let actions = flow.actions.iter().filter(|it| !is_for_followers(it));
+        actions.cloned().collect::<Vec<_>>()
+    };
     for wanted in &plan.flows {
         findings.extend(match installed.remove(&wanted.key()) {
-            None if is_theirs && wanted.actions.iter().any(is_for_us) => None,
+            None if is_theirs && is_ours_alone(wanted) => None,
             None => Some(Finding::MissingFlow {
                 flow: wanted.clone(),
             }),
-            Some(there) if there.actions == wanted.actions => None,
-            // The design itself knows no replies to who asks.
-            Some(there)
-                if is_steering(wanted)
-                    && there.actions.len() + 1 == wanted.actions.len()
-                    && wanted.actions.ends_with(&there.actions) =>
-            {
-                None
-            }
+            Some(there) if of_design(there) == of_design(wanted) => None,
             Some(there) if is_steering(wanted) => Some(wrong_source(group, there, observed)),
             Some(there) => Some(Finding::OtherActions {
                 flow: there.clone(),

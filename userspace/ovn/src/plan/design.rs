@@ -19,10 +19,20 @@ const SHADOW_PRIORITY: u16 = 13;
 
 /// Directly above the shadows.
 const QUESTION_PRIORITY: u16 = 14;
-/// By this ID the agent gets copies of questions.
+/// By this ID the agent gets packet-ins of the followers' ARP requests and NS.
 pub const CONTROLLER_ID: u16 = 0x6e73;
+/// By this one it gets those of frames from outside: no host can pass for a follower, or fill the followers' queue.
+pub const INGRESS_CONTROLLER_ID: u16 = 0x6e74;
 /// An NS with a VLAN tag and its option has 90 bytes.
 const COPIED_BYTES: u16 = 128;
+/// A frame from outside is handed on whole, with any options.
+const RELAYED_BYTES: u16 = 1_522;
+/// Bounds the packet-ins of frames from outside to the shared MAC.
+const UNICAST_METER: u32 = 0x6e73;
+/// Bounds those of frames to all: a broadcast storm takes nothing from the replies.
+const BROADCAST_METER: u32 = 0x6e74;
+/// The meters of our flows.
+pub const METERS: [u32; 2] = [UNICAST_METER, BROADCAST_METER];
 
 /// Where replies find the gateway router that has asked. OVN-Kubernetes uses no table beyond 11.
 const REPLIES_TABLE: u8 = 52;
@@ -89,9 +99,30 @@ pub(super) fn arriving(group: &BridgeGroup, ingress: &IngressPort, dl_dst: Mac) 
     }
 }
 
-/// Unicast ARP and NDP to the shared address, by one ingress port: a reply to the router that has asked, all to
-/// the source's patch port, and to `NORMAL`, which learns the sender and delivers to the host. Only the
-/// families that the group has.
+/// What steering adds to the way of a frame from outside: a packet-in, by which the agent relays it to the followers
+/// that need it, and the learnt flow, which serves the last one that has sent a request while no agent runs.
+fn to_followers(meter: u32) -> Vec<Action> {
+    let packet_in = Action::MeteredController {
+        id: INGRESS_CONTROLLER_ID,
+        max_len: RELAYED_BYTES,
+        meter,
+    };
+    vec![packet_in, Action::Resubmit(REPLIES_TABLE)]
+}
+
+/// Whether an action is one that neighsteer adds to the flows of the design.
+pub(crate) const fn is_for_followers(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Controller { .. }
+            | Action::MeteredController { .. }
+            | Action::Resubmit(REPLIES_TABLE)
+    )
+}
+
+/// Unicast ARP and NDP to the shared address, by one ingress port: to the followers that need it, to the source's
+/// patch port, and to `NORMAL`, which learns the sender and delivers to the host. Only the families that the group
+/// has.
 pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
     let to_bridge = arriving(group, ingress, group.bridge_mac);
     let source = Action::Output(group.source.ofport.into());
@@ -99,21 +130,29 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
     let ndp = STEERED_ICMPV6_TYPES.into_iter().filter(|_| group.ipv6);
     let ndp = ndp.map(move |icmpv6_type| icmpv6(&to_bridge, icmpv6_type));
     arp.into_iter().chain(ndp).map(move |matches| {
-        let asker = Action::Resubmit(REPLIES_TABLE);
-        let actions = vec![asker, source.clone(), Action::Normal];
+        let mut actions = match matches.icmpv6_type {
+            // No binding comes of it.
+            Some(ROUTER_ADVERTISEMENT) => Vec::new(),
+            _ => to_followers(UNICAST_METER),
+        };
+        actions.extend([source.clone(), Action::Normal]);
         flow(STEERING_PRIORITY, matches, actions)
     })
 }
 
 /// Broadcast ARP and multicast NA by one ingress port to `NORMAL`, whose flood leaves out the
-/// followers: over a fan-out that outputs to each of them. The source gets one copy.
+/// followers: over a fan-out that outputs to each of them. The source gets one copy, and so do the followers that
+/// need it.
 ///
 /// A multicast NS for the node's address still takes the flow of priority 12, which outputs to the source and
 /// to `NORMAL`: two copies to one router, however many followers there are, as without neighsteer. All other
 /// multicast NDP reaches the catch-all by itself.
 pub(super) fn shadows(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
-    announcements(group, ingress)
-        .map(|matches| flow(SHADOW_PRIORITY, matches, vec![Action::Normal]))
+    announcements(group, ingress).map(|matches| {
+        let mut actions = to_followers(BROADCAST_METER);
+        actions.push(Action::Normal);
+        flow(SHADOW_PRIORITY, matches, actions)
+    })
 }
 
 /// Broadcast ARP and multicast NA by one ingress port, of the families that the group has.
@@ -127,8 +166,9 @@ pub(super) fn announcements(
     arp.into_iter().chain(group.ipv6.then(advertisement))
 }
 
-/// ARP requests and NS of followers go on as before. The switch remembers who asks, so that the reply reaches
-/// this router as it would without steering, and the agent gets a copy. OVN-Kubernetes has no other way for
+/// ARP requests and NS of followers go on as before. The agent gets a packet-in, and relays the reply. The
+/// switch remembers the last sender for an address, so that followers resolve neighbours without an agent too.
+/// OVN-Kubernetes has no other way for
 /// such frames of user-defined networks.
 pub(super) fn questions(
     group: &BridgeGroup,

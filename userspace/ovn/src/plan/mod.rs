@@ -13,7 +13,8 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-pub use design::{CONTROLLER_ID, STEERING_PRIORITY};
+pub(crate) use design::is_for_followers;
+pub use design::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
 pub use others::{
     MANAGER_COOKIE, awaits_manager, foreign_gate, is_steered_by_others, manager_flows,
 };
@@ -147,9 +148,10 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     } else {
         legacy::fan_out(group, &followers)
     };
-    if install == Install::Overlay {
+    if is_steered {
         flows.extend(ingress().flat_map(|ingress| design::shadows(group, ingress)));
-    } else {
+    }
+    if install == Install::Complete {
         let patch_ports = std::iter::once(source).chain(followers.iter().copied());
         flows.extend(design::egress_validation(group, patch_ports));
         flows.push(design::catch_all());

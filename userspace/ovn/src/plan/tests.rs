@@ -180,7 +180,7 @@ fn another_program_with_the_gate_is_known_by_flows_in_the_place_of_ours() {
         foreign_gate(&wanted, &there),
         [
             "cookie=0xdeff105, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, \
-          icmpv6_type=136, actions=resubmit(,52),output:2,NORMAL"
+          icmpv6_type=136, actions=controller(max_len=1522,id=28276,meter_id=28275),resubmit(,52),output:2,NORMAL"
         ]
     );
 }

@@ -154,7 +154,7 @@ proptest! {
                     }
                     Action::Normal | Action::Flood => true,
                     // A copy; the frame itself goes on.
-                    Action::Controller { .. } | Action::Learn(_) | Action::Resubmit(_) => {
+                    Action::Controller { .. } | Action::MeteredController { .. } | Action::Learn(_) | Action::Resubmit(_) => {
                         flow.actions.contains(&Action::Normal)
                     }
                     _ => false,

@@ -21,36 +21,46 @@ const BRETH0: [&str; 10] = [
 ];
 
 /// OKEP-6691, scenarios 1 to 3 and "IPv6 NDP": priority, match and actions with the gate on. Its
-/// text names the NDP messages by their types: the match is that of ARP with `icmp6` in its place. `resubmit`
-/// is ours: it hands a reply to the router that has asked.
+/// text names the NDP messages by their types: the match is that of ARP with `icmp6` in its place. `controller`
+/// and `resubmit` are ours: they take a reply to the followers that wait for it.
 const OKEP: [(u16, &str, &str); 6] = [
     (
         52,
         "in_port=<ext-ingress>, dl_dst=<bridgeMAC>, arp",
-        "resubmit(,52),output:<default-patch>,NORMAL",
+        "controller(max_len=1522,id=28276,meter_id=28275),resubmit(,52),output:<default-patch>,NORMAL",
     ),
     (
         52,
         "in_port=<ext-ingress>, dl_dst=<bridgeMAC>, icmp6, icmpv6_type=136",
-        "resubmit(,52),output:<default-patch>,NORMAL",
+        "controller(max_len=1522,id=28276,meter_id=28275),resubmit(,52),output:<default-patch>,NORMAL",
     ),
     (
         52,
         "in_port=<ext-ingress>, dl_dst=<bridgeMAC>, icmp6, icmpv6_type=134",
-        "resubmit(,52),output:<default-patch>,NORMAL",
+        "output:<default-patch>,NORMAL",
     ),
     (
         52,
         "in_port=<ext-ingress>, dl_dst=<bridgeMAC>, icmp6, icmpv6_type=135",
-        "resubmit(,52),output:<default-patch>,NORMAL",
+        "controller(max_len=1522,id=28276,meter_id=28275),resubmit(,52),output:<default-patch>,NORMAL",
     ),
     (10, "in_port=<patch-X>, dl_src=<bridgeMAC>", "output:NORMAL"),
     (0, "", "NORMAL"),
 ];
 
 /// What neighsteer adds to the OKEP: the switch remembers which follower asks for a neighbour, and hands the
-/// agent a copy of the question.
-const QUESTIONS: [(u16, &str, &str); 2] = [
+/// agent a copy of the request, and of broadcast replies and announcements.
+const QUESTIONS: [(u16, &str, &str); 4] = [
+    (
+        13,
+        "in_port=<ext-ingress>, dl_dst=ff:ff:ff:ff:ff:ff, arp",
+        "controller(max_len=1522,id=28276,meter_id=28276),resubmit(,52),NORMAL",
+    ),
+    (
+        13,
+        "in_port=<ext-ingress>, dl_dst=33:33:00:00:00:01, icmp6, icmpv6_type=136",
+        "controller(max_len=1522,id=28276,meter_id=28276),resubmit(,52),NORMAL",
+    ),
     (
         14,
         "in_port=<patch-udn>, dl_src=<bridgeMAC>, arp, arp_op=1",
@@ -133,7 +143,7 @@ fn the_flows_with_the_gate_on_are_those_of_the_okep_and_questions() {
     designed.extend(patches().map(|any| fill_in(BRETH0[2], &group, any)));
     assert_eq!(
         designed.len(),
-        4 * ingress.len() + 2 * patches().count() + 2 * UDN_PATCHES.len() + 1
+        6 * ingress.len() + 2 * patches().count() + 2 * UDN_PATCHES.len() + 1
     );
     assert_eq!(lines(&plan(&group, on(), Install::Complete)), designed);
     let overlay = lines(&plan(&group, on(), Install::Overlay));
