@@ -9,7 +9,8 @@ pub use neighsteer_common::{ids, plain_file};
 pub use neighsteer_datapath as datapath;
 pub use neighsteer_openflow as openflow;
 pub use neighsteer_ovn::{
-    audit, book, mirror, nodes, plan, representor, rows, scans, statics, topology, why, writer,
+    audit, book, mirror, nodes, plan, relay, representor, rows, scans, statics, topology, why,
+    writer,
 };
 pub use neighsteer_ovsdb as ovsdb;
 pub use neighsteer_sources as sources;

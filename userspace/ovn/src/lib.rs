@@ -10,6 +10,7 @@ pub mod fixtures;
 pub mod mirror;
 pub mod nodes;
 pub mod plan;
+pub mod relay;
 pub mod representor;
 pub mod rows;
 pub mod scans;

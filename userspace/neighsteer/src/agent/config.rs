@@ -10,9 +10,10 @@ use std::{
 use neighsteer_common::Validate;
 
 use super::mode::HostConfig;
+pub use crate::mirror::MirrorTo;
 use crate::{
     datapath::Hook,
-    mirror::{Recipients, Settings},
+    mirror::Settings,
     ovsdb::{Remote, TlsFiles},
     plan::{Gates, Install},
     sources::{self, SourceConfig, SourceError},
@@ -64,28 +65,6 @@ impl AgentConfig {
     /// The state file says which rows are ours, but it does not outlive a reboot.
     pub(super) const fn is_on_guard(&self) -> bool {
         self.gates.steering() || self.nodes.keep_rows
-    }
-}
-
-/// Which followers get a new neighbour.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum MirrorTo {
-    /// All, while no router asks.
-    #[default]
-    All,
-    /// Only those that have asked for one before.
-    Asked,
-}
-
-impl MirrorTo {
-    /// Where it is not known what routers ask for, each gets each neighbour, and no row waits for a question.
-    #[must_use]
-    pub const fn recipients(self, are_questions_heard: bool) -> Recipients {
-        match self {
-            _ if !are_questions_heard => Recipients::All,
-            Self::All => Recipients::AskersFirst,
-            Self::Asked => Recipients::Askers,
-        }
     }
 }
 
@@ -177,16 +156,5 @@ mod tests {
         ];
         assert_eq!(both(nb[1]), nb);
         assert_eq!(both("unix:/elsewhere/nb.sock,tcp:a:1").len(), 2);
-    }
-
-    #[test]
-    fn every_follower_gets_every_neighbour_where_questions_are_not_heard() {
-        let recipients =
-            |are_heard| [MirrorTo::All, MirrorTo::Asked].map(|mode| mode.recipients(are_heard));
-        assert_eq!(recipients(false), [Recipients::All; 2]);
-        assert_eq!(
-            recipients(true),
-            [Recipients::AskersFirst, Recipients::Askers]
-        );
     }
 }

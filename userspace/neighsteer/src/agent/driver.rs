@@ -3,6 +3,7 @@
 mod commands;
 mod host;
 mod nodes;
+mod packet_ins;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +33,7 @@ use super::{
     neighbours::{Brought, Known, Neighbours, event_of},
     node_bindings::NodeBindings,
     observing,
-    questions::{Answer, News as Heard, Questions},
+    questions::Questions,
     scans::Scans,
     service,
     state::StateFile,
@@ -41,12 +42,13 @@ use super::{
     watchdog::Activity,
 };
 use crate::{
-    audit::Neighbour,
     datapath::netlink::LinkWatch,
+    mirror::Mode,
     openflow::Switch,
     ovsdb::{Batch, Clause, Event, MonitorCondition, Uuid},
     rows::{Database, Table},
     sources::{self, Reporter},
+    statics::northd_version,
     topology::BridgeGroup,
 };
 
@@ -237,7 +239,7 @@ impl Driver {
                     let (database, event) = event?;
                     self.event(database, event);
                 }
-                news = self.questions.next() => self.heard(&news),
+                news = self.questions.next() => self.packet_ins(news),
                 done = if_any(self.mirrors.as_mut().map(Mirrors::finished)) => {
                     if let Some(mirrors) = &mut self.mirrors {
                         mirrors.settle(done);
@@ -284,6 +286,7 @@ impl Driver {
     /// Sends what is due.
     fn pump(&mut self) {
         let _activity = Activity::begin("making transactions");
+        self.offer_resolved();
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.pump();
         }
@@ -353,8 +356,8 @@ impl Driver {
         }
         if host_side::rebuild(&mut self.model, self.host.as_mut()) {
             self.groups_changed();
-        } else if self.nodes.is_some() {
-            // Ports and northd's version count for static rows, whatever the groups.
+        } else if self.nodes.is_some() || self.mirrors.is_some() {
+            // Ports and northd's version count for rows, whatever the groups.
             self.carry_out();
         }
     }
@@ -425,12 +428,21 @@ impl Driver {
         let followers = followers.map(|router| Arc::clone(&router.name)).collect();
         self.scans.scanners.retain(&followers);
         let members = self.mirrored().map(|group| {
-            let are_heard = self.questions.are_heard(&group.bridge);
-            let members = nodes::members(group, &self.config, self.nodes.as_ref(), are_heard);
+            let members = nodes::members(group, &self.config, self.nodes.as_ref());
             (Arc::clone(&group.bridge), members)
         });
         let members = members.collect();
+        let modes = self.mirrored().map(|group| {
+            let mode = Mode {
+                setting: self.config.mirror_to,
+                ovn_version: northd_version(self.model.rows()).cloned(),
+                has_packet_ins: self.questions.are_heard(&group.bridge),
+            };
+            (Arc::clone(&group.bridge), mode)
+        });
+        let modes = modes.collect();
         if let Some(mirrors) = &mut self.mirrors {
+            mirrors.set_modes(modes);
             mirrors.regroup(members);
         }
         let wanted = desired_of(&self.model, &self.config, paused);
@@ -444,36 +456,6 @@ impl Driver {
         let is_on = self.mirrors.is_some() && !self.state.paused();
         let groups = self.model.topology().groups.iter();
         groups.filter(move |group| is_on && !self.silenced.contains(&group.bridge))
-    }
-
-    /// Routers ask, or are heard again or not any more.
-    fn heard(&mut self, news: &Heard) {
-        let (bridge, asked) = match news {
-            Heard::Heard(..) => return self.carry_out(),
-            Heard::Asked(bridge, asked) => (bridge, asked),
-        };
-        if let (Some(mirrors), Some(group)) =
-            (&mut self.mirrors, self.model.topology().group(bridge))
-        {
-            for router in &group.followers {
-                for question in asked.get(&router.ofport).into_iter().flatten() {
-                    let mac = mirrors.ask(bridge, &router.external_port, *question);
-                    let ip = question.ip;
-                    // A next hop that is down is not a tenant's fault.
-                    if self.config.limit_scans
-                        && !question.is_probe
-                        && !group.on_link.is_next_hop(ip)
-                    {
-                        self.scans.scanners.ask(&router.name, ip);
-                    }
-                    let answer = mac.map(|mac| Neighbour::answer(group, ip, mac).to_frame());
-                    if let Some(Ok(frame)) = answer {
-                        let to = router.ofport;
-                        self.questions.answer(bridge, Answer { to, ip, frame });
-                    }
-                }
-            }
-        }
     }
 
     /// Looks at the neighbours on the wire.

@@ -11,7 +11,8 @@ use super::{
 use crate::{
     ids::Mac,
     mirror::{
-        BindingRow, GroupMembers, Mirror, NextHopMoved, Reason, RowWrite, Settings, Status, TABLE,
+        BindingRow, GroupMembers, Mirror, Mode, NextHopMoved, Reason, RowWrite, Settings, Status,
+        TABLE,
     },
     ovsdb::{Change, Client, Lock, LockState},
 };
@@ -29,6 +30,8 @@ pub struct Mirrors {
     /// Rows since the start with an address or MAC that is empty or unreadable.
     pub(super) bad_rows: u64,
     wanted: BTreeMap<Arc<str>, GroupMembers>,
+    /// By bridge. Without one, a group's members name the recipients.
+    modes: BTreeMap<Arc<str>, Mode>,
     connected: bool,
     grouped: bool,
     /// Whether IPv6 is left alone, as on a DPU: rows of such addresses are neither copied nor compared.
@@ -47,6 +50,7 @@ impl Mirrors {
             mirrors: BTreeMap::new(),
             bad_rows: 0,
             wanted: BTreeMap::new(),
+            modes: BTreeMap::new(),
             connected: true,
             grouped: false,
             ipv4_only: false,
@@ -89,7 +93,10 @@ impl Mirrors {
         for bridge in self.wanted.keys() {
             if !self.mirrors.contains_key(bridge) {
                 let other = self.mirrors.values().next();
-                let new = other.map_or_else(|| Mirror::new(self.settings), Mirror::beside);
+                let mut new = other.map_or_else(|| Mirror::new(self.settings), Mirror::beside);
+                if let Some(mode) = self.modes.get(bridge) {
+                    new.set_mode(mode.clone());
+                }
                 self.mirrors.insert(Arc::clone(bridge), new);
             }
         }
@@ -99,6 +106,25 @@ impl Mirrors {
         if self.writing.cover(ports) {
             self.apply_groups();
         }
+    }
+
+    /// Takes what the recipients are chosen by, by bridge.
+    pub(super) fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
+        for (bridge, mirror) in &mut self.mirrors {
+            if let Some(mode) = modes.get(bridge) {
+                mirror.set_mode(mode.clone());
+            }
+        }
+        self.modes = modes;
+    }
+
+    /// The neighbours that sources have learnt since the last call while followers wait for them, with their bridges.
+    pub(super) fn take_resolved(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
+        let resolved = self.mirrors.iter_mut().flat_map(|(bridge, mirror)| {
+            let resolved = mirror.take_resolved().into_iter();
+            resolved.map(|(ip, mac)| (Arc::clone(bridge), ip, mac))
+        });
+        resolved.collect()
     }
 
     fn apply_groups(&mut self) {

@@ -1,47 +1,43 @@
-//! Hears what gateway routers ask for: bridges hand over copies of their ARP requests and NS.
-//!
-//! From a question on, the switch knows who is to get the reply. But where the neighbour has answered another router just
-//! before, the datapath hands the first reply to that one. So a router gets the answer from here where the neighbour is
-//! known, and otherwise the question goes out a second time.
+//! Packet-ins of ARP and NDP: relays replies to the followers that wait for them, and passes their requests and the
+//! announcements of neighbours on to the driver. [`relay`](crate::relay) decides who gets a frame.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    net::IpAddr,
+    net::{IpAddr, Ipv6Addr},
     sync::Arc,
     time::Duration,
 };
 
-use neighsteer_common::{Bytes, Recognised, backoff::Backoff};
+use neighsteer_common::{Act, Bytes, Recognised, backoff::Backoff};
 use tokio::{
     sync::mpsc,
     task::{AbortHandle, JoinSet},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep},
 };
 
-use super::{chain, if_any};
+use super::{chain, clock::Clock};
 use crate::{
-    ids::OfPort,
+    ids::{Mac, OfPort},
+    mirror::Millis,
     openflow::{FrameCopy, FrameWatch, Port, Switch, SwitchError},
-    plan::CONTROLLER_ID,
+    plan::{CONTROLLER_ID, INGRESS_CONTROLLER_ID},
+    relay::{Frame, Relay},
 };
 
-/// How many neighbours one port can ask for until the driver looks. It looks within milliseconds.
-const MOST_AT_ONCE: usize = 64;
-/// After so long a question goes out again: the datapath has new flows by then.
-const REPEAT_AFTER: Duration = Duration::from_millis(20);
-/// How many questions of one port wait to go out again.
-const MOST_REPEATS: usize = 16;
-/// How many answers of one bridge wait to be handed over.
-const MOST_ANSWERS: usize = 64;
-/// A bridge that hands nothing over for so long has no questions to tell. A restart of ovs-vswitchd is
-/// shorter.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// Addresses that one port can request until the driver takes them, which is within milliseconds.
+const MAX_REQUESTS: usize = 64;
+/// Announcements that wait for the driver.
+const MAX_CLAIMS: usize = 1_024;
+/// Frames of the driver that wait to be sent on one bridge.
+const MAX_ORDERS: usize = 256;
+/// A bridge that accepts no connection for so long is reported. A restart of ovs-vswitchd is shorter.
+const OUTAGE: Duration = Duration::from_secs(15);
 /// How long a bridge may take to accept a connection.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(20),
-    longest: Duration::from_secs(5),
+    longest: Duration::from_secs(1),
 };
 
 /// A gateway router's question for a neighbour.
@@ -67,11 +63,27 @@ pub struct Answer {
     pub frame: Vec<u8>,
 }
 
+/// The last frame from outside that names a MAC for an address, and that is no unicast reply.
+pub type Claims = BTreeMap<IpAddr, (Mac, Frame)>;
+
+/// A frame that the driver has for followers.
+#[derive(Debug)]
+enum Order {
+    /// A reply made from an older row of the source. The real one is better, unless a flood keeps it away.
+    Known(IpAddr, Frame),
+    /// A reply made from a row that the source has just learnt, for followers that have missed the real one.
+    Resolved(IpAddr, Frame),
+    /// A frame from outside that corrects the rows of these followers.
+    Forward(Vec<OfPort>, Frame),
+}
+
 /// What a bridge has to tell.
 #[derive(Debug)]
 pub enum News {
     /// Routers have asked.
     Asked(Arc<str>, Asked),
+    /// Neighbours have named their MACs.
+    Claimed(Arc<str>, Claims),
     /// Questions are heard, or not any more.
     Heard(Arc<str>, bool),
 }
@@ -80,7 +92,7 @@ pub enum News {
 #[derive(Debug)]
 pub struct Questions {
     switch: Switch,
-    listeners: BTreeMap<Arc<str>, (AbortHandle, mpsc::Sender<Answer>)>,
+    listeners: BTreeMap<Arc<str>, (AbortHandle, mpsc::Sender<Order>)>,
     tasks: JoinSet<()>,
     sender: mpsc::Sender<News>,
     news: mpsc::Receiver<News>,
@@ -111,22 +123,38 @@ impl Questions {
         self.silent.retain(|bridge| bridges.contains(bridge));
         for bridge in bridges {
             self.listeners.entry(Arc::clone(bridge)).or_insert_with(|| {
-                let (sender, answers) = mpsc::channel(MOST_ANSWERS);
+                let (sender, orders) = mpsc::channel(MAX_ORDERS);
                 let listener = Listener {
                     switch: self.switch.clone(),
                     bridge: Arc::clone(bridge),
                     news: self.sender.clone(),
-                    answers,
+                    orders,
                 };
                 (self.tasks.spawn(listener.run()), sender)
             });
         }
     }
 
-    /// Answers a router of a bridge. Where too much waits, its question goes out a second time instead.
+    /// Offers a reply made from the source's row. It is sent only during a flood of replies, in which the packet-in of
+    /// the real one may be dropped.
     pub fn answer(&self, bridge: &str, answer: Answer) {
-        if let Some((_, answers)) = self.listeners.get(bridge) {
-            drop(answers.try_send(answer));
+        self.order(bridge, Order::Known(answer.ip, answer.frame.into()));
+    }
+
+    /// Offers a reply made from a row that the source has just learnt, for followers that still wait.
+    pub(super) fn resolved(&self, bridge: &str, ip: IpAddr, frame: Frame) {
+        self.order(bridge, Order::Resolved(ip, frame));
+    }
+
+    /// Sends a frame from outside to followers.
+    pub(super) fn forward(&self, bridge: &str, ports: Vec<OfPort>, frame: Frame) {
+        self.order(bridge, Order::Forward(ports, frame));
+    }
+
+    /// Drops the order if too many wait: routers and neighbours repeat themselves.
+    fn order(&self, bridge: &str, order: Order) {
+        if let Some((_, orders)) = self.listeners.get(bridge) {
+            drop(orders.try_send(order));
         }
     }
 
@@ -144,7 +172,7 @@ impl Questions {
                     match &news {
                         News::Heard(bridge, true) => drop(self.silent.remove(bridge)),
                         News::Heard(bridge, false) => drop(self.silent.insert(Arc::clone(bridge))),
-                        News::Asked(..) => {}
+                        News::Asked(..) | News::Claimed(..) => {}
                     }
                     return news;
                 }
@@ -159,7 +187,7 @@ struct Listener {
     switch: Switch,
     bridge: Arc<str>,
     news: mpsc::Sender<News>,
-    answers: mpsc::Receiver<Answer>,
+    orders: mpsc::Receiver<Order>,
 }
 
 impl Listener {
@@ -170,20 +198,20 @@ impl Listener {
         let mut heard = Instant::now();
         let mut is_silent = false;
         while !self.news.is_closed() {
-            match self.switch.watch_frames(&bridge, CONTROLLER_ID).await {
-                Ok(watch) => {
+            match self.connect().await {
+                Ok((requests, ingress)) => {
                     if std::mem::take(&mut is_silent) {
-                        tracing::info!(%bridge, "routers' questions are heard again");
+                        tracing::info!(%bridge, "the OpenFlow connection for packet-ins is up again");
                         self.tell(true).await;
                     }
                     failures = 0;
-                    let Err(error) = self.listen(watch).await;
-                    tracing::debug!(%bridge, error = %chain(&error), "routers' questions are not heard");
+                    let Err(error) = self.listen(requests, ingress).await;
+                    tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
                     heard = Instant::now();
                 }
-                Err(error) if heard.elapsed() >= PATIENCE && !is_silent => {
+                Err(error) if heard.elapsed() >= OUTAGE && !is_silent => {
                     is_silent = true;
-                    tracing::warn!(%bridge, error = %chain(&error), "routers' questions are not heard: mirrored rows do not make way for them");
+                    tracing::warn!(%bridge, error = %chain(&error), "no OpenFlow connection for packet-ins: replies are not relayed to followers");
                     self.tell(false).await;
                 }
                 Err(_) => {}
@@ -193,6 +221,15 @@ impl Listener {
         }
     }
 
+    /// One connection for the followers' requests, one for frames from outside.
+    async fn connect(&self) -> Result<(FrameWatch, FrameWatch), SwitchError> {
+        let watch = |id| self.switch.watch_frames(&self.bridge, id);
+        Ok((
+            watch(CONTROLLER_ID).await?,
+            watch(INGRESS_CONTROLLER_ID).await?,
+        ))
+    }
+
     async fn tell(&self, is_heard: bool) {
         let news = News::Heard(Arc::clone(&self.bridge), is_heard);
         // Without a receiver the task ends.
@@ -200,72 +237,100 @@ impl Listener {
     }
 
     /// Reads on while the driver is busy, so that Open vSwitch drops nothing.
-    async fn listen(&mut self, mut watch: FrameWatch) -> Result<Infallible, SwitchError> {
-        let mut asked = Asked::new();
-        let mut repeats = Repeats::new();
+    async fn listen(
+        &mut self,
+        mut requests: FrameWatch,
+        mut ingress: FrameWatch,
+    ) -> Result<Infallible, SwitchError> {
+        let clock = Clock::start();
+        let mut inbox = Inbox::default();
         loop {
-            let repeat_at = repeats.front().map(|repeat| repeat.due);
-            tokio::select! {
-                frame = watch.next() => note(&mut asked, &mut repeats, frame?),
-                () = if_any(repeat_at.map(sleep_until)) => {
-                    if let Some(Repeat { from, frame, .. }) = repeats.pop_front() {
-                        watch.switch(from, &frame)?;
-                    }
+            let has_news = !inbox.asked.is_empty() || !inbox.claims.is_empty();
+            let outputs = tokio::select! {
+                frame = requests.next() => inbox.request(&frame?, clock.now().at),
+                frame = ingress.next() => inbox.ingress(frame?, clock.now().at),
+                Some(order) = self.orders.recv() => inbox.carry_out(order, clock.now().at),
+                permit = self.news.reserve(), if has_news => {
+                    let Ok(permit) = permit else {
+                        return std::future::pending().await;
+                    };
+                    let bridge = Arc::clone(&self.bridge);
+                    permit.send(match inbox.asked.is_empty() {
+                        true => News::Claimed(bridge, std::mem::take(&mut inbox.claims)),
+                        false => News::Asked(bridge, std::mem::take(&mut inbox.asked)),
+                    });
+                    None
                 }
-                Some(Answer { to, ip, frame }) = self.answers.recv() => {
-                    watch.output(to, &frame)?;
-                    let at = repeats.iter().position(|repeat| (repeat.from, repeat.ip) == (to, ip));
-                    if let Some(Repeat { due, .. }) = at.and_then(|at| repeats.remove(at)) {
-                        let micros = (due - REPEAT_AFTER).elapsed().as_micros();
-                        tracing::debug!(bridge = %self.bridge, %to, %ip, micros, "question answered");
-                    }
+            };
+            if let Some((ports, frame)) = outputs {
+                for to in ports {
+                    requests.output(to, &frame)?;
+                    tracing::trace!(bridge = %self.bridge, %to, "frame relayed");
                 }
-                permit = self.news.reserve(), if !asked.is_empty() => match permit {
-                    Ok(permit) => {
-                        let asked = std::mem::take(&mut asked);
-                        permit.send(News::Asked(Arc::clone(&self.bridge), asked));
-                    }
-                    Err(_) => std::future::pending().await,
-                },
             }
         }
     }
 }
 
-/// A question that goes out again.
-struct Repeat {
-    due: Instant,
-    from: OfPort,
-    ip: IpAddr,
-    frame: Box<[u8]>,
+/// A frame, and the ports that are to get it.
+type Outputs = Option<(Vec<OfPort>, Frame)>;
+
+/// What has come by one connection.
+#[derive(Debug, Default)]
+struct Inbox {
+    relay: Relay,
+    asked: Asked,
+    claims: Claims,
 }
 
-type Repeats = VecDeque<Repeat>;
-
-/// Takes a frame for a question if it is one. A port that asks for more than the driver can take now is heard
-/// later.
-fn note(asked: &mut Asked, repeats: &mut Repeats, frame: FrameCopy) {
-    let Port::Number(port) = frame.in_port else {
-        return;
-    };
-    let bytes = Bytes::from(&*frame.bytes);
-    if let Some(ip) = Recognised::in_frame(&bytes).asks_for(&bytes) {
-        let by_port = asked.entry(port).or_default();
-        if by_port.len() < MOST_AT_ONCE {
-            let is_probe = frame.bytes.first().is_some_and(|first| first & 1 == 0);
+impl Inbox {
+    /// Takes a follower's ARP request or NS.
+    fn request(&mut self, copy: &FrameCopy, now: Millis) -> Outputs {
+        let Port::Number(port) = copy.in_port else {
+            return None;
+        };
+        let bytes = Bytes::from(&*copy.bytes);
+        let ip = Recognised::in_frame(&bytes).asks_for(&bytes)?;
+        let by_port = self.asked.entry(port).or_default();
+        if by_port.len() < MAX_REQUESTS {
+            let is_probe = is_unicast(copy);
             by_port.insert(Question { ip, is_probe });
-            let waiting = repeats.iter().filter(|repeat| repeat.from == port);
-            let is_new = !waiting.clone().any(|repeat| repeat.ip == ip);
-            if !is_probe && is_new && waiting.count() < MOST_REPEATS {
-                repeats.push_back(Repeat {
-                    due: Instant::now() + REPEAT_AFTER,
-                    from: port,
-                    ip,
-                    frame: frame.bytes.into(),
-                });
+        }
+        Some((vec![port], self.relay.request(port, ip, now)?))
+    }
+
+    /// Takes a frame from outside.
+    fn ingress(&mut self, copy: FrameCopy, now: Millis) -> Outputs {
+        if is_unicast(&copy) {
+            self.relay.count_unicast(now);
+        }
+        let bytes = Bytes::from(&*copy.bytes);
+        let sender = Recognised::in_frame(&bytes).sender(&bytes)?;
+        let ip = Ipv6Addr::from(sender.address).to_canonical();
+        let frame = Frame::from(copy.bytes);
+        if sender.act != Act::Answers && self.claims.len() < MAX_CLAIMS {
+            self.claims
+                .insert(ip, (Mac(sender.mac), Arc::clone(&frame)));
+        }
+        (sender.act != Act::Asks).then(|| (self.relay.reply(ip, &frame, now), frame))
+    }
+
+    fn carry_out(&mut self, order: Order, now: Millis) -> Outputs {
+        match order {
+            Order::Known(..) if !self.relay.is_flooded(now) => None,
+            Order::Known(ip, frame) | Order::Resolved(ip, frame) => {
+                Some((self.relay.substitute(ip, &frame, now), frame))
+            }
+            Order::Forward(mut ports, frame) => {
+                ports.retain(|_| self.relay.may_forward(now));
+                Some((ports, frame))
             }
         }
     }
+}
+
+fn is_unicast(copy: &FrameCopy) -> bool {
+    copy.bytes.first().is_some_and(|first| first & 1 == 0)
 }
 
 #[cfg(test)]
@@ -282,7 +347,7 @@ mod tests {
         let start = Instant::now();
         let news = questions.next().await;
         assert!(matches!(news, News::Heard(_, false)), "{news:?}");
-        assert!(start.elapsed() >= PATIENCE);
+        assert!(start.elapsed() >= OUTAGE);
         assert!(!questions.are_heard("br-ex"));
         // A new bridge of the same name is given time again.
         questions.listen(&BTreeSet::new());
@@ -292,7 +357,7 @@ mod tests {
 
     #[test]
     fn a_port_that_asks_for_everything_leaves_room_for_the_others() {
-        let (mut asked, mut repeats) = (Asked::new(), Repeats::new());
+        let mut inbox = Inbox::default();
         let mut ask = |port, host: u16| {
             let [high, low] = host.to_be_bytes();
             let head = [[0xff; 6], [2, 0x42, 0xac, 0x12, 0, 3]].concat();
@@ -304,15 +369,15 @@ mod tests {
                 in_port: Port::Number(OfPort::from_column(Some(port)).unwrap()),
                 bytes: [&head[..], &[8, 6], &body, &target].concat(),
             };
-            note(&mut asked, &mut repeats, frame);
+            inbox.request(&frame, Millis(0));
         };
         for host in 0..10_000 {
             ask(1, host);
         }
         ask(2, 9);
+        let asked = inbox.asked;
         let sizes: Vec<usize> = asked.values().map(BTreeSet::len).collect();
-        assert_eq!(sizes, [MOST_AT_ONCE, 1]);
-        assert_eq!(repeats.len(), MOST_REPEATS + 1);
+        assert_eq!(sizes, [MAX_REQUESTS, 1]);
         let last = Question {
             ip: [172, 18, 0, 9].into(),
             is_probe: false,

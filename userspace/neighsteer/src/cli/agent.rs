@@ -1,6 +1,6 @@
 //! `neighsteer agent`: the daemon, or with `--dry-run` what it would write.
 
-mod dry_run;
+pub(super) mod dry_run;
 mod process;
 
 use std::{
@@ -178,12 +178,13 @@ fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
 pub(super) struct MirrorArgs {
-    /// all: every follower gets every neighbour. asked: only followers get them that have asked for one before
+    /// all: every follower gets every neighbour. asked: a follower gets next hops, and resolves other neighbours
+    /// when it needs them. auto: all, unless OVN probes unused rows or there would be more than 5,000 rows
     #[arg(
         long = "mirror",
         value_enum,
         hide_possible_values = true,
-        value_name = "all|asked",
+        value_name = "auto|all|asked",
         default_value_t,
         env = "NEIGHSTEER_MIRROR"
     )]
@@ -198,7 +199,7 @@ pub(super) struct MirrorArgs {
     /// Rows in a transaction
     #[arg(long, value_name = "ROWS", default_value_t = Settings::default().rows, value_parser = Ranged::<usize>::new().range(1..=100_000))]
     mirror_rows: usize,
-    /// Neighbours that are mirrored on each bridge at most. Next hops do not count [default: 4000, or fewer
+    /// Neighbours that every follower of a bridge gets at most. Next hops do not count [default: 4000, or fewer
     /// with many followers: at most 250,000 rows in all]
     #[arg(long, value_name = "NEIGHBOURS", value_parser = Ranged::<usize>::new().range(1..=1_000_000))]
     mirror_neighbours: Option<usize>,

@@ -331,7 +331,7 @@ mod tests {
         let error = parsed(text).unwrap_err().to_string();
         for part in [
             "'--check-interval <SECONDS>': 0 is not in 1..=3600",
-            "'some' for '--mirror <all|asked>'",
+            "'some' for '--mirror <auto|all|asked>'",
             "colour is no setting of the agent",
             "dry-run is no setting of the agent",
             "enable-network-segmentation is true or false",

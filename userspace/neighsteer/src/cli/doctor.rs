@@ -1,6 +1,7 @@
 //! `neighsteer doctor`: whether the agent would find what it needs here.
 
 mod bridges;
+mod mirror;
 mod nodes;
 mod northd;
 mod report;
@@ -134,6 +135,9 @@ async fn node(
     northd::check(report, connection, &model).await;
     orphans(report, connection).await;
     bridges::check(report, &model, connection, config, asked).await;
+    if let Some(config) = config.filter(|config| config.gates.steering()) {
+        mirror::check(report, config, &model).await;
+    }
     Some(model)
 }
 

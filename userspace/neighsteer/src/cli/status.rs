@@ -90,10 +90,11 @@ pub(super) fn problems(status: &Value) -> Vec<String> {
     }
     problems.extend(lock_problem("mirror", &status["mirror_lock"]));
     for (bridge, mirror) in objects(status, "mirror") {
-        // At the start the flows that hear it are not there yet.
-        if mirror["recipients"] == "all" && status["settled"] != false {
+        // Older agents have no `mode`.
+        let is_unconnected = mirror["mode"]["packet_ins"] == false || mirror["recipients"] == "all";
+        if is_unconnected && status["settled"] != false {
             problems.push(format!(
-                "bridge {bridge}: it is not heard what gateway routers ask for: each gets every neighbour, and those that ask at the same time may wait for each other"
+                "bridge {bridge} accepts no OpenFlow connection for packet-ins: followers that resolve one neighbour at the same time wait for each other"
             ));
         }
     }
@@ -163,12 +164,30 @@ fn print(status: &Value, output: &mut Output<'_>) -> io::Result<()> {
         }
     }
     for (bridge, mirror) in objects(status, "mirror") {
-        for template in [
-            "{bindings} bindings of {source}, {followers} followers, {rows} rows known, lag {lag_ms} ms",
-            "gateway routers asked {counters.questions} times, {unanswered} questions wait; {counters.answer.count} had a row, \
-             median after {counters.answer.p50} ms, p99 {counters.answer.p99} ms",
-        ] {
+        let mode = &mirror["mode"];
+        let mut templates = vec![
+            "{bindings} bindings of {source}, {followers} followers, {rows} rows known",
+            "ARP requests and NS of followers: {counters.questions}, unanswered now: {unanswered}",
+        ];
+        if !mode.is_null() {
+            templates.insert(0, "mode {mode.in_use}: {mode.why}");
+        }
+        if !mirror["lag_ms"].is_null() {
+            templates.push("the followers' rows lag by {lag_ms} ms");
+        }
+        if !mirror["counters"]["answer"]["p50"].is_null() {
+            templates.push(
+                "from a request to its row: median {counters.answer.p50} ms, p99 {counters.answer.p99} ms",
+            );
+        }
+        for template in templates {
             writeln!(output, "mirror {bridge}: {}", fill(template, mirror))?;
+        }
+        if let Some(warning) = mode["warning"].as_str() {
+            writeln!(
+                output,
+                "warning: bridge {bridge}: {warning}; to do: use --mirror auto"
+            )?;
         }
         for (_, moving) in objects(mirror, "moving") {
             let macs = items(&moving["macs"]).iter();
@@ -221,13 +240,13 @@ mod tests {
     }
 
     #[test]
-    fn routers_that_are_not_heard_are_a_problem() {
+    fn a_bridge_without_packet_ins_is_a_problem() {
         let of = |mirror: serde_json::Value| {
             problems(&serde_json::json!({ "steering_gate": false, "mirror": { "br-ex": mirror } }))
         };
         let fine = serde_json::json!({ "recipients": "askers" });
         assert_eq!(of(fine), Vec::<String>::new());
-        assert!(of(serde_json::json!({ "recipients": "all" }))[0].contains("not heard"));
+        assert!(of(serde_json::json!({ "recipients": "all" }))[0].contains("packet-ins"));
     }
 
     #[test]

@@ -216,14 +216,10 @@ impl Evidence<'_> {
         let routers = mirror.iter().flat_map(|mirror| mirror.beliefs(address));
         let routers: Vec<_> = routers.filter(|(_, it)| is_old(*it)).collect();
         let refused = mirror.and_then(|mirror| mirror.refuses(address, now));
-        if refused == Some(Skip::NoPlace) {
-            // There are many of these: `mirror-full` speaks for all.
-            return None;
-        }
         let (effect, advice) = match (routers.is_empty(), beside.first()) {
             (false, _) if refused == Some(Skip::BadMac) => (
                 format!("their pods cannot reach {address} until these rows have aged"),
-                "only MAC addresses of single hosts are mirrored: give the host one".to_owned(),
+                "a MAC of all zeros or all ones is not mirrored: give the host another one".to_owned(),
             ),
             (false, _) => (
                 format!("their pods cannot reach {address}"),

@@ -55,11 +55,11 @@ pub enum Skip {
     NodeIp,
     /// The neighbour is not on the external network.
     OffLink,
-    /// The source's MAC for the neighbour is not that of a single host.
+    /// The source's MAC for the neighbour is all zeros or all ones.
     BadMac,
     /// There are more neighbours than followers can have rows for.
     NoPlace,
-    /// The router has not asked for the neighbour.
+    /// The row is OVN's to make and to refresh: not every follower gets the neighbour.
     NotAsked,
     /// The row belongs to a former router with the same port: it blocks its place until it is removed.
     OtherDatapath,

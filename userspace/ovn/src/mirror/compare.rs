@@ -59,7 +59,7 @@ pub struct Compared<'a> {
 
 /// Compares all followers' rows with the source's, ordered by neighbour and then as the followers are.
 /// Neighbours for which followers get no rows are left out: other nodes' addresses, neighbours that are not
-/// on the external network, MACs of no single host.
+/// on the external network, MACs of all zeros or all ones.
 #[must_use]
 pub fn compare<'a>(
     rows: &[&'a BindingRow],
@@ -94,7 +94,7 @@ pub fn compare<'a>(
             };
             let stored = row.map(StoredRow::from);
             let mut need = decide(&truth, stored.as_ref(), follower.datapath, ages, times);
-            if need == Need::Insert && !members.are_all_told(ip) {
+            if matches!(need, Need::Insert | Need::Refresh(_)) && !members.are_all_told(ip) {
                 need = Need::Nothing(Skip::NotAsked, None);
             }
             compared.push(Compared {
@@ -196,7 +196,7 @@ const fn state(need: Need, there: bool) -> RowState {
         Need::Correct(_) => RowState::Wrong,
         Need::Refresh(_) => RowState::Stale,
         Need::Nothing(Skip::OtherDatapath, _) => RowState::OtherDatapath,
-        Need::Nothing(Skip::NotAsked, _) => RowState::Unasked,
+        Need::Nothing(Skip::NotAsked, _) if !there => RowState::Unasked,
         Need::Nothing(..) if there => RowState::Right,
         Need::Nothing(..) => RowState::Expiring,
     }

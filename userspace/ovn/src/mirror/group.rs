@@ -53,8 +53,8 @@ pub enum Recipients {
     All,
     /// All, while no router asks: those that ask learn the neighbour themselves.
     AskersFirst,
-    /// Those that have asked for another neighbour before: their pods talk to this network. Each asks for its first.
-    /// Rows that exist are refreshed and corrected. Next hops are for all: each network needs them with its first packet.
+    /// None: a follower gets its row from OVN, by the reply to its own request. Rows that exist are corrected. Next
+    /// hops are for all: each network needs them with its first packet.
     Askers,
 }
 
@@ -108,7 +108,8 @@ impl GroupMembers {
     pub fn refuse(&self, ip: IpAddr, mac: Mac) -> Option<Skip> {
         if self.node_ips.contains(&ip) {
             Some(Skip::NodeIp)
-        } else if mac.is_multicast() || mac.is_zero() {
+        } else if mac == Mac::BROADCAST || mac.is_zero() {
+            // Other multicast MACs are in use: by clusters that balance their load.
             Some(Skip::BadMac)
         } else if !self.on_link.contains(ip) {
             Some(Skip::OffLink)

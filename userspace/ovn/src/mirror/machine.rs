@@ -9,6 +9,7 @@ mod evaluate;
 mod events;
 #[cfg(test)]
 mod inspect;
+mod mode;
 mod neighbours;
 mod outcome;
 mod transact;
@@ -16,11 +17,7 @@ mod used;
 
 pub use neighbours::NextHopMoved;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use self::{asked::Pace, transact::Turns};
 use serde::Serialize;
@@ -29,15 +26,19 @@ use super::{
     batch::{Reason, RowWrite},
     clock::{ClockState, Millis, Now, ServerClock},
     counters::Counters,
-    group::{Group, Recipients, Slot},
+    group::{Group, Recipients},
     holds::Holds,
+    mode::{Mode, ModeStatus},
     moves::{Moves, Moving},
     places::Places,
     questions::Questions,
     queue::{Cause, Key, Lane, Queue, QueueDepth},
     table::Table,
 };
-use crate::writer::{Retry, Wakes, Writer};
+use crate::{
+    ids::Mac,
+    writer::{Retry, Wakes, Writer},
+};
 
 /// How the mirror behaves. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,8 +133,10 @@ pub struct Mirror {
     moves: Moves,
     news: Vec<NextHopMoved>,
     questions: Questions,
-    /// Followers whose pods have reached a neighbour: see [`Recipients::Askers`].
-    talkers: BTreeSet<Slot>,
+    /// `None`: the group's members name the recipients.
+    mode: Option<Mode>,
+    /// Neighbours that the source has just learnt and that followers wait for.
+    resolved: BTreeMap<IpAddr, Mac>,
     pace: Pace,
     queue: Queue,
     /// Rows that failed before and are to be written again.
@@ -177,6 +180,8 @@ pub struct Status {
     pub rows: usize,
     /// Which followers get rows.
     pub recipients: Recipients,
+    /// Why.
+    pub mode: Option<ModeStatus>,
     /// Questions of routers for neighbours that nobody knows yet.
     pub unanswered: usize,
     /// Routers that ask for more neighbours than are answered, with the number of their questions that were
@@ -257,10 +262,11 @@ impl Mirror {
             followers: self.group.followers.len(),
             bindings: self.table.source_bindings(),
             most_neighbours: self.places.most,
-            left_out: self.places.waiting(),
+            left_out: self.left_out().0,
             moving: self.moving(now),
             rows: self.table.len(),
             recipients: self.group.members.recipients,
+            mode: self.mode_status(),
             unanswered: self.questions.len(),
             ask_too_much: self.ask_too_much(),
             queued: QueueDepth {

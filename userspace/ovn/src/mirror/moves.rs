@@ -11,6 +11,8 @@ use crate::{ids::Mac, writer::Retry};
 const STEADY_MS: u64 = 60_000;
 /// How many moves a minute are written at once: a failover, and back again.
 const FREE: u32 = 3;
+/// A dispute is over if the MAC has not changed for so long, ms: followers get the last one.
+const SETTLED_MS: u64 = 500;
 /// How many MACs of a neighbour are kept, with the time that the source had them. A forger uses more.
 const MOST_MACS: usize = 4;
 
@@ -90,7 +92,7 @@ impl Moves {
         true
     }
 
-    /// Until when followers wait for a neighbour's next MAC.
+    /// Until when followers get a neighbour's next MAC only once it has settled.
     pub(super) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let until = self.movers.get(&ip)?.until;
         (now < until).then_some(until)
@@ -99,7 +101,8 @@ impl Moves {
     /// Until when followers do not get this MAC.
     pub(super) fn holds_back(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
         let mover = self.movers.get(&ip)?;
-        (now < mover.until && mac != mover.meanwhile).then_some(mover.until)
+        let until = mover.until.min(mover.last.after(SETTLED_MS));
+        (now < until && mac != mover.meanwhile).then_some(until)
     }
 
     /// The neighbours whose followers have to wait at times.

@@ -1,21 +1,13 @@
-//! Chooses the neighbours to mirror when the source knows more than followers can have rows for.
+//! Chooses the neighbours for which every follower gets a row. Followers resolve the others themselves.
 //!
 //! A host on the wire can announce any number of addresses under any number of MACs, and each costs a
 //! row on every follower. So the number of places is bounded:
 //!
 //! * A next hop always has one.
-//! * A neighbour keeps its place as long as the source knows it, and then as long as its followers' rows
-//!   live: a neighbour in use is learnt again within that time.
-//! * A quarter of the places is for MACs that have few. A flood under one MAC cannot take it. They also
-//!   get places of neighbours that the source has forgotten, but for those that were known longest.
-//! * While neighbours wait, only half of the places are kept for good, by those that have them longest.
-//!   The others are given up after one life of a row, and go round among the neighbours that wait.
+//! * A neighbour keeps its place as long as the source knows it, and then as long as its followers' rows live.
+//! * A quarter of the places is for MACs that have few. A flood under one MAC cannot take it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    ops::Bound::{Excluded, Unbounded},
-};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use super::clock::Millis;
 use crate::ids::Mac;
@@ -23,21 +15,11 @@ use crate::ids::Mac;
 #[derive(Clone, Copy, Debug)]
 struct Place {
     mac: Mac,
-    since: Millis,
-    stay: Stay,
+    /// The source does not know the neighbour any more: followers may have rows until then.
+    until: Option<Millis>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stay {
-    /// The neighbour is mirrored.
-    Held,
-    /// The source does not know it any more. It can come back until then.
-    Forgotten(Millis),
-    /// Its time is over. Followers may have rows until then.
-    Over(Millis),
-}
-
-/// The neighbours that are mirrored, and those that wait.
+/// The neighbours that have a place, and those that wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
     /// How many places there are.
@@ -45,29 +27,23 @@ pub(super) struct Places {
     held: BTreeMap<IpAddr, Place>,
     by_mac: BTreeMap<Mac, usize>,
     waiting: BTreeMap<IpAddr, Mac>,
-    /// The neighbours that the source has forgotten, by since when they have their places.
-    forgotten: BTreeSet<(Millis, IpAddr)>,
-    /// The last of those waiting that got a place in turn.
-    last: Option<IpAddr>,
 }
 
 impl Places {
-    /// Whether a neighbour is mirrored.
+    /// Whether a neighbour has a place.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
-        let place = self.held.get(&ip);
-        place.is_some_and(|place| !matches!(place.stay, Stay::Over(_)))
+        self.held.contains_key(&ip)
     }
 
-    /// The neighbours that are mirrored.
+    /// The neighbours that the source knows, with a place or not.
     pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
-        let held = self.held.iter();
-        held.filter(|(_, place)| place.stay == Stay::Held)
-            .map(|(ip, _)| *ip)
+        let held = self.held.iter().filter(|(_, place)| place.until.is_none());
+        held.map(|(ip, _)| ip).chain(self.waiting.keys()).copied()
     }
 
-    /// How many places are taken.
+    /// How many neighbours have a place or wait for one.
     pub(super) fn len(&self) -> usize {
-        self.held.len()
+        self.held.len() + self.waiting.len()
     }
 
     /// How many wait for a place.
@@ -76,15 +52,13 @@ impl Places {
     }
 
     /// The source knows a neighbour; whether it has a place now. A next hop has one in any case.
-    pub(super) fn ask(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool, now: Millis) -> bool {
-        let known = self.held.get(&ip).copied();
-        let has = match known {
-            Some(place) => is_next_hop || !matches!(place.stay, Stay::Over(_)),
-            None => is_next_hop || self.has_room_for(mac) || self.takes_over(mac),
-        };
+    pub(super) fn ask(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
+        let has = is_next_hop || self.has(ip) || self.has_room_for(mac);
         if has {
             self.waiting.remove(&ip);
-            self.put(ip, mac, known.map_or(now, |place| place.since));
+            self.take(ip);
+            self.held.insert(ip, Place { mac, until: None });
+            *self.by_mac.entry(mac).or_default() += 1;
         } else {
             self.waiting.insert(ip, mac);
         }
@@ -94,95 +68,39 @@ impl Places {
     /// The source does not know a neighbour any more. Its place is kept until then.
     pub(super) fn forget(&mut self, ip: IpAddr, until: Millis) {
         self.waiting.remove(&ip);
-        if let Some(place) = self.held.get_mut(&ip)
-            && place.stay == Stay::Held
-        {
-            place.stay = Stay::Forgotten(until);
-            self.forgotten.insert((place.since, ip));
+        if let Some(place) = self.held.get_mut(&ip) {
+            place.until.get_or_insert(until);
         }
     }
 
-    /// Hands places on, as time has passed; the neighbours that got one. `life` is how long a neighbour's rows
-    /// live, ms.
+    /// Frees the places whose time is over, and those beyond a limit that has fallen. Returns the neighbours that
+    /// got one.
     pub(super) fn hand_on(
         &mut self,
-        life: impl Fn(IpAddr) -> u64,
         is_next_hop: impl Fn(IpAddr) -> bool,
         now: Millis,
     ) -> Vec<IpAddr> {
-        let ended = |place: &Place| match place.stay {
-            Stay::Held => false,
-            Stay::Forgotten(until) | Stay::Over(until) => until <= now,
-        };
-        let held = self.held.iter().filter(|(_, place)| ended(place));
-        let gone: Vec<IpAddr> = held.map(|(ip, _)| *ip).collect();
-        for ip in gone {
-            self.take(ip);
-        }
-        let for_good = if self.waiting.is_empty() {
-            self.most
-        } else {
-            self.most / 2
-        };
-        if self.held.len() > for_good {
-            let held = self.held.iter_mut();
-            let held = held.filter(|(ip, place)| place.stay == Stay::Held && !is_next_hop(**ip));
-            let mut held: Vec<(&IpAddr, &mut Place)> = held.collect();
-            held.sort_by_key(|(ip, place)| (place.since, **ip));
-            for (position, (ip, place)) in held.into_iter().enumerate().skip(for_good) {
-                let life = life(*ip);
-                if position >= self.most || now.since(place.since) >= life {
-                    place.stay = Stay::Over(now.after(life));
-                    self.waiting.insert(*ip, place.mac);
-                }
+        let mut kept = 0;
+        for (ip, place) in self.held.clone() {
+            if place.until.is_some_and(|until| until <= now) {
+                self.take(ip);
+            } else if kept < self.most || is_next_hop(ip) {
+                kept += usize::from(!is_next_hop(ip));
+            } else {
+                self.take(ip);
+                self.waiting
+                    .extend(place.until.is_none().then_some((ip, place.mac)));
             }
         }
-        self.fill(now)
-    }
-
-    /// Gives free places to neighbours that wait, in turn.
-    fn fill(&mut self, now: Millis) -> Vec<IpAddr> {
-        let after = self.last.map_or(Unbounded, Excluded);
-        let next = self.waiting.range((after, Unbounded));
-        let next = next.chain(self.waiting.iter()).take(self.waiting.len());
-        let next: Vec<(IpAddr, Mac)> = next.map(|(ip, mac)| (*ip, *mac)).collect();
-        let mut placed = Vec::new();
-        for (ip, mac) in next {
-            if self.held.len() >= self.most {
-                break;
-            }
-            if !self.held.contains_key(&ip) && self.has_room_for(mac) {
-                self.waiting.remove(&ip);
-                self.put(ip, mac, now);
-                self.last = Some(ip);
-                placed.push(ip);
-            }
-        }
-        placed
-    }
-
-    /// Frees the place of a neighbour that the source has forgotten, for an address of a MAC that has few.
-    /// After a flood has ended, no neighbour waits until the rows of forged ones have aged.
-    fn takes_over(&mut self, mac: Mac) -> bool {
-        let Some((since, ip)) = self.forgotten.last().copied() else {
-            return false;
-        };
-        let before = self.held.values().filter(|place| place.since < since);
-        let takes = self.has_few(mac) && before.count() >= self.most / 2;
-        if takes {
-            self.take(ip);
-        }
-        takes && self.has_room_for(mac)
-    }
-
-    fn has_few(&self, mac: Mac) -> bool {
-        let of_mac = self.by_mac.get(&mac).copied().unwrap_or(0);
-        of_mac < (self.most / 32).max(8)
+        let waiting = self.waiting.clone().into_iter();
+        let placed = waiting.filter(|(ip, mac)| self.ask(*ip, *mac, false));
+        placed.map(|(ip, _)| ip).collect()
     }
 
     /// Whether there is a place for one more address of a MAC.
     fn has_room_for(&self, mac: Mac) -> bool {
-        let most = if self.has_few(mac) {
+        let of_mac = self.by_mac.get(&mac).copied().unwrap_or(0);
+        let most = if of_mac < (self.most / 32).max(8) {
             self.most
         } else {
             self.most - self.most / 4
@@ -190,18 +108,10 @@ impl Places {
         self.held.len() < most
     }
 
-    fn put(&mut self, ip: IpAddr, mac: Mac, since: Millis) {
-        self.take(ip);
-        let stay = Stay::Held;
-        self.held.insert(ip, Place { mac, since, stay });
-        *self.by_mac.entry(mac).or_default() += 1;
-    }
-
     fn take(&mut self, ip: IpAddr) {
-        let Some(Place { mac, since, .. }) = self.held.remove(&ip) else {
+        let Some(Place { mac, .. }) = self.held.remove(&ip) else {
             return;
         };
-        self.forgotten.remove(&(since, ip));
         if let Some(of_mac) = self.by_mac.get_mut(&mac) {
             *of_mac -= 1;
             if *of_mac == 0 {
@@ -249,15 +159,13 @@ mod tests {
 
         fn ask(&mut self, ip: IpAddr, mac: Mac) -> bool {
             let is_next_hop = self.next_hop == Some(ip);
-            self.places.ask(ip, mac, is_next_hop, self.now)
+            self.places.ask(ip, mac, is_next_hop)
         }
 
         fn pass_a_minute(&mut self) -> Vec<IpAddr> {
             self.now = self.now.after(60_000);
             let next_hop = self.next_hop;
-            let placed = self
-                .places
-                .hand_on(|_| LIFE, |ip| next_hop == Some(ip), self.now);
+            let placed = self.places.hand_on(|ip| next_hop == Some(ip), self.now);
             assert!(self.places.held.len() <= 100 + usize::from(next_hop.is_some()));
             let counted: usize = self.places.by_mac.values().sum();
             assert_eq!(counted, self.places.held.len());
@@ -276,44 +184,16 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_under_many_macs_takes_no_place_from_those_known_before_nor_keeps_others_out_for_ever()
-     {
+    fn a_flood_under_many_macs_takes_no_place_from_those_known_before() {
         let mut bench = Bench::new();
         assert!((1..=50).all(|number| bench.ask(ip(number), mac(number))));
-        let flood: Vec<usize> = (1_000..1_500).collect();
-        let announce = |bench: &mut Bench| {
-            for number in &flood {
-                bench.ask(ip(*number), mac(*number));
+        for _ in 0..20 {
+            for number in 1_000..1_500 {
+                bench.ask(ip(number), mac(number));
             }
-        };
-        announce(&mut bench);
-        let late = ip(999_999);
-        assert!(!bench.ask(late, mac(999_999)));
-        let mut minutes = 0;
-        while !bench.places.has(late) {
-            bench.pass_a_minute();
-            announce(&mut bench);
-            minutes += 1;
-            assert!(minutes < 200, "it waits for ever");
+            assert_eq!(bench.pass_a_minute(), [] as [IpAddr; 0]);
             assert!((1..=50).all(|number| bench.places.has(ip(number))));
         }
-    }
-
-    #[test]
-    fn a_new_neighbour_does_not_wait_for_the_places_of_a_flood_that_has_ended() {
-        let mut bench = Bench::new();
-        assert!((1..=50).all(|number| bench.ask(ip(number), mac(number))));
-        bench.now = bench.now.after(1);
-        for number in 1_000..1_500 {
-            bench.ask(ip(number), mac(number));
-        }
-        for number in (1..=50).chain(1_000..1_500) {
-            let until = bench.now.after(LIFE);
-            bench.places.forget(ip(number), until);
-        }
-        let late = (2_000..2_100).filter(|number| bench.ask(ip(*number), mac(*number)));
-        assert_eq!(late.count(), 50);
-        assert!((1..=50).all(|number| bench.ask(ip(number), mac(number))));
     }
 
     #[test]
@@ -354,7 +234,7 @@ mod tests {
         }
         bench.places.most = 20;
         bench.pass_a_minute();
-        let left: Vec<IpAddr> = bench.places.ips().collect();
+        let left: Vec<IpAddr> = bench.places.held.keys().copied().collect();
         assert_eq!(left, (0..20).map(ip).collect::<Vec<_>>());
     }
 }

@@ -15,9 +15,6 @@ use super::{
 const PATIENCE_MS: u64 = 10_000;
 /// How long OVN may take to make a row of a reply, ms.
 const LEARNING_MS: u64 = 2_000;
-/// The same where the source knows the neighbour. A busy switch may hand its reply to another router, and then the
-/// packet would wait although the MAC is known.
-const KNOWN_MS: u64 = 500;
 /// How many neighbours a router can ask for at once, and after that each second.
 const BURST: u64 = 200;
 const A_SECOND: u64 = 20;
@@ -47,9 +44,9 @@ pub(super) struct Questions {
 }
 
 impl Questions {
-    /// A router asks for a neighbour, which the source may know. Returns until when OVN should have made the router's
+    /// A router asks for a neighbour. Returns until when OVN should have made the router's
     /// row; `None` where the router asks too much.
-    pub(super) fn ask(&mut self, key: Key, is_known: bool, now: Millis) -> Option<Millis> {
+    pub(super) fn ask(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(question) = self.waiting.get_mut(&key)
             && now.since(question.last) < PATIENCE_MS
         {
@@ -73,7 +70,7 @@ impl Questions {
         let question = Question {
             first: now,
             last: now,
-            learns_until: now.after(if is_known { KNOWN_MS } else { LEARNING_MS }),
+            learns_until: now.after(LEARNING_MS),
         };
         self.waiting.insert(key, question);
         Some(question.learns_until)
@@ -158,7 +155,7 @@ mod tests {
         let mut taken = 0;
         for number in 0..100_000 {
             now = Millis(1 + u64::from(number) / 10);
-            taken += usize::from(questions.ask(key(number, scanner), false, now).is_some());
+            taken += usize::from(questions.ask(key(number, scanner), now).is_some());
         }
         // Ten seconds at 10,000 a second.
         assert_eq!(taken, 200 + 10 * 20 - 1);
@@ -167,7 +164,7 @@ mod tests {
             questions.excess().collect::<Vec<_>>(),
             [(scanner, 100_000 - taken as u64)]
         );
-        assert!(questions.ask(key(7, other), false, now).is_some());
+        assert!(questions.ask(key(7, other), now).is_some());
         questions.purge(now.after(PATIENCE_MS));
         assert_eq!((questions.len(), questions.excess().count()), (0, 0));
     }
@@ -175,11 +172,7 @@ mod tests {
     #[test]
     fn a_router_that_repeats_a_question_has_asked_once() {
         let mut questions = Questions::default();
-        let asked = (0..100_000).all(|ms| {
-            questions
-                .ask(key(1, Slot::FIRST), false, Millis(ms))
-                .is_some()
-        });
+        let asked = (0..100_000).all(|ms| questions.ask(key(1, Slot::FIRST), Millis(ms)).is_some());
         assert!(asked && questions.len() == 1);
     }
 }

@@ -114,6 +114,19 @@ impl Table {
         self.rows.rows_at(key.slot, key.ip).next().is_some()
     }
 
+    /// The timestamp of a port's row about a neighbour.
+    pub(super) fn timestamp(&self, key: Key) -> Option<i64> {
+        let rows = self.rows.rows_at(key.slot, key.ip);
+        rows.map(|row| row.timestamp).max()
+    }
+
+    /// The first port from this one on that has a row about a neighbour.
+    pub(super) fn next_slot(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
+        let rows = self.rows.rows_for(ip);
+        let first = rows.partition_point(|(slot, _)| *slot < from);
+        rows.get(first).map(|(slot, _)| *slot)
+    }
+
     /// The MAC that each port has for a neighbour.
     pub(super) fn rows_for(&self, ip: IpAddr) -> impl Iterator<Item = (Slot, Option<Mac>)> {
         let rows = self.rows.rows_for(ip).iter();

@@ -16,14 +16,12 @@ pub(super) fn members(
     group: &BridgeGroup,
     config: &AgentConfig,
     nodes: Option<&NodeBindings>,
-    are_questions_heard: bool,
 ) -> GroupMembers {
     let nodes = nodes.map(|nodes| nodes.node_ips(&group.bridge));
     let nodes = nodes.unwrap_or_default();
     let node_ips = &nodes.not_mirrored | &config.node_addresses;
     GroupMembers {
         nodes: Arc::new(nodes.asked),
-        recipients: config.mirror_to.recipients(are_questions_heard),
         ..GroupMembers::of(group, Arc::new(node_ips))
     }
 }

@@ -8,13 +8,18 @@ use serde::Serialize;
 
 use self::nodes::PlannedNodes;
 use crate::{
-    agent::{self, AgentConfig, NodeMode, clock::Clock, converge::Bridge, state::StateFile},
+    agent::{
+        self, AgentConfig, NodeMode, clock::Clock, converge::Bridge, model::Model, state::StateFile,
+    },
     cli::{
         live,
         output::{Finding, Output},
     },
-    mirror::{BindingRow, GroupMembers, Mirror, Now, RowOperation, RowWrite, Settings},
+    mirror::{
+        BindingRow, GroupMembers, Mirror, Mode, Now, RowOperation, RowWrite, Settings, Status,
+    },
     openflow::Switch,
+    statics::northd_version,
     topology::Skipped,
 };
 
@@ -148,14 +153,15 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         let (not_mirrored, asked) = ips.unwrap_or_default();
         let members = GroupMembers {
             nodes: Arc::new(asked),
-            recipients: config.mirror_to.recipients(true),
             ..GroupMembers::of(group, Arc::new(&config.node_addresses | &not_mirrored))
         };
         let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
-        let (writes, left_out) = mirrored(members, rows, config.mirror, Clock::start().now());
+        let mode = Some(mode(config, &model));
+        let now = Clock::start().now();
+        let (writes, status) = mirrored(members, mode, rows, config.mirror, now);
         let mut bridges = report.bridges.iter_mut();
         if let Some(bridge) = bridges.find(|it| it.bridge == group.bridge) {
-            bridge.neighbours_left_out = left_out;
+            bridge.neighbours_left_out = status.left_out;
         }
         let changes = writes.into_iter().map(|write| BindingChange {
             bridge: Arc::clone(&group.bridge),
@@ -172,13 +178,23 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     Ok(report)
 }
 
-/// What a mirror that starts now writes, by neighbour, and how many neighbours it leaves out.
-fn mirrored(
+/// What an agent with these settings chooses the recipients of rows by.
+pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
+    Mode {
+        setting: config.mirror_to,
+        ovn_version: northd_version(model.rows()).cloned(),
+        has_packet_ins: true,
+    }
+}
+
+/// What a mirror that starts now writes, by neighbour, and its status.
+pub(in crate::cli) fn mirrored(
     members: GroupMembers,
+    mode: Option<Mode>,
     rows: Vec<BindingRow>,
     settings: Settings,
     now: Now,
-) -> (Vec<RowOperation>, usize) {
+) -> (Vec<RowOperation>, Status) {
     let mut mirror = Mirror::new(Settings {
         // Everything at once.
         spread_ms: 0,
@@ -188,6 +204,9 @@ fn mirrored(
     for row in &rows {
         mirror.upsert(row, now);
     }
+    if let Some(mode) = mode {
+        mirror.set_mode(mode);
+    }
     mirror.set_group(members, now);
     mirror.synced(now);
     let mut writes = Vec::new();
@@ -196,7 +215,7 @@ fn mirrored(
         writes.extend(batch.into_iter().flat_map(|batch| batch.operations));
     }
     writes.sort_by(|one, other| (one.ip, &one.port).cmp(&(other.ip, &other.port)));
-    (writes, mirror.status(now).left_out)
+    (writes, mirror.status(now))
 }
 
 fn texts(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
@@ -283,8 +302,8 @@ mod tests {
                 neighbours,
                 ..Settings::default()
             };
-            let (writes, left_out) = mirrored(members.clone(), rows.clone(), settings, now);
-            (writes.len(), left_out)
+            let (writes, status) = mirrored(members.clone(), None, rows.clone(), settings, now);
+            (writes.len(), status.left_out)
         };
         assert_eq!(planned(None), (18, 0));
         assert_eq!(planned(Some(4)), (8, 5));

@@ -1,17 +1,18 @@
 //! Routers that ask for a neighbour themselves.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use super::{MOST_ROWS, Mirror};
+use super::Mirror;
 use crate::{
     ids::Mac,
     mirror::{
         clock::{Millis, Now},
-        group::Recipients,
-        queue::{Cause, Key},
+        queue::Key,
     },
 };
 
+/// A request of a router whose row is older than this is a probe, ms.
+const PROBE_AFTER_MS: i64 = 1_000;
 /// After a question of a router, rows that no packet waits for are held back so long, ms.
 const QUIET_MS: u64 = 100;
 /// Rows that nobody has asked for wait this long at most, ms, while routers ask. Then they are written for as long.
@@ -52,28 +53,27 @@ impl Pace {
 }
 
 impl Mirror {
-    /// A gateway router asks the external network for a neighbour. The switch hands it the reply, of which OVN
-    /// makes a row. Where none comes, the router gets one of ours once the source knows the neighbour. Returns the MAC
-    /// address that the source knows, the first time: an answer with it is sure to reach the router.
+    /// A follower has sent an ARP request or NS. The reply is relayed to it, and OVN makes the row: the mirror writes
+    /// none meanwhile. Returns the MAC that the source knows, the first time.
     ///
-    /// A probe asks whether a neighbour that the router knows is still there.
+    /// A probe checks a neighbour that the router knows: by unicast, or by broadcast up to OVN 26.03.2.
     pub fn ask(&mut self, port: &str, ip: IpAddr, is_probe: bool, now: Now) -> Option<Mac> {
         let slot = self.group.follower(port)?;
-        if is_probe {
+        let key = Key { ip, slot };
+        let stamped = self.table.timestamp(key);
+        if is_probe || stamped.is_some_and(|at| now.wall_ms.saturating_sub(at) > PROBE_AFTER_MS) {
             self.counters.probes += 1;
             return None;
         }
         self.counters.questions += 1;
-        let key = Key { ip, slot };
-        if self.table.has(key) {
-            // The row was heard of before the question.
+        if stamped.is_some() {
+            // The row has overtaken the packet-in.
             self.counters.answer.record(0);
-            self.talks(key);
             return None;
         }
-        let known = self.table.truth(ip).map(|truth| truth.mac);
+        let known = self.view(ip, now).ok().map(|view| view.truth.mac);
         let is_new = self.questions.learns_until(key, now.at).is_none();
-        let until = self.questions.ask(key, known.is_some(), now.at)?;
+        let until = self.questions.ask(key, now.at)?;
         // One for a neighbour that does not answer keeps nobody waiting after that.
         if now.at < until {
             self.pace.quiet_from = now.at.after(QUIET_MS);
@@ -82,28 +82,22 @@ impl Mirror {
         known.filter(|_| is_new)
     }
 
-    /// A router has the row that it asked for: its pods talk to neighbours. It gets the others without asking, since
-    /// they are likely to be next.
-    pub(super) fn talks(&mut self, key: Key) {
-        let members = &self.group.members;
-        let is_asker = members.recipients == Recipients::Askers
-            && !members.on_link.is_next_hop(key.ip)
-            && !members.nodes.contains(&key.ip);
-        if is_asker && self.talkers.insert(key.slot) {
-            self.push_all(Cause::Backfill, key.slot);
-        }
+    /// The neighbours that the source has learnt since the last call while followers wait for them.
+    pub fn take_resolved(&mut self) -> BTreeMap<IpAddr, Mac> {
+        std::mem::take(&mut self.resolved)
     }
 
-    /// Whether a follower gets a row without asking for the neighbour.
-    pub(super) fn is_told(&self, key: Key) -> bool {
-        self.group.members.are_all_told(key.ip)
-            || self.talkers.contains(&key.slot) && self.are_talkers_told(key.ip)
+    /// The followers, by external port, that have another MAC for a neighbour than a frame from outside names, while
+    /// the source has no row. The source ignores an announcement then, so they need the frame itself.
+    pub fn contradicted(&self, ip: IpAddr, mac: Mac) -> impl Iterator<Item = &Arc<str>> {
+        let is_ignored = self.table.truth(ip).is_none();
+        let rows = is_ignored.then(|| self.table.rows_for(ip)).into_iter();
+        let others = rows.flatten().filter(move |(_, known)| *known != Some(mac));
+        others.filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
     }
 
-    /// Whether routers whose pods talk to neighbours get a row for this one. They have to ask where that would be
-    /// more than ovn-controller can take.
-    pub(super) fn are_talkers_told(&self, ip: IpAddr) -> bool {
-        let rows = self.talkers.len().saturating_mul(self.places.len());
-        rows <= MOST_ROWS && !self.group.members.nodes.contains(&ip)
+    /// Whether every follower is to have a row for a neighbour. Other rows are OVN's to make and to refresh.
+    pub(super) fn is_for_all(&self, ip: IpAddr) -> bool {
+        self.group.members.are_all_told(ip) && self.places.has(ip)
     }
 }

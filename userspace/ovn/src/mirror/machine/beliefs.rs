@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use super::Mirror;
 use crate::{
     ids::Mac,
-    mirror::{batch::Skip, clock::Now, group::Slot},
+    mirror::{
+        batch::Skip,
+        clock::Now,
+        group::{Recipients, Slot},
+    },
 };
 
 impl Mirror {
@@ -26,7 +30,7 @@ impl Mirror {
         self.table.truth(ip).map(|truth| truth.timestamp)
     }
 
-    /// Why followers get no row for a neighbour that the source knows, where that is so.
+    /// Why followers' rows are not corrected for a neighbour that the source knows, where that is so.
     #[must_use]
     pub fn refuses(&self, ip: IpAddr, now: Now) -> Option<Skip> {
         self.view(ip, now).err()
@@ -53,7 +57,11 @@ impl Mirror {
     /// How many neighbours are not mirrored because there are more than the second number.
     #[must_use]
     pub fn left_out(&self) -> (usize, usize) {
-        (self.places.waiting(), self.places.most)
+        let waiting = match self.group.members.recipients {
+            Recipients::Askers => 0,
+            _ => self.places.waiting(),
+        };
+        (waiting, self.places.most)
     }
 
     /// The external port of a member.

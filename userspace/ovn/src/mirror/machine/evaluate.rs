@@ -34,9 +34,6 @@ impl Mirror {
             return Err(skip);
         }
         let source = members.source.as_ref().ok_or(Skip::SourceGone)?;
-        if !self.places.has(ip) {
-            return Err(Skip::NoPlace);
-        }
         Ok(View {
             truth,
             source_age: source.age_ms(ip),
@@ -61,7 +58,7 @@ impl Mirror {
         let row = self.table.follower_row(key, view.truth.mac);
         let need = decide(&view.truth, row, follower.datapath, ages, view.times);
         let learns = self.questions.learns_until(key, at);
-        if need == Need::Insert && learns.is_none() && !self.is_told(key) {
+        if !matches!(need, Need::Correct(_)) && !self.is_for_all(key.ip) {
             return Judgement::Rest(Skip::NotAsked, None);
         }
         if let Need::Nothing(skip, due) = need {

@@ -6,7 +6,7 @@ use super::Mirror;
 use crate::{
     mirror::{
         clock::Now,
-        group::{GroupMembers, Recipients, Slot},
+        group::{GroupMembers, Slot},
         queue::{Cause, Key},
         rows::BindingRow,
         table::Truth,
@@ -15,10 +15,16 @@ use crate::{
     writer,
 };
 
+/// Resolved neighbours that can wait to be taken.
+const MAX_RESOLVED: usize = 64;
+
 impl Mirror {
     /// Takes the new members of the group. The mirror must know all rows of their ports by then, or it would
     /// write rows that are there already.
-    pub fn set_group(&mut self, members: GroupMembers, now: Now) {
+    pub fn set_group(&mut self, mut members: GroupMembers, now: Now) {
+        if self.mode.is_some() {
+            members.recipients = self.group.members.recipients;
+        }
         let Some(change) = self.group.replace(members) else {
             return;
         };
@@ -26,7 +32,6 @@ impl Mirror {
             self.holds.forget(*slot);
             self.writer.refused.forget(|key| key.slot == *slot);
             self.questions.forget(*slot);
-            self.talkers.remove(slot);
         }
         if change.source {
             self.used.clear();
@@ -34,13 +39,8 @@ impl Mirror {
         let source = self.group.members.source.as_ref();
         self.table.source = self.group.source.zip(source.map(|source| source.datapath));
         self.group.tidy(&self.table.slots());
-        let recipients = self.group.members.recipients;
-        self.queue.askers_go_first = recipients != Recipients::All;
-        let followers = match recipients {
-            Recipients::Askers => 1,
-            _ => self.group.followers.len(),
-        };
-        self.places.most = self.settings.neighbours(followers);
+        self.places.most = self.settings.neighbours(self.group.followers.len());
+        self.choose_recipients();
         if !self.ever_synced {
             return;
         }
@@ -66,9 +66,21 @@ impl Mirror {
 
     /// Lets the rows of this follower and of those after it wait, about all neighbours.
     pub(super) fn push_all(&mut self, cause: Cause, from: Slot) {
-        for ip in self.places.ips() {
+        for ip in self.mirrored() {
             self.queue.push(ip, cause, from);
         }
+    }
+
+    /// The neighbours for which followers have rows, or are to get them.
+    fn mirrored(&self) -> Vec<IpAddr> {
+        self.places
+            .ips()
+            .filter(|ip| self.has_followers(*ip))
+            .collect()
+    }
+
+    fn has_followers(&self, ip: IpAddr) -> bool {
+        self.is_for_all(ip) || self.table.others(ip).next().is_some()
     }
 
     /// A row of `MAC_Binding` is new or has changed, of a member or not.
@@ -90,7 +102,6 @@ impl Mirror {
         self.writer.refused.release(&key);
         if let Some(ms) = self.questions.answered(key, now.at) {
             self.counters.answer.record(ms);
-            self.talks(key);
         }
         if news == writer::News::Early {
             return;
@@ -133,7 +144,7 @@ impl Mirror {
         self.compare_at = now.at.after(self.settings.compare_ms);
         self.writer.connected(now.at);
         self.admit_all(now);
-        let ips: Vec<IpAddr> = self.places.ips().collect();
+        let ips = self.mirrored();
         let step = self.settings.spread_ms / u64::try_from(ips.len().max(1)).unwrap_or(u64::MAX);
         let mut at = now.at;
         for ip in ips {
@@ -173,6 +184,10 @@ impl Mirror {
         if before.is_none() {
             self.questions.came_up(ip, now.at);
         }
+        let is_news = before.as_ref().is_none_or(|before| before.mac != truth.mac);
+        if is_news && self.questions.wait_for(ip, now.at) && self.resolved.len() < MAX_RESOLVED {
+            self.resolved.insert(ip, truth.mac);
+        }
         let is_other_mac = |mac| mac != Some(truth.mac);
         let cause = match before {
             Some(before) if before == truth => return,
@@ -185,6 +200,7 @@ impl Mirror {
             Some(before) => {
                 self.moved(ip, [before.mac, truth.mac], now);
                 if let Some(until) = self.moves.holds_back(ip, truth.mac, now.at) {
+                    self.holds.release(ip);
                     self.wakes.no_later(ip, until);
                     return;
                 }
@@ -197,6 +213,9 @@ impl Mirror {
             None => Cause::NewBinding,
         };
         self.holds.release(ip);
+        if !self.has_followers(ip) {
+            return;
+        }
         self.unserved.entry(ip).or_insert((now.at, false));
         self.queue.push(ip, cause, Slot::FIRST);
     }
@@ -206,8 +225,8 @@ impl Mirror {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;
         };
-        let is_known = self.places.has(key.ip) && self.table.truth(key.ip).is_some();
-        if !self.ever_synced || !is_known || !self.is_told(key) {
+        let is_known = self.table.truth(key.ip).is_some();
+        if !self.ever_synced || !is_known || !self.is_for_all(key.ip) {
             return;
         }
         let age = follower.age_ms(key.ip);

@@ -36,21 +36,24 @@ impl Mirror {
         std::mem::take(&mut self.news)
     }
 
-    /// The source knows a neighbour. Returns whether it is mirrored.
+    /// The source knows a neighbour. Returns whether followers' rows follow it, with a place or not.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let skip = match self.group.members.refuse(ip, mac) {
-            Some(skip) => {
+        let refused = self.group.members.refuse(ip, mac);
+        let skip = match refused {
+            Some(_) => {
                 self.dismiss(ip, now);
-                skip
+                refused
             }
-            None if self.places.ask(ip, mac, is_next_hop, now.at) => return true,
-            None => Skip::NoPlace,
+            None => (!self.places.ask(ip, mac, is_next_hop)).then_some(Skip::NoPlace),
         };
-        let rows = self.group.followers.len();
-        let rows = u64::try_from(rows).unwrap_or(u64::MAX);
-        self.counters.skips.count(skip, rows);
-        false
+        if let Some(skip) = skip {
+            let rows = self.group.followers.len();
+            let rows = u64::try_from(rows).unwrap_or(u64::MAX);
+            self.counters.skips.count(skip, rows);
+        }
+        self.choose_recipients();
+        refused.is_none()
     }
 
     /// The source does not know a neighbour any more.
@@ -78,14 +81,11 @@ impl Mirror {
 
     /// Hands places on to neighbours that wait, as time has passed.
     pub(super) fn hand_places_on(&mut self, now: Now) {
-        let source = self.group.members.source.as_ref();
         let on_link = &self.group.members.on_link;
-        let placed =
-            self.places
-                .hand_on(|ip| life(source, ip), |ip| on_link.is_next_hop(ip), now.at);
-        for ip in placed {
+        for ip in self.places.hand_on(|ip| on_link.is_next_hop(ip), now.at) {
             self.queue.push(ip, Cause::Repair, Slot::FIRST);
         }
+        self.choose_recipients();
     }
 
     /// The source has another MAC for a neighbour.

@@ -86,6 +86,8 @@ impl Mirror {
         while let Some(ip) = self.wakes.pop(now.at) {
             let cause = if self.questions.wait_for(ip, now.at) {
                 Cause::Asked
+            } else if self.moves.until(ip, now.at).is_some() {
+                Cause::MacChange
             } else if self.holds.has(ip) {
                 Cause::Repair
             } else {
@@ -175,14 +177,16 @@ impl Mirror {
         let mut from = waiting.from;
         match self.view(ip, now) {
             Ok(view) => {
-                while let Some((&slot, _)) = self.group.followers.range(from..).next() {
+                while let Some(slot) = self.next_follower(ip, from) {
                     if !taken.has_room(most) {
                         self.queue.go_on_from(ip, slot);
                         return;
                     }
                     let key = Key { ip, slot };
                     taken.looked += 1;
-                    if let Some(need) = self.look(key, waiting.cause, &view) {
+                    if self.group.followers.contains_key(&slot)
+                        && let Some(need) = self.look(key, waiting.cause, &view)
+                    {
                         if self.writer.refused.has(&key) {
                             self.suspects.insert(key, waiting.cause);
                         } else {
@@ -196,6 +200,19 @@ impl Mirror {
         }
         self.queue.remove(ip);
         self.finish(ip, now);
+    }
+
+    /// The first port from this one on whose row may need anything.
+    fn next_follower(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
+        match self.is_for_all(ip) {
+            true => self
+                .group
+                .followers
+                .range(from..)
+                .next()
+                .map(|(slot, _)| *slot),
+            false => self.table.next_slot(ip, from),
+        }
     }
 
     /// Takes a row that was to be written before.

@@ -1,7 +1,10 @@
 //! Routers that ask for a neighbour, and others beside them.
 
 use super::*;
-use crate::topology::OnLink;
+use crate::{
+    mirror::{AUTO_MAX_ROWS, MirrorTo},
+    topology::OnLink,
+};
 
 const IP: &str = "192.0.2.1";
 
@@ -39,33 +42,67 @@ fn a_router_that_asks_is_left_alone_and_the_others_follow_when_it_has_its_row() 
     assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
 }
 
-/// As where two routers ask for a neighbour before it answers: the switch remembers one.
+/// As if OVN's meter has dropped the reply.
 #[test]
-fn a_router_that_has_learnt_nothing_gets_a_row() {
-    for recipients in [Recipients::Askers, Recipients::AskersFirst] {
-        let mut bench = told(recipients, &["a"]);
-        ask(&mut bench, "a", IP);
-        bench.learn("src", IP, MAC_A);
-        bench.pass(1_999);
-        assert_eq!(bench.settle(), []);
-        // Another packet does not put it off.
-        ask(&mut bench, "a", IP);
-        bench.pass(1);
-        assert_eq!(bench.settle(), [(Reason::Asked, 1)]);
-    }
-}
-
-/// As where a busy switch hands the reply to the router that asked last.
-#[test]
-fn a_router_that_misses_the_reply_of_a_known_neighbour_gets_its_row_sooner() {
-    let mut bench = told(Recipients::Askers, &["a"]);
-    bench.learn("src", IP, MAC_A);
-    bench.settle();
+fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
+    let mut bench = told(Recipients::AskersFirst, &["a"]);
     ask(&mut bench, "a", IP);
-    bench.pass(499);
+    bench.learn("src", IP, MAC_A);
+    bench.pass(1_999);
     assert_eq!(bench.settle(), []);
+    // Another packet does not put it off.
+    ask(&mut bench, "a", IP);
     bench.pass(1);
     assert_eq!(bench.settle(), [(Reason::Asked, 1)]);
+}
+
+/// The host may come back with another MAC.
+#[test]
+fn a_request_that_no_host_answers_gets_no_row_from_an_old_one_of_the_source() {
+    let mut bench = told(Recipients::Askers, &["a"]);
+    bench.learn("src", IP, MAC_A);
+    ask(&mut bench, "a", IP);
+    for _ in 0..10 {
+        bench.pass(500);
+        assert_eq!(bench.settle(), []);
+    }
+    assert_eq!(bench.mirror.take_resolved(), BTreeMap::new());
+}
+
+#[test]
+fn a_neighbour_that_the_source_learns_is_reported_if_a_follower_waits_for_it() {
+    let mut bench = told(Recipients::Askers, &["a"]);
+    ask(&mut bench, "a", IP);
+    bench.learn("src", IP, MAC_A);
+    bench.learn("src", "192.0.2.2", MAC_B);
+    let resolved = [(IP.parse().unwrap(), MAC_A)].into();
+    assert_eq!(bench.mirror.take_resolved(), resolved);
+    assert_eq!(bench.mirror.take_resolved(), BTreeMap::new());
+}
+
+#[test]
+fn an_announcement_is_for_the_followers_with_another_mac_if_the_source_has_no_row() {
+    let mut bench = told(Recipients::Askers, &["a", "b", "c"]);
+    bench.learn("a", IP, MAC_A);
+    bench.learn("b", IP, MAC_B);
+    bench.learn("elsewhere", IP, MAC_A);
+    let wrong = |bench: &Bench| {
+        let ports = bench.mirror.contradicted(IP.parse().unwrap(), MAC_B);
+        ports.map(ToString::to_string).collect::<Vec<_>>()
+    };
+    assert_eq!(wrong(&bench), ["a"]);
+    bench.learn("src", IP, MAC_A);
+    assert_eq!(wrong(&bench), [""; 0]);
+}
+
+#[test]
+fn a_broadcast_request_for_a_neighbour_that_the_router_knows_is_a_probe() {
+    let mut bench = told(Recipients::Askers, &["a"]);
+    made_by_ovn(&mut bench, "a");
+    bench.pass(56_000);
+    ask(&mut bench, "a", IP);
+    let counters = &bench.mirror.counters;
+    assert_eq!((counters.probes, counters.questions), (1, 0));
 }
 
 #[test]
@@ -96,7 +133,7 @@ fn a_router_whose_row_came_before_its_question_waits_for_nothing() {
 /// OVN makes its row of the reply that the neighbour sends when it has come up.
 #[test]
 fn a_router_that_asked_long_before_the_neighbour_came_up_gets_no_second_row() {
-    let mut bench = told(Recipients::Askers, &["a"]);
+    let mut bench = told(Recipients::AskersFirst, &["a"]);
     for _ in 0..5 {
         ask(&mut bench, "a", IP);
         bench.pass(1_000);
@@ -148,7 +185,8 @@ fn nobody_gets_a_row_where_only_askers_do_and_rows_that_exist_stay_true() {
     assert_eq!(bench.settle(), []);
     bench.learn("src", IP, MAC_A);
     bench.pass(200);
-    assert_eq!(bench.settle(), [(Reason::Refresh, 1)]);
+    // OVN refreshes it for as long as it is in use.
+    assert_eq!(bench.settle(), []);
     bench.learn("src", IP, MAC_B);
     assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
     // One that has aged stays away until the router asks.
@@ -158,61 +196,45 @@ fn nobody_gets_a_row_where_only_askers_do_and_rows_that_exist_stay_true() {
 }
 
 #[test]
-fn a_router_that_has_reached_a_neighbour_knows_all_others_where_only_askers_do() {
-    const OTHER: &str = "192.0.2.2";
-    let mut bench = told(Recipients::Askers, &["a", "b", "c"]);
-    bench.learn("src", OTHER, MAC_B);
-    assert_eq!(bench.settle(), []);
+fn a_router_that_has_reached_a_neighbour_gets_no_row_for_another() {
+    let mut bench = told(Recipients::Askers, &["a", "b"]);
+    bench.learn("src", "192.0.2.2", MAC_B);
     ask(&mut bench, "b", IP);
     bench.learn("src", IP, MAC_A);
-    assert_eq!(bench.settle(), []);
     made_by_ovn(&mut bench, "b");
-    bench.pass(100);
-    assert_eq!(bench.settle(), [(Reason::Backfill, 1)]);
-    assert!(bench.row("b", OTHER).is_some());
-    bench.learn("src", "192.0.2.3", MAC_B);
-    assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
-    bench.delete("b", OTHER);
-    bench.pass(60_000);
-    assert_eq!(bench.settle(), [(Reason::PutBack, 1)]);
-}
-
-#[test]
-fn a_router_that_has_reached_a_next_hop_or_a_node_alone_has_to_ask_for_others() {
-    const NODE: &str = "192.0.2.2";
-    let mut bench = Bench::synced(GroupMembers {
-        recipients: Recipients::Askers,
-        nodes: Arc::new([NODE.parse().unwrap()].into()),
-        on_link: Arc::new(OnLink::new([], [IP.parse().unwrap()])),
-        ..members("src", &["a"])
-    });
-    for ip in [IP, NODE] {
-        ask(&mut bench, "a", ip);
-        bench.learn("src", ip, MAC_A);
-        bench.learn("a", ip, MAC_A);
-    }
     bench.learn("src", "192.0.2.3", MAC_B);
     bench.pass(60_000);
     assert_eq!(bench.settle(), []);
 }
 
-/// As where forgers fill the external network, and all networks talk to it.
 #[test]
-fn routers_ask_for_themselves_where_all_neighbours_would_be_too_many_rows() {
-    let names: Vec<_> = (0..100).map(|it| format!("r{it}")).collect();
+fn auto_ends_to_mirror_to_all_at_its_bound_and_begins_again_at_half_of_it() {
+    let names: Vec<_> = (0..500).map(|it| format!("r{it}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let mut bench = told(Recipients::Askers, &names);
-    bench.learn("src", IP, MAC_A);
-    for name in names {
-        ask(&mut bench, name, IP);
-        made_by_ovn(&mut bench, name);
+    bench.mirror.set_mode(Mode {
+        setting: MirrorTo::Auto,
+        ovn_version: Some("26.09.0".into()),
+        has_packet_ins: true,
+    });
+    let in_use = |bench: &Bench| bench.mirror.status(bench.now).mode.unwrap().in_use;
+    let ips: Vec<_> = (1..=12).map(|it| format!("192.0.2.{it}")).collect();
+    let mut written = 0;
+    for ip in &ips {
+        bench.learn("src", ip, MAC_A);
+        written += bench.settle().iter().map(|(_, rows)| rows).sum::<usize>();
     }
-    let are_told = |number: u32| {
-        let ip = std::net::Ipv4Addr::from_bits(0xc000_0300 + number).into();
-        bench.learn("src", &format!("{ip}"), MAC_B);
-        bench.mirror.are_talkers_told(ip)
-    };
-    assert_eq!((0..3_000).map(are_told).filter(|it| *it).count(), 2_499);
+    assert_eq!((written, in_use(&bench)), (AUTO_MAX_ROWS, MirrorTo::Asked));
+    for (left, mode) in [(6, MirrorTo::Asked), (5, MirrorTo::All)] {
+        for ip in ips.iter().skip(left) {
+            if bench.row("src", ip).is_some() {
+                bench.delete("src", ip);
+            }
+        }
+        bench.pass(300_000);
+        bench.settle();
+        assert_eq!(in_use(&bench), mode);
+    }
 }
 
 #[test]

@@ -40,9 +40,9 @@ fn only_neighbours_on_the_external_network_are_mirrored() {
 }
 
 #[test]
-fn a_mac_of_no_single_host_reaches_no_follower_and_takes_no_good_one_away() {
+fn a_mac_of_all_zeros_or_ones_reaches_no_follower_and_takes_no_good_one_away() {
     let mut bench = Bench::synced(on_networks(&["a"]));
-    for mac in [Mac::BROADCAST, Mac([0; 6]), Mac::ALL_NODES] {
+    for mac in [Mac::BROADCAST, Mac([0; 6])] {
         bench.learn("src", "192.0.2.1", mac);
         assert_eq!(bench.settle(), []);
     }
@@ -51,6 +51,47 @@ fn a_mac_of_no_single_host_reaches_no_follower_and_takes_no_good_one_away() {
     bench.learn("src", "192.0.2.1", Mac::BROADCAST);
     assert_eq!(bench.settle(), []);
     assert_eq!(bench.row("a", "192.0.2.1").unwrap().mac, Some(MAC_A));
+}
+
+#[test]
+fn a_neighbour_that_takes_a_multicast_mac_is_followed() {
+    let mut bench = Bench::synced(on_networks(&["a"]));
+    for mac in [MAC_A, Mac([3, 0xbf, 192, 0, 2, 1])] {
+        bench.learn("src", "192.0.2.1", mac);
+        bench.settle();
+        bench.assert_mirrored("192.0.2.1", "src", &["a"]);
+    }
+}
+
+#[test]
+fn a_row_of_a_neighbour_without_a_place_is_corrected() {
+    let mut bench = flooded();
+    bench.learn("f7", "10.0.9.10", MAC_A);
+    assert!(bench.mirror.is_left_out("10.0.9.10".parse().unwrap()));
+    let mut written = 0;
+    while bench.row("f7", "10.0.9.10").unwrap().mac != Some(MAC_B) {
+        let batch = bench.take().unwrap();
+        bench.commit(&batch);
+        written += 1;
+        assert!(written < 50);
+    }
+    assert_eq!(bench.row("f8", "10.0.9.10"), None);
+}
+
+#[test]
+fn the_last_mac_of_a_dispute_is_written_within_a_second_of_its_end() {
+    for times in [30, 31] {
+        let mut bench = Bench::synced(members("src", &["a"]));
+        bench.learn("src", "192.0.2.1", MAC_A);
+        bench.settle();
+        alternate(&mut bench, "192.0.2.1", 100, times);
+        bench.pass(500);
+        bench.settle();
+        assert_eq!(
+            bench.row("a", "192.0.2.1").unwrap().mac,
+            bench.row("src", "192.0.2.1").unwrap().mac
+        );
+    }
 }
 
 #[test]

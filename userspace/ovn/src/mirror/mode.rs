@@ -1,0 +1,206 @@
+//! Chooses between a row for every follower and rows for the followers that resolve a neighbour themselves.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::group::Recipients;
+
+/// `--mirror auto` gives every follower every neighbour up to so many rows.
+pub const AUTO_MAX_ROWS: usize = 5_000;
+
+/// OVN probes such a row every 3/16 of its age threshold, for one threshold.
+const PROBES_FOR_A_ROW: usize = 5;
+
+/// Which followers get a new neighbour.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorTo {
+    /// All.
+    All,
+    /// None: each resolves it when it needs it. Next hops are for all.
+    Asked,
+    /// `all` while that is harmless and small, else `asked`.
+    #[default]
+    Auto,
+}
+
+impl MirrorTo {
+    /// The recipients on an OVN of which nothing is known. Without packet-ins, no row waits for a follower's
+    /// request.
+    #[must_use]
+    pub const fn recipients(self, has_packet_ins: bool) -> Recipients {
+        match self {
+            Self::All if has_packet_ins => Recipients::AskersFirst,
+            Self::All => Recipients::All,
+            Self::Asked | Self::Auto => Recipients::Askers,
+        }
+    }
+}
+
+/// What the choice of recipients depends on, besides the number of rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mode {
+    /// `--mirror`.
+    pub setting: MirrorTo,
+    /// `northd_internal_version`, if it is known.
+    pub ovn_version: Option<Arc<str>>,
+    /// Whether the bridge sends packet-ins.
+    pub has_packet_ins: bool,
+}
+
+/// The mode in use, for people.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ModeStatus {
+    /// `--mirror`.
+    pub setting: MirrorTo,
+    /// `all` or `asked`.
+    pub in_use: MirrorTo,
+    /// The reason.
+    pub why: String,
+    /// Whether the bridge sends packet-ins.
+    pub packet_ins: bool,
+    /// The probes of unused rows that OVN sends for the present neighbours at most, if it sends any.
+    pub expected_probes: Option<usize>,
+    /// The same as a sentence.
+    pub warning: Option<String>,
+}
+
+impl Mode {
+    /// The recipients, if a row for every follower makes so many rows. `auto` goes back to all at half of its bound,
+    /// so that one neighbour more or less does not change the mode.
+    #[must_use]
+    pub fn recipients(&self, rows: usize, before: Recipients) -> Recipients {
+        let max_rows = match before {
+            Recipients::Askers => AUTO_MAX_ROWS / 2,
+            _ => AUTO_MAX_ROWS,
+        };
+        let is_harmless = self.probes_unused_rows() == Some(false) && rows <= max_rows;
+        match self.setting {
+            MirrorTo::Auto if is_harmless => MirrorTo::All.recipients(self.has_packet_ins),
+            setting => setting.recipients(self.has_packet_ins),
+        }
+    }
+
+    /// The OVN release, such as `26.03.1`.
+    fn release(&self) -> Option<&str> {
+        self.ovn_version.as_deref()?.trim().split('-').next()
+    }
+
+    /// Whether ovn-controller takes a row whose flows were never hit for active, and probes it. That began with
+    /// 24.09.4 and 25.03.2, and ended with 26.09. `None` if the version is not known.
+    #[must_use]
+    pub fn probes_unused_rows(&self) -> Option<bool> {
+        let mut parts = self.release()?.split('.');
+        let mut number = || parts.next()?.parse::<u32>().ok();
+        let version = (number()?, number()?, number()?);
+        let ranges = [(24, 9, 4)..(25, 3, 0), (25, 3, 2)..(26, 9, 0)];
+        Some(ranges.iter().any(|range| range.contains(&version)))
+    }
+
+    /// Says why these are the recipients.
+    #[must_use]
+    pub fn status(
+        &self,
+        recipients: Recipients,
+        followers: usize,
+        neighbours: usize,
+    ) -> ModeStatus {
+        let rows = followers.saturating_mul(neighbours);
+        let release = self.release().unwrap_or_default();
+        let probes = self.probes_unused_rows();
+        let in_use = match recipients {
+            Recipients::Askers => MirrorTo::Asked,
+            _ => MirrorTo::All,
+        };
+        let why = match (self.setting, probes, in_use) {
+            (MirrorTo::All | MirrorTo::Asked, ..) => "--mirror says so".to_owned(),
+            (_, None, _) => "the version of OVN is not known".to_owned(),
+            (_, Some(true), _) => format!("OVN {release} probes rows that no packet uses"),
+            (.., MirrorTo::All) => format!("it takes {rows} rows, of {AUTO_MAX_ROWS} at most"),
+            _ if rows <= AUTO_MAX_ROWS / 2 => "there were too many neighbours for `all`".to_owned(),
+            _ => format!(
+                "`all` would take {rows} rows; it is used again at {}",
+                AUTO_MAX_ROWS / 2
+            ),
+        };
+        let is_loud = in_use == MirrorTo::All && probes == Some(true) && followers > 0;
+        let expected_probes = is_loud.then(|| rows.saturating_mul(PROBES_FOR_A_ROW));
+        let warning = expected_probes.map(|probes| {
+            let each = followers.saturating_mul(PROBES_FOR_A_ROW);
+            format!(
+                "OVN {release} probes rows that no packet uses: with --mirror all, expect up to {each} ARP requests \
+                 or NS for each new neighbour, {probes} for the {neighbours} of now"
+            )
+        });
+        ModeStatus {
+            setting: self.setting,
+            in_use,
+            why,
+            packet_ins: self.has_packet_ins,
+            expected_probes,
+            warning,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mode(setting: MirrorTo, version: &str) -> Mode {
+        Mode {
+            setting,
+            ovn_version: Some(version.into()),
+            has_packet_ins: true,
+        }
+    }
+
+    #[test]
+    fn auto_is_all_only_on_an_ovn_that_is_known_to_leave_unused_rows_alone() {
+        let of = |version| mode(MirrorTo::Auto, version).recipients(1, Recipients::Askers);
+        for version in [
+            "23.03.1-20.27.4-70.6",
+            "24.09.3",
+            "25.03.0-20.41.0-76.8",
+            "26.09.0",
+        ] {
+            assert_eq!(of(version), Recipients::AskersFirst, "{version}");
+        }
+        for version in [
+            "24.09.4",
+            "25.03.2",
+            "25.09.0",
+            "26.03.1-21.9.0-82.11",
+            "26.03.90",
+            "main",
+            "",
+        ] {
+            assert_eq!(of(version), Recipients::Askers, "{version}");
+        }
+    }
+
+    #[test]
+    fn a_bridge_without_packet_ins_gets_no_more_rows_than_one_with_them() {
+        for setting in [MirrorTo::Asked, MirrorTo::Auto] {
+            let mode = Mode {
+                has_packet_ins: false,
+                ..mode(setting, "26.03.1")
+            };
+            assert_eq!(mode.recipients(1, Recipients::Askers), Recipients::Askers);
+        }
+    }
+
+    #[test]
+    fn all_on_an_ovn_that_probes_unused_rows_is_warned_of_with_their_number() {
+        let status = |version| mode(MirrorTo::All, version).status(Recipients::AskersFirst, 20, 50);
+        assert_eq!(status("26.03.1").expected_probes, Some(5_000));
+        assert!(
+            status("26.03.1")
+                .warning
+                .unwrap()
+                .contains("5000 for the 50")
+        );
+        assert_eq!(status("26.09.0").warning, None);
+    }
+}
