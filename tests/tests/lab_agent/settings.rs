@@ -39,7 +39,7 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     fs::write(&file, format!("{GATES}colour = 1\nmirror = \"some\"\n")).unwrap();
     hang_up(&agent);
     let fault =
-        "colour is no setting of the agent; invalid value 'some' for '--mirror <all|asked>'";
+        "colour is no setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
     agent.wait_for_log(fault, PATIENCE).unwrap();
     rig.wait_for_status("the same agent", steers(true));
 

@@ -1,5 +1,8 @@
 //! Gateway routers that ask for a neighbour learn it, on both pairs of versions.
 
+mod corrections;
+mod idle;
+mod relay;
 #[path = "../lab_agent/rig.rs"]
 #[expect(dead_code, reason = "the other tests with an agent use more of it")]
 mod rig;
@@ -21,11 +24,16 @@ macro_rules! on_both_versions {
 }
 
 on_both_versions! {
-    a_router_asks_for_its_first_neighbour_and_then_knows_the_others,
-    a_router_hears_from_the_agent_what_the_source_knows,
+    a_router_has_one_row_for_each_conversation,
+    one_reply_in_any_form_reaches_five_routers_that_wait_for_it,
+    a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port,
+    first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies,
+    followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_meters,
+    a_failover_reaches_followers_if_the_source_has_no_row,
+    a_multicast_mac_reaches_followers,
+    the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends,
     a_gateway_reaches_all_routers_and_with_another_mac_again,
     a_question_that_the_switch_forgot_is_healed,
-    a_router_whose_reply_went_to_another_gets_a_row,
     a_limited_router_keeps_its_gateway_in_both_families,
     a_tenant_that_scans_is_limited_so_that_others_can_ask,
 }

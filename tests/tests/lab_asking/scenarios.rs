@@ -2,14 +2,13 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    thread,
     time::Duration,
 };
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
-    frames::{arp_announcement, arp_reply},
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion, wait_until},
+    frames::arp_announcement,
+    lab::{GATEWAY_IPV4, Lab, Network, OvnVersion, wait_until},
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -17,24 +16,21 @@ use nix::{
 };
 
 use crate::rig::{PATIENCE, PING, Rig, STEER};
-pub use crate::scans::{
-    a_limited_router_keeps_its_gateway_in_both_families,
-    a_tenant_that_scans_is_limited_so_that_others_can_ask,
-};
+pub use crate::{corrections::*, relay::*, scans::*};
 
-const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
+pub const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
 
-const HOSTS: [IpAddr; 2] = [
+pub const HOSTS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7)),
 ];
 
-fn ping(rig: &Rig, network: u16, address: IpAddr) {
+pub fn ping(rig: &Rig, network: u16, address: IpAddr) {
     let answer = rig.lab.ping(Network(network), address, PING).unwrap();
     assert!(answer.is_some(), "no answer of {address}: {}", rig.status());
 }
 
-pub fn a_router_asks_for_its_first_neighbour_and_then_knows_the_others(version: OvnVersion) {
+pub fn a_router_has_one_row_for_each_conversation(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 4, &[2, 4]);
     let _agent = rig.steering_agent_with(&ASKED);
     let [first, second] = HOSTS;
@@ -47,53 +43,17 @@ pub fn a_router_asks_for_its_first_neighbour_and_then_knows_the_others(version: 
     ping(&rig, 2, first);
     rig.wait_for_bindings(first, &[0, 2, 4]);
     ping(&rig, 4, second);
-    rig.wait_for_bindings(second, &[0, 2, 4]);
-    // The row has to be a flow.
-    rig.lab.sync().unwrap();
-    ping(&rig, 2, second);
+    rig.wait_for_bindings(second, &[0, 4]);
     let mirror = rig.wait_for_status("three answers", |status| {
         let mirror = &status["mirror"]["br-ex"];
         (mirror["counters"]["answer"]["count"] == 3).then(|| mirror.clone())
     });
     assert_eq!(mirror["recipients"], "askers", "{mirror}");
     assert_eq!(mirror["counters"]["questions"], 3, "{mirror}");
+    rig.wait_for_bindings(second, &[0, 4]);
     let state = rig.lab.state_directory().display().to_string();
     let bindings = rig.run(&["bindings", "--state-dir", &state]);
     assert_eq!(bindings.status.code(), Some(0), "{bindings:?}");
-}
-
-/// The neighbour is gone by then: nobody else could answer.
-pub fn a_router_hears_from_the_agent_what_the_source_knows(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 4, &[0, 1, 2, 3, 4]);
-    let _agent = rig.steering_agent_with(&ASKED);
-    for host in HOSTS {
-        rig.lab.add_external_host(host).unwrap();
-        ping(&rig, 0, host);
-        rig.wait_for_bindings(host, &[0]);
-        rig.lab.remove_external_host(host).unwrap();
-    }
-    let written = || rig.status()["mirror"]["br-ex"]["counters"]["writes"]["asked"].clone();
-    let hears = |udn, host| {
-        let before = written();
-        let answer = rig.lab.ping(Network(udn), host, Duration::from_secs(1));
-        assert_eq!(answer.unwrap(), None);
-        wait_until(PATIENCE, "a binding", || {
-            let rows = rig.lab.mac_bindings(host).unwrap();
-            let port = Network(udn).external_port();
-            let has = rows.iter().any(|row| row.logical_port == port);
-            has.then_some(()).ok_or(format!("{rows:?}"))
-        })
-        .unwrap();
-        // Where OVN takes long to make the row, the agent writes it.
-        written() == before
-    };
-    for (host, udns) in HOSTS.into_iter().zip([[1, 2], [3, 4]]) {
-        assert!(
-            udns.into_iter().any(|udn| hears(udn, host)),
-            "{}",
-            rig.status()
-        );
-    }
 }
 
 pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVersion) {
@@ -141,31 +101,4 @@ pub fn a_question_that_the_switch_forgot_is_healed(version: OvnVersion) {
         })
         .unwrap();
     }
-}
-
-/// The switch remembers one of two routers that ask for the same neighbour at once.
-pub fn a_router_whose_reply_went_to_another_gets_a_row(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 3, &[2, 3]);
-    let _agent = rig.steering_agent_with(&ASKED);
-    let ip = Ipv4Addr::new(172, 18, 7, 7);
-    let host = ip.into();
-    thread::scope(|scope| {
-        let lab = &rig.lab;
-        let pings = [2, 3].map(|udn| scope.spawn(move || lab.ping(Network(udn), host, PING)));
-        // Both have asked by now, and nobody has answered.
-        wait_until(PATIENCE, "two questions", || {
-            let asked = rig.status()["mirror"]["br-ex"]["unanswered"].clone();
-            (asked == 2).then_some(()).ok_or(asked)
-        })
-        .unwrap();
-        lab.add_external_host(host).unwrap();
-        lab.send_from_outside(
-            &[arp_reply(GATEWAY_MAC, ip, BRIDGE_MAC, NODE_IPV4)],
-            Duration::ZERO,
-        )
-        .unwrap();
-        for ping in pings {
-            assert!(ping.join().unwrap().unwrap().is_some());
-        }
-    });
 }

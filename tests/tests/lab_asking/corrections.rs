@@ -1,0 +1,92 @@
+//! A follower's row is corrected whenever OVN would have corrected it without steering.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    frames::{Arp, BROADCAST, arp_announcement, who_has},
+    lab::{Lab, Network, OvnVersion, wait_until},
+};
+
+use crate::{
+    rig::{PATIENCE, Rig, STEER, now_ms},
+    scenarios::{ASKED, HOSTS},
+};
+
+const MACS: [Mac; 3] = [
+    Mac([2, 0xaa, 0, 0, 0, 1]),
+    Mac([2, 0xaa, 0, 0, 0, 2]),
+    Mac([2, 0xaa, 0, 0, 0, 3]),
+];
+const IP: Ipv4Addr = Ipv4Addr::new(172, 18, 7, 7);
+
+fn insert(rig: &Rig, networks: &[u16], ip: IpAddr) {
+    let (ip, mac) = (ip.to_string(), MACS[0].to_string());
+    for network in networks {
+        rig.lab
+            .insert_mac_binding(Network(*network), &ip, &mac, now_ms())
+            .unwrap();
+    }
+    rig.lab.sync().unwrap();
+}
+
+fn send(rig: &Rig, frame: Vec<u8>) {
+    rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
+}
+
+fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, deadline: Duration) {
+    wait_until(deadline, format_args!("{mac} in all rows for {ip}"), || {
+        let rows = rig.lab.mac_bindings(ip).unwrap();
+        let is_right = !rows.is_empty() && rows.iter().all(|row| row.mac == mac.to_string());
+        is_right.then_some(()).ok_or(format!("{rows:?}"))
+    })
+    .unwrap();
+}
+
+pub fn a_failover_reaches_followers_if_the_source_has_no_row(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 3, &[]);
+    insert(&rig, &[1, 3], IP.into());
+    let _agent = rig.steering_agent_with(&STEER);
+    send(&rig, arp_announcement(MACS[1], IP));
+    wait_for_mac(&rig, IP.into(), MACS[1], PATIENCE);
+    send(&rig, who_has(MACS[2], IP, Ipv4Addr::new(172, 18, 7, 8)));
+    wait_for_mac(&rig, IP.into(), MACS[2], PATIENCE);
+    // As without steering, no other router has learnt it.
+    rig.wait_for_bindings(HOSTS[0], &[1, 3]);
+}
+
+pub fn a_multicast_mac_reaches_followers(version: OvnVersion) {
+    const CLUSTER: Mac = Mac([3, 0xbf, 172, 18, 7, 7]);
+    let rig = Rig::build(Lab::builder().version(version), 2, &[]);
+    insert(&rig, &[0, 1], IP.into());
+    let _agent = rig.steering_agent_with(&ASKED);
+    // The frame itself comes from a host's MAC.
+    let mut frame = Arp::announcement(CLUSTER, IP).frame(BROADCAST).to_bytes();
+    frame[6..12].copy_from_slice(&MACS[0].0);
+    send(&rig, frame);
+    wait_for_mac(&rig, IP.into(), CLUSTER, PATIENCE);
+}
+
+pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[]);
+    insert(&rig, &[0, 1], IP.into());
+    let _agent = rig.steering_agent_with(&ASKED);
+    let mut macs = [MACS[1], MACS[0]].into_iter().cycle();
+    wait_until(PATIENCE, "a neighbour that moves", || {
+        send(&rig, arp_announcement(macs.next().unwrap(), IP));
+        let moving = rig.status()["mirror"]["br-ex"]["moving"].clone();
+        moving.get(0).map(drop).ok_or(moving)
+    })
+    .unwrap();
+    // The shortest pause is 10 s. OVN's meter may drop one announcement.
+    wait_until(Duration::from_secs(7), "the last MAC in both rows", || {
+        send(&rig, arp_announcement(MACS[2], IP));
+        let rows = rig.lab.mac_bindings(IP.into()).unwrap();
+        let is_right = rows.iter().all(|row| row.mac == MACS[2].to_string());
+        is_right.then_some(()).ok_or(format!("{rows:?}"))
+    })
+    .unwrap();
+}

@@ -1,0 +1,234 @@
+//! A reply reaches every router that waits for it.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+
+use neighsteer::{ids::Mac, plan::METERS};
+use neighsteer_tests::{
+    frames::{Arp, BROADCAST, arp_reply, hex, neighbor_advertisement, unsolicited_advertisement},
+    lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, wait_until},
+};
+use serde_json::json;
+
+use crate::{
+    rig::{PATIENCE, Rig, STEER, now_ms},
+    scenarios::{ASKED, HOSTS, ping},
+};
+
+const UDNS: [u16; 5] = [1, 2, 3, 4, 5];
+const MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
+
+fn ipv4(host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(172, 18, 7, host)
+}
+
+fn ipv6(host: u16) -> Ipv6Addr {
+    Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host)
+}
+
+/// Whether a frame is an ARP request or NS of the node for an address.
+fn is_request(frame: &[u8], ip: IpAddr) -> bool {
+    let tag = if frame[12..14] == [0x81, 0] { 4 } else { 0 };
+    let (kind, body) = frame[12 + tag..].split_at(2);
+    frame[6..12] == BRIDGE_MAC.0
+        && match ip {
+            IpAddr::V4(ip) => kind == [8, 6] && body[7] == 1 && body[24..28] == ip.octets(),
+            IpAddr::V6(ip) => {
+                kind == [0x86, 0xdd] && body[40] == 135 && body[48..64] == ip.octets()
+            }
+        }
+}
+
+/// Five networks send one packet each to an address, and one reply comes. OVN makes all their rows, and no request
+/// goes out twice. The source knows the MAC before, so that its row shows nothing of the reply.
+fn all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
+    let (text, mac) = (ip.to_string(), MAC.to_string());
+    let source = rig
+        .lab
+        .insert_mac_binding(Network::DEFAULT, &text, &mac, now_ms());
+    source.unwrap();
+    rig.lab.sync().unwrap();
+    let capture = rig.lab.capture_outside().unwrap();
+    let requests = || capture.count(|frame| is_request(frame, ip));
+    thread::scope(|scope| {
+        for udn in UDNS {
+            scope.spawn(move || {
+                rig.lab
+                    .ping(Network(udn), ip, Duration::from_secs(1))
+                    .unwrap()
+            });
+        }
+        let all_sent = || (requests() >= UDNS.len()).then_some(()).ok_or(requests());
+        wait_until(PATIENCE, "five requests", all_sent).unwrap();
+    });
+    assert_eq!(
+        rig.lab.mac_bindings(ip).unwrap().len(),
+        1,
+        "no host has answered"
+    );
+    reply();
+    assert_eq!(rig.wait_for_bindings(ip, &[0, 1, 2, 3, 4, 5]), [&*mac; 6]);
+    assert_eq!(requests(), UDNS.len());
+    let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
+    assert_eq!(writes["asked"], json!(null), "{writes}");
+}
+
+pub fn one_reply_in_any_form_reaches_five_routers_that_wait_for_it(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
+    let _agent = rig.steering_agent_with(&ASKED);
+    let to_all = Arp::reply(MAC, ipv4(2), BRIDGE_MAC, NODE_IPV4).frame(BROADCAST);
+    for (ip, reply) in [
+        (
+            ipv4(1).into(),
+            arp_reply(MAC, ipv4(1), BRIDGE_MAC, NODE_IPV4),
+        ),
+        (ipv4(2).into(), to_all.to_bytes()),
+        (
+            ipv6(1).into(),
+            neighbor_advertisement(MAC, ipv6(1), BRIDGE_MAC, NODE_IPV6),
+        ),
+        (ipv6(2).into(), unsolicited_advertisement(MAC, ipv6(2))),
+    ] {
+        all_learn(&rig, ip, || {
+            rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap()
+        });
+    }
+}
+
+pub fn a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port(version: OvnVersion) {
+    const VLAN: u8 = 117;
+    let mut rig = Rig::build(Lab::builder().version(version), 5, &UDNS);
+    let localnet = rig.lab.add_secondary_localnet("storage").unwrap();
+    let networks = [Network::DEFAULT].into_iter().chain(rig.lab.udns());
+    let updates = networks.map(|network| {
+        json!({
+            "op": "update", "table": "Logical_Switch_Port",
+            "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+        })
+    });
+    let updates = updates.collect();
+    let lab = &rig.lab;
+    let tagged = lab.with_database(Daemon::Northbound, |northbound| {
+        northbound.transact(updates)
+    });
+    tagged.unwrap();
+    lab.sync().unwrap();
+    let _agent = rig.agent(&ASKED);
+    rig.wait_for_status("two ingress ports", |status| {
+        let ports = status["groups"][0]["external_ingress_ports"].as_array()?;
+        let is_synced = status["mirror"]["br-ex"]["synced"] == true;
+        (ports.len() == 2 && status["settled"] == true && is_synced).then_some(())
+    });
+    let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
+    let replies = |host| {
+        let (v4, v6) = (ipv4(host), ipv6(host.into()));
+        let advertisement = neighbor_advertisement(MAC, v6, BRIDGE_MAC, NODE_IPV6);
+        [
+            (
+                IpAddr::from(v4),
+                tag(arp_reply(MAC, v4, BRIDGE_MAC, NODE_IPV4)),
+            ),
+            (IpAddr::from(v6), tag(advertisement)),
+        ]
+    };
+    for (ip, reply) in replies(1) {
+        all_learn(&rig, ip, || {
+            lab.send_from_outside(&[reply], Duration::ZERO).unwrap()
+        });
+    }
+    let port = lab.ofport(&localnet.patch_port()).unwrap();
+    for (ip, reply) in replies(2) {
+        let packet = format!("in_port={port} packet={} actions=table", hex(&reply));
+        all_learn(&rig, ip, || {
+            drop(lab.ofctl_on("br-ex", &["packet-out"], &[&packet]).unwrap())
+        });
+    }
+}
+
+fn ping_together(rig: &Rig, host: IpAddr) {
+    thread::scope(|scope| {
+        for udn in UDNS {
+            scope.spawn(move || ping(rig, udn, host));
+        }
+    });
+}
+
+/// Each pod sends one packet, and in this mode the agent has no timer that would make up for a lost reply.
+pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 5, &[0, 1, 2, 3, 4, 5]);
+    let _agent = rig.steering_agent_with(&ASKED);
+    let [new, known] = [ipv4(1), ipv4(2)].map(IpAddr::from);
+    for host in HOSTS.into_iter().chain([new, known]) {
+        rig.lab.add_external_host(host).unwrap();
+    }
+    HOSTS.into_iter().for_each(|host| ping_together(&rig, host));
+    ping(&rig, 0, known);
+
+    // Of a neighbour that the source knows: OVN's own meter is not what is tested.
+    rig.source_learns(&ipv4(9).to_string());
+    rig.lab.sync().unwrap();
+    let flood = vec![arp_reply(MAC, ipv4(9), BRIDGE_MAC, NODE_IPV4); 100];
+    let (is_over, start) = (AtomicBool::new(false), Instant::now());
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) && start.elapsed() < PATIENCE * 2 {
+                rig.lab
+                    .send_from_outside(&flood, Duration::from_micros(400))
+                    .unwrap();
+            }
+        });
+        wait_until(PATIENCE, "packet-ins that the meter drops", || {
+            let meter = format!("meter={}", METERS[0]);
+            let stats = rig
+                .lab
+                .ofctl_on("br-ex", &["-OOpenFlow13", "meter-stats"], &[&meter]);
+            let stats = stats.unwrap();
+            let drops = stats.contains("0: packet_count:") && !stats.contains("0: packet_count:0 ");
+            drops.then_some(()).ok_or(stats)
+        })
+        .unwrap();
+        ping_together(&rig, new);
+        ping_together(&rig, known);
+        is_over.store(true, Ordering::Relaxed);
+    });
+    let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
+    assert_eq!(writes["asked"], json!(null), "{writes}");
+}
+
+pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_meters(
+    version: OvnVersion,
+) {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let mut agent = rig.steering_agent_with(&STEER);
+    agent.kill().unwrap();
+    for (udn, host) in [1, 2].into_iter().zip(HOSTS) {
+        rig.lab.add_external_host(host).unwrap();
+        ping(&rig, udn, host);
+    }
+    let ofctl = |command, arguments: &[&str]| {
+        rig.lab
+            .ofctl_on("br-ex", &["-OOpenFlow13", command], arguments)
+            .unwrap()
+    };
+    assert_eq!(ofctl("dump-meters", &[]).matches("meter=").count(), 2);
+    // With the number of ours, but of another program.
+    let foreign = format!("meter={},pktps,band=type=drop,rate=7", METERS[1]);
+    ofctl("mod-meter", &[&foreign]);
+    rig.lab
+        .ofctl_on(
+            "br-ex",
+            &["del-flows"],
+            &[&format!("cookie={}/-1", crate::rig::COOKIE)],
+        )
+        .unwrap();
+    assert!(rig.run(&["cleanup"]).status.success());
+    let meters = ofctl("dump-meters", &[]);
+    assert!(
+        meters.matches("meter=").count() == 1 && meters.contains("rate=7"),
+        "{meters}"
+    );
+}
