@@ -1,7 +1,5 @@
 //! The ways to mirror that benches compare.
 
-use std::time::Duration;
-
 use neighsteer_tests::lab::{AgentProcess, Lab};
 use serde::Serialize;
 
@@ -46,11 +44,7 @@ impl<'a> Mirror<'a> {
     /// When it does not start or settle.
     pub(crate) fn start(lab: &'a Lab, way: Way, age: u32) -> anyhow::Result<Self> {
         let flags: &[&str] = match way {
-            Way::Asked => &[
-                "--scan-limit",
-                "--mirror=asked",
-                "--log=info,neighsteer::agent::questions=debug",
-            ],
+            Way::Asked => &["--scan-limit", "--mirror=asked"],
             _ => &["--scan-limit"],
         };
         let agent = node::agent(lab, flags)?;
@@ -98,18 +92,6 @@ impl<'a> Mirror<'a> {
             Self::Agent(lab, _) => Ok(node::mirror(lab)?.answer_ms()),
             _ => Ok(None),
         }
-    }
-
-    /// From each question that an agent has answered itself to this answer.
-    pub(crate) fn answers(&self) -> Vec<Duration> {
-        let Self::Agent(_, agent) = self else {
-            return Vec::new();
-        };
-        let log = agent.log();
-        let micros = log
-            .lines()
-            .filter_map(|line| line.split_once("micros=")?.1.parse().ok());
-        micros.map(Duration::from_micros).collect()
     }
 
     /// Its process, where it has one.

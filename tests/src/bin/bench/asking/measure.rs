@@ -61,10 +61,8 @@ pub(crate) struct Cell {
     pub(crate) known: Option<Times>,
     /// Of a user-defined network to its next hop.
     pub(crate) next_hop: Option<Times>,
-    /// Of a network that has only talked to its next hop, to a neighbour that the source knows: with `asked` it has no row.
-    pub(crate) first_known: Option<Times>,
-    /// The agent's share of that: from the question to its answer.
-    pub(crate) share: Option<Times>,
+    /// Of up to five networks at once, to a neighbour that no router knows.
+    pub(crate) together: Option<Times>,
     pub(crate) pings: usize,
     pub(crate) lost: usize,
     /// From a question to the row of the router that asked, median.
@@ -124,15 +122,14 @@ struct Samples {
     own: Vec<Option<Duration>>,
     known: Vec<Option<Duration>>,
     next_hop: Vec<Option<Duration>>,
-    first_known: Vec<Option<Duration>>,
-    share: Vec<Option<Duration>>,
+    together: Vec<Option<Duration>>,
     row_ms: Option<u64>,
     rows: usize,
 }
 
 impl Samples {
     fn cell(self, way: Way, meanwhile: Meanwhile) -> Cell {
-        let kinds = [&self.new, &self.known, &self.next_hop, &self.first_known];
+        let kinds = [&self.new, &self.known, &self.next_hop, &self.together];
         let all = || kinds.into_iter().flatten();
         let times =
             |samples: &[Option<Duration>]| Times::of(samples.iter().flatten().copied().collect());
@@ -146,8 +143,7 @@ impl Samples {
             own: if_any(&self.own),
             known: if_any(&self.known),
             next_hop: if_any(&self.next_hop),
-            first_known: if_any(&self.first_known),
-            share: if_any(&self.share),
+            together: if_any(&self.together),
             row_ms: self.row_ms,
             rows: self.rows,
         }
@@ -206,12 +202,10 @@ impl Bench<'_> {
             self.pings(way, pod, mirror, meanwhile, pings, samples)?;
         }
         if way == Way::Asked && meanwhile == Meanwhile::Nothing {
-            for id in others {
-                samples
-                    .first_known
-                    .push(self.ping_known(Network(id), mirror, meanwhile)?);
+            let pods = Vec::from_iter(others.take(4).map(Network).chain([pod]));
+            for _ in 0..pings {
+                samples.together.extend(self.ping_together(&pods, mirror)?);
             }
-            samples.share.extend(mirror.answers().into_iter().map(Some));
         }
         samples.row_ms = samples.row_ms.max(mirror.answer_ms()?);
         samples.rows = self.lab.all_mac_bindings()?.len();
@@ -274,6 +268,28 @@ impl Bench<'_> {
         signal(Signal::SIGCONT)?;
         self.lab.remove_external_host(host.into())?;
         time
+    }
+
+    /// Pings a neighbour that no router knows from several networks at once.
+    fn ping_together(
+        &mut self,
+        pods: &[Network],
+        mirror: &mut Mirror<'_>,
+    ) -> anyhow::Result<Vec<Option<Duration>>> {
+        let (lab, host) = (self.lab, self.next_host().into());
+        lab.add_external_host(host)?;
+        self.rest(mirror, Meanwhile::Nothing)?;
+        let times = thread::scope(|scope| {
+            let pings = pods
+                .iter()
+                .map(|pod| scope.spawn(move || lab.ping(*pod, host, PING)));
+            let joined = Vec::from_iter(pings).into_iter().map(|ping| ping.join());
+            joined
+                .map(|time| Ok(time.map_err(|_| anyhow!("a ping has panicked"))??))
+                .collect()
+        });
+        lab.remove_external_host(host)?;
+        times
     }
 
     /// Pings a neighbour that only the default network has talked to.

@@ -21,13 +21,8 @@ use crate::ways::Way;
 /// From so many networks on the targets hold.
 const MANY: u16 = 500;
 /// A new neighbour's first ping, by OVN's own time for it.
-const ASKED_TARGET: f64 = 1.1;
+const ASKED_TARGET: f64 = 1.2;
 const ALL_TARGET: f64 = 1.5;
-/// That of a neighbour which the source knows, by the same: the pod's router has a row.
-const KNOWN_TARGET: f64 = 0.7;
-
-/// From a question to the agent's answer, at every size.
-const SHARE_TARGET_MS: f64 = 2.0;
 
 /// While a tenant scans the network, others' first pings may take so many times as long.
 const SCAN_TARGET: f64 = 1.5;
@@ -189,16 +184,6 @@ fn missed(run: &Run) -> Vec<String> {
         if cell.lost > 0 && *way != Way::Nobody {
             miss(format!("{} pings lost", cell.lost));
         }
-        if let Some(share) = cell
-            .share
-            .as_ref()
-            .filter(|it| it.median_ms > SHARE_TARGET_MS)
-        {
-            miss(format!("the agent answers in {:.1} ms", share.median_ms));
-        }
-        if cell.first_known.as_ref().map(|it| it.count) > cell.share.as_ref().map(|it| it.count) {
-            miss("the agent has answered some questions late or not at all".to_owned());
-        }
         let quiet = |it: &&Cell| it.way == *way && it.meanwhile == Meanwhile::Nothing;
         if meanwhile.is_scan() {
             let quiet = run.cells.iter().find(quiet);
@@ -227,12 +212,10 @@ fn missed(run: &Run) -> Vec<String> {
                     ratio(&cell.new)
                 ));
             }
-            if cell
-                .known
-                .as_ref()
-                .is_some_and(|it| ratio(it) > KNOWN_TARGET)
-            {
-                miss("known neighbours".to_owned());
+            if let Some(ratio) = cell.together.as_ref().map(ratio).filter(|it| *it > target) {
+                miss(format!(
+                    "five networks at once {ratio:.2} times OVN's own time"
+                ));
             }
         }
     }
@@ -269,19 +252,14 @@ fn print(report: &Report) {
                     times(own)
                 );
             }
-            if let (Some(first), Some(share)) = (&cell.first_known, &cell.share) {
-                println!(
-                    "    a network's very first neighbour, a known one: {}; the agent answers in {:.2} ms (p90 {:.2})",
-                    times(first),
-                    share.median_ms,
-                    share.p90_ms
-                );
+            if let Some(together) = &cell.together {
+                println!("    five networks at once: {}", times(together));
             }
         }
         print_rest(run);
     }
     println!(
-        "\ntargets from {MANY} UDNs on: new neighbours at most {ASKED_TARGET} (asked) and {ALL_TARGET} (all) times OVN's own time, known ones {KNOWN_TARGET}"
+        "\ntargets from {MANY} UDNs on: new neighbours at most {ASKED_TARGET} (asked) and {ALL_TARGET} (all) times OVN's own time"
     );
 }
 

@@ -56,7 +56,10 @@ pub(crate) fn age(lab: &Lab, seconds: u32) -> anyhow::Result<()> {
 /// # Errors
 /// When it ends, or does not settle.
 pub(crate) fn agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
-    let mut agent = lab.agent(STEERING.iter().chain(flags))?;
+    // The default depends on OVN's version and on the number of rows.
+    let has_mode = flags.iter().any(|flag| flag.starts_with("--mirror="));
+    let mode = (!has_mode).then_some(&"--mirror=all");
+    let mut agent = lab.agent(STEERING.iter().chain(flags).chain(mode))?;
     agent.wait_for_log("group", PATIENCE)?;
     settled(lab, |mirror| mirror.followers == lab.udns().count())?;
     Ok(agent)
