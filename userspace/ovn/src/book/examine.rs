@@ -138,6 +138,8 @@ impl Evidence<'_> {
         for (place, neighbour) in book.neighbours().filter(|(place, _)| place.vlan == vlan) {
             if group.node_addresses.contains(&place.address) {
                 found.extend(self.taken(place, neighbour, now));
+            } else if group.on_link.is_masquerade(place.address) {
+                // OVN 26.03 sends a UDN's probes from this address, on every node.
             } else if neighbour.is_disputed(now.at) {
                 let macs: BTreeSet<Mac> = neighbour.claims.iter().map(|it| it.mac).collect();
                 found.push(self.disputed(place.address, macs));

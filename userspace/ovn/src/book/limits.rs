@@ -70,7 +70,8 @@ impl MeterDrops {
 impl Evidence<'_> {
     pub(super) fn flood(&self) -> Option<Issue> {
         let Rate { frames, most } = self.book.rate();
-        (frames >= FLOOD).then(|| Issue {
+        // Hosts are not to blame for replies to this node's own requests, such as OVN's probes.
+        (frames.saturating_sub(self.book.solicited()) >= FLOOD).then(|| Issue {
             what: match most.filter(|(_, most)| most * 2 >= frames) {
                 Some((mac, most)) => format!("{mac} sends {most} ARP and NDP frames a second"),
                 None => format!("many hosts, or one that forges addresses, send {frames} ARP and NDP frames a second"),

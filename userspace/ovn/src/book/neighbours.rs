@@ -102,6 +102,7 @@ pub struct Book {
     neighbours: BTreeMap<Place, Neighbour>,
     read_at: Option<Millis>,
     rate: Rate,
+    solicited: u64,
 }
 
 impl Deref for Claim {
@@ -123,7 +124,7 @@ impl Claim {
 
     /// Takes a later reading. Returns the frames since the one before. The program may have forgotten the sender
     /// in between, and counted from zero.
-    fn update(&mut self, claimed: &Claimed) -> u64 {
+    fn update(&mut self, claimed: &Claimed) -> [u64; 3] {
         let mut new = claimed.frames;
         let before = std::mem::replace(&mut self.counted, new);
         if new.iter().zip(&before).all(|(new, before)| new >= before) {
@@ -137,7 +138,7 @@ impl Claim {
         self.total.last = claimed.last;
         self.total.last_answer = claimed.last_answer.or(self.last_answer);
         self.new = new;
-        new.iter().sum()
+        new
     }
 }
 
@@ -224,10 +225,16 @@ impl Book {
         let before = self.read_at.replace(now);
         let mut by_mac = BTreeMap::<Mac, u64>::new();
         let mut active = BTreeSet::new();
+        let (mut requests_out, mut replies_in) = (0, 0);
         // What was silent since then is known, or was given up.
         let claimed = claimed.into_iter();
         for claimed in claimed.filter(|it| before.is_none_or(|before| it.last >= before)) {
-            let new = self.note(&claimed);
+            let [requests, replies, announcements] = self.note(&claimed);
+            match claimed.port {
+                Some(_) => replies_in += replies,
+                None => requests_out += requests,
+            }
+            let new = requests + replies + announcements;
             if new > 0 {
                 active.insert(claimed.place);
                 if claimed.port.is_some() {
@@ -251,11 +258,12 @@ impl Book {
             frames: per_second(frames),
             most: most.map(|(mac, frames)| (mac, per_second(frames))),
         };
+        self.solicited = per_second(requests_out.min(replies_in));
         self.make_room();
     }
 
     /// Takes one claim. Returns the frames since the last reading.
-    fn note(&mut self, claimed: &Claimed) -> u64 {
+    fn note(&mut self, claimed: &Claimed) -> [u64; 3] {
         let neighbour = self.neighbours.entry(claimed.place).or_default();
         // What came in by one port goes out by another: it is the same frame.
         let is_forwarded = |claim: &Claim| {
@@ -264,7 +272,7 @@ impl Book {
                 && claimed.last.since(claim.last) < FORWARDED_MS
         };
         if claimed.port.is_none() && neighbour.claims.iter().any(is_forwarded) {
-            return 0;
+            return [0; 3];
         }
         let mut claims = neighbour.claims.iter_mut();
         let is_same = |it: &&mut Claim| {
@@ -280,7 +288,7 @@ impl Book {
         {
             *oldest = Claim::of(claimed);
         }
-        claimed.frames.iter().sum()
+        claimed.frames
     }
 
     /// Forgets neighbours beyond the bound: a flood of forged ones goes before those that have been here long.
@@ -338,5 +346,10 @@ impl Book {
     #[must_use]
     pub const fn rate(&self) -> Rate {
         self.rate
+    }
+
+    /// How many of these frames a second are replies for which a request left by the uplink.
+    pub(super) const fn solicited(&self) -> u64 {
+        self.solicited
     }
 }

@@ -1,6 +1,7 @@
 //! A segment over time: what hosts send, and what is found of it.
 
 mod disputes;
+mod probes;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 

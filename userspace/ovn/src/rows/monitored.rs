@@ -120,7 +120,7 @@ impl Table {
             Self::NbGlobal => &["options"],
             Self::LogicalRouter => &["name", "ports", "options", "external_ids"],
             Self::LogicalRouterPort => &["name", "mac", "networks"],
-            Self::StaticRoute => &["nexthop", "output_port"],
+            Self::StaticRoute => &["ip_prefix", "nexthop", "output_port", "policy"],
             Self::LogicalSwitch => &["name", "ports", "external_ids"],
             Self::LogicalSwitchPort => &["name", "type", "options", "tag", "tag_request"],
             Self::PortBinding => &["logical_port", "datapath", "type"],

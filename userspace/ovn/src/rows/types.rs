@@ -94,6 +94,10 @@ pub struct LogicalRouterPort {
 /// Logical_Router_Static_Route of the northbound database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticRoute {
+    /// The addresses that it is for: a prefix, or a single address.
+    pub prefix: Arc<str>,
+    /// Whether these are a packet's source, not its destination (`policy=src-ip`).
+    pub is_by_source: bool,
     /// The router that packets are sent to; `discard`, or empty, where there is none.
     pub next_hop: Arc<str>,
     /// The name of the router port that they leave by.
@@ -207,6 +211,8 @@ pub(super) fn router_port(row: &Row) -> Result<LogicalRouterPort, RowError> {
 
 pub(super) fn route(row: &Row) -> Result<StaticRoute, RowError> {
     Ok(StaticRoute {
+        prefix: row.string("ip_prefix")?,
+        is_by_source: row.optional_string("policy")?.as_deref() == Some("src-ip"),
         next_hop: row.string("nexthop")?,
         output_port: row.optional_string("output_port")?,
     })

@@ -33,6 +33,24 @@ impl Masquerade {
         Self { subnets }
     }
 
+    /// The same with further subnets.
+    #[must_use]
+    pub fn with(&self, subnets: impl IntoIterator<Item = Prefix>) -> Self {
+        Self::new(self.subnets.iter().copied().chain(subnets))
+    }
+
+    /// The masquerade subnet that a static route of a gateway router is for, if any: OVN-Kubernetes routes it
+    /// to a made-up next hop, the subnet's fourth address.
+    #[must_use]
+    pub fn of_route(prefix: &str, next_hop: &str) -> Option<Prefix> {
+        let (subnet, next_hop): (Prefix, IpAddr) = (prefix.parse().ok()?, next_hop.parse().ok()?);
+        let fourth = match subnet.address {
+            IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(4)?.into()),
+            IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(4)?.into()),
+        };
+        (next_hop == fourth && subnet.length > 0).then_some(subnet)
+    }
+
     /// Whether an address is the gateway's.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
@@ -81,6 +99,20 @@ mod tests {
             "fd69:0:0:1::2",
         ] {
             assert!(!spared(&[], ip), "{ip}");
+        }
+    }
+
+    #[test]
+    fn a_route_names_the_subnet_if_it_leads_to_the_made_up_next_hop() {
+        for (prefix, next_hop, is_masquerade) in [
+            ("100.254.0.0/17", "100.254.0.4", true),
+            ("fd99::/112", "fd99::4", true),
+            ("0.0.0.0/0", "172.18.0.4", false),
+            ("172.18.0.0/16", "172.18.0.1", false),
+            ("10.0.0.0/8", "discard", false),
+        ] {
+            let subnet = Masquerade::of_route(prefix, next_hop);
+            assert_eq!(subnet.is_some(), is_masquerade, "{prefix}");
         }
     }
 

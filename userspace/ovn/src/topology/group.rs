@@ -10,7 +10,7 @@ use super::{
     BridgeGroup, HostEndpoint, Incumbents, OnLink, Prefix, SkipReason, Skipped,
     build::{Builder, Member},
 };
-use crate::ids::Mac;
+use crate::{ids::Mac, rows::StaticRoute, statics::Masquerade};
 
 impl Builder<'_> {
     pub(super) fn groups(
@@ -135,7 +135,14 @@ impl Builder<'_> {
         }
         let routers = std::iter::once(&source.router).chain(&followers);
         let ports = routers.map(|router| &*router.external_port).collect();
-        let on_link = OnLink::new(source.networks.iter().copied(), self.next_hops(&ports));
+        let next_hops = self
+            .routes(&ports)
+            .filter_map(|it| it.next_hop.parse().ok());
+        let masquerade = self
+            .routes(&ports)
+            .filter_map(|it| Masquerade::of_route(&it.prefix, &it.next_hop));
+        let on_link =
+            OnLink::new(source.networks.iter().copied(), next_hops).with_masquerade(masquerade);
         let has_ipv6 = source.networks.iter().any(|net| net.address.is_ipv6());
         Ok(BridgeGroup {
             on_link: Arc::new(on_link),
@@ -156,14 +163,12 @@ impl Builder<'_> {
         })
     }
 
-    /// The next hops of routes that leave by these router ports.
-    fn next_hops(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = IpAddr> {
-        let routes = self.rows.routes.values();
-        let routes = routes.filter(|route| {
+    /// The routes that leave by these router ports.
+    fn routes(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = &StaticRoute> {
+        self.rows.routes.values().filter(|route| {
             let port = route.output_port.as_deref();
             port.is_some_and(|port| ports.contains(port))
-        });
-        routes.filter_map(|route| route.next_hop.parse().ok())
+        })
     }
 
     /// Names the patch ports of mapped bridges that belong to no router and no network of a group.

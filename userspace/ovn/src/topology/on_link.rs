@@ -12,6 +12,7 @@ use super::Prefix;
 pub struct OnLink {
     networks: Vec<Prefix>,
     next_hops: BTreeSet<IpAddr>,
+    masquerade: Vec<Prefix>,
 }
 
 impl OnLink {
@@ -27,7 +28,25 @@ impl OnLink {
         Self {
             networks: networks.filter(|network| !network.is_host()).collect(),
             next_hops: next_hops.into_iter().collect(),
+            masquerade: Vec::new(),
         }
+    }
+
+    /// The same with the masquerade subnets that the routers have routes for.
+    #[must_use]
+    pub fn with_masquerade(mut self, subnets: impl IntoIterator<Item = Prefix>) -> Self {
+        for subnet in subnets {
+            if !self.masquerade.contains(&subnet) {
+                self.masquerade.push(subnet);
+            }
+        }
+        self
+    }
+
+    /// Whether an address is of a masquerade subnet: each node has the same ones, with made-up MACs.
+    #[must_use]
+    pub fn is_masquerade(&self, ip: IpAddr) -> bool {
+        self.masquerade.iter().any(|subnet| subnet.contains(ip))
     }
 
     /// Whether an address is a neighbour's.

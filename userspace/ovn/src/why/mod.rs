@@ -2,6 +2,7 @@
 //!
 //! Pure: what was read and what answered go in; one step after the other comes out, up to the first that is wrong.
 
+mod route;
 #[cfg(test)]
 mod tests;
 
@@ -9,6 +10,7 @@ use std::{fmt, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
+pub use self::route::next_hops;
 use crate::{ids::Mac, topology::BridgeGroup};
 
 /// What was read of one neighbour.

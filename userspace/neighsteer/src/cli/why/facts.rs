@@ -1,6 +1,6 @@
 //! Reads what there is to know of one neighbour. Nothing is written.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use serde_json::Value;
 use tokio::time::sleep;
@@ -26,14 +26,14 @@ use crate::{
     openflow::{Port, unixctl::FdbEntry},
     rows::Rows,
     topology::{BridgeGroup, GatewayRouter},
-    why::{Answer, Facts, Part, Step, Wire},
+    why::{Answer, Facts, Part, Step, Wire, next_hops},
 };
 
 /// The agent reads its programs' counters every two seconds.
 const READINGS: u32 = 6;
 const READING: Duration = Duration::from_millis(500);
 
-/// The neighbours by which a router reaches an address: the address itself, or the next hops of its routes.
+/// The neighbours by which a router reaches an address: the address itself, or the next hops of its best routes.
 pub(super) fn neighbours(
     group: &BridgeGroup,
     router: &GatewayRouter,
@@ -43,11 +43,7 @@ pub(super) fn neighbours(
     if group.on_link.contains(address) {
         return vec![address];
     }
-    let routes = rows.routes.values();
-    let own = routes.filter(|route| route.output_port.as_deref() == Some(&*router.external_port));
-    let hops = own.filter_map(|route| route.next_hop.parse::<IpAddr>().ok());
-    let hops = hops.filter(|hop| hop.is_ipv4() == address.is_ipv4());
-    BTreeSet::from_iter(hops).into_iter().collect()
+    next_hops(rows, router, address)
 }
 
 /// Everything about one neighbour of a router.

@@ -20,3 +20,30 @@ fn plans_on_recorded_nodes_are_as_they_were_reviewed() {
         insta::assert_snapshot!(format!("recorded_{name}"), text);
     }
 }
+
+#[test]
+fn an_overlay_fits_ovnkube_beside_egress_ips_in_local_mode_and_on_a_vlan() {
+    for (node, vlan) in [
+        (Recorded::EGRESS_IP, 0),
+        (Recorded::LOCAL_GATEWAY, 0),
+        (Recorded::VLAN, 100),
+    ] {
+        let group = &node.topology().groups[0];
+        let plan = plan(group, on(), Install::Overlay);
+        let observed = node.observed(&plan);
+        assert!(crate::plan::manager_flows(&observed.flows).is_some());
+        assert_eq!(crate::plan::foreign_gate(&plan, &observed.flows), [""; 0]);
+        assert!(!crate::plan::is_steered_by_others(&observed.flows));
+        let no_flood = observed.ports.iter().filter(|port| port.no_flood);
+        assert_eq!(plan.no_flood, no_flood.map(|port| port.ofport).collect());
+        assert_eq!(plan.static_fdb.unwrap().vlan, vlan);
+        for port in group.ingress_ports() {
+            let from = format!("in_port={},", port.ofport);
+            let mut steering = plan.flows.iter().filter(|flow| is_steering(flow));
+            assert!(
+                steering.any(|flow| flow.to_string().contains(&from)),
+                "{from}"
+            );
+        }
+    }
+}

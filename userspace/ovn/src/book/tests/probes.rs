@@ -1,0 +1,71 @@
+//! What OVN's own probes put on the wire is no incident.
+
+use super::*;
+use crate::fixtures::Recorded;
+
+/// The masquerade address of a UDN's router.
+const MASQUERADE: &str = "169.254.0.11";
+
+impl Segment {
+    /// With the routes of a real node, and the host's permanent entry.
+    fn with_masquerade() -> Self {
+        let mut segment = Self::new();
+        let recorded = Recorded::WITHOUT_AGENT.topology();
+        segment.group.on_link = Arc::clone(&recorded.groups[0].on_link);
+        let made_up = Mac([0x0a, 0x58, 169, 254, 0, 11]);
+        segment.host.insert(ip(MASQUERADE), made_up);
+        segment
+    }
+
+    /// So many requests leave by the uplink.
+    fn probe(&mut self, sender: &str, times: u64) {
+        let (mac, now) = (self.group.bridge_mac, self.now.at);
+        let before = self.sent.extract_if(.., |it| it.port.is_none()).last();
+        self.sent.push(Claimed {
+            place: Place {
+                vlan: 0,
+                address: ip(sender),
+            },
+            mac,
+            is_proxied: false,
+            port: None,
+            frames: [times + before.as_ref().map_or(0, |it| it.frames[0]), 0, 0],
+            first: before.map_or(now, |it| it.first),
+            last: now,
+            last_answer: None,
+        });
+        // Only frames that come in are counted.
+        self.counted += times;
+    }
+}
+
+#[test]
+fn a_probe_from_a_masquerade_address_does_not_make_the_hosts_entry_old() {
+    let mut segment = Segment::with_masquerade();
+    for _ in 0..10 {
+        segment.probe(MASQUERADE, 1);
+        assert_eq!(segment.pass(1), []);
+    }
+}
+
+#[test]
+fn other_nodes_with_the_same_masquerade_address_are_in_no_dispute() {
+    let mut segment = Segment::with_masquerade();
+    for mac in [A, B].repeat(5) {
+        segment.answer(MASQUERADE, mac, 1);
+        assert_eq!(segment.pass(1), []);
+    }
+}
+
+#[test]
+fn replies_are_a_flood_only_beyond_the_nodes_own_requests() {
+    for (requests, expected) in [(5_000, None), (2_000, Some(Cause::Flood))] {
+        let mut segment = Segment::with_masquerade();
+        for _ in 0..5 {
+            segment.probe(MASQUERADE, requests);
+            segment.answer("172.18.0.9", A, 5_000);
+            segment.pass(1);
+        }
+        assert_eq!(segment.open().first().map(|it| it.0), expected);
+    }
+}
