@@ -34,7 +34,7 @@ impl Drop for Node {
 
 impl Node {
     fn start() -> Self {
-        let lab = Lab::builder().udns(UDNS).start().unwrap();
+        let lab = Lab::builder().manager(false).udns(UDNS).start().unwrap();
         let mount = Path::new(DEFAULT_BPFFS);
         bpffs::ensure(mount).unwrap();
         let bpffs = mount.join(format!("neighsteer-audit-{}", lab.state().id));

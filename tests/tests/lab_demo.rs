@@ -2,21 +2,21 @@
 
 use std::process::Command;
 
+use neighsteer_tests::lab::OvnVersion;
 use serde_json::Value;
 
 #[test]
 fn the_demo_keeps_its_promises_on_a_small_node_and_prints_data() {
-    the_demo_keeps_its_promises_on("23.03");
+    the_demo_keeps_its_promises_on(OvnVersion::default());
 }
 
 #[test]
-fn the_demo_keeps_its_promises_with_the_newer_versions_too() {
-    let report = the_demo_keeps_its_promises_on("25.03");
-    let ovn = report["versions"]["ovn"].as_str().unwrap();
-    assert!(ovn.starts_with("25.03."), "{report}");
+fn the_demo_keeps_its_promises_on_the_newest_pair_too() {
+    the_demo_keeps_its_promises_on(OvnVersion::newest());
 }
 
-fn the_demo_keeps_its_promises_on(ovn: &str) -> Value {
+fn the_demo_keeps_its_promises_on(ovn: OvnVersion) {
+    let ovn = &ovn.to_string();
     let output = Command::new(env!("CARGO_BIN_EXE_neighsteer-lab"))
         .args(["demo", "--udns", "5", "--output", "json", "--ovn", ovn])
         .output()
@@ -33,7 +33,8 @@ fn the_demo_keeps_its_promises_on(ovn: &str) -> Value {
         messages.contains(&format!("bringing up OVN {ovn} with 5 UDNs")),
         "{messages}"
     );
-    report
+    let running = report["versions"]["ovn"].as_str().unwrap();
+    assert!(running.starts_with(ovn), "{report}");
 }
 
 #[test]

@@ -38,7 +38,10 @@ const JOIN: &str = "01005e010203 02ee00000002 0800 4600002000000000010200000a000
 
 fn rig(version: OvnVersion) -> Rig {
     // Long enough for no binding to be refreshed or to expire meanwhile.
-    let builder = Lab::builder().version(version).age_threshold(86_400);
+    let builder = Lab::builder()
+        .version(version)
+        .age_threshold(86_400)
+        .manager(false);
     let rig = Rig::build(builder, UDNS, &[]);
     // Its kernel repeats MLDv2 reports for seconds (RFC 3810, section 6.1): the bridge would learn from
     // them while a command looks.

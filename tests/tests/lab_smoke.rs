@@ -70,6 +70,45 @@ fn a_pod_of_the_default_network_reaches_the_outside_over_both_families() {
 }
 
 #[test]
+fn a_node_has_masquerade_rows_permanent_entries_and_the_shared_meter_unless_turned_off() {
+    let counts = |lab: &Lab| {
+        let mut neighbours = lab.node_netns().command("ip");
+        let neighbours = neighbours.args(["neigh", "show", "nud", "permanent"]);
+        let entries = neighbours.output().unwrap().stdout;
+        let meters = lab.ofctl_on("br-int", &["-OOpenFlow15", "dump-meters"], &[]);
+        (
+            lab.masquerade_bindings().unwrap().len(),
+            String::from_utf8(entries).unwrap().lines().count(),
+            meters.unwrap().contains("rate=25"),
+        )
+    };
+    let mut lab = Lab::builder().udns(1).start().unwrap();
+    assert_eq!(counts(&lab), (6, 6, true));
+    lab.add_udn(2).unwrap();
+    assert_eq!(counts(&lab), (10, 8, true));
+    let bare = Lab::builder().udns(1).masquerade(false).meter(false);
+    assert_eq!(counts(&bare.start().unwrap()), (0, 0, false));
+}
+
+#[test]
+fn the_manager_removes_the_flows_of_others() {
+    let lab = Lab::builder().udns(1).start().unwrap();
+    let before = lab.bridge_state().unwrap();
+    let mut add = lab.tool("ovs-ofctl");
+    add.args([
+        "add-flow",
+        &lab.management_remote("br-ex"),
+        "priority=7,actions=drop",
+    ]);
+    assert!(add.status().unwrap().success());
+    wait_until(PATIENCE * 3, "the next replacement", || {
+        let now = lab.bridge_state().unwrap();
+        (now == before).then_some(()).ok_or(format!("{now:?}"))
+    })
+    .unwrap();
+}
+
+#[test]
 fn a_unicast_reply_fans_out_to_all_routers_with_the_legacy_flows_only() {
     let lab = Lab::builder().udns(3).start().unwrap();
     let legacy = lab.trace(&lab.uplink(), &reply()).unwrap();
@@ -215,7 +254,12 @@ fn a_secondary_localnet_port_appears_beside_the_others() {
 
 #[test]
 fn a_restarted_switch_has_lost_flows_flags_and_static_entries() {
-    let mut lab = Lab::builder().udns(1).pods([1]).start().unwrap();
+    let mut lab = Lab::builder()
+        .manager(false)
+        .udns(1)
+        .pods([1])
+        .start()
+        .unwrap();
     lab.restart_daemon(Daemon::Vswitchd).unwrap();
     assert!(!lab.has_static_fdb_entry().unwrap());
     assert!(lab.no_flood_ports().unwrap().is_empty());

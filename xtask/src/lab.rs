@@ -18,7 +18,7 @@ pub(crate) const LAB: &str = "neighsteer-lab";
 /// The cargo profile that is there within minutes; benches take `release`.
 const PROFILE: &str = "lab";
 /// What it takes for `--ovn` where that is not given.
-const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
+pub(crate) const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 
 /// Runs the lab's binary with these arguments; returns only with an error.
 pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<ExitCode> {

@@ -41,7 +41,8 @@ const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flo
 pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.begin(STEPS);
     progress.step("booting a Debian with systemd in a lab's node");
-    let lab = Lab::builder().udns(2).start()?;
+    // It counts each frame that takes our flows, and a replacement would reset these counters.
+    let lab = Lab::builder().for_measuring().udns(2).start()?;
     let before = lab.bridge_state()?;
     let variables = "NEIGHSTEER_OVN_NB=unix:/run/openvswitch/nb.sock\n\
                      NEIGHSTEER_OVN_SB=unix:/run/openvswitch/sb.sock\n";

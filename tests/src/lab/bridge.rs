@@ -13,7 +13,7 @@ use super::trace::Trace;
 
 impl Lab {
     /// Replaces all flows of the external bridge, as `ovnkube-node` does every 15 seconds: flows
-    /// that others installed go as well.
+    /// that others installed go as well. The lab's manager repeats it.
     ///
     /// [`FlowSet::Base`] leaves the UDNs' patch ports and the static FDB entry as they are. The other sets come
     /// with no-flood and this entry.
@@ -30,7 +30,7 @@ impl Lab {
             }
             self.add_static_fdb_entry()?;
         }
-        self.replace_flows(&render(set, &ports))
+        self.manage_flows(&render(set, &ports))
     }
 
     /// Makes the external bridge drop whatever comes in.

@@ -20,6 +20,9 @@ pub struct Builder {
     flows: FlowSet,
     version: Option<OvnVersion>,
     datapath: Datapath,
+    masquerade: bool,
+    meter: bool,
+    manager: bool,
 }
 
 impl Default for Builder {
@@ -32,6 +35,9 @@ impl Default for Builder {
             flows: FlowSet::Legacy,
             version: None,
             datapath: Datapath::default(),
+            masquerade: true,
+            meter: true,
+            manager: true,
         }
     }
 }
@@ -73,11 +79,39 @@ impl Builder {
     }
 
     /// The versions of Open vSwitch and OVN (default: what `NEIGHSTEER_LAB_OVN` names, or else
-    /// 23.03).
+    /// 25.03).
     #[must_use]
     pub fn version(mut self, version: OvnVersion) -> Self {
         self.version = Some(version);
         self
+    }
+
+    /// Whether routers have the masquerade route with its static rows, and the host its masquerade addresses and
+    /// permanent entries (default yes).
+    #[must_use]
+    pub fn masquerade(mut self, masquerade: bool) -> Self {
+        self.masquerade = masquerade;
+        self
+    }
+
+    /// Whether the routers share OVN-Kubernetes' control-plane policy: 25 ARP packet-ins a second (default yes).
+    #[must_use]
+    pub fn meter(mut self, meter: bool) -> Self {
+        self.meter = meter;
+        self
+    }
+
+    /// Whether the bridge's flows are replaced every 15 s by those of the last [`Lab::set_flows`] (default yes).
+    #[must_use]
+    pub fn manager(mut self, manager: bool) -> Self {
+        self.manager = manager;
+        self
+    }
+
+    /// Without the meter and the manager: the one would cut off the load that is measured, the other add to it.
+    #[must_use]
+    pub fn for_measuring(self) -> Self {
+        self.meter(false).manager(false)
     }
 
     /// Lets the kernel forward frames, which few machines' kernels can (default: ovs-vswitchd does).
@@ -109,6 +143,7 @@ impl Builder {
             age_threshold: self.age_threshold,
             ovn: version,
             datapath: self.datapath,
+            masquerade: self.masquerade,
         })?;
         let mut lab = Lab {
             programs,
@@ -118,10 +153,14 @@ impl Builder {
             networks: (0..=self.udns).map(Network).collect(),
             directory,
             daemons: BTreeMap::new(),
+            manager: None,
             databases: Mutex::new(BTreeMap::new()),
             secondaries: Vec::new(),
         };
-        lab.bring_up(&self.pods, self.flows)?;
+        lab.bring_up(&self.pods, self.flows, self.meter)?;
+        if self.manager {
+            lab.start_manager()?;
+        }
         Ok(lab)
     }
 }

@@ -41,6 +41,9 @@ pub struct State {
     /// What forwards frames.
     #[serde(default)]
     pub datapath: Datapath,
+    /// Whether routers and host have what belongs to the masquerade subnets.
+    #[serde(default)]
+    pub masquerade: bool,
 }
 
 /// What forwards frames between the ports of a lab's bridges.

@@ -57,6 +57,7 @@ impl Lab {
             external: directory.namespace("ext"),
             networks: (0..=state.udns).map(Network).collect(),
             daemons,
+            manager: None,
             databases: Mutex::new(BTreeMap::new()),
             secondaries: Vec::new(),
             state,
@@ -98,6 +99,7 @@ pub fn remove_labs(mut wanted: impl FnMut(&State) -> bool) -> Result<Vec<String>
             age_threshold: 0,
             ovn: OvnVersion::default(),
             datapath: Datapath::default(),
+            masquerade: false,
         });
         if wanted(&state) {
             result = result.and(directory.remove());

@@ -1,12 +1,16 @@
 //! A manager of the external bridge's flows: `ovnkube-node`'s whole set, put back again and again.
 
 use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::process::Command;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::Lab;
 use super::command::run_with_input;
+use super::daemon::Process;
 use super::error::{LabError, Result};
 use super::flows::{BridgePorts, FlowSet, render};
 use super::network::{BRIDGE, BRIDGE_MAC, NODE_IPV4};
@@ -18,8 +22,57 @@ const SERVICES_IPV6: &str = "fd00:10:96::/112";
 const PODS_IPV4: &str = "10.128.0.0/14";
 /// Flows that one service of type NodePort takes.
 const FLOWS_A_SERVICE: usize = 2;
+/// In the lab's directory: the flows that its manager installs, if any, and the lock of these.
+const FLOWS: &str = "manager.flows";
+const LOCK: &str = "manager.lock";
+/// Seconds between two replacements by `ovnkube-node`.
+const INTERVAL: &str = "15";
+/// The lab's manager. It is a process, so that a detached lab keeps it; a switch that is down does not end it.
+const SCRIPT: &str = r#"while sleep "$1"; do
+    { flock 9 && [ -e "$3" ] && "$4" --timeout=60 --bundle replace-flows "$5" "$3"; } 9>"$2"
+done"#;
 
 impl Lab {
+    pub(super) fn start_manager(&mut self) -> Result<()> {
+        let mut command = Command::new("sh");
+        command.args(["-c", SCRIPT, "manager", INTERVAL]);
+        command.args([LOCK, FLOWS].map(|name| self.directory().join(name)));
+        command.arg(self.programs.path("ovs-ofctl"));
+        command.arg(self.management_remote(BRIDGE));
+        command.envs(self.environment());
+        let output = self.directory().join("manager.out");
+        self.manager = Some(Process::spawn(command, self.directory(), &output)?);
+        Ok(())
+    }
+
+    /// Replaces all flows of the bridge, and has the lab's manager repeat that.
+    pub(super) fn manage_flows(&self, flows: &str) -> Result<()> {
+        let _lock = self.lock_manager()?;
+        let file = self.directory().join(FLOWS);
+        fs::write(&file, flows).map_err(LabError::io("write", file.display()))?;
+        self.replace_flows(flows)
+    }
+
+    /// Keeps the lab's manager off the bridge until the next [`Lab::set_flows`].
+    ///
+    /// # Errors
+    /// When the lab's directory cannot be written.
+    pub fn pause_manager(&self) -> Result<()> {
+        let _lock = self.lock_manager()?;
+        let file = self.directory().join(FLOWS);
+        match fs::remove_file(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(LabError::io("remove", file.display())),
+        }
+    }
+
+    /// Waits for a replacement that is under way; none starts while the file is open.
+    fn lock_manager(&self) -> Result<File> {
+        let path = self.directory().join(LOCK);
+        let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
+        locked.map_err(LabError::io("lock", path.display()))
+    }
+
     /// Today's whole set of flows: [`FlowSet::Legacy`], and services, egress addresses, hairpin
     /// and encapsulation (priorities 9 to 700, tables 0 to 7), with as many services as it takes to
     /// have `at_least` flows. One flow a line, as `ovs-ofctl` takes them.
@@ -38,18 +91,19 @@ impl Lab {
     }
 
     /// Starts a manager that replaces all flows of the bridge with these, now and then every
-    /// `interval`: flows of others go each time.
+    /// `interval`: flows of others go each time. The lab's own manager is paused.
     ///
     /// # Errors
     /// When Open vSwitch refuses the flows.
     pub fn manager(&self, flows: String, interval: Duration) -> Result<Manager> {
+        self.pause_manager()?;
         self.replace_flows(&flows)?;
         let remote = self.management_remote(BRIDGE);
         let environment = self.environment();
         let program = self.programs.path("ovs-ofctl");
         let (stop, stopped) = channel();
         let replace = move || {
-            let mut command = std::process::Command::new(&program);
+            let mut command = Command::new(&program);
             command.envs(environment.clone());
             command.args(["--bundle", "replace-flows", &remote, "-"]);
             run_with_input(&mut command, &flows)

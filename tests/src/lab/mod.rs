@@ -19,6 +19,7 @@ mod error;
 mod flows;
 mod labs;
 mod manager;
+mod masquerade;
 mod namespace;
 mod network;
 mod node;
@@ -78,6 +79,8 @@ pub struct Lab {
     external: Namespace,
     networks: BTreeSet<Network>,
     daemons: BTreeMap<Daemon, Process>,
+    /// What replaces the flows, if this process has started it.
+    manager: Option<Process>,
     databases: Mutex<BTreeMap<Daemon, Database>>,
     secondaries: Vec<SecondaryLocalnet>,
 }
@@ -205,12 +208,16 @@ impl Lab {
             chassis: self.chassis(),
             age_threshold: self.state.age_threshold,
             ipv6: self.state.ipv6,
+            masquerade: self.state.masquerade,
         }
     }
 }
 
 impl Drop for Lab {
     fn drop(&mut self) {
+        if let Some(manager) = &mut self.manager {
+            let _ = manager.kill("the manager");
+        }
         for (daemon, process) in &mut self.daemons {
             // Children must be waited for; the rest is found by its environment.
             let _ = process.kill(daemon.name());

@@ -23,7 +23,12 @@ use super::{Database, Lab};
 const PORTS: Duration = Duration::from_secs(60);
 
 impl Lab {
-    pub(super) fn bring_up(&mut self, pods: &BTreeSet<Network>, flows: FlowSet) -> Result<()> {
+    pub(super) fn bring_up(
+        &mut self,
+        pods: &BTreeSet<Network>,
+        flows: FlowSet,
+        meter: bool,
+    ) -> Result<()> {
         self.create_namespaces()?;
         for daemon in [Daemon::OvsDatabase, Daemon::Northbound, Daemon::Southbound] {
             let Some((_, database, schema)) = daemon.serves() else {
@@ -50,6 +55,9 @@ impl Lab {
         let networks: Vec<_> = self.networks().collect();
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {
+            if meter {
+                northbound::add_policy(northbound)?;
+            }
             northbound::add_networks(northbound, &networks, &options)
         })?;
         for network in pods {
@@ -150,6 +158,7 @@ impl Lab {
              addr replace {NODE_IPV4}/16 dev {BRIDGE}\n\
              addr replace {NODE_IPV6}/64 dev {BRIDGE} nodad\n"
         ))?;
+        self.masquerade_host(self.networks())?;
         self.node.disable_checksum_offload(BRIDGE)
     }
 
@@ -242,6 +251,7 @@ impl Lab {
         self.with_database(Daemon::Northbound, |northbound| {
             northbound::add_networks(northbound, &[network], &options)
         })?;
+        self.masquerade_host(std::iter::once(network))?;
         self.sync()?;
         self.wait_for_patch_ports(std::iter::once(network.patch_port()))?;
         Ok(network)

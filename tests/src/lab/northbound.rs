@@ -8,13 +8,29 @@ use serde_json::{Value, json};
 
 use super::database::{Database, map, named, set};
 use super::error::Result;
+use super::masquerade::{SUBNETS, subnets};
 use super::network::{
     BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6, Network, PHYSICAL_NETWORK,
     POD_IPV4, POD_IPV6, POD_MAC,
 };
+use super::static_rows;
 
 /// Networks in one transaction: few enough for the server to stay responsive.
 const NETWORKS_PER_TRANSACTION: usize = 100;
+/// The name of the control-plane policy that all routers share.
+const POLICY: &str = "ovnkube-default";
+/// What it limits, each by a meter of its own. `nd-na`, `nd-ns` and `nd-ns-resolve` are not among them.
+const METERED: [&str; 9] = [
+    "arp",
+    "arp-resolve",
+    "bfd",
+    "event-elb",
+    "icmp4-error",
+    "icmp6-error",
+    "reject",
+    "svc-monitor",
+    "tcp-reset",
+];
 const JOIN_MAC: &str = "0a:58:0a:64:00:01";
 
 /// What all routers of a lab share.
@@ -24,6 +40,30 @@ pub(crate) struct RouterOptions {
     /// `mac_binding_age_threshold` in seconds.
     pub(crate) age_threshold: u32,
     pub(crate) ipv6: bool,
+    /// Whether they have the masquerade route and its static rows.
+    pub(crate) masquerade: bool,
+}
+
+/// Adds the policy that networks get which are added from now on.
+pub(crate) fn add_policy(northbound: &Database) -> Result<()> {
+    let meters = METERED.map(|name| (name, format!("{name}-rate-limiter")));
+    let mut operations = vec![
+        insert(
+            "Meter_Band",
+            "band",
+            json!({"action": "drop", "rate": crate::control_plane::RATE}),
+        ),
+        insert(
+            "Copp",
+            "policy",
+            json!({"name": POLICY, "meters": pairs(&meters)}),
+        ),
+    ];
+    operations.extend(meters.map(|(_, name)| {
+        let row = json!({"name": name, "unit": "pktps", "fair": true, "bands": named("band")});
+        json!({"op": "insert", "table": "Meter", "row": row})
+    }));
+    northbound.transact(operations).map(drop)
 }
 
 /// Adds networks, in transactions of at most a hundred.
@@ -32,26 +72,34 @@ pub(crate) fn add_networks(
     networks: &[Network],
     options: &RouterOptions,
 ) -> Result<()> {
+    let policies = northbound.select("Copp", json!([["name", "==", POLICY]]), &["_uuid"])?;
+    let policy = policies
+        .first()
+        .map_or(set(&[]), |row| row["_uuid"].clone());
     for chunk in networks.chunks(NETWORKS_PER_TRANSACTION) {
         let operations = chunk
             .iter()
-            .flat_map(|network| network_rows(*network, options))
+            .flat_map(|network| network_rows(*network, options, &policy))
             .collect();
         northbound.transact(operations)?;
     }
     Ok(())
 }
 
-/// Removes a network's router and switches; what hangs on them goes with them.
+/// Removes a network's router and switches; what hangs on them goes with them, and so do its masquerade rows.
 pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<()> {
     let delete = |table: &str, name: String| json!({"op": "delete", "table": table, "where": [["name", "==", name]]});
-    northbound
-        .transact(vec![
-            delete("Logical_Router", network.gateway_router()),
-            delete("Logical_Switch", network.external_switch()),
-            delete("Logical_Switch", network.pod_switch()),
-        ])
-        .map(drop)
+    let mut operations = vec![
+        delete("Logical_Router", network.gateway_router()),
+        delete("Logical_Switch", network.external_switch()),
+        delete("Logical_Switch", network.pod_switch()),
+    ];
+    let rows = SUBNETS.iter().flat_map(|subnet| subnet.rows(network));
+    operations.extend(rows.map(|(ip, _)| {
+        json!({"op": "delete", "table": "Static_MAC_Binding",
+            "where": [["logical_port", "==", network.external_port()], ["ip", "==", ip]]})
+    }));
+    northbound.transact(operations).map(drop)
 }
 
 /// Adds a secondary localnet network: a switch with a localnet port on the same physical network
@@ -147,7 +195,7 @@ fn pairs(pairs: &[(&str, String)]) -> Value {
     json!(["map", pairs])
 }
 
-fn network_rows(network: Network, options: &RouterOptions) -> Vec<Value> {
+fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Vec<Value> {
     let id = network.0;
     let mut rows = Vec::new();
     let mut nat = Vec::new();
@@ -176,6 +224,19 @@ fn network_rows(network: Network, options: &RouterOptions) -> Vec<Value> {
         let row = json!({"ip_prefix": everything, "nexthop": gateway, "output_port": network.external_port()});
         rows.push(insert("Logical_Router_Static_Route", &name, row));
     }
+    let masquerade = subnets(options.ipv6).filter(|_| options.masquerade);
+    for (family, subnet) in masquerade.enumerate() {
+        let (name, port) = (format!("masquerade{id}_{family}"), network.external_port());
+        routes.push(named(&name));
+        let row = json!({"ip_prefix": subnet.prefix, "nexthop": subnet.next_hop.0, "output_port": port,
+            "external_ids": map([("k8s.ovn.org/node-masquerade-subnet", String::new())])});
+        rows.push(insert("Logical_Router_Static_Route", &name, row));
+        rows.extend(
+            subnet
+                .rows(network)
+                .map(|(ip, mac)| static_rows::insert(&port, ip, mac)),
+        );
+    }
     let external = format!("external{id}");
     rows.push(insert(
         "Logical_Router_Port",
@@ -194,6 +255,7 @@ fn network_rows(network: Network, options: &RouterOptions) -> Vec<Value> {
         "name": network.gateway_router(),
         "ports": set(&[named(&external), named(&join)]),
         "nat": set(&nat),
+        "copp": policy,
         "static_routes": set(&routes),
         "options": router_options(network, options),
         "external_ids": router_external_ids(network, options),

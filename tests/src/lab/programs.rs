@@ -94,7 +94,7 @@ impl OvnVersion {
 
 impl Default for OvnVersion {
     fn default() -> Self {
-        Self::V23_03
+        Self::V25_03
     }
 }
 

@@ -6,6 +6,8 @@ use super::{
     Lab,
     daemon::Daemon,
     error::{LabError, Result},
+    masquerade::SUBNETS,
+    network::Network,
 };
 
 const TABLE: &str = "Static_MAC_Binding";
@@ -37,17 +39,6 @@ impl StaticBinding {
         })
     }
 }
-
-/// The addresses behind the routers that OVN-Kubernetes invents, and their MACs: the next hop that is
-/// nowhere, which every router has, and the host, which those of UDNs have.
-const NEXT_HOPS: [(&str, &str); 2] = [
-    ("169.254.0.4", "0a:58:a9:fe:00:04"),
-    ("fd69::4", "0a:58:1b:ac:71:41"),
-];
-const HOSTS: [(&str, &str); 2] = [
-    ("169.254.0.2", "0a:58:a9:fe:00:02"),
-    ("fd69::2", "0a:58:e0:ff:1d:9b"),
-];
 
 impl Lab {
     /// All rows, sorted by port.
@@ -95,39 +86,27 @@ impl Lab {
         })
     }
 
-    /// Gives every router the rows that OVN-Kubernetes makes for its masquerade addresses; returns
-    /// them, sorted by port.
+    /// The rows that OVN-Kubernetes makes for its masquerade addresses, sorted by port.
     ///
     /// # Errors
-    /// When it was done before.
-    pub fn add_masquerade_bindings(&self) -> Result<Vec<StaticBinding>> {
-        let rows = self.networks().flat_map(|network| {
-            let hosts = (!network.is_default()).then_some(HOSTS);
-            let of_network = NEXT_HOPS.into_iter().chain(hosts.into_iter().flatten());
-            of_network.map(move |(ip, mac)| insert(&network.external_port(), ip, mac))
-        });
-        let rows = rows.collect();
-        self.with_database(Daemon::Northbound, |northbound| {
-            northbound.transact(rows).map(drop)
-        })?;
-        let all = self.static_bindings()?;
-        Ok(all
-            .into_iter()
-            .filter(StaticBinding::is_masquerade)
-            .collect())
+    /// When the northbound database is not reached.
+    pub fn masquerade_bindings(&self) -> Result<Vec<StaticBinding>> {
+        let mut rows = self.static_bindings()?;
+        rows.retain(StaticBinding::is_masquerade);
+        Ok(rows)
     }
 }
 
 impl StaticBinding {
-    /// Whether it is one of [`Lab::add_masquerade_bindings`].
+    /// Whether it is one of [`Lab::masquerade_bindings`].
     #[must_use]
     pub fn is_masquerade(&self) -> bool {
-        let mut all = NEXT_HOPS.iter().chain(&HOSTS);
-        all.any(|(ip, _)| *ip == self.ip)
+        let mut all = SUBNETS.iter().flat_map(|it| it.rows(Network(1)));
+        all.any(|(ip, _)| ip == self.ip)
     }
 }
 
-fn insert(port: &str, ip: &str, mac: &str) -> Value {
+pub(super) fn insert(port: &str, ip: &str, mac: &str) -> Value {
     json!({"op": "insert", "table": TABLE, "row": {
         "logical_port": port, "ip": ip, "mac": mac, "override_dynamic_mac": true,
     }})

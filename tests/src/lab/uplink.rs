@@ -109,11 +109,22 @@ impl Lab {
         })
     }
 
-    /// Runs `ovs-ofctl` on a bridge: a command, and what comes after the bridge.
+    /// Runs `ovs-ofctl` on a bridge: a command, and what comes after the bridge. A command that changes the
+    /// external bridge's flows pauses the lab's manager, which would undo it: see [`Lab::pause_manager`].
     ///
     /// # Errors
     /// When it fails.
     pub fn ofctl_on(&self, bridge: &str, command: &[&str], arguments: &[&str]) -> Result<String> {
+        let changes = [
+            "add-flow",
+            "add-flows",
+            "del-flows",
+            "mod-flows",
+            "replace-flows",
+        ];
+        if bridge == BRIDGE && command.iter().any(|word| changes.contains(word)) {
+            self.pause_manager()?;
+        }
         let mut tool = self.tool("ovs-ofctl");
         tool.args(command).arg(self.management_remote(bridge));
         run(tool.args(arguments))

@@ -61,7 +61,7 @@ fn a_missing_database_socket_is_named() {
 
 #[test]
 fn a_bridge_without_an_uplink_is_named() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     rig.lab
         .vsctl(["remove", "bridge", "br-ex", "external_ids", "bridge-uplink"])
         .unwrap();

@@ -114,7 +114,7 @@ fn an_agent_whose_main_loop_is_blocked_for_thirty_seconds_logs_where_and_aborts(
 
 #[test]
 fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     let (socket, _, mut command) = under_systemd(&rig);
     let mut agent = command.spawn().unwrap();
     let next = || {

@@ -77,7 +77,7 @@ fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProce
 
 #[test]
 fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     fs::create_dir(rig.lab.state_directory()).unwrap();
     let pod = Pod::of_the_chart();
     let folders: BTreeSet<&str> = pod.host_folders().into_iter().map(|it| it.0).collect();
@@ -112,7 +112,7 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
 
 #[test]
 fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     let mut agent = rig.steering_agent();
     let has_entry = || {
         let entries = rig.lab.appctl(Daemon::Vswitchd, &["fdb/show", "br-ex"]);

@@ -7,7 +7,7 @@ use crate::rig::{PATIENCE, Rig, STEER};
 
 #[test]
 fn sigterm_ends_the_agent_with_0_and_a_restart_writes_nothing_again() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent();
     let status = agent.terminate(PATIENCE).unwrap();
     assert_eq!(status.code(), Some(0), "{}", agent.log());
@@ -25,7 +25,7 @@ fn sigterm_ends_the_agent_with_0_and_a_restart_writes_nothing_again() {
 
 #[test]
 fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
-    let rig = Rig::start(3, &[]);
+    let rig = Rig::unmanaged(3, &[]);
     rig.remove_manager();
     // Another program has set one of the flags.
     for network in rig.lab.udns() {
@@ -106,7 +106,7 @@ fn cleanup_forgets_what_was_changed_on_a_bridge_that_is_gone() {
 
 #[test]
 fn cleanup_takes_our_flows_off_although_the_state_file_is_damaged() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     let mut agent = rig.steering_agent();
     agent.terminate(PATIENCE).unwrap();
     let file = rig.lab.state_directory().join("state.json");
@@ -127,7 +127,7 @@ fn cleanup_takes_our_flows_off_although_the_state_file_is_damaged() {
 
 #[test]
 fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::unmanaged(2, &[]);
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }

@@ -48,7 +48,7 @@ fn send_and_wait(rig: &Rig, times: usize) {
 
 #[test]
 fn an_observing_agent_counts_and_changes_nothing() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::unmanaged(2, &[]);
     let (flows, flags) = (
         rig.lab.flows("br-ex").unwrap().len(),
         rig.lab.no_flood_ports().unwrap(),
@@ -67,7 +67,7 @@ fn an_observing_agent_counts_and_changes_nothing() {
 #[test]
 fn the_datapath_goes_on_counting_and_steering_when_the_agent_is_killed_and_the_next_one_takes_over()
 {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent();
     send_and_wait(&rig, 5);
     agent.kill().unwrap();

@@ -28,7 +28,7 @@ fn hand_to(rig: &Rig, version: &str, without: &[&str]) {
 
 #[test]
 fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::unmanaged(2, &[]);
     let lab = &rig.lab;
     lab.set_flows(FlowSet::Legacy).unwrap();
     let before = lab.bridge_state().unwrap();

@@ -52,6 +52,11 @@ impl Rig {
         Self::build(Lab::builder(), udns, pods)
     }
 
+    /// A lab whose flows nothing replaces: for tests that count writes, or look at flows that no agent restores.
+    pub fn unmanaged(udns: u16, pods: &[u16]) -> Self {
+        Self::build(Lab::builder().manager(false), udns, pods)
+    }
+
     /// A lab that is to be otherwise than by default too.
     pub fn build(builder: Builder, udns: u16, pods: &[u16]) -> Self {
         let lab = builder

@@ -77,7 +77,7 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
 /// Older agents could steer by a mark that their program set.
 #[test]
 fn flows_by_mark_of_an_older_agent_give_way_to_those_by_headers() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     for flow in [
         "priority=52,in_port=1,pkt_mark=0x6e730034,actions=load:0->NXM_NX_PKT_MARK[],output:2,NORMAL",
         "priority=51,in_port=1,arp,actions=output:2,NORMAL",
@@ -270,7 +270,7 @@ fn a_damaged_state_file_is_put_aside_and_keeps_no_agent_from_starting() {
 
 #[test]
 fn an_agent_is_paused_although_its_file_system_is_full() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     let small = Small::mount(&rig, "size=64k");
     let mut agent = rig.steering_agent();
     let filler = small.fill();

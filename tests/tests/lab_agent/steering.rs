@@ -71,7 +71,7 @@ fn no_flood_is_set_on_followers_and_only_there() {
 
 #[test]
 fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent() {
-    let mut rig = Rig::start(2, &[]);
+    let mut rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("all flows", |status| {
         (status["steering"][0]["flows_added"] == rig.flows()).then_some(())
@@ -105,7 +105,7 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
 
 #[test]
 fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("all flows", |status| {
         (status["steering"][0]["flows_added"] == rig.flows()).then_some(())
@@ -140,7 +140,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
 
 #[test]
 fn flows_of_others_are_neither_deleted_nor_overwritten() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     let switch = rig.lab.management_remote("br-ex");
     let theirs = format!(
         "cookie=0xdeff105,table=0,priority=52,in_port=1,dl_dst={BRIDGE_MAC},arp,actions=NORMAL"
@@ -169,7 +169,7 @@ fn flows_of_others_are_neither_deleted_nor_overwritten() {
 
 #[test]
 fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirrored() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::unmanaged(2, &[]);
     rig.remove_manager();
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
@@ -199,7 +199,7 @@ fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirro
 
 #[test]
 fn without_an_agent_routers_learn_new_neighbours_as_ever() {
-    let rig = Rig::start(2, &[2]);
+    let rig = Rig::unmanaged(2, &[2]);
     let mut agent = rig.steering_agent();
     agent.kill().unwrap();
     assert_eq!(rig.our_flows().len(), rig.flows(), "the flows stay");

@@ -14,8 +14,8 @@ use neighsteer_tests::lab::OvnVersion;
 /// Makes two tests of each scenario, one for each version.
 macro_rules! on_both_versions {
     ($($scenario:ident,)*) => {
-        mod ovn_23_03 {
-            $(#[test] fn $scenario() { crate::scenarios::$scenario(super::OvnVersion::V23_03); })*
+        mod ovn_newest {
+            $(#[test] fn $scenario() { crate::scenarios::$scenario(super::OvnVersion::newest()); })*
         }
         mod ovn_25_03 {
             $(#[test] fn $scenario() { crate::scenarios::$scenario(super::OvnVersion::V25_03); })*

@@ -33,7 +33,7 @@ fn policies(lab: &Lab) -> [Vec<Value>; 4] {
 }
 
 pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let rig = Rig::build(Lab::builder().version(version).meter(false), 2, &[1, 2]);
     let lab = &rig.lab;
     control_plane::set(lab, control_plane::RATE).unwrap();
     let before = policies(lab);
@@ -97,7 +97,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
 }
 
 pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[1]);
+    let rig = Rig::build(Lab::builder().version(version).meter(false), 2, &[1]);
     let lab = &rig.lab;
     control_plane::set(lab, control_plane::RATE).unwrap();
     let before = policies(lab);

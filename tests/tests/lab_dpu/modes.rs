@@ -97,7 +97,7 @@ fn a_dpus_host_observes_and_opens_nothing() {
 fn check(cell: Cell) {
     let rig = match cell.mode {
         "dpu" => dpu(2, REPRESENTOR),
-        _ => Rig::start(2, &[]),
+        _ => Rig::unmanaged(2, &[]),
     };
     let peer = rig.lab.add_peer_node(1).unwrap();
     let manifests = rig.lab.manifests().unwrap();
@@ -153,7 +153,8 @@ fn check(cell: Cell) {
         assert!(status["mirror_lock"].is_null(), "{status}");
     }
     if !cell.static_rows {
-        assert_eq!(rig.lab.static_bindings().unwrap(), []);
+        let masquerade = rig.lab.masquerade_bindings().unwrap();
+        assert_eq!(rig.lab.static_bindings().unwrap(), masquerade);
     }
     assert_eq!(rig.our_flows().len(), cell.flows);
     assert_eq!(attached(&rig).len(), cell.datapath.len());

@@ -9,7 +9,7 @@ use crate::rig::{PATIENCE, Rig};
 
 /// A lab that is a DPU, where there is a representor to begin with.
 pub fn dpu(udns: u16, representor: &str) -> Rig {
-    let rig = Rig::build(Lab::builder(), udns, &[]);
+    let rig = Rig::build(Lab::builder().manager(false), udns, &[]);
     rig.lab.become_dpu(representor).unwrap();
     rig
 }

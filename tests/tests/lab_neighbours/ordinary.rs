@@ -5,12 +5,15 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     process::Stdio,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use neighsteer_tests::{
     frames::{Mac, arp_announcement, arp_reply, who_has},
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, NODE_IPV4, NODE_IPV6, Network, PeerNode, wait_until},
+    lab::{
+        BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode,
+        wait_until,
+    },
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -21,6 +24,7 @@ use serde_json::json;
 use crate::{
     Ended, ONE, SHARED, add_port, ask,
     rig::{PATIENCE, PING, Rig},
+    wrong,
 };
 
 /// What keepalived gives to one host at a time.
@@ -151,4 +155,32 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
     .unwrap();
     let (report, _) = ask(&rig, &["incidents", "--all"]);
     assert_eq!(report, json!({"open": [], "over": [], "left_out": 0}));
+}
+
+#[test]
+fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
+    // OVN probes a row in use every 3/16 of this threshold.
+    let rig = Rig::build(Lab::builder().age_threshold(16), 2, &[0, 1]);
+    let _agent = rig.steering_agent();
+    let capture = rig.lab.capture_outside().unwrap();
+    let is_request = |frame: &[u8]| {
+        frame.get(6..14) == Some(&[&BRIDGE_MAC.0[..], &[8, 6]].concat())
+            && frame.get(20..22) == Some(&[0, 1])
+    };
+    let start = Instant::now();
+    wait_until(PATIENCE * 2, "probes for longer than the threshold", || {
+        for network in [Network::DEFAULT, Network(1)] {
+            for gateway in [IpAddr::from(GATEWAY_IPV4), GATEWAY_IPV6.into()] {
+                assert!(rig.lab.ping(network, gateway, PING).unwrap().is_some());
+            }
+        }
+        let requests = capture.count(is_request);
+        let is_enough = requests >= 6 && start.elapsed() > Duration::from_secs(20);
+        is_enough.then_some(()).ok_or(requests)
+    })
+    .unwrap();
+    let (report, _) = ask(&rig, &["incidents", "--all"]);
+    assert_eq!(report, json!({"open": [], "over": [], "left_out": 0}));
+    // The masquerade next hop, which never answers, is not on the way.
+    assert_eq!(wrong(&rig, &["tenant-1", "192.0.2.1"]), None);
 }

@@ -56,7 +56,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
 
 #[test]
 fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour() {
-    let nodes = Nodes::on(Rig::start(2, &[1]), 1);
+    let nodes = Nodes::on(Rig::unmanaged(2, &[1]), 1);
     let rig = &nodes.rig;
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let mut agent = nodes.agent(&[]);

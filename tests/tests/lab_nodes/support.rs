@@ -25,7 +25,7 @@ pub struct Nodes {
 impl Nodes {
     /// Puts other nodes on the wire of a rig, which the manifests know of.
     pub fn on(rig: Rig, peers: u8) -> Self {
-        let masquerade = rig.lab.add_masquerade_bindings().unwrap();
+        let masquerade = rig.lab.masquerade_bindings().unwrap();
         Self {
             masquerade,
             ..Self::on_bare(rig, peers)

@@ -17,7 +17,7 @@ const UDNS: u16 = 8;
 /// A node whose agent has written static rows, without those of OVN-Kubernetes itself, which would be its
 /// own to delete.
 fn started(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
-    let rig = Rig::build(Lab::builder().version(version), udns, &[]);
+    let rig = Rig::build(Lab::builder().version(version).masquerade(false), udns, &[]);
     let nodes = Nodes::on_bare(rig, 2);
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();

@@ -48,7 +48,7 @@ fn wait_for_waiting(rig: &Rig) {
 
 #[test]
 fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::unmanaged(2, &[1]);
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }

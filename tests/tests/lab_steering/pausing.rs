@@ -127,7 +127,7 @@ fn flags_on_the_bridge_of_an_uplink_go_with_a_pause() {
 
 #[test]
 fn without_an_agent_pause_says_so() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::unmanaged(1, &[]);
     let output = command(&rig, "pause");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -81,7 +81,7 @@ pub fn wait_bare(rig: &Rig) {
 
 /// A lab whose followers' flags are clear, so that all that is set is ours.
 pub fn bare_rig(udns: u16) -> Rig {
-    let rig = Rig::start(udns, &[]);
+    let rig = Rig::unmanaged(udns, &[]);
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }

@@ -12,6 +12,8 @@ use crate::{rig, rig::PATIENCE};
 
 pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     let rig = rig(version, 3);
+    // Our flows are to outlive the agent.
+    rig.lab.pause_manager().unwrap();
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }

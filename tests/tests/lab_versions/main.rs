@@ -1,4 +1,4 @@
-//! The agent on both pairs of versions: OVN 23.03 with Open vSwitch 3.1, OVN 25.03 with 3.5.
+//! The agent on OVN 25.03 and on the newest pair of versions; a smoke test on 23.03, which no node with UDNs has.
 
 mod agent;
 mod learning;
@@ -14,8 +14,8 @@ use crate::rig::Rig;
 /// Makes two tests of each scenario, one for each version.
 macro_rules! on_both_versions {
     ($($module:ident :: $scenario:ident,)*) => {
-        mod ovn_23_03 {
-            $(#[test] fn $scenario() { crate::$module::$scenario(super::OvnVersion::V23_03); })*
+        mod ovn_newest {
+            $(#[test] fn $scenario() { crate::$module::$scenario(super::OvnVersion::newest()); })*
         }
         mod ovn_25_03 {
             $(#[test] fn $scenario() { crate::$module::$scenario(super::OvnVersion::V25_03); })*
@@ -30,6 +30,12 @@ on_both_versions! {
     mirroring::a_gateway_with_another_mac_reaches_every_follower,
     mirroring::a_followers_row_that_vanishes_under_a_live_source_is_put_back,
     mirroring::one_sign_of_the_source_restores_the_rows_of_all_followers,
+}
+
+#[test]
+fn on_ovn_23_03_the_agent_steers_and_a_first_packet_is_answered() {
+    agent::the_agent_steers_says_so_and_is_cleaned_up_after(OvnVersion::V23_03);
+    mirroring::the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(OvnVersion::V23_03);
 }
 
 /// A lab of a version without fan-out flows, with one pod in its last UDN.

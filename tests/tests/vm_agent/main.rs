@@ -29,7 +29,12 @@ fn start() -> Option<Lab> {
     if vm::is_elsewhere() {
         return None;
     }
-    let builder = Lab::builder().udns(3).pods([1]).flows(FlowSet::Base);
+    // These tests count the frames that take our flows, with and without an agent.
+    let builder = Lab::builder()
+        .manager(false)
+        .udns(3)
+        .pods([1])
+        .flows(FlowSet::Base);
     let lab = builder.kernel_datapath().start().unwrap();
     bpffs::ensure(Path::new(DEFAULT_BPFFS)).unwrap();
     fs::create_dir(pins(&lab)[1].as_str()).unwrap();

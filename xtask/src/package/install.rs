@@ -22,6 +22,7 @@ pub(super) fn run(
 ) -> anyhow::Result<()> {
     let debian = fresh::with_systemd(workspace, release)?;
     trees::LAB.ensure(workspace)?;
+    trees::NEWER.ensure(workspace)?;
     let folder = workspace.target.join("package/installed");
     files::remove(&folder)?;
     files::make_folder(&folder)?;

@@ -20,7 +20,7 @@ pub(crate) use self::{
     tiers::Tier,
 };
 use crate::{
-    arm64, build_ebpf, exec,
+    arm64, build_ebpf, exec, lab,
     setup::{
         fresh::{self, Release},
         kernels::Kernel,
@@ -73,13 +73,18 @@ impl Row {
 /// # Errors
 /// When the set-up or a build fails; failed tests are in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    for tree in [trees::LAB, trees::NEWER, trees::NEWEST, trees::OTHERS] {
+    for tree in [trees::LAB, trees::NEWER, trees::OTHERS] {
         tree.ensure(workspace)?;
     }
-    println!(
-        "the newest OVN is {}",
-        trees::NEWEST.ovn_version(workspace)?
-    );
+    let mut tiers = Tier::value_variants().to_vec();
+    tiers.retain(|tier| args.tier.is_empty() || args.tier.contains(tier));
+    if tiers.contains(&Tier::Lab) || tiers.contains(&Tier::Newest) {
+        trees::NEWEST.ensure(workspace)?;
+        println!(
+            "the newest OVN is {}",
+            trees::NEWEST.ovn_version(workspace)?
+        );
+    }
     build_ebpf::ensure(workspace)?;
     // Every target in one build: binaries built apart would get other features of the dependencies,
     // and so most of these twice.
@@ -87,8 +92,6 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     cargo.args(["build", "--workspace", "--all-targets", "--locked"]);
     exec::step("building every binary and test", &mut cargo)?;
     let filter = args.filter.as_deref();
-    let mut tiers = Tier::value_variants().to_vec();
-    tiers.retain(|tier| args.tier.is_empty() || args.tier.contains(tier));
     let machines = tiers.contains(&Tier::Vm);
     // The tier `kernel` has run on this machine's kernel.
     let runs = |kernel: Kernel, test: &str| test.starts_with("vm_") || !kernel.is_like_ours();
@@ -97,7 +100,9 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let machines = machines.transpose()?;
     let mut rows = Vec::new();
     let mut runs = tiers::plan(&workspace.targets, &tiers);
-    let waiting = runs.iter_mut().find_map(Run::take_waiting);
+    let waiting: Vec<_> = runs.iter_mut().filter_map(Run::take_waiting).collect();
+    // Without a selection cargo would run all tests.
+    runs.retain(|run| !run.selection.is_empty());
     // Many tests mostly wait: the virtual machines have the processors meanwhile.
     thread::scope(|scope| {
         let emulated =
@@ -118,15 +123,19 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
                 run_tier(workspace, &run, filter, plain.as_deref())
             })
         };
-        let waiting = waiting.map(|run| {
-            let row_of = row_of.clone();
-            scope.spawn(move || row_of(run))
-        });
+        let beside = row_of.clone();
+        let waiting = scope.spawn(move || waiting.into_iter().map(beside).collect::<Vec<_>>());
         for run in runs {
             rows.push(row_of(run)?);
         }
-        for beside in waiting.into_iter().chain(emulated) {
-            let ended = beside.join();
+        for row in waiting
+            .join()
+            .unwrap_or_else(|panic| panic::resume_unwind(panic))
+        {
+            rows.push(row?);
+        }
+        if let Some(emulated) = emulated {
+            let ended = emulated.join();
             rows.push(ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?);
         }
         anyhow::Ok(())
@@ -152,7 +161,10 @@ fn run_tier(
         .args(["--show-output", "--format", "pretty"])
         .arg(format!("--test-threads={THREADS}"))
         .args(filter);
-    if let (Some(root), Tier::Pure | Tier::Kernel | Tier::Lab) = (plain, run.tier) {
+    if run.tier == Tier::Newest {
+        cargo.env(lab::VERSION_VARIABLE, "newest");
+    }
+    if let (Some(root), Tier::Pure | Tier::Kernel | Tier::Lab | Tier::Newest) = (plain, run.tier) {
         // `.cargo/run` goes in there, where no cargo says where snapshots are.
         cargo.env("NEIGHSTEER_ROOT", root);
         cargo.env("INSTA_WORKSPACE_ROOT", &workspace.root);

@@ -17,6 +17,8 @@ pub(crate) enum Tier {
     Kernel,
     /// Integration tests against real OVS and OVN (lab_*, ovs_*, ovsdb_*, openflow_*)
     Lab,
+    /// The labs of steering, mirroring and incidents again, on the OVN of Debian's sid
+    Newest,
     /// The kernel tier again, and tests of the kernel's own Open vSwitch datapath (vm_*), in virtual
     /// machines with other kernels
     Vm,
@@ -24,6 +26,9 @@ pub(crate) enum Tier {
 
 /// Prefixes of the files whose tests start real daemons.
 const LAB_PREFIXES: [&str; 4] = ["lab_", "ovs_", "ovsdb_", "openflow_"];
+
+/// The files that run on the newest OVN too. `lab_asking`, `lab_demo` and `lab_versions` choose it themselves.
+const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_neighbours", "lab_steering"];
 
 /// Files whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
 /// The last one follows them, so that both halves end at the same time.
@@ -84,6 +89,11 @@ pub(crate) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Run> {
                 Tier::Unit => unit_tests(targets),
                 Tier::Doc => vec!["--doc".to_owned()],
                 Tier::Pure | Tier::Kernel | Tier::Lab => integration_tests(targets, tier),
+                Tier::Newest => ON_NEWEST
+                    .iter()
+                    .filter(|name| targets.iter().any(|target| target.name == **name))
+                    .map(|name| format!("--test={name}"))
+                    .collect(),
                 // No call of cargo's: see `vm`.
                 Tier::Vm => Vec::new(),
             },
@@ -149,6 +159,13 @@ mod tests {
                 ),
             ]
         );
+    }
+
+    #[test]
+    fn steering_runs_on_the_newest_ovn_too_and_the_ovsdb_client_does_not() {
+        let targets = ["lab_steering", "ovsdb_client"].map(test_file);
+        let [newest] = plan(&targets, &[Tier::Newest]).try_into().unwrap();
+        assert_eq!(newest.selection, ["--test=lab_steering"]);
     }
 
     #[test]

@@ -76,7 +76,11 @@ struct Report {
 /// When something cannot be measured.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     end_labs_on_signals()?;
-    let lab = Lab::builder().udns(2).flows(FlowSet::Base).start()?;
+    let lab = Lab::builder()
+        .for_measuring()
+        .udns(2)
+        .flows(FlowSet::Base)
+        .start()?;
     let bpffs = format!("{DEFAULT_BPFFS}/neighsteer-bench-{}", lab.state().id);
     std::fs::create_dir_all(&bpffs)?;
     let measured = measure(&lab, &bpffs, &args);

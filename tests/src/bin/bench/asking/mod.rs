@@ -37,7 +37,7 @@ pub(crate) struct Args {
     #[arg(long, value_delimiter = ',', default_value = "5,60,500")]
     udns: Vec<u16>,
     /// The pairs of versions, by the OVN release
-    #[arg(long, value_delimiter = ',', default_value = "23.03,25.03")]
+    #[arg(long, value_delimiter = ',', default_value = "25.03")]
     ovn: Vec<OvnVersion>,
     /// Measure only these
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Part::value_variants().to_vec())]
@@ -127,6 +127,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 fn measure(args: &Args, version: OvnVersion, udns: u16) -> anyhow::Result<Run> {
     say(format_args!("OVN {version}: bringing up {udns} UDNs"));
     let lab = Lab::builder()
+        .for_measuring()
         .udns(udns)
         .pods((0..=hour::TALKERS.min(udns - 1)).chain([udns]))
         .flows(FlowSet::Base)

@@ -29,7 +29,10 @@ pub(crate) const REFRESH: Duration = Duration::from_secs(56);
 /// When it does not come up.
 pub(crate) fn lab(udns: u16, age_s: u32) -> anyhow::Result<Lab> {
     say(format_args!("bringing up {udns} UDNs"));
-    let builder = Lab::builder().udns(udns).age_threshold(age_s);
+    let builder = Lab::builder()
+        .for_measuring()
+        .udns(udns)
+        .age_threshold(age_s);
     Ok(builder.flows(FlowSet::Base).start()?)
 }
 

@@ -53,13 +53,13 @@ impl Bench {
     pub(crate) fn start(ovn: OvnVersion, size: Size) -> anyhow::Result<Self> {
         eprintln!("OVN {ovn}: bringing up {} UDNs", size.followers);
         let lab = Lab::builder()
+            .for_measuring()
             .udns(size.followers)
             .age_threshold(AGE_S)
             .flows(FlowSet::Base)
             .version(ovn)
             .start()?;
         // Every node of OVN-Kubernetes has these rows. There are no others yet.
-        lab.add_masquerade_bindings()?;
         let mut bench = Self {
             manifests: lab.manifests()?,
             lab,

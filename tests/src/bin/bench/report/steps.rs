@@ -194,6 +194,7 @@ impl<W: Fn(&str) -> bool> Steps<W> {
         }
         neighsteer_tests::demo::say("bringing up OVN");
         let lab = Lab::builder()
+            .for_measuring()
             .udns(networks)
             .pods((0..=talkers(networks)).chain([networks]))
             .version(self.ovn)

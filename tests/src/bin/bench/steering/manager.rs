@@ -36,7 +36,7 @@ pub(crate) struct Report {
 }
 
 pub(crate) async fn measure(flows: usize, time: Duration) -> anyhow::Result<Report> {
-    let lab = Lab::builder().udns(5).start()?;
+    let lab = Lab::builder().for_measuring().udns(5).start()?;
     let agent = lab.agent(STEERING)?;
     let our_flows = wait_for_flows(&lab)?;
     let gaps = Gaps::watch(&lab, BRIDGE)?;

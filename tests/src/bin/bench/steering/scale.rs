@@ -43,7 +43,11 @@ pub(crate) struct Report {
 }
 
 pub(crate) async fn measure(udns: u16) -> anyhow::Result<Report> {
-    let lab = Lab::builder().udns(udns).flows(FlowSet::Legacy).start()?;
+    let lab = Lab::builder()
+        .for_measuring()
+        .udns(udns)
+        .flows(FlowSet::Legacy)
+        .start()?;
     let switch = Switch::new(lab.directory());
     let model = model(&lab).await?;
     let group = model.topology().group(BRIDGE).context("no group")?;

@@ -55,6 +55,7 @@ pub(crate) fn measure(
     eprintln!("OVN {version}: bringing up {udns} UDNs");
     let start = Instant::now();
     let lab = Lab::builder()
+        .for_measuring()
         .udns(udns)
         .pods([udns])
         .flows(FlowSet::Base)
