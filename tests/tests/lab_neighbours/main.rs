@@ -18,7 +18,7 @@ use neighsteer::{datapath::pins::Pins, ids::Mac};
 use neighsteer_tests::{
     frames::arp_reply,
     lab::{
-        BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, NODE_IPV4, Namespace,
+        BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, Lab, NODE_IPV4, Namespace,
         Network, wait_until,
     },
     monitoring::{http_get, queries},
@@ -310,7 +310,8 @@ fn without_an_agent_why_finds_the_router_that_keeps_an_old_mac() {
 
 #[test]
 fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_routers() {
-    let rig = Rig::start(100, &[]);
+    // One reply that fans out to these routers would exceed the meter: a second incident.
+    let rig = Rig::build(Lab::builder().meter(false), 100, &[]);
     // The ports stay without flooding.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig.lab.set_flows(FlowSet::Base).unwrap();
