@@ -4,6 +4,7 @@ mod cleanup;
 mod doctor;
 mod greedy;
 mod handover;
+mod ownership;
 mod reach;
 #[path = "../lab_agent/rig.rs"]
 #[expect(dead_code, reason = "the other tests with an agent use more of it")]

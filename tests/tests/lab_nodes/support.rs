@@ -95,14 +95,18 @@ impl Nodes {
 
     /// Waits until the northbound rows are what is wanted, no more and no less.
     pub fn wait_for_static_rows(&self) {
-        let wanted = self.wanted();
+        self.wait_for_rows(&self.wanted());
+    }
+
+    /// Waits until the northbound rows are these, those of the masquerade addresses apart.
+    pub fn wait_for_rows(&self, wanted: &BTreeSet<Said>) {
         wait_until(PATIENCE, "the static bindings of all node IPs", || {
             let written = self.written();
-            if written == wanted {
+            if written == *wanted {
                 return Ok(());
             }
             let missing: Vec<_> = wanted.difference(&written).take(3).collect();
-            let wrong: Vec<_> = written.difference(&wanted).take(3).collect();
+            let wrong: Vec<_> = written.difference(wanted).take(3).collect();
             Err(format!(
                 "{} of {}; missing {missing:?}, wrong {wrong:?}; {}",
                 written.len(),
@@ -111,6 +115,12 @@ impl Nodes {
             ))
         })
         .unwrap();
+    }
+
+    /// Removes the state file, as a reboot does.
+    pub fn forget_state(&self) {
+        let state = self.rig.lab.state_directory().join("state.json");
+        let _never_written = std::fs::remove_file(state);
     }
 
     /// Asserts that what OVN-Kubernetes wrote is as it was.

@@ -8,7 +8,7 @@ use nix::{
 };
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{PATIENCE, Rig},
     support::{Nodes, Said},
 };
 
@@ -69,8 +69,7 @@ fn rows_of_a_udn_that_went_go_although_the_state_file_is_lost() {
     let (mut nodes, mut agent) = started(OvnVersion::V25_03, 3);
     for by_cleanup in [false, true] {
         agent.kill().unwrap();
-        let state = nodes.rig.lab.state_directory().join("state.json");
-        std::fs::remove_file(state).unwrap();
+        nodes.forget_state();
         let id = if by_cleanup { 3 } else { 2 };
         nodes.rig.lab.remove_udn(id).unwrap();
         assert!(nodes.written().len() > nodes.wanted().len());
@@ -164,15 +163,13 @@ fn a_udn_made_again_while_the_agent_was_dead_does_not_stop_northd_for_good() {
 }
 
 #[test]
-fn rows_of_which_no_record_is_left_stop_no_northd_when_their_port_goes() {
+fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
     let (mut nodes, mut agent) = started(OvnVersion::V23_03, 5);
     let mut made_again = Vec::new();
-    for (flags, gone, again) in [(&["--keep-rows"][..], 2, 3), (&STEER, 4, 5)] {
+    for (gone, again) in [(2, 3), (4, 5)] {
         agent.kill().unwrap();
-        // As a reboot empties /run.
-        let state = nodes.rig.lab.state_directory().join("state.json");
-        std::fs::remove_file(&state).unwrap();
-        agent = nodes.rig.agent(flags);
+        nodes.forget_state();
+        agent = nodes.rig.agent(&["--keep-rows"]);
         let rows = nodes.written().len();
         nodes
             .rig
@@ -190,19 +187,8 @@ fn rows_of_which_no_record_is_left_stop_no_northd_when_their_port_goes() {
         let mut wanted = nodes.wanted();
         wanted.retain(|(port, ..)| !made_again.contains(port));
         // northd may have followed before the agent knows of the new router.
-        wait_until(PATIENCE, "all rows but those of routers that went", || {
-            let written = nodes.written();
-            (written == wanted)
-                .then_some(())
-                .ok_or(format!("{flags:?}: {written:?}"))
-        })
-        .unwrap();
+        nodes.wait_for_rows(&wanted);
         nodes.rig.lab.sync().unwrap();
-        wait_until(PATIENCE, "no port to be kept for a later run", || {
-            let kept = std::fs::read_to_string(&state).unwrap_or_default();
-            (!kept.contains("rtoe-")).then_some(()).ok_or(kept)
-        })
-        .unwrap();
     }
 }
 

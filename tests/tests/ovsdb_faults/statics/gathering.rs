@@ -1,7 +1,7 @@
 //! How seldom northd is made to compute everything anew.
 
-use neighsteer::agent::databases::STATIC_MAC_BINDING;
-use neighsteer_tests::{northbound, static_rows::StaticWriter};
+use neighsteer::{agent::databases::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _};
+use neighsteer_tests::static_rows::StaticWriter;
 
 use super::{LOCK, Rig, changes, long_windows, mac, node_ip, settings};
 
@@ -31,7 +31,8 @@ async fn a_node_that_flaps_costs_one_transaction_a_window_and_none_when_it_ends_
     let transactions = history.of_static_rows();
     assert_eq!(transactions.len(), committed + 1);
     let last = transactions.last().unwrap();
-    assert_eq!(changes(last, STATIC_MAC_BINDING).count(), FOLLOWERS);
+    // Each row is deleted and inserted.
+    assert_eq!(changes(last, STATIC_MAC_BINDING).count(), 2 * FOLLOWERS);
     assert_eq!(rig.status().counters.transactions, before.transactions + 1);
 }
 
@@ -70,9 +71,10 @@ async fn a_start_against_twenty_thousand_right_rows_writes_none_and_a_new_mac_on
     };
     let mut rig = Rig::start_with(FOLLOWERS, NODES, settings).await;
     for gateway in &rig.gateways {
-        let rows = rig.nodes.iter().map(|(ip, mac)| {
-            northbound::insert(&gateway.port, &ip.to_string(), &mac.to_string(), true)
-        });
+        let rows = rig
+            .nodes
+            .iter()
+            .map(|(ip, mac)| RowWrite::Insert { mac: *mac }.operation(&gateway.port, *ip));
         rig.write(&rows.collect::<Vec<_>>()).await;
     }
     let there = rig.history().of_static_rows().len();
@@ -87,10 +89,12 @@ async fn a_start_against_twenty_thousand_right_rows_writes_none_and_a_new_mac_on
     let transactions = history.of_static_rows();
     assert_eq!(transactions.len(), there + 1);
     let last = transactions.last().unwrap();
-    let rows: Vec<_> = changes(last, STATIC_MAC_BINDING).collect();
-    assert_eq!(rows.len(), FOLLOWERS);
-    for (_, row) in rows {
-        assert_eq!(*row, serde_json::json!({"mac": mac(7, 1).to_string()}));
+    let (deleted, inserted): (Vec<_>, Vec<_>) =
+        changes(last, STATIC_MAC_BINDING).partition(|(_, row)| row.is_null());
+    assert_eq!((deleted.len(), inserted.len()), (FOLLOWERS, FOLLOWERS));
+    for (_, row) in inserted {
+        assert_eq!(row["ip"], node_ip(7).to_string());
+        assert_eq!(row["mac"], mac(7, 1).to_string().to_uppercase());
     }
 
     // The next run of the agent finds all as it left it, and a node gone meanwhile.

@@ -20,8 +20,8 @@ use neighsteer::{
     ids::Mac,
     ovsdb::{Client, LockState, Remote, Row, SessionError, TableRequest, Uuid},
     statics::{
-        BridgeBindings, Mode, RowOperation, Settings, StaticRow, Status, Target, Treatment, Wanted,
-        WantedBindings, recompute,
+        BridgeBindings, Mode, Owner, RowOperation, Settings, StaticRow, Status, Target, Treatment,
+        Wanted, WantedBindings, recompute,
     },
     writer::Retry,
 };
@@ -333,8 +333,13 @@ impl Subject for Statics {
             }
         }
         let mut found = BTreeSet::new();
-        // A row without an address is no binding.
-        for row in ours.into_iter().filter(|row| row.ip.is_some()) {
+        for row in &ours {
+            // A test's other client has written it: it stays, in the place of ours.
+            if row.owner == Owner::Foreign {
+                expected.retain(|(port, ip, _)| (port, Some(*ip)) != (&row.port, row.ip));
+            }
+        }
+        for row in ours.into_iter().filter(|row| row.owner == Owner::Ours) {
             assert!(row.override_dynamic_mac, "{row:?}");
             let said = (row.port, row.ip.unwrap(), row.mac.unwrap());
             assert!(found.insert(said.clone()), "twice: {said:?}");

@@ -34,17 +34,38 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
     })
     .await;
     let rows = rig.converge().await;
-    let corrected = rows.iter().find(|row| row.uuid == uuid).unwrap();
-    assert_eq!(corrected.mac, Some(mac(2, 0)));
+    let theirs = rows.iter().find(|row| row.uuid == uuid).unwrap();
+    assert_eq!(theirs.mac, STRANGE_MAC.parse().ok());
+    assert_eq!(rig.status().in_the_way, 1);
     let counters = rig.status().counters;
     assert_eq!(counters.errors.duplicate_index, 1);
     assert_eq!(counters.errors.rows_at_fault, 1);
-    assert_eq!(counters.writes.updated, 1);
+    assert_eq!(counters.writes.updated, 0);
     assert_eq!(
         counters.writes.inserted,
         (FOLLOWERS * usize::from(NODES)) as u64 - 1
     );
     rig.finish().await;
+}
+
+#[tokio::test]
+async fn a_row_that_another_client_takes_over_right_before_its_deletion_stays() {
+    let mut rig = Rig::start(2, 10).await;
+    rig.plan();
+    rig.finish().await;
+    // As OVN-Kubernetes does it: in place, with the same MAC in lower case.
+    let taken = Operation::update(STATIC_MAC_BINDING)
+        .filter(Clause::equal("ip", &*node_ip(10).to_string()))
+        .set("mac", mac(10, 0).to_string());
+    rig.write(&[taken.into()]).await;
+    rig.mode = Mode::Withdraw;
+    rig.plan();
+    rig.statics.rows.pump();
+    assert_eq!(rig.status().in_flight, 1);
+    let rows = rig.converge().await;
+    let left = rows.iter().filter(|row| row.ip == Some(node_ip(10)));
+    assert_eq!(left.count(), 2);
+    assert_eq!(rig.status().counters.errors.rows_missed, 2);
 }
 
 /// One operation on a row of one of our ports for a node's address, a former node's, or none.

@@ -60,14 +60,6 @@ pub struct AgentConfig {
     pub nodes: NodeConfig,
 }
 
-impl AgentConfig {
-    /// Whether the agent deletes all rows of ports that go, ours or not. They would stop northd before OVN 25.03.
-    /// The state file says which rows are ours, but it does not outlive a reboot.
-    pub(super) const fn is_on_guard(&self) -> bool {
-        self.gates.steering() || self.nodes.keep_rows
-    }
-}
-
 /// How node IPs are treated.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {

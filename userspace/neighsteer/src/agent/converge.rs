@@ -217,10 +217,10 @@ impl Bridge<'_> {
         Ok(awaits_manager(&flows.await?))
     }
 
-    /// Whether OVN-Kubernetes steers a bridge on which we want nothing any more, and which may have something of
+    /// Whether OVN-Kubernetes steers a bridge on which we want nothing, and which has gateway routers or something of
     /// ours. Its flows alone are asked for: br-int has hundreds of thousands of others.
     async fn is_taken_over(&self, record: &BridgeState) -> anyhow::Result<bool> {
-        let is_bare = *record == BridgeState::default() && self.state.static_ports().is_empty();
+        let is_bare = *record == BridgeState::default() && !self.desired.has_routers;
         if is_bare || !self.desired.plan.flows.is_empty() {
             return Ok(false);
         }

@@ -79,9 +79,10 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     if let Some(damage) = state.put_aside() {
         tracing::warn!(%damage, "starting with a damaged state file, which is kept as state.json.damaged");
     }
-    let recorded = state.static_ports();
-    let minds_static_rows =
-        config.nodes.source.is_some() || !recorded.is_empty() || config.is_on_guard();
+    let minds_static_rows = config.nodes.source.is_some()
+        || config.nodes.keep_rows
+        || config.gates.steering()
+        || !state.static_ports().is_empty();
     let mut host = HostSide::of(node);
     http::start(&config, &mut control);
     service::ready();
@@ -93,9 +94,6 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         };
         let (databases, batches) =
             Databases::connect(&config.connection, minds_static_rows).await?;
-        if minds_static_rows && recorded.is_empty() {
-            nodes::remember_orphans(&config.connection, &state).await;
-        }
         let mut model = Model::default();
         model.incumbents = state.sources();
         for batch in batches {
@@ -105,15 +103,16 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         if let Err(error) = model.check_bridges() {
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
+        let inherited = nodes::inherited(&config, &model, &state).await;
         refuse_managed(&model, &config, &switch).await?;
         warn_of_drops_in_vain(&model, &config);
         let mut attachments = Attachments::new(&config);
         attachments.want(model.topology());
         attachments.attach_first().await;
-        anyhow::Ok((databases, model, attachments, links))
+        anyhow::Ok((databases, model, attachments, links, inherited))
     };
     // Probes and signals are answered meanwhile.
-    let (databases, model, attachments, links) = tokio::select! {
+    let (databases, model, attachments, links, inherited) = tokio::select! {
         started = start => started?,
         () = &mut shutdown => return Ok(()),
         error = control.put_off() => return Err(error),
@@ -146,7 +145,8 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let neighbours = Neighbours::new(&config, clock.clone());
     let reporter = (config.nodes.source.as_ref()).map(sources::reporter);
     let reporter = reporter.transpose()?.flatten();
-    let start_nodes = || NodeBindings::start(&config, &databases, &state, clock, recorded);
+    let minds_static_rows = minds_static_rows || !inherited.ports.is_empty();
+    let start_nodes = || NodeBindings::start(&config, &databases, &state, clock, inherited);
     let nodes = minds_static_rows.then(start_nodes).transpose()?;
     let followed = [&databases.ovs, &databases.northbound, &databases.southbound];
     let connected = DatabaseStatus {
@@ -501,8 +501,7 @@ impl Driver {
             let status = statuses.get(*bridge);
             status.is_none_or(|it| it.standing_down || it.checks == 0)
         };
-        let groups = self.model.topology().groups.iter();
-        let bridges = groups.map(|group| &group.bridge);
+        let bridges = self.model.bridges_with_routers().into_iter();
         bridges.filter(is_silenced).cloned().collect()
     }
 }

@@ -48,6 +48,14 @@ impl Model {
         self.places.get_or_init(|| topology::places(&self.rows))
     }
 
+    /// The bridges of this chassis' gateway routers, whether or not they have a group.
+    #[must_use]
+    pub fn bridges_with_routers(&self) -> BTreeSet<&Arc<str>> {
+        let mapped: BTreeSet<_> = self.places().iter().flat_map(|it| &it.bridge).collect();
+        let bridges = self.rows.bridges.values().map(|bridge| &bridge.name);
+        bridges.filter(|name| mapped.contains(name)).collect()
+    }
+
     /// Applies changed rows. Returns whether the groups may have changed.
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
@@ -94,11 +102,13 @@ impl Model {
             Some(group) => plan(group, gates, install),
             None => BridgePlan::empty(bridge),
         };
+        let with_routers = self.bridges_with_routers();
         let bridges = self.rows.bridges.values().map(|bridge| {
             let desired = DesiredBridge {
                 plan: plan(&bridge.name),
                 ports: self.ports(&bridge.ports),
                 alone: install == Install::Complete,
+                has_routers: with_routers.contains(&bridge.name),
             };
             (Arc::clone(&bridge.name), desired)
         });

@@ -17,14 +17,14 @@ use super::{
     mode::NodeMode,
     model::Model,
     state::StateFile,
-    static_rows::StaticRows,
+    static_rows::{Inherited, StaticRows},
 };
 use crate::{
     ovsdb::LockState,
     sources::{self, NodeFeed, SourceEnded, SourceStatus},
     statics::{
-        self, BridgeBindings, Mode, OwnNode, Strategy, Target, Treatment, WantedBindings, Warning,
-        Why, northd_version, own_node, rows_wanted, strategy, targets, wanted,
+        self, BridgeBindings, Mode, OwnNode, Strategy, Target, WantedBindings, Warning, Why,
+        northd_version, own_node, rows_wanted, strategy, targets, wanted,
     },
     topology::Topology,
 };
@@ -46,11 +46,8 @@ pub struct NodeBindings {
     could_write: bool,
     /// Whether no binding of an IPv6 address is wanted, as on a DPU.
     ipv4_only: bool,
-    /// Without a source: the ports whose rows are withdrawn.
-    recorded: BTreeSet<Arc<str>>,
-    /// Without a source: whether rows at other ports are looked at. They stay, unless they would stop northd
-    /// because their port is gone or was made anew.
-    is_on_guard: bool,
+    /// Whether rows of an earlier run were there at the start.
+    has_inherited: bool,
 }
 
 /// The node IPs of a bridge, as far as its mirror is concerned.
@@ -72,7 +69,7 @@ pub struct NodeBindingsStatus {
     pub strategy: Option<Strategy>,
     /// Why this strategy is in force.
     pub why: Option<String>,
-    /// What is wrong with the objects.
+    /// What is wrong with the objects, and the first rows of other programs that are in the way.
     pub warnings: Vec<String>,
     /// Whether rows of ours stay although the gate is off.
     pub keep_rows: bool,
@@ -82,36 +79,35 @@ pub struct NodeBindingsStatus {
     pub lock: LockState,
     /// The northbound rows.
     pub static_rows: statics::Status,
-    /// The error of the state file, while it keeps static rows from being written.
+    /// Always `None`: static rows no longer depend on the state file.
     pub state_error: Option<String>,
     /// Static rows seen since the start that name no port.
     pub bad_rows: u64,
 }
 
 impl NodeBindings {
-    /// Nothing is known yet. Without a source, what an earlier run wrote to the `recorded` ports is
-    /// withdrawn.
+    /// Nothing is known yet. Without a source, what an earlier run wrote is withdrawn.
     pub(super) fn start(
         config: &AgentConfig,
         databases: &Databases,
         state: &StateFile,
         clock: Clock,
-        recorded: BTreeSet<Arc<str>>,
+        inherited: Inherited,
     ) -> anyhow::Result<Self> {
         let nodes = config.nodes.clone();
         let feed = nodes.source.clone().map(sources::start).transpose()?;
         let client = databases.northbound.client.clone();
-        let lock = client.lock(lock_name("static", &databases.chassis))?;
+        let lock = lock_name("static", &databases.chassis);
+        let (settings, state) = (nodes.settings.clone(), state.clone());
         Ok(Self {
-            rows: StaticRows::new(client, clock, nodes.settings.clone(), lock, state.clone()),
+            has_inherited: !inherited.ports.is_empty(),
+            rows: StaticRows::of_agent(client, clock, settings, lock, state, inherited),
             config: nodes,
             feed,
             wanted: None,
             strategy: None,
             could_write: true,
             ipv4_only: config.connection.host.mode == NodeMode::Dpu,
-            recorded,
-            is_on_guard: config.is_on_guard(),
         })
     }
 
@@ -154,9 +150,6 @@ impl NodeBindings {
                 target.leave_alone();
             }
         }
-        if self.feed.is_none() {
-            self.leave_unrecorded(&mut targets, &remembered);
-        }
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory);
         let own = OwnNode {
             name: self.config.name.as_deref(),
@@ -179,27 +172,6 @@ impl NodeBindings {
             None => Mode::Retain,
         };
         self.rows.plan(targets, self.wanted.as_ref(), mode);
-    }
-
-    /// Without a source of nodes, only the rows at ports that an earlier run recorded are ours.
-    fn leave_unrecorded(&mut self, targets: &mut Vec<Target>, remembered: &BTreeSet<Arc<str>>) {
-        if !self.is_on_guard {
-            targets.retain(|target| remembered.contains(&target.port));
-        }
-        // What stays now is not ours for a later run either.
-        let mut guarded = BTreeSet::new();
-        let unrecorded = |target: &&mut Target| !self.recorded.contains(&target.port);
-        for target in targets.iter_mut().filter(unrecorded) {
-            let would_stop_northd =
-                matches!(target.treatment, Treatment::Gone | Treatment::Recreated);
-            if self.is_on_guard && !would_stop_northd {
-                target.treatment = Treatment::Paused;
-            }
-            if target.treatment == Treatment::Paused {
-                guarded.insert(Arc::clone(&target.port));
-            }
-        }
-        self.rows.guarded = guarded;
     }
 
     fn choose(&mut self, targets: &[Target], version: Option<&str>) {
@@ -269,16 +241,24 @@ impl NodeBindings {
     #[must_use]
     pub fn status(&self) -> NodeBindingsStatus {
         let warnings = self.wanted.iter().flat_map(|wanted| &wanted.warnings);
+        let in_the_way = self
+            .rows
+            .in_the_way()
+            .into_iter()
+            .map(|row| row.to_string());
         NodeBindingsStatus {
             source: self.feed.as_ref().map(NodeFeed::status),
             strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
             why: self.strategy.as_ref().map(|(_, why)| why.to_string()),
             keep_rows: self.config.keep_rows,
-            withdraws: self.feed.is_none() && !self.recorded.is_empty(),
-            warnings: warnings.map(ToString::to_string).collect(),
+            withdraws: self.feed.is_none() && self.has_inherited,
+            warnings: warnings
+                .map(ToString::to_string)
+                .chain(in_the_way)
+                .collect(),
             lock: self.rows.lock_state(),
             static_rows: self.rows.status(),
-            state_error: self.rows.state_error().map(ToOwned::to_owned),
+            state_error: None,
             bad_rows: self.rows.bad_rows,
         }
     }

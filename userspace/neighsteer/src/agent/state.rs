@@ -34,8 +34,8 @@ pub struct State {
     pub paused: bool,
     /// The source of each bridge's group, by bridge name.
     pub sources: Incumbents,
-    /// External ports that northbound `Static_MAC_Binding` rows of ours may name: a row does not say which
-    /// program wrote it. Once its port is gone, it does not say either that the port was this node's.
+    /// External ports at which an earlier release may have written `Static_MAC_Binding` rows without a mark.
+    /// This release only empties the list, once those rows are replaced or deleted.
     pub static_ports: BTreeSet<Arc<str>>,
 }
 
@@ -220,13 +220,13 @@ impl StateFile {
         self.shared().change(|state| state.sources = sources)
     }
 
-    /// The external ports that static rows of ours may name.
+    /// The external ports that unmarked static rows of an earlier release may name.
     #[must_use]
     pub fn static_ports(&self) -> BTreeSet<Arc<str>> {
         self.shared().state.static_ports.clone()
     }
 
-    /// Replaces them. Call it *before* the first row of a port is written.
+    /// Replaces them.
     ///
     /// # Errors
     /// Where the file cannot be written: then nothing is replaced.

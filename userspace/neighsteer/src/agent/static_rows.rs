@@ -1,13 +1,9 @@
 //! Writes the static rows for node IPs to the northbound database.
 
 pub mod orphans;
+pub(crate) mod survey;
 
-use std::{
-    collections::BTreeSet,
-    net::IpAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Instant};
 
 use super::{
     chain,
@@ -17,18 +13,29 @@ use super::{
 };
 use crate::{
     mirror::Millis,
-    ovsdb::{Change, Client, Lock, LockState},
+    ovsdb::{Change, Client, Lock, LockState, Uuid},
     statics::{
-        Mode, Reason, RowWrite, Settings, StaticBindings, StaticRow, Status, TABLE, Target,
-        WantedBindings,
+        InTheWay, Mode, Owner, Reason, RowWrite, Settings, StaticBindings, StaticRow, Status,
+        TABLE, Target, WantedBindings,
     },
 };
 
-/// How long to write no rows after an error of the state file.
-const STATE_FILE_PAUSE: Duration = Duration::from_secs(5);
+/// How many rows that are in the way are named, in the log and in `status`.
+const NAMED: usize = 10;
 
 /// What static rows wait for.
 pub type Done = writing::Done<(), RowWrite, Reason>;
+
+/// What the northbound database had of ours when the agent started.
+#[derive(Debug, Default)]
+pub(super) struct Inherited {
+    /// The ports with rows of ours.
+    pub(super) ports: BTreeSet<Arc<str>>,
+    /// The rows that an earlier release wrote without a mark.
+    pub(super) earlier: BTreeSet<Uuid>,
+    /// Whether that release's record can go once these rows have.
+    pub(super) ends_record: bool,
+}
 
 /// The static bindings of this node's gateway routers, and the connection that writes them.
 #[derive(Debug)]
@@ -40,13 +47,13 @@ pub struct StaticRows {
     wanted: Vec<Target>,
     connected: bool,
     targeted: bool,
-    /// The last error of the state file, and when to try again. Until then, only rows of ports that are gone
-    /// are deleted.
-    blocked: Option<(String, Instant)>,
-    /// Ports with rows that are not ours: they are watched only in case they go, and not recorded for later runs.
-    pub(super) guarded: BTreeSet<Arc<str>>,
-    /// There may be ports to forget.
-    may_forget: bool,
+    /// The lock, until a transaction may need it: an agent that only observes requests none.
+    lock_to_request: Option<String>,
+    inherited: Inherited,
+    /// The first rows that are in the way; they were logged.
+    in_the_way: Vec<InTheWay>,
+    /// Whether rows or what is wanted have changed since the last look at them.
+    is_changed: bool,
     /// Rows seen since the start that name no port.
     pub(super) bad_rows: u64,
 }
@@ -61,17 +68,44 @@ impl StaticRows {
         lock: Lock,
         state: StateFile,
     ) -> Self {
+        let writing = Writing::new(client, Some(lock), TABLE);
+        Self::with(writing, clock, settings, state)
+    }
+
+    /// The same for an agent: it starts with what it found, and requests the lock once it may have to write.
+    pub(super) fn of_agent(
+        client: Client,
+        clock: Clock,
+        settings: Settings,
+        lock: String,
+        state: StateFile,
+        inherited: Inherited,
+    ) -> Self {
         Self {
-            writing: Writing::new(client, Some(lock), TABLE),
+            lock_to_request: Some(lock),
+            inherited,
+            ..Self::with(Writing::new(client, None, TABLE), clock, settings, state)
+        }
+    }
+
+    fn with(
+        writing: Writing<(), RowWrite, Reason>,
+        clock: Clock,
+        settings: Settings,
+        state: StateFile,
+    ) -> Self {
+        Self {
+            writing,
             clock,
             machine: StaticBindings::new(settings),
             state,
             wanted: Vec::new(),
             connected: true,
             targeted: false,
-            blocked: None,
-            guarded: BTreeSet::new(),
-            may_forget: false,
+            lock_to_request: None,
+            inherited: Inherited::default(),
+            in_the_way: Vec::new(),
+            is_changed: false,
             bad_rows: 0,
         }
     }
@@ -82,15 +116,8 @@ impl StaticRows {
         if self.targeted {
             self.machine.remembered()
         } else {
-            self.state.static_ports()
+            self.inherited.ports.clone()
         }
-    }
-
-    /// The ports that are recorded for later runs.
-    fn kept(&self) -> BTreeSet<Arc<str>> {
-        let mut ports = self.machine.remembered();
-        ports.retain(|port| !self.guarded.contains(port));
-        ports
     }
 
     /// Takes the ports that matter, and what they should hold. The machine hears of new ports once the
@@ -99,6 +126,7 @@ impl StaticRows {
         let now = self.now();
         self.machine.set_wanted(wanted, now);
         self.machine.set_mode(mode, now);
+        self.is_changed = true;
         if targets == self.wanted && self.targeted {
             return;
         }
@@ -117,7 +145,7 @@ impl StaticRows {
         let now = self.now();
         self.machine.set_targets(&self.wanted, now);
         self.targeted = true;
-        self.may_forget = true;
+        self.is_changed = true;
         if self.connected {
             self.machine.synced(now);
         }
@@ -127,9 +155,19 @@ impl StaticRows {
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
+            self.is_changed = true;
+            if change.old.is_some() {
+                // Another program has written it, or it is gone.
+                self.inherited.earlier.remove(&change.uuid);
+            }
             let row = change.new.as_ref();
             match row.map(|row| StaticRow::parse(change.uuid, row)) {
-                Some(Ok(row)) => self.machine.upsert(&row, now),
+                Some(Ok(mut row)) => {
+                    if self.inherited.earlier.contains(&row.uuid) {
+                        row.owner = Owner::Earlier;
+                    }
+                    self.machine.upsert(&row, now);
+                }
                 Some(Err(skip)) => {
                     self.bad_rows += 1;
                     tracing::debug!(uuid = %change.uuid, ?skip, "static binding skipped");
@@ -165,7 +203,7 @@ impl StaticRows {
     /// Whether rows that are missing will be written soon, by this agent or the one that has the lock.
     #[must_use]
     pub const fn can_write(&self) -> bool {
-        self.connected && self.blocked.is_none()
+        self.connected
     }
 
     /// The addresses for which every follower on a bridge has a row.
@@ -177,48 +215,55 @@ impl StaticRows {
     /// Sends every transaction that is due; none without the lock, and none while the rows of all
     /// targets are not known.
     pub fn pump(&mut self) {
+        if let Some(lock) = &self.lock_to_request
+            && self.machine.may_transact()
+        {
+            if let Err(error) = self.writing.request_lock(lock) {
+                return tracing::error!(%error, "no static binding is written");
+            }
+            self.lock_to_request = None;
+        }
         if !self.may_write() {
             return;
         }
         let now = self.now();
-        if self.machine.next_deadline().is_none_or(|due| due > now) {
-            self.forget();
-            return;
+        if self.machine.next_deadline().is_some_and(|due| due <= now) {
+            while let Some(batch) = self.machine.take_batch(now) {
+                self.writing.send((), batch);
+            }
         }
-        let take = match self.remember() {
-            true => StaticBindings::take_batch,
-            // On OVN 23.03 such rows stop northd, and their ports were kept when they were written.
-            false => StaticBindings::take_urgent_batch,
-        };
-        while let Some(batch) = take(&mut self.machine, now) {
-            self.writing.send((), batch);
+        if self.is_changed && self.is_idle() {
+            self.is_changed = false;
+            self.note_rows_in_the_way();
+            self.end_record();
         }
     }
 
-    /// Records the ports on disk before rows are written to them. Returns whether that succeeded.
-    fn remember(&mut self) -> bool {
-        let now = Instant::now();
-        if self.blocked.as_ref().is_some_and(|(_, until)| now < *until) {
-            return false;
+    fn note_rows_in_the_way(&mut self) {
+        let rows = self.in_the_way();
+        for row in rows.iter().filter(|row| !self.in_the_way.contains(row)) {
+            tracing::warn!(%row, "another program's static binding is in the way");
         }
-        if let Err(error) = self.state.set_static_ports(self.kept()) {
-            let error = chain(&error);
-            tracing::warn!(%error, "no static binding is written: its port could not be kept for later runs");
-            self.blocked = Some((error, now + STATE_FILE_PAUSE));
-            return false;
-        }
-        self.blocked = None;
-        true
+        self.in_the_way = rows;
     }
 
-    /// Forgets the ports to which nothing of ours is written any more.
-    fn forget(&mut self) {
-        if !self.may_forget || !self.is_idle() {
+    /// The first rows of other programs that keep a follower from getting a node's MAC.
+    #[must_use]
+    pub fn in_the_way(&self) -> Vec<InTheWay> {
+        self.machine.in_the_way().take(NAMED).collect()
+    }
+
+    /// Empties the record of an earlier release once none of its rows is left: it says nothing of later rows.
+    fn end_record(&mut self) {
+        let mut earlier = self.inherited.earlier.iter();
+        if !self.inherited.ends_record || earlier.any(|row| self.machine.owner(*row).is_some()) {
             return;
         }
-        self.may_forget = false;
-        if let Err(error) = self.state.set_static_ports(self.kept()) {
-            tracing::warn!(error = %chain(&error), "ports without static bindings are not forgotten for later runs");
+        match self.state.set_static_ports(BTreeSet::new()) {
+            Ok(()) => self.inherited.ends_record = false,
+            Err(error) => {
+                tracing::warn!(error = %chain(&error), "the ports of an earlier release stay in the state file");
+            }
         }
     }
 
@@ -228,9 +273,7 @@ impl StaticRows {
         if !self.may_write() {
             return None;
         }
-        let due = self.clock.instant(self.machine.next_deadline()?);
-        let blocked = self.blocked.as_ref().map(|(_, until)| *until);
-        Some(blocked.map_or(due, |until| due.max(until)))
+        Some(self.clock.instant(self.machine.next_deadline()?))
     }
 
     /// The next transaction that is done, or news of the lock. Cancel-safe.
@@ -245,7 +288,7 @@ impl StaticRows {
             Done::Lock(state) => return self.writing.note_lock(state),
             Done::Batch(finished) => *finished,
         };
-        self.may_forget = true;
+        self.is_changed = true;
         let rows = batch.operations.len();
         match result {
             Ok(results) => {
@@ -278,9 +321,10 @@ impl StaticRows {
         self.writing.lock_state().unwrap_or_default()
     }
 
-    /// The error of the state file, while it keeps rows from being written.
+    /// Always `None`: rows are written whether or not the state file can be.
     #[must_use]
-    pub fn state_error(&self) -> Option<&str> {
-        self.blocked.as_ref().map(|(error, _)| &**error)
+    #[deprecated(note = "static rows no longer depend on the state file")]
+    pub const fn state_error(&self) -> Option<&str> {
+        None
     }
 }

@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 
 use super::{covered::CoveredPorts, if_any};
 use crate::{
-    ovsdb::{Client, Lock, LockState, OperationResult, TransactError},
+    ovsdb::{Client, Lock, LockNameError, LockState, OperationResult, TransactError},
     writer::{Batch, RowChange},
 };
 
@@ -55,6 +55,12 @@ where
             tracing::error!(%error, "bindings are not monitored");
             false
         })
+    }
+
+    /// Requests a lock, without which nothing is written from now on.
+    pub(super) fn request_lock(&mut self, name: &str) -> Result<(), LockNameError> {
+        self.lock = Some(self.client.lock(name)?);
+        Ok(())
     }
 
     /// What is known of the lock.

@@ -28,6 +28,12 @@ use crate::{
     topology::Prefix,
 };
 
+/// How many static bindings that stay are named.
+const NAMED: usize = 10;
+/// Prints the command that deletes each of them.
+pub(super) const LIST_NOT_OURS: &str =
+    "neighsteer cleanup --dry-run --output json | jq -r '.static_bindings_not_ours[].command'";
+
 /// The flags of `neighsteer cleanup`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -36,7 +42,7 @@ Stop the agent first: it would put everything back.
 This command removes
 * flows with neighsteer's cookie, attached programs and their pins
 * no-flood flags and static FDB entries that the state file records as set by the agent
-* northbound Static_MAC_Binding rows of this node's gateway routers, but for the gateway's masquerade addresses
+* northbound Static_MAC_Binding rows that neighsteer wrote. Others stay: each is named with the command that deletes it
 * scan limits: northbound Copp and Meter rows of routers that scan, which get their former policy back
 
 Southbound MAC_Binding rows stay and age. Where OVN-Kubernetes steers a bridge by now, flags, entries and rows stay: it needs them.
@@ -53,8 +59,8 @@ pub(super) struct CleanupArgs {
     /// stops northd
     #[arg(long)]
     keep_rows: bool,
-    /// A present or former masquerade subnet of the gateway. Its static bindings are left alone, as are those
-    /// of OVN-Kubernetes' default subnets. Repeatable
+    /// A masquerade subnet besides those of the node's routes and OVN-Kubernetes' defaults, such as a former
+    /// one. Its static bindings are not reported. Repeatable
     #[arg(long, value_name = "CIDR")]
     masquerade_subnet: Vec<Prefix>,
     #[command(flatten)]
@@ -75,6 +81,11 @@ struct Report {
     static_bindings_deleted: usize,
     /// Left by `--keep-rows`, or to another program that steers.
     static_bindings_kept: usize,
+    /// Left because nothing shows that neighsteer wrote them; OVN-Kubernetes' are not listed.
+    static_bindings_not_ours: Vec<static_rows::NotOurs>,
+    /// Whether there is a sign of static bindings of ours.
+    #[serde(skip)]
+    may_have_rows: bool,
     /// Why static bindings and limits were not looked for.
     static_bindings_unknown: Option<String>,
     /// Limits of routers that scan.
@@ -267,6 +278,21 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
             "{kept} static bindings kept. Before OVN 25.03 northd stops when a router port that has some is \
              deleted: run `neighsteer cleanup` then"
         )?;
+    }
+    let not_ours = &report.static_bindings_not_ours;
+    if !not_ours.is_empty() {
+        writeln!(
+            output,
+            "{} static bindings stay: nothing shows that neighsteer wrote them. If no program needs them:",
+            not_ours.len()
+        )?;
+    }
+    for row in not_ours.iter().take(NAMED) {
+        let ip = row.ip.map_or("no address".to_owned(), |ip| ip.to_string());
+        writeln!(output, "  {}  # {ip} at {:?}", row.command, row.port)?;
+    }
+    if not_ours.len() > NAMED {
+        writeln!(output, "  for all commands: {LIST_NOT_OURS}")?;
     }
     if limits > 0 {
         writeln!(output, "scan limits deleted: {limits}")?;

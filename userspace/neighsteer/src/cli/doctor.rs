@@ -6,6 +6,7 @@ mod nodes;
 mod northd;
 mod report;
 mod running;
+mod static_rows;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,6 @@ use crate::{
         control::{Command, ControlError, request},
         model::Model,
         observed_interfaces,
-        static_rows::orphans::orphaned_ports,
     },
     openflow::unixctl::UnixCtl,
     plan::Gates,
@@ -63,7 +63,15 @@ pub(super) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
             install: settings.flows,
         };
         let model = node(&mut report, config.as_ref(), &connection, asked).await;
-        nodes::check(&mut report, &settings.nodes.config(), model.as_ref()).await;
+        let nodes = settings.nodes.config();
+        let annotated = nodes::check(&mut report, &nodes, model.as_ref()).await;
+        if let Some(model) = &model {
+            let masquerade = nodes
+                .settings
+                .masquerade
+                .with(annotated.unwrap_or_default());
+            static_rows::check(&mut report, settings, &connection, model, &masquerade).await;
+        }
     }
     running::check(&mut report, &agent, settings);
     report.print(output)?;
@@ -133,7 +141,6 @@ async fn node(
     }
     let model = databases(report, connection).await?;
     northd::check(report, connection, &model).await;
-    orphans(report, connection).await;
     bridges::check(report, &model, connection, config, asked).await;
     if let Some(config) = config.filter(|config| config.gates.steering()) {
         mirror::check(report, config, &model).await;
@@ -167,24 +174,4 @@ async fn databases(report: &mut Report, connection: &Connection) -> Option<Model
         }
     }
     model
-}
-
-/// Static rows that stop an older northd.
-async fn orphans(report: &mut Report, connection: &Connection) {
-    let check = "static bindings";
-    match orphaned_ports(connection).await {
-        Ok(ports) => {
-            if let Some(first) = ports.first() {
-                let found = format!(
-                    "{} deleted router ports still have some, such as {first}: northd before OVN 25.03 does \
-                     nothing more until these rows are deleted",
-                    ports.len()
-                );
-                let advice =
-                    "run `neighsteer cleanup` while no agent runs, then start the agent again";
-                report.error(check, found, advice);
-            }
-        }
-        Err(error) => report.warn(check, chain(&error), "check the northbound database"),
-    }
 }

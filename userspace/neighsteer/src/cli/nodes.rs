@@ -52,8 +52,8 @@ pub(super) struct NodeArgs {
     /// --node-bindings asked
     #[arg(long, value_name = "ROWS", default_value_t = 5_000, value_parser = Ranged::<usize>::new().range(0..=10_000_000))]
     node_static_rows: usize,
-    /// A present or former masquerade subnet of the gateway. Its static bindings are left alone, as are those
-    /// of OVN-Kubernetes' default subnets. Repeatable
+    /// A masquerade subnet besides the node's own and OVN-Kubernetes' defaults, such as a former one. No
+    /// address in it gets a static binding. Repeatable
     #[arg(long, value_name = "CIDR")]
     masquerade_subnet: Vec<Prefix>,
     /// The quiet time before changes of nodes are written. Five times as long at most

@@ -80,9 +80,7 @@ fn report(answer: &Value, status: &Value) -> Report {
     let paused = answer["paused"] == true;
     let (databases, nodes) = (&status["databases"], &status["nodes"]);
     let (northbound, rows) = (&databases["OVN_Northbound"], &nodes["static_rows"]);
-    // The agent also leaves rows that it does not know as its own.
-    let goes = !nodes["source"].is_null() || nodes["withdraws"] == true;
-    let is_left = paused && goes && nodes["keep_rows"] != true;
+    let is_left = paused && nodes["keep_rows"] != true;
     let ours = rows["ours"].as_u64();
     Report {
         paused,

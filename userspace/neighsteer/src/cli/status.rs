@@ -127,6 +127,7 @@ fn doing(status: &Value) -> &'static str {
         bridges.peek().is_some() && bridges.all(|(_, bridge)| bridge["standing_down"] == true);
     let waits = objects(status, "steering").any(|(_, it)| it["waits_for_manager"] == true);
     match (status["steering_gate"] == false, status["paused"] == true) {
+        (true, false) if is_left_to_others => "another program steers every bridge; observing",
         (true, false) => "observing",
         (true, true) => "observing, and paused (`neighsteer resume` ends that)",
         (false, true) => "paused (`neighsteer resume` ends that)",

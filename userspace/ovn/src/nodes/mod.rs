@@ -46,6 +46,8 @@ pub struct Node {
     /// The host's address, where its gateway is on a DPU: the annotation
     /// `k8s.ovn.org/primary-dpu-host-addr`. Its IPv6 half has no meaning yet.
     pub dpu_host: Option<Prefix>,
+    /// The gateway's masquerade subnets: the annotation `k8s.ovn.org/node-masquerade-subnet`.
+    pub masquerade: Vec<Prefix>,
     /// Other parts that were left out.
     pub problems: Vec<Problem>,
 }

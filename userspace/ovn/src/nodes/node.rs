@@ -16,6 +16,7 @@ use crate::topology::Prefix;
 const CHASSIS: &str = "k8s.ovn.org/node-chassis-id";
 const GATEWAY: &str = "k8s.ovn.org/l3-gateway-config";
 const DPU_HOST: &str = "k8s.ovn.org/primary-dpu-host-addr";
+const MASQUERADE: &str = "k8s.ovn.org/node-masquerade-subnet";
 const ADDRESSES: &str = "status.addresses";
 const NETWORKS: &str = "ip-addresses of k8s.ovn.org/l3-gateway-config";
 const MODE: &str = "mode of k8s.ovn.org/l3-gateway-config";
@@ -46,12 +47,14 @@ impl Node {
         });
         let chassis = noted(chassis, &mut problems).flatten();
         let dpu_host = noted(dpu_host(annotation(object, DPU_HOST)), &mut problems).flatten();
+        let masquerade = masquerade(annotation(object, MASQUERADE), &mut problems);
         let node = Self {
             chassis,
             internal_ips,
             gateway,
             next_hops,
             dpu_host,
+            masquerade,
             problems,
         };
         Ok((name, node))
@@ -160,6 +163,15 @@ fn dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
         return Err(unreadable(DPU_HOST, problem));
     }
     Ok(Some(host))
+}
+
+/// `{"ipv4":"169.254.0.0/17","ipv6":"fd69::/112"}`, with the families that the node has.
+fn masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Prefix> {
+    let value = noted(json(annotation, MASQUERADE), problems).flatten();
+    let subnets = ["ipv4", "ipv6"].map(|family| value.as_ref()?.get(family));
+    let subnets = subnets.into_iter().flatten().filter(|it| *it != "");
+    let subnets = subnets.filter_map(|it| noted(prefix(it, MASQUERADE), problems));
+    subnets.collect()
 }
 
 /// The next hops of all networks.

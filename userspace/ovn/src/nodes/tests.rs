@@ -71,6 +71,7 @@ fn a_node_of_both_families_is_read_wholly() {
             gateway: Ok(gateway(MAC, &networks)),
             next_hops: ips(&["10.89.0.1", "fc00:f853:ccd:e793::1"]),
             dpu_host: None,
+            masquerade: Vec::new(),
             problems: vec![],
         }
     );

@@ -4,10 +4,13 @@ use std::{net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-use super::rows::TABLE;
+use super::{
+    mark::{marked_mac, marked_uuid, spelling},
+    rows::TABLE,
+};
 use crate::{
     ids::Mac,
-    ovsdb::{Operation, Uuid},
+    ovsdb::{Clause, Operation, Uuid},
     writer::{self, RowChange},
 };
 
@@ -19,7 +22,7 @@ pub enum Reason {
     Missing,
     /// The row has another MAC than the node.
     WrongMac,
-    /// The row does not override what the router has learnt.
+    /// The row does not override what the router has learnt. Not given any more: such a row is not ours.
     NoOverride,
     /// Another row is for the same address, spelt differently.
     Double,
@@ -33,6 +36,8 @@ pub enum Reason {
     Gone,
     /// Static bindings are no longer used.
     Withdrawn,
+    /// An earlier release wrote the row, without our mark.
+    Unmarked,
 }
 
 /// A change of one row of `Static_MAC_Binding`.
@@ -44,7 +49,8 @@ pub enum RowWrite {
         /// `mac`.
         mac: Mac,
     },
-    /// A row's `mac`, and `override_dynamic_mac` true.
+    /// A row's `mac`, and `override_dynamic_mac` true. Not planned any more: our mark holds the MAC, so a
+    /// row is deleted and inserted in one transaction.
     Update {
         /// The row.
         uuid: Uuid,
@@ -58,6 +64,17 @@ pub enum RowWrite {
     },
 }
 
+impl RowWrite {
+    /// Whether this deletes a row that the next operation inserts again, so that both count as one.
+    #[must_use]
+    pub const fn makes_room(self, reason: Reason) -> bool {
+        matches!(
+            (self, reason),
+            (Self::Delete { .. }, Reason::WrongMac | Reason::Unmarked)
+        )
+    }
+}
+
 /// One row to write or to delete. `ip` is that of an inserted row.
 pub type RowOperation = writer::RowOperation<RowWrite, Reason>;
 /// The rows of one transaction, with a guard for each port that gets new ones.
@@ -67,9 +84,10 @@ impl RowChange for RowWrite {
     fn operation(&self, port: &Arc<str>, ip: IpAddr) -> Operation {
         match self {
             Self::Insert { mac } => Operation::insert(TABLE)
+                .uuid(marked_uuid(*mac))
                 .set("logical_port", port.clone())
                 .set("ip", ip.to_string())
-                .set("mac", mac.to_string())
+                .set("mac", spelling(*mac))
                 .set("override_dynamic_mac", true)
                 .into(),
             Self::Update { uuid, mac } => Operation::update(TABLE)
@@ -77,7 +95,14 @@ impl RowChange for RowWrite {
                 .set("mac", mac.to_string())
                 .set("override_dynamic_mac", true)
                 .into(),
-            Self::Delete { uuid } => Operation::delete(TABLE).by_uuid(*uuid).into(),
+            Self::Delete { uuid } => {
+                let delete = Operation::delete(TABLE).by_uuid(*uuid);
+                match marked_mac(*uuid) {
+                    // Another program may have taken the row over since the monitor showed it.
+                    Some(mac) => delete.filter(Clause::equal("mac", &*mac)).into(),
+                    None => delete.into(),
+                }
+            }
         }
     }
 

@@ -23,8 +23,11 @@ pub struct Writes {
 impl Writes {
     pub(super) const fn count(&mut self, write: RowWrite, reason: Reason) {
         *match (write, reason) {
+            _ if write.makes_room(reason) => return,
+            (RowWrite::Update { .. }, _) | (_, Reason::WrongMac | Reason::Unmarked) => {
+                &mut self.updated
+            }
             (RowWrite::Insert { .. }, _) => &mut self.inserted,
-            (RowWrite::Update { .. }, _) => &mut self.updated,
             (RowWrite::Delete { .. }, Reason::Leaving | Reason::Gone) => &mut self.deleted_urgently,
             (RowWrite::Delete { .. }, Reason::Withdrawn) => &mut self.withdrawn,
             (RowWrite::Delete { .. }, _) => &mut self.deleted,

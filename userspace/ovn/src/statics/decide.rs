@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::{
-    Mode, Reason, RowWrite, StaticRow, Treatment,
+    Mode, Owner, Reason, RowWrite, StaticRow, Treatment,
     ports::{Key, PortId},
     wanted::{BridgeBindings, Wanted},
 };
@@ -19,7 +19,13 @@ pub(crate) struct Known {
     pub(crate) uuid: Uuid,
     /// `None` where the row has none that can be read.
     pub(crate) mac: Option<Mac>,
-    pub(crate) overrides: bool,
+    pub(crate) owner: Owner,
+}
+
+impl Known {
+    fn is_ours_with(&self, mac: Mac) -> bool {
+        self.owner == Owner::Ours && self.mac == Some(mac)
+    }
 }
 
 impl Identified for Known {
@@ -33,7 +39,7 @@ impl From<&StaticRow> for Known {
         Self {
             uuid: row.uuid,
             mac: row.mac,
-            overrides: row.override_dynamic_mac,
+            owner: row.owner,
         }
     }
 }
@@ -44,7 +50,7 @@ pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<
     bridge.map_or(Some(Wanted::Keep), |it| it.bindings.get(&ip).copied())
 }
 
-/// The rule for a port's rows for one address that is not the gateway's.
+/// The rule for our rows of a port for one address that is not the gateway's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
     /// They stay as they are.
@@ -87,29 +93,31 @@ pub(super) fn decide<'a>(
     rows: impl Iterator<Item = &'a Known> + Clone,
 ) -> Vec<(RowWrite, Reason)> {
     let delete = |row: &Known, reason| (RowWrite::Delete { uuid: row.uuid }, reason);
+    let ours = rows.clone().filter(|row| row.owner != Owner::Foreign);
+    let delete_all = |reason| ours.clone().map(|row| delete(row, reason)).collect();
     let (mac, insert) = match rule {
         Rule::Leave => return Vec::new(),
-        Rule::Remove(reason) => return rows.map(|row| delete(row, reason)).collect(),
+        Rule::Remove(reason) => return delete_all(reason),
         Rule::Ensure { mac, insert } => (mac, insert),
     };
-    let is_right = |row: &&Known| row.mac == Some(mac) && row.overrides;
-    let right = rows.clone().find(is_right);
-    let Some(kept) = right.or_else(|| rows.clone().next()) else {
+    // Of two rows for one address, OVN may use either.
+    if rows.clone().any(|row| row.owner == Owner::Foreign) {
+        return delete_all(Reason::Double);
+    }
+    let right = ours.clone().find(|row| row.is_ours_with(mac));
+    let Some(first) = right.or_else(|| ours.clone().next()) else {
         let missing = insert.then_some((RowWrite::Insert { mac }, Reason::Missing));
         return missing.into_iter().collect();
     };
-    let mut writes = Vec::new();
+    let doubles = ours.clone().filter(|row| row.uuid != first.uuid);
+    let mut writes: Vec<_> = doubles.map(|row| delete(row, Reason::Double)).collect();
     if right.is_none() {
-        let reason = if kept.mac == Some(mac) {
-            Reason::NoOverride
-        } else {
-            Reason::WrongMac
+        let reason = match first.mac == Some(mac) {
+            true => Reason::Unmarked,
+            false => Reason::WrongMac,
         };
-        let uuid = kept.uuid;
-        writes.push((RowWrite::Update { uuid, mac }, reason));
+        writes.extend([delete(first, reason), (RowWrite::Insert { mac }, reason)]);
     }
-    let doubles = rows.filter(|row| row.uuid != kept.uuid);
-    writes.extend(doubles.map(|row| delete(row, Reason::Double)));
     writes
 }
 
@@ -118,7 +126,7 @@ pub(super) fn shows(table: &Table<PortId, Known>, key: Key, write: &RowWrite) ->
     match write {
         RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => {
             let mut rows = table.rows_at(key.port, key.ip);
-            rows.any(|row| row.mac == Some(*mac) && row.overrides)
+            rows.any(|row| row.is_ours_with(*mac))
         }
         RowWrite::Delete { uuid } => table
             .find(*uuid)

@@ -1,6 +1,7 @@
 //! The state machine of static rows: targets, node IPs and rows in, transactions out.
 
 mod events;
+mod foreign;
 mod outcome;
 mod plan;
 
@@ -12,8 +13,9 @@ use std::{
 
 use serde::Serialize;
 
+pub use self::foreign::InTheWay;
 use super::{
-    Reason, RowWrite, Treatment,
+    Owner, Reason, RowWrite, Treatment,
     counters::Counters,
     decide::Known,
     masquerade::Masquerade,
@@ -134,6 +136,8 @@ pub struct Status {
     pub ours: usize,
     /// Rows of our ports whose address cannot be read: they are left alone.
     pub unreadable: usize,
+    /// Rows of other programs that give a follower another MAC for a node: they stay.
+    pub in_the_way: usize,
     /// Whether changes wait for their window to end, or to be written.
     pub waiting: bool,
     /// Transactions under way.
@@ -231,8 +235,6 @@ impl StaticBindings {
     }
 
     /// The ports to hand to [`targets()`](super::targets()): those that have rows of ours or may get some.
-    /// They have to be on disk before a batch is sent. If a port goes while the agent is not running, the
-    /// agent finds its rows by this record.
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
         let ports = self.ports.by_id.iter().filter(|(id, port)| {
@@ -244,6 +246,18 @@ impl StaticBindings {
             })
         });
         ports.map(|(_, port)| Arc::clone(&port.name)).collect()
+    }
+
+    /// Who wrote a row; `None` if it is not known.
+    #[must_use]
+    pub fn owner(&self, row: Uuid) -> Option<Owner> {
+        self.table.find(row).map(|(_, _, row)| row.owner)
+    }
+
+    /// Whether a transaction may come of what is known: rows are to be inserted, or some are ours.
+    #[must_use]
+    pub fn may_transact(&self) -> bool {
+        self.mode == Mode::Write || self.ports.by_id.values().any(|port| port.ours > 0)
     }
 
     /// A summary of the state.
@@ -267,6 +281,7 @@ impl StaticBindings {
             rows: self.table.len(),
             ours,
             unreadable: self.unreadable.len(),
+            in_the_way: self.in_the_way().count(),
             waiting: self.waits(),
             in_flight: self.writer.under_way().count(),
             held: self.writer.refused.held(now) + self.contests.held(now),

@@ -1,6 +1,8 @@
 //! Which `Static_MAC_Binding` rows node IPs need: node IPs, followers and rows in, row operations out
 //! (OKEP-6691, "Static MAC Bindings for Node IPs").
 //!
+//! Only rows that neighsteer wrote are replaced or deleted: see [`Owner`].
+//!
 //! Pure: rows, objects and instants go in, transactions come out. The driver holds the connection:
 //!
 //! 1. [`targets()`] says which ports matter; the monitor of `Static_MAC_Binding` ([`COLUMNS`]) has to
@@ -9,8 +11,7 @@
 //! 2. Rows by [`StaticBindings::upsert`] and [`StaticBindings::remove`], and [`StaticBindings::synced`] once
 //!    all are known.
 //! 3. After each event, [`StaticBindings::take_batch`] until there is none; once more at
-//!    [`StaticBindings::next_deadline`]. Before a batch is sent, [`StaticBindings::remembered`] has to
-//!    be on disk.
+//!    [`StaticBindings::next_deadline`].
 //! 4. Each batch is one transaction (see [`writer`](crate::writer)). Its outcome goes to
 //!    [`StaticBindings::committed`] or [`StaticBindings::failed`], after the row changes that came
 //!    before it.
@@ -21,7 +22,9 @@ mod batch;
 mod claims;
 mod counters;
 mod decide;
+mod earlier;
 mod machine;
+mod mark;
 mod masquerade;
 mod ports;
 mod recompute;
@@ -39,9 +42,11 @@ pub use batch::{Batch, Reason, RowOperation, RowWrite};
 pub use counters::{Counters, Writes};
 #[cfg(test)]
 pub(crate) use decide::Known;
-pub use machine::{Mode, Settings, StaticBindings, Status};
+pub use earlier::claim_earlier;
+pub use machine::{InTheWay, Mode, Settings, StaticBindings, Status};
+pub use mark::{Owner, marked_mac, marked_uuid};
 pub use masquerade::Masquerade;
-pub use recompute::recompute;
+pub use recompute::{in_the_way, recompute};
 pub use rows::{COLUMNS, StaticRow, TABLE};
 pub use strategy::{BOUND, Strategy, Why, northd_version, rows_wanted, strategy};
 pub use targets::{Target, Treatment, targets};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use super::{Target, Treatment};
+use super::{Owner, Target, Treatment};
 use crate::mirror::Millis;
 
 /// A port's number. It is never given to another one.
@@ -22,8 +22,10 @@ pub(super) struct Port {
     pub(super) name: Arc<str>,
     /// Where it is a target.
     pub(super) role: Option<Target>,
-    /// Its rows, those that are spared left out.
+    /// Its rows that neighsteer wrote.
     pub(super) ours: usize,
+    /// Its rows of other programs, those of masquerade addresses left out.
+    pub(super) foreign: usize,
     /// All its rows.
     pub(super) rows: usize,
     /// Nothing is inserted before: a guard did not hold.
@@ -33,6 +35,14 @@ pub(super) struct Port {
 }
 
 impl Port {
+    /// The count of an owner's rows.
+    pub(super) fn rows_of(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
+        Some(match owner? {
+            Owner::Ours | Owner::Earlier => &mut self.ours,
+            Owner::Foreign => &mut self.foreign,
+        })
+    }
+
     pub(super) fn treatment(&self) -> Option<Treatment> {
         Some(self.role.as_ref()?.treatment)
     }

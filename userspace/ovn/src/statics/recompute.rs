@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
-    Masquerade, Mode, RowOperation, StaticRow, Target, WantedBindings,
+    InTheWay, Masquerade, Mode, RowOperation, Settings, StaticBindings, StaticRow, Target,
+    WantedBindings,
     decide::{Known, decide, rule, wanted_for},
 };
+use crate::mirror::Millis;
 
 /// The operations that would make the rows of all targets what they should be, in order of ports and
 /// addresses.
@@ -47,4 +49,22 @@ pub fn recompute<'a>(
     }
     operations.sort();
     operations
+}
+
+/// The rows of other programs among these that would keep a follower from getting a node's MAC.
+#[must_use]
+pub fn in_the_way(
+    rows: &[StaticRow],
+    targets: &[Target],
+    wanted: Option<&WantedBindings>,
+    mode: Mode,
+) -> Vec<InTheWay> {
+    let (mut machine, now) = (StaticBindings::new(Settings::default()), Millis::default());
+    machine.set_targets(targets, now);
+    machine.set_wanted(wanted, now);
+    machine.set_mode(mode, now);
+    for row in rows {
+        machine.upsert(row, now);
+    }
+    machine.in_the_way().collect()
 }

@@ -2,6 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use super::mark::{Owner, owner};
 use crate::{
     ids::Mac,
     mirror::{RowSkip, logical_port},
@@ -27,6 +28,8 @@ pub struct StaticRow {
     pub mac: Option<Mac>,
     /// Whether it goes before what the router learns.
     pub override_dynamic_mac: bool,
+    /// Who wrote it.
+    pub owner: Owner,
 }
 
 impl StaticRow {
@@ -36,12 +39,25 @@ impl StaticRow {
     /// # Errors
     /// Where the row has no port.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
+        let mac = row.string("mac").ok();
+        let overrides = row.boolean("override_dynamic_mac").unwrap_or(false);
         Ok(Self {
             uuid,
             port: logical_port(row)?,
             ip: row.string("ip").ok().and_then(|text| text.parse().ok()),
-            mac: row.string("mac").ok().and_then(|text| text.parse().ok()),
-            override_dynamic_mac: row.boolean("override_dynamic_mac").unwrap_or(false),
+            mac: mac.as_ref().and_then(|text| text.parse().ok()),
+            override_dynamic_mac: overrides,
+            owner: owner(uuid, mac.as_deref(), overrides),
         })
     }
+
+    /// The command that deletes this row.
+    #[must_use]
+    pub fn removal_command(&self) -> String {
+        removal_command(self.uuid)
+    }
+}
+
+pub(super) fn removal_command(row: Uuid) -> String {
+    format!("ovn-nbctl destroy {TABLE} {row}")
 }

@@ -225,11 +225,14 @@ pub fn wanted(
         }
         Some(_) => {}
     }
+    let own_node = own_name.and_then(|name| inventory.nodes.get(name));
+    let annotated = own_node.into_iter().flat_map(|node| &node.masquerade);
+    let masquerade = own.masquerade.with(annotated.copied());
     let mut planner = Planner {
         inventory,
         own_name,
         next_hops: next_hops(inventory, &here),
-        masquerade: own.masquerade,
+        masquerade: &masquerade,
         warnings,
     };
     let mut bridges: BTreeMap<Arc<str>, BridgeBindings> = BTreeMap::new();

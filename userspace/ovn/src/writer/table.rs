@@ -159,7 +159,7 @@ mod tests {
         Known {
             uuid: uuid(number),
             mac: Some(Mac([2, 0, 0, 0, 0, 1])),
-            overrides: true,
+            owner: crate::statics::Owner::Ours,
         }
     }
 

@@ -10,6 +10,7 @@ fn node(address: &str) -> Node {
         gateway: Err(Problem::GatewayDisabled),
         next_hops: BTreeSet::new(),
         dpu_host: None,
+        masquerade: Vec::new(),
         problems: vec![],
     }
 }

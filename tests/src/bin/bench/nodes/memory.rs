@@ -19,7 +19,10 @@ use neighsteer::{
     },
     ovsdb::{Client, Event, MonitorCondition, Options, Remote, TableRequest},
     rows::Database,
-    statics::{BridgeBindings, Mode, Settings, Target, Treatment, Wanted, WantedBindings},
+    statics::{
+        BridgeBindings, Mode, RowWrite, Settings, Target, Treatment, Wanted, WantedBindings,
+    },
+    writer::RowChange as _,
 };
 use neighsteer_tests::{
     database::DatabaseServer,
@@ -139,9 +142,8 @@ fn fill(server: &DatabaseServer, size: Size) -> anyhow::Result<()> {
     for (ip, mac) in Others::new(size.nodes).bindings() {
         for network in followers(size) {
             let port = network.external_port();
-            operations.push(format!(
-                r#"{{"op":"insert","table":"{STATIC_MAC_BINDING}","row":{{"logical_port":"{port}","ip":"{ip}","mac":"{mac}","override_dynamic_mac":true}}}}"#
-            ));
+            let insert = RowWrite::Insert { mac }.operation(&port.into(), ip);
+            operations.push(serde_json::to_string(&insert)?);
             if operations.len() == RAW_ROWS {
                 send(&mut operations)?;
             }

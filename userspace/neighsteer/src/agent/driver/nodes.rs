@@ -4,10 +4,17 @@ use std::sync::Arc;
 
 use crate::{
     agent::{
-        AgentConfig, Connection, chain, node_bindings::NodeBindings, state::StateFile,
-        static_rows::orphans::orphaned_ports,
+        AgentConfig, chain,
+        model::Model,
+        node_bindings::NodeBindings,
+        state::StateFile,
+        static_rows::{
+            Inherited,
+            survey::{Survey, gates, marked_ports},
+        },
     },
     mirror::GroupMembers,
+    statics::Owner,
     topology::BridgeGroup,
 };
 
@@ -26,22 +33,32 @@ pub(super) fn members(
     }
 }
 
-/// A first start, or one after the state file was lost: rows of ours may be left for ports that have
-/// gone since.
-pub(super) async fn remember_orphans(connection: &Connection, state: &StateFile) {
-    match orphaned_ports(connection).await {
-        Ok(ports) if ports.is_empty() => {}
-        Ok(ports) => {
-            tracing::warn!(
-                ports = ports.len(),
-                "static bindings are left for router ports that do not exist; deleting them"
-            );
-            if let Err(error) = state.set_static_ports(ports) {
-                tracing::warn!(error = %chain(&error), "ports not kept");
+/// Looks for the static rows of earlier runs, also at ports that have gone since.
+pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &StateFile) -> Inherited {
+    let (connection, recorded) = (&config.connection, state.static_ports());
+    let found = if recorded.is_empty() {
+        let ports = marked_ports(connection, model).await;
+        ports.map(|ports| Inherited {
+            ports,
+            ..Inherited::default()
+        })
+    } else {
+        let (gates, masquerade) = (
+            gates(connection, model).await,
+            &config.nodes.settings.masquerade,
+        );
+        let survey = Survey::read(connection, model, gates, &recorded, masquerade).await;
+        survey.map(|survey| {
+            let earlier = survey.rows.iter().filter(|row| row.owner == Owner::Earlier);
+            Inherited {
+                ports: survey.ports(),
+                earlier: earlier.map(|row| row.uuid).collect(),
+                ends_record: survey.is_conclusive(),
             }
-        }
-        Err(error) => {
-            tracing::warn!(error = %chain(&error), "static bindings of ports that are gone were not looked for");
-        }
-    }
+        })
+    };
+    found.unwrap_or_else(|error| {
+        tracing::warn!(error = %chain(&error), "static bindings of earlier runs were not looked for; `neighsteer doctor` shows those that matter");
+        Inherited::default()
+    })
 }

@@ -9,8 +9,7 @@ use crate::{
 };
 
 /// External ports of gateway routers that northbound static rows name, but that no router has. Such a row is
-/// of no use, and stops northd before OVN 25.03. The state file says which ports were ours, but it does not
-/// outlive a reboot. The northbound database does.
+/// of no use, and stops northd before OVN 25.03.
 ///
 /// # Errors
 /// Where the northbound database does not answer.

@@ -40,6 +40,8 @@ pub struct DesiredBridge {
     pub ports: BTreeMap<Arc<str>, OfPort>,
     /// Whether the plan is only for a bridge that OVN-Kubernetes does not manage.
     pub alone: bool,
+    /// Whether gateway routers are on the bridge: then OVN-Kubernetes may start to steer it at any time.
+    pub has_routers: bool,
 }
 
 /// The state of every bridge, by name.

@@ -107,6 +107,12 @@ impl BridgeSteering {
                 theirs,
                 "another program steers this bridge: standing down, and our flows are removed"
             ),
+            (None, false) if stands_down => {
+                tracing::info!(bridge, "OVN-Kubernetes steers this bridge by its own gate");
+            }
+            (None, true) if !stands_down && desired.plan.flows.is_empty() => {
+                tracing::info!(bridge, "OVN-Kubernetes does not steer this bridge any more");
+            }
             (None, true) if !stands_down => {
                 tracing::info!(bridge, "the other program's flows are gone: steering again");
             }

@@ -205,7 +205,9 @@ impl BridgeTask {
                 self.withdrawn = changes.stands_down();
                 self.failures = 0;
                 // Nothing of ours comes there by itself, and to look at br-int costs more than all the rest.
-                let is_done = self.desired.plan.is_empty() && !changes.stands_down();
+                let is_done = self.desired.plan.is_empty()
+                    && !self.desired.has_routers
+                    && !changes.stands_down();
                 (!is_done).then(|| time + longest)
             }
             Err(error) if error.is::<AwaitsManager>() => {

@@ -5,14 +5,17 @@ use crate::{
     agent::{NodeConfig, chain, model::Model},
     cli::nodes::inventory,
     sources::SourceConfig,
-    statics::{OwnNode, Warning, wanted},
+    statics::{OwnNode, Warning, own_node, wanted},
+    topology::Prefix,
 };
 
-/// Says nothing where no source is named.
-pub(super) async fn check(report: &mut Report, config: &NodeConfig, model: Option<&Model>) {
-    let Some(source) = config.source.clone() else {
-        return;
-    };
+/// Returns the masquerade subnets of this node's Node object. Reports nothing if no source is named.
+pub(super) async fn check(
+    report: &mut Report,
+    config: &NodeConfig,
+    model: Option<&Model>,
+) -> Option<Vec<Prefix>> {
+    let source = config.source.clone()?;
     let advice = match &source {
         SourceConfig::Files(_) => {
             "correct --nodes: the agent must be able to read every manifest there"
@@ -23,11 +26,14 @@ pub(super) async fn check(report: &mut Report, config: &NodeConfig, model: Optio
     };
     let inventory = match inventory(source).await {
         Ok(inventory) => inventory,
-        Err(error) => return report.error("nodes", chain(error.as_ref()), advice),
+        Err(error) => {
+            report.error("nodes", chain(error.as_ref()), advice);
+            return None;
+        }
     };
     let (nodes, uplinks) = (inventory.nodes.len(), inventory.uplinks.len());
     report.ok("nodes", format!("{nodes} nodes, {uplinks} UplinkStates"));
-    let Some(model) = model else { return };
+    let model = model?;
     let own = OwnNode {
         name: config.name.as_deref(),
         masquerade: &config.settings.masquerade,
@@ -45,4 +51,6 @@ pub(super) async fn check(report: &mut Report, config: &NodeConfig, model: Optio
         };
         report.warn("nodes", warning, advice);
     }
+    let name = own_node(&inventory, model.topology(), config.name.as_deref())?;
+    Some(inventory.nodes.get(name)?.masquerade.clone())
 }

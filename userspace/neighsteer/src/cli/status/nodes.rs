@@ -24,12 +24,10 @@ pub(super) fn lines(status: &Value) -> Vec<String> {
         "nodes: {nodes.known} of {source}, {uplink_states.known} UplinkStates"
     } else if is_kept {
         "nodes: no source; static bindings of an earlier run stay (--keep-rows)"
-    } else if nodes["withdraws"] == true {
-        "nodes: no source; static bindings of an earlier run are deleted"
-    } else if rows["ours"] == 0 {
+    } else if nodes["withdraws"] != true && rows["ours"] == 0 {
         return Vec::new();
     } else {
-        "nodes: no source; static bindings that no record names as ours stay"
+        "nodes: no source; static bindings of an earlier run are deleted"
     };
     let is_off = status["steering_gate"] == false || status["paused"] == true;
     let second = match nodes["strategy"].as_str() {
@@ -67,6 +65,10 @@ pub(super) fn problems(status: &Value) -> Vec<String> {
         (
             "held",
             "{held} static bindings are left alone for a while: the server refused them, or another program writes them",
+        ),
+        (
+            "in_the_way",
+            "{in_the_way} static bindings that are not neighsteer's give followers a wrong MAC for a node: `neighsteer doctor` says how to list them",
         ),
         (
             "unreadable",

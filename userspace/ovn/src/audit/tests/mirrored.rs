@@ -33,6 +33,7 @@ fn node(router: &GatewayRouter, ip: &str, mac: &str) -> StaticRow {
         ip: ip.parse().ok(),
         mac: mac.parse().ok(),
         override_dynamic_mac: true,
+        owner: crate::statics::Owner::Foreign,
     }
 }
 

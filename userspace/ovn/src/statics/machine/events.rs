@@ -11,7 +11,7 @@ use crate::{
     mirror::Millis,
     ovsdb::Uuid,
     statics::{
-        StaticRow, Target, Treatment, WantedBindings,
+        Owner, StaticRow, Target, Treatment, WantedBindings,
         decide::shows,
         ports::{Key, Port, PortId},
         wanted::BridgeBindings,
@@ -111,17 +111,18 @@ impl StaticBindings {
             // The port may just have lost its last row.
             let port = self.ports.intern(&row.port);
             self.unreadable.insert(row.uuid, port);
-            self.count(port, false);
+            self.count(port, None);
             return;
         };
-        let known_before = self.table.len();
+        let before = self.counted(row.uuid);
         let moved_from = self.table.put(port, ip, row.into());
         let key = Key { port, ip };
-        if moved_from.is_some() || self.table.len() > known_before {
-            self.count(port, self.is_ours(ip));
+        self.count(port, self.may_bind(ip).then_some(row.owner));
+        if let Some((port, owner)) = before {
+            self.uncount(port, owner);
         }
         if let Some(former) = self.unreadable.remove(&row.uuid) {
-            self.uncount(former, false);
+            self.uncount(former, None);
         }
         self.writer.refused.release(&key);
         self.row_changed(key, now);
@@ -132,10 +133,11 @@ impl StaticBindings {
 
     /// A row of `Static_MAC_Binding` is gone.
     pub fn remove(&mut self, uuid: Uuid, now: Millis) {
-        if let Some((port, ip)) = self.table.remove(uuid) {
+        if let Some(((_, owner), (port, ip))) = self.counted(uuid).zip(self.table.remove(uuid)) {
+            self.uncount(port, owner);
             self.row_gone(port, ip, now);
         } else if let Some(port) = self.unreadable.remove(&uuid) {
-            self.uncount(port, false);
+            self.uncount(port, None);
         }
     }
 
@@ -166,7 +168,8 @@ impl StaticBindings {
         self.urgent.clear();
     }
 
-    pub(super) fn is_ours(&self, ip: IpAddr) -> bool {
+    /// Whether an address may have a row of ours.
+    pub(super) fn may_bind(&self, ip: IpAddr) -> bool {
         !self.settings.masquerade.contains(ip)
     }
 
@@ -191,7 +194,7 @@ impl StaticBindings {
         match news {
             News::Early => return,
             News::Ours => return self.after_write(key, now),
-            News::Others if !self.has_need(key) => return,
+            News::Others if !self.has_need(key) => return self.settle(key.port),
             News::Others => {}
         }
         if self.is_urgent(key.port) {
@@ -236,7 +239,6 @@ impl StaticBindings {
 
     /// A row has left a place.
     fn row_gone(&mut self, port: PortId, ip: IpAddr, now: Millis) {
-        self.uncount(port, self.is_ours(ip));
         self.row_changed(Key { port, ip }, now);
         self.settle(port);
     }
@@ -257,17 +259,27 @@ impl StaticBindings {
         self.ports.tidy(id);
     }
 
-    fn count(&mut self, port: PortId, ours: bool) {
+    /// The port of a known row, and whose it counts as there: nobody's with a masquerade address.
+    fn counted(&self, uuid: Uuid) -> Option<(PortId, Option<Owner>)> {
+        let (port, ip, row) = self.table.find(uuid)?;
+        Some((port, self.may_bind(ip).then_some(row.owner)))
+    }
+
+    fn count(&mut self, port: PortId, owner: Option<Owner>) {
         if let Some(port) = self.ports.by_id.get_mut(&port) {
             port.rows += 1;
-            port.ours += usize::from(ours);
+            if let Some(count) = port.rows_of(owner) {
+                *count += 1;
+            }
         }
     }
 
-    fn uncount(&mut self, id: PortId, ours: bool) {
+    fn uncount(&mut self, id: PortId, owner: Option<Owner>) {
         if let Some(port) = self.ports.by_id.get_mut(&id) {
             port.rows = port.rows.saturating_sub(1);
-            port.ours = port.ours.saturating_sub(usize::from(ours));
+            if let Some(count) = port.rows_of(owner) {
+                *count = count.saturating_sub(1);
+            }
         }
         self.ports.tidy(id);
     }

@@ -6,7 +6,7 @@ use super::StaticBindings;
 use crate::{
     mirror::Millis,
     statics::{
-        RowWrite,
+        Owner, RowWrite,
         decide::shows,
         ports::{Key, PortId},
     },
@@ -22,7 +22,10 @@ impl StaticBindings {
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Millis) {
         for row in self.writer.missed(id, missed) {
             self.counters.errors.rows_missed += 1;
-            self.remove(row, now);
+            // A row that another program has taken over is still there.
+            if self.owner(row) != Some(Owner::Foreign) {
+                self.remove(row, now);
+            }
         }
         let until = |rows: usize| {
             let rows = u64::try_from(rows).unwrap_or(u64::MAX);

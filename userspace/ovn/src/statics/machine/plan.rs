@@ -23,6 +23,8 @@ struct Draft {
     limit: usize,
     now: Millis,
     operations: Vec<(Key, RowOperation)>,
+    /// Its rows: one that is replaced takes two operations.
+    rows: usize,
     /// What it is about already.
     keys: BTreeSet<Key>,
     guards: BTreeMap<PortId, Guard>,
@@ -38,7 +40,7 @@ impl Draft {
     }
 
     fn is_full(&self) -> bool {
-        self.operations.len() >= self.limit
+        self.rows >= self.limit
     }
 }
 
@@ -129,7 +131,7 @@ impl StaticBindings {
 
     /// Looks at the rows of all ports for an address.
     fn draft_ip(&self, ip: IpAddr, draft: &mut Draft) {
-        if !self.is_ours(ip) {
+        if !self.may_bind(ip) {
             return;
         }
         let mut nodes = BTreeMap::new();
@@ -181,14 +183,14 @@ impl StaticBindings {
 
     fn rule_for(&self, key: Key) -> Option<(&Port, Rule)> {
         let port = self.ports.by_id.get(&key.port)?;
-        let role = port.role.as_ref().filter(|_| self.is_ours(key.ip))?;
+        let role = port.role.as_ref().filter(|_| self.may_bind(key.ip))?;
         let node = self.node(role, key.ip);
         let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
         Some((port, rule))
     }
 
     /// What an address needs on a target's bridge.
-    fn node(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
+    pub(super) fn node(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
         let known = self.wanted.as_ref().zip(role.bridge.as_ref());
         wanted_for(known.and_then(|(wanted, bridge)| wanted.get(bridge)), ip)
     }
@@ -222,6 +224,7 @@ impl StaticBindings {
                 });
             }
             let operation = RowOperation::new(&port.name, key.ip, write, reason);
+            draft.rows += usize::from(!write.makes_room(reason));
             draft.operations.push((key, operation));
         }
     }

@@ -32,6 +32,7 @@ fn node(addresses: &[&str], mac: Result<Mac, Problem>) -> Node {
         }),
         next_hops: BTreeSet::new(),
         dpu_host: None,
+        masquerade: Vec::new(),
         problems: Vec::new(),
     }
 }

@@ -2,7 +2,7 @@ use super::{Bench, MAC_A, MAC_B, binding, known, target, uuid};
 use crate::{
     mirror::RowSkip,
     ovsdb::{Atom, Datum, Row},
-    statics::{COLUMNS, RowWrite, Settings, StaticRow, Treatment},
+    statics::{COLUMNS, Mode, Owner, RowWrite, Settings, StaticRow, Treatment},
     writer::FailureKind,
 };
 
@@ -27,7 +27,7 @@ fn a_row_that_was_there_unknown_holds_back_nothing_but_itself() {
         // The monitor tells of it, and it is corrected like any other.
         bench.server.telling.push_back(told);
         bench.run(1_000);
-        assert_eq!(bench.server.find(BLUE, FOUR), Some(row));
+        assert!(!bench.server.rows.contains_key(&row));
         assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_A));
     }
 }
@@ -193,15 +193,43 @@ fn of_two_spellings_of_an_address_a_right_one_stays() {
 }
 
 #[test]
-fn a_row_that_does_not_override_or_has_no_mac_is_made_right() {
+fn a_row_that_another_program_takes_over_stays_and_is_in_the_way_with_another_mac() {
     let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
-    bench.server.put(BLUE, FOUR, Some(MAC_A), false);
-    bench.server.put(GREEN, FOUR, None, true);
+    let server = &mut bench.server;
+    server.put_as(Owner::Foreign, BLUE, FOUR, Some(MAC_A), true);
+    let wrong = server.put_as(Owner::Foreign, GREEN, FOUR, Some(MAC_B), true);
+    bench.run(2_000);
+    let in_the_way = bench.machine.in_the_way().map(|it| it.row);
+    assert_eq!(in_the_way.collect::<Vec<_>>(), [wrong]);
+    assert_eq!(bench.machine.status(bench.now).ours, 0);
+    bench.set_mode(Mode::Withdraw);
+    bench.run(2_000);
+    assert_eq!((bench.server.rows.len(), bench.server.transactions), (2, 0));
+    assert!(!bench.machine.may_transact());
+}
+
+#[test]
+fn a_row_that_is_taken_over_while_its_deletion_is_under_way_stays_known() {
+    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    bench.set_mode(Mode::Withdraw);
+    let batch = bench.take().unwrap();
+    let row = (bench.server).put_as(Owner::Foreign, BLUE, FOUR, Some(MAC_A), true);
+    bench.server.transact(&batch);
+    bench.set_mode(Mode::Write);
+    bench.run(60_000);
+    assert_eq!(bench.machine.owner(row), Some(Owner::Foreign));
+    assert_eq!(bench.machine.counters.errors.duplicate_index, 0);
+}
+
+#[test]
+fn a_row_of_an_earlier_release_is_replaced_in_one_transaction() {
+    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    (bench.server).put_as(Owner::Earlier, BLUE, FOUR, Some(MAC_A), true);
     bench.run(2_000);
     let rows = bench.server.rows.values();
-    let right = rows.filter(|(row, _)| row.mac == Some(MAC_A) && row.override_dynamic_mac);
-    assert_eq!(right.count(), 2);
-    assert_eq!(bench.machine.counters.writes.updated, 2);
+    let ours = rows.filter(|(row, _)| row.owner == Owner::Ours);
+    assert_eq!((ours.count(), bench.server.transactions), (2, 1));
+    assert_eq!(bench.machine.counters.writes.updated, 1);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::{Bench, MAC_A, MAC_B};
 use crate::{
     fixtures::{Network, Node as Rows},
     nodes::{Gateway, Inventory, Node, UplinkState},
-    statics::{Masquerade, Mode, OwnNode, Settings, targets, wanted},
+    statics::{Masquerade, Mode, OwnNode, Owner, Settings, targets, wanted},
     topology::places,
 };
 
@@ -45,7 +45,7 @@ const ON_UPLINK: Addresses = [
 ];
 
 const GATE_ON: &str = "
-    port              | node  no row | former node | masquerade former | foreign
+    port              | node  no row | former node | masquerade former | another
     follower          | right insert | delete      | leave      leave  | delete
     source of default | delete  -    | delete      | leave      leave  | delete
     source of uplink  | right   -    | delete      | leave      leave  | delete
@@ -58,7 +58,7 @@ const GATE_ON: &str = "
 
 /// Before an inventory was read, or after it was lost.
 const NODES_UNKNOWN: &str = "
-    port              | node  no row | former node | masquerade former | foreign
+    port              | node  no row | former node | masquerade former | another
     follower          | leave   -    | leave       | leave      leave  | leave
     source of default | leave   -    | leave       | leave      leave  | leave
     source of uplink  | leave   -    | leave       | leave      leave  | leave
@@ -71,7 +71,7 @@ const NODES_UNKNOWN: &str = "
 
 /// While the mirror writes rows of its own.
 const RETAINED: &str = "
-    port              | node  no row | former node | masquerade former | foreign
+    port              | node  no row | former node | masquerade former | another
     follower          | right   -    | delete      | leave      leave  | delete
     source of default | delete  -    | delete      | leave      leave  | delete
     source of uplink  | right   -    | delete      | leave      leave  | delete
@@ -84,7 +84,7 @@ const RETAINED: &str = "
 
 /// The gate off, a cleanup, or too many rows: with an inventory or without.
 const WITHDRAWN: &str = "
-    port              | node  no row | former node | masquerade former | foreign
+    port              | node  no row | former node | masquerade former | another
     follower          | delete  -    | delete      | leave      leave  | delete
     source of default | delete  -    | delete      | leave      leave  | delete
     source of uplink  | delete  -    | delete      | leave      leave  | delete
@@ -136,6 +136,7 @@ fn inventory() -> Inventory {
             gateway: Ok(gateway),
             next_hops: BTreeSet::new(),
             dpu_host: None,
+            masquerade: Vec::new(),
             problems: Vec::new(),
         };
         inventory.nodes.insert(name.into(), node);
@@ -154,7 +155,7 @@ fn inventory() -> Inventory {
 }
 
 /// Every row with a wrong MAC, then what has become of it.
-fn outcome(mode: Mode, inventory: Option<&Inventory>) -> String {
+fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     let masquerade = Masquerade::new(["100.64.0.0/17".parse().unwrap()]);
     let rows = rows();
     let (rows, topology) = (rows.rows(), rows.topology());
@@ -173,7 +174,7 @@ fn outcome(mode: Mode, inventory: Option<&Inventory>) -> String {
     for (_, port, addresses) in PORTS {
         for (column, address) in addresses.iter().enumerate() {
             if !without_row(column) {
-                bench.server.put(port, address, Some(MAC_B), true);
+                bench.server.put_as(owner, port, address, Some(MAC_B), true);
             }
         }
     }
@@ -214,16 +215,28 @@ fn words(table: &str) -> String {
 }
 
 #[test]
-fn a_row_on_a_gateway_routers_external_port_is_ours_unless_it_is_the_gateways() {
+fn a_row_of_ours_follows_its_node_and_its_port() {
     let inventory = inventory();
-    assert_eq!(outcome(Mode::Write, Some(&inventory)), words(GATE_ON));
-    assert_eq!(outcome(Mode::Write, None), words(NODES_UNKNOWN));
-    assert_eq!(outcome(Mode::Retain, Some(&inventory)), words(RETAINED));
+    for owner in [Owner::Ours, Owner::Earlier] {
+        let outcome = |mode, inventory| outcome(owner, mode, inventory);
+        assert_eq!(outcome(Mode::Write, Some(&inventory)), words(GATE_ON));
+        assert_eq!(outcome(Mode::Write, None), words(NODES_UNKNOWN));
+        assert_eq!(outcome(Mode::Retain, Some(&inventory)), words(RETAINED));
+        assert_eq!(outcome(Mode::Withdraw, Some(&inventory)), words(WITHDRAWN));
+        assert_eq!(outcome(Mode::Withdraw, None), words(WITHDRAWN));
+    }
 }
 
 #[test]
-fn what_is_ours_is_withdrawn_whether_or_not_the_nodes_are_known() {
+fn a_row_of_another_program_stays_at_every_port_and_in_every_mode() {
     let inventory = inventory();
-    assert_eq!(outcome(Mode::Withdraw, Some(&inventory)), words(WITHDRAWN));
-    assert_eq!(outcome(Mode::Withdraw, None), words(WITHDRAWN));
+    for mode in [Mode::Write, Mode::Retain, Mode::Withdraw] {
+        for inventory in [Some(&inventory), None] {
+            let table = outcome(Owner::Foreign, mode, inventory);
+            assert!(
+                !table.contains("delete") && !table.contains("right"),
+                "{table}"
+            );
+        }
+    }
 }

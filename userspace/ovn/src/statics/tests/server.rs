@@ -8,7 +8,7 @@ use std::{
 use crate::{
     ids::Mac,
     ovsdb::Uuid,
-    statics::{Batch, RowWrite, StaticRow},
+    statics::{Batch, Owner, RowWrite, StaticRow},
     writer::{BatchId, Failure, FailureKind},
 };
 
@@ -58,9 +58,25 @@ impl Server {
             .map(|(uuid, _)| *uuid)
     }
 
-    /// A client writes a row.
+    /// An agent writes a row. One that no agent would write is another program's.
     pub(in crate::statics) fn put(
         &mut self,
+        port: &str,
+        text: &str,
+        mac: Option<Mac>,
+        overrides: bool,
+    ) -> Uuid {
+        let owner = match overrides && mac.is_some() {
+            true => Owner::Ours,
+            false => Owner::Foreign,
+        };
+        self.put_as(owner, port, text, mac, overrides)
+    }
+
+    /// A client writes a row, in place if there is one.
+    pub(in crate::statics) fn put_as(
+        &mut self,
+        owner: Owner,
         port: &str,
         text: &str,
         mac: Option<Mac>,
@@ -76,6 +92,7 @@ impl Server {
             ip: text.parse().ok(),
             mac,
             override_dynamic_mac: overrides,
+            owner,
         };
         self.rows.insert(uuid, (row.clone(), text.to_owned()));
         self.telling.push_back(Told::Row(row));
@@ -99,6 +116,11 @@ impl Server {
         self.telling.push_back(Told::Outcome(batch.id, outcome));
     }
 
+    fn is_ours(&self, uuid: Uuid) -> bool {
+        let row = self.rows.get(&uuid);
+        row.is_some_and(|(row, _)| row.owner != Owner::Foreign)
+    }
+
     fn refusal(&mut self, batch: &Batch) -> Option<Failure> {
         let failure = |kind, at_fault| Some(Failure { kind, at_fault });
         if let Some(kind) = self.refuse.take() {
@@ -118,12 +140,14 @@ impl Server {
         if let Some(position) = broken {
             return failure(FailureKind::GuardFailed, named(position));
         }
+        let is_deleted = |uuid| {
+            let mut writes = batch.operations.iter().map(|it| it.write);
+            self.is_ours(uuid) && writes.any(|write| write == RowWrite::Delete { uuid })
+        };
         let double = batch.operations.iter().position(|operation| {
             let inserts = matches!(operation.write, RowWrite::Insert { .. });
-            inserts
-                && self
-                    .find(&operation.port, &operation.ip.to_string())
-                    .is_some()
+            let there = self.find(&operation.port, &operation.ip.to_string());
+            inserts && there.is_some_and(|uuid| !is_deleted(uuid))
         });
         double.and_then(|position| failure(FailureKind::DuplicateIndex, named(position)))
     }
@@ -139,18 +163,12 @@ impl Server {
                     self.put(port, &operation.ip.to_string(), Some(mac), true);
                     true
                 }
-                RowWrite::Update { uuid, mac } => match self.rows.get(&uuid).cloned() {
-                    Some((row, text)) => {
-                        assert_eq!(row.port, *port, "an update met another port's row");
-                        self.put(port, &text, Some(mac), true);
-                        true
-                    }
-                    None => false,
-                },
-                RowWrite::Delete { uuid } => self.delete(uuid),
+                RowWrite::Update { .. } => panic!("{operation:?} would take the mark off its row"),
+                // A deletion names the MAC as we spell it.
+                RowWrite::Delete { uuid } => self.is_ours(uuid) && self.delete(uuid),
             };
             if there {
-                self.written += 1;
+                self.written += usize::from(!operation.write.makes_room(operation.reason));
             } else {
                 missed.push(position);
             }

@@ -162,5 +162,6 @@ fn row(port: &Arc<str>, ip: std::net::IpAddr, mac: Mac, uuid: Uuid) -> StaticRow
         ip: Some(ip),
         mac: Some(mac),
         override_dynamic_mac: true,
+        owner: neighsteer::statics::Owner::Ours,
     }
 }

@@ -6,11 +6,16 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use crate::{
-    agent::{AgentConfig, NodeMode, model::Model, state::StateFile},
-    cli::{live, nodes::inventory, status::nodes::sentence},
+    agent::{
+        AgentConfig, NodeMode,
+        model::Model,
+        state::StateFile,
+        static_rows::survey::{Survey, gates},
+    },
+    cli::{nodes::inventory, status::nodes::sentence},
     statics::{
-        Mode, OwnNode, RowOperation, RowWrite, Strategy, Target, WantedBindings, northd_version,
-        recompute, rows_wanted, strategy, targets, wanted,
+        Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, in_the_way,
+        northd_version, recompute, rows_wanted, strategy, targets, wanted,
     },
 };
 
@@ -39,11 +44,16 @@ pub(super) async fn plan(
     left_to_others: &BTreeSet<Arc<str>>,
 ) -> anyhow::Result<Option<PlannedNodes>> {
     let (rows, topology) = (model.rows(), model.topology());
-    let masquerade = &config.nodes.settings.masquerade;
-    let recorded = state.static_ports();
-    let mut targets = targets(model.places(), rows, topology, &recorded);
-    if config.nodes.keep_rows {
-        targets.iter_mut().for_each(Target::leave_alone);
+    let (connection, masquerade) = (&config.connection, &config.nodes.settings.masquerade);
+    let (gates, recorded) = (gates(connection, model).await, state.static_ports());
+    let survey = Survey::read(connection, model, gates, &recorded, masquerade).await?;
+    let ports = survey.ports();
+    let mut targets = targets(model.places(), rows, topology, &ports);
+    for target in &mut targets {
+        let bridge = target.bridge.as_ref();
+        if config.nodes.keep_rows || bridge.is_some_and(|it| left_to_others.contains(it)) {
+            target.leave_alone();
+        }
     }
     let mut planned = PlannedNodes {
         nodes: 0,
@@ -57,10 +67,6 @@ pub(super) async fn plan(
     let mut mode = Mode::Withdraw;
     if let Some(source) = config.nodes.source.clone() {
         let inventory = inventory(source).await?;
-        targets.retain(|target| {
-            let bridge = target.bridge.as_ref();
-            bridge.is_none_or(|bridge| !left_to_others.contains(bridge))
-        });
         let own = OwnNode {
             name: config.nodes.name.as_deref(),
             masquerade,
@@ -86,17 +92,18 @@ pub(super) async fn plan(
         };
         planned.warnings = wanted.warnings.iter().map(ToString::to_string).collect();
         planned.wanted = Some(wanted);
-    } else if recorded.is_empty() {
+    } else if ports.is_empty() {
         return Ok(None);
-    } else {
-        targets.retain(|target| recorded.contains(&target.port));
     }
     if config.nodes.keep_rows {
         planned.summary = "node IPs: static bindings stay as they are (--keep-rows)".to_owned();
     }
-    let there =
-        live::static_rows(&config.connection, model, targets.iter().map(|it| &it.port)).await?;
-    planned.static_rows = recompute(&there, &targets, planned.wanted.as_ref(), mode, masquerade);
+    let wanted = planned.wanted.as_ref();
+    planned.static_rows = recompute(&survey.rows, &targets, wanted, mode, masquerade);
+    let in_the_way = in_the_way(&survey.rows, &targets, wanted, mode);
+    planned
+        .warnings
+        .extend(in_the_way.iter().map(ToString::to_string));
     Ok(Some(planned))
 }
 
@@ -110,13 +117,21 @@ impl PlannedNodes {
     /// For people.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let warnings = self.warnings.iter().map(|it| format!("nodes: {it}"));
-        let rows = self.static_rows.iter().map(|row| {
-            let (verb, mac) = match row.write {
-                RowWrite::Insert { mac } => ("insert", format!(" at {mac}")),
-                RowWrite::Update { mac, .. } => ("correct", format!(" to {mac}")),
-                RowWrite::Delete { .. } => ("delete", String::new()),
+        let rows = self.static_rows.iter().filter_map(|row| {
+            let (verb, mac) = match (row.write, row.reason) {
+                // The insert that replaces the row has the line.
+                (write, reason) if write.makes_room(reason) => return None,
+                (RowWrite::Delete { .. }, _) => ("delete", String::new()),
+                (_, Reason::Unmarked) => ("mark", String::new()),
+                (RowWrite::Insert { mac }, Reason::Missing) => ("insert", format!(" at {mac}")),
+                (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {
+                    ("correct", format!(" to {mac}"))
+                }
             };
-            format!("{verb} static binding {} of {}{mac}", row.ip, row.port)
+            Some(format!(
+                "{verb} static binding {} of {}{mac}",
+                row.ip, row.port
+            ))
         });
         let summary = format!("{} nodes known; {}", self.nodes, self.summary);
         [summary].into_iter().chain(warnings).chain(rows)
