@@ -182,7 +182,7 @@ fn an_observer_notices_the_gate_of_ovn_kubernetes_and_leaves_its_rows() {
 
 #[test]
 fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[]), 2);
+    let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
     let lab = &nodes.rig.lab;
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();

@@ -199,6 +199,43 @@ pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathErr
     Ok(senders.collect())
 }
 
+/// Those of `macs` from which an ARP reply or NA for `address` has come in by an interface since `since_ns`
+/// ([`now_ns`]). It looks up only their entries.
+///
+/// # Errors
+/// If nothing is attached, or its map cannot be read.
+pub fn answered(
+    interface: &str,
+    bpffs: &Path,
+    (vlan, address): (u16, IpAddr),
+    macs: &[Mac],
+    since_ns: u64,
+) -> Result<Vec<Mac>, DatapathError> {
+    let map: HashMap<_, NeighbourKey, NeighbourCounts> =
+        open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
+    let interface_index = if_nametoindex(interface).unwrap_or_default();
+    let address = match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped(),
+        IpAddr::V6(address) => address,
+    };
+    let has_answered = |mac: &Mac| {
+        [0, 1].into_iter().any(|proxied| {
+            let key = NeighbourKey {
+                interface_index,
+                vlan,
+                mac: mac.0,
+                address: address.octets(),
+                direction: Direction::Ingress as u8,
+                proxied,
+                reserved: [0; 2],
+            };
+            map.get(&key, 0)
+                .is_ok_and(|it| it.last_answer_ns >= since_ns)
+        })
+    };
+    Ok(macs.iter().copied().filter(has_answered).collect())
+}
+
 /// The keys of a pinned map of an interface, with a value for each CPU.
 fn entries<K: Pod, V: Pod>(
     interface: &str,

@@ -237,6 +237,26 @@ impl Switch {
         self.change_flows(bridge, &changes).await
     }
 
+    /// Sends frames by one port (packet-out), and returns once the bridge has done so.
+    ///
+    /// # Errors
+    /// As [`SwitchError`] says.
+    pub async fn output(
+        &self,
+        bridge: &str,
+        to: OfPort,
+        frames: &[Vec<u8>],
+    ) -> Result<(), SwitchError> {
+        let mut session = Session::connect(self, bridge, "send frames", Version::V1_0).await?;
+        for frame in frames {
+            session.send(Request::Output { to, frame })?;
+        }
+        match session.settle(Request::Barrier).await? {
+            Some((_, error)) => Err(session.rejected("a packet-out", &error)),
+            None => Ok(()),
+        }
+    }
+
     /// The ports of a bridge by number, the bridge's own LOCAL one aside.
     ///
     /// # Errors

@@ -295,6 +295,7 @@ impl Driver {
         }
         if let Some(nodes) = &mut self.nodes {
             nodes.rows.pump();
+            nodes.probes.pump(self.model.topology());
         }
     }
 
@@ -421,6 +422,7 @@ impl Driver {
             let active = |bridge: &str| !self.silenced.contains(bridge);
             nodes.plan(&self.model, steering, active);
         }
+        self.check_node_macs();
         let bridges = self.mirrored().map(|group| Arc::clone(&group.bridge));
         let bridges = bridges.collect();
         self.questions.listen(&bridges);
@@ -488,6 +490,7 @@ impl Driver {
                         reporter.report(event_of(news, &node));
                     }
                 }
+                self.check_node_macs();
             }
             Brought::Tables(look) => self.neighbours.looked(look, self.model.rows()),
             Brought::Missed(missed) => self.neighbours.measured(missed),

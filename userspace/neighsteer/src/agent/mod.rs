@@ -22,6 +22,7 @@ pub mod neighbours;
 pub mod node_bindings;
 pub(crate) mod northbound;
 mod observing;
+mod probes;
 pub mod questions;
 pub(crate) mod scans;
 mod service;

@@ -329,6 +329,19 @@ impl Neighbours {
         let nothing = Network::default();
         let evidence = self.evidence(known, &nothing);
         issues.extend(evidence.flat_map(|evidence| examine(evidence, now)));
+        // `examine` does not know that static rows have followed a node.
+        let failovers = known
+            .nodes
+            .iter()
+            .flat_map(|it| it.probes.failovers.issues());
+        let failovers: Vec<_> = failovers.collect();
+        issues.retain(|issue| {
+            let key = (issue.cause, &issue.bridge, &issue.subject);
+            !failovers
+                .iter()
+                .any(|it| (it.cause, &it.bridge, &it.subject) == key)
+        });
+        issues.extend(failovers);
         let mut news = self.incidents.take(issues, now);
         news.retain(|news| self.is_told(news, now.at));
         news.iter().for_each(say);
@@ -353,6 +366,21 @@ impl Neighbours {
             }
         }
         has_room
+    }
+
+    /// The MACs that have claimed an address from outside, each with the time of its last frame; the latest last.
+    pub(super) fn claims(
+        &self,
+        group: &BridgeGroup,
+        address: IpAddr,
+    ) -> impl Iterator<Item = (Mac, Millis)> {
+        let vlan = group.gateway_vlan.unwrap_or_default();
+        let network = self.networks.get(&group.bridge);
+        let neighbour = network.and_then(|it| it.book.get(Place { vlan, address }));
+        let claims = neighbour.into_iter().flat_map(|it| it.claims.iter().rev());
+        claims
+            .filter(|it| it.port.is_some())
+            .map(|it| (it.mac, it.last))
     }
 
     /// The last frames of note, behind the one with this number.

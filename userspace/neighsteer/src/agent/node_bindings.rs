@@ -16,6 +16,7 @@ use super::{
     if_any,
     mode::NodeMode,
     model::Model,
+    probes::Probes,
     state::StateFile,
     static_rows::{Inherited, StaticRows},
 };
@@ -40,6 +41,8 @@ pub struct NodeBindings {
     feed: Option<NodeFeed>,
     /// The northbound rows.
     pub rows: StaticRows,
+    /// Nodes whose address another MAC claims.
+    pub(super) probes: Probes,
     wanted: Option<WantedBindings>,
     strategy: Option<(Strategy, Why)>,
     /// Whether static rows could be written when the mirrors last got the addresses to leave alone.
@@ -101,6 +104,7 @@ impl NodeBindings {
         let (settings, state) = (nodes.settings.clone(), state.clone());
         Ok(Self {
             has_inherited: !inherited.ports.is_empty(),
+            probes: Probes::new(config, clock.clone()),
             rows: StaticRows::of_agent(client, clock, settings, lock, state, inherited),
             config: nodes,
             feed,
@@ -133,6 +137,9 @@ impl NodeBindings {
             done = self.rows.finished() => {
                 self.rows.settle(done);
                 Ok(false)
+            }
+            moved = self.probes.next() => {
+                Ok(moved.inspect(|ip| self.rows.expedite(*ip)).is_some())
             }
             changed = if_any(self.feed.as_mut().map(NodeFeed::changed)) => changed.map(|_| true),
         }
@@ -171,7 +178,9 @@ impl NodeBindings {
             Some((Strategy::Asked, _)) => Mode::Withdraw,
             None => Mode::Retain,
         };
-        self.rows.plan(targets, self.wanted.as_ref(), mode);
+        let has_rows = |bridge: &str| mode == Mode::Write && active(bridge);
+        let wanted = (self.wanted.as_ref()).map(|wanted| self.probes.plan(wanted, has_rows));
+        self.rows.plan(targets, wanted.as_ref(), mode);
     }
 
     fn choose(&mut self, targets: &[Target], version: Option<&str>) {

@@ -137,6 +137,11 @@ impl StaticRows {
         }
     }
 
+    /// Writes the rows of an address without waiting for further changes.
+    pub(super) fn expedite(&mut self, ip: IpAddr) {
+        self.machine.expedite(ip);
+    }
+
     fn now(&self) -> Millis {
         self.clock.now().at
     }

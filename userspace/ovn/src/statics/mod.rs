@@ -23,6 +23,7 @@ mod claims;
 mod counters;
 mod decide;
 mod earlier;
+mod failover;
 mod machine;
 mod mark;
 mod masquerade;
@@ -43,6 +44,7 @@ pub use counters::{Counters, Writes};
 #[cfg(test)]
 pub(crate) use decide::Known;
 pub use earlier::claim_earlier;
+pub use failover::{Failovers, Probe, Step};
 pub use machine::{InTheWay, Mode, Settings, StaticBindings, Status};
 pub use mark::{Owner, marked_mac, marked_uuid};
 pub use masquerade::Masquerade;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::Driver;
 use crate::{
     agent::{
         AgentConfig, chain,
@@ -17,6 +18,21 @@ use crate::{
     statics::Owner,
     topology::BridgeGroup,
 };
+
+impl Driver {
+    /// Checks the nodes' MACs against the neighbour book. It has the frames that no packet-in has brought: those
+    /// of a flood, and those from before the agent's start.
+    pub(super) fn check_node_macs(&mut self) {
+        let Some(nodes) = &mut self.nodes else { return };
+        let failovers = &mut nodes.probes.failovers;
+        for (bridge, ip) in Vec::from_iter(failovers.addresses().cloned()) {
+            let group = self.model.topology().group(&bridge).into_iter();
+            for (mac, at) in group.flat_map(|group| self.neighbours.claims(group, ip)) {
+                failovers.claim(&bridge, ip, mac, at);
+            }
+        }
+    }
+}
 
 /// The routers of a group, and what is known of nodes on its bridge.
 pub(super) fn members(

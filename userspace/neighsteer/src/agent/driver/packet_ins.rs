@@ -15,7 +15,14 @@ impl Driver {
         match news {
             News::Heard(..) => self.carry_out(),
             News::Asked(bridge, asked) => self.requests(&bridge, &asked),
-            News::Claimed(bridge, claims) => self.claims(&bridge, claims),
+            News::Claimed(bridge, claims) => {
+                if let Some(nodes) = &mut self.nodes {
+                    for (ip, (mac, _)) in &claims {
+                        nodes.probes.claim(&bridge, *ip, *mac);
+                    }
+                }
+                self.claims(&bridge, claims);
+            }
         }
     }
 

@@ -103,6 +103,13 @@ impl StaticBindings {
         }
     }
 
+    /// Lets the next transaction look at the rows of an address, without the gathering window.
+    pub fn expedite(&mut self, ip: IpAddr) {
+        if self.synced {
+            self.ready.insert(ip);
+        }
+    }
+
     /// A row of `Static_MAC_Binding` is new or has changed.
     pub fn upsert(&mut self, row: &StaticRow, now: Millis) {
         let port = self.ports.intern(&row.port);

@@ -1,0 +1,136 @@
+//! A node's address is claimed by another MAC than its Node object has.
+
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use neighsteer::{
+    audit::{Message, Neighbour},
+    ids::Mac,
+};
+use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network, wait_until};
+use serde_json::Value;
+
+use crate::{
+    rig::{PATIENCE, PING, Rig},
+    support::Nodes,
+};
+
+const POD: Network = Network(2);
+const NEW_MAC: Mac = Mac([0x02, 0xcc, 0, 0, 0, 1]);
+
+fn start() -> Nodes {
+    Nodes::on(Rig::build(Lab::builder(), 2, &[2]), 1)
+}
+
+/// Gives the peer another MAC and announces it, as a bond does. Its Node object stays.
+fn fail_over(nodes: &mut Nodes, mac: Mac) {
+    let peer = &mut nodes.peers[0];
+    peer.set_mac(mac).unwrap();
+    let frames = peer.addresses().map(|ip| announcement(ip, mac));
+    let lab = &nodes.rig.lab;
+    lab.send_from_outside(&frames, Duration::ZERO).unwrap();
+}
+
+/// A gratuitous ARP request, or an unsolicited NA.
+fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
+    let (message, to) = match ip {
+        IpAddr::V4(_) => (Message::ArpRequest, ip),
+        IpAddr::V6(_) => (Message::NeighborAdvertisement, "ff02::1".parse().unwrap()),
+    };
+    let frame = Neighbour {
+        message,
+        mac,
+        ip,
+        node_mac: BRIDGE_MAC,
+        to,
+        vlan: None,
+    };
+    frame.to_frame().unwrap()
+}
+
+fn wait_for_pings(nodes: &Nodes) {
+    for ip in nodes.addresses() {
+        wait_until(PATIENCE, format_args!("a ping to {ip}"), || {
+            let answer = nodes.rig.lab.ping(POD, ip, Duration::from_millis(100));
+            answer
+                .unwrap()
+                .ok_or(nodes.rig.status()["nodes"].to_string())
+        })
+        .unwrap();
+    }
+}
+
+/// The open incidents that say that static rows have followed.
+fn failovers(status: &Value) -> usize {
+    let incidents = status["incidents"].as_array().into_iter().flatten();
+    let has_followed = |it: &&Value| it["effect"].to_string().contains("its static rows have");
+    incidents.filter(has_followed).count()
+}
+
+#[test]
+fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_so() {
+    let mut nodes = start();
+    let mut agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    wait_for_pings(&nodes);
+    let old = nodes.peers[0].mac();
+
+    let started = Instant::now();
+    fail_over(&mut nodes, NEW_MAC);
+    wait_for_pings(&nodes);
+    println!("reached again after {:?}", started.elapsed());
+    nodes.wait_for_static_rows();
+    let has_incidents = |status: &Value| (failovers(status) == 2).then_some(());
+    nodes.rig.wait_for_status("incidents", has_incidents);
+
+    // The next agent finds the same.
+    agent.terminate(PATIENCE).unwrap();
+    let _agent = nodes.agent(&[]);
+    nodes.rig.wait_for_status("incidents", has_incidents);
+    nodes.wait_for_static_rows();
+
+    fail_over(&mut nodes, old);
+    nodes.wait_for_static_rows();
+    wait_for_pings(&nodes);
+    nodes.masquerade_rows_are_untouched();
+}
+
+#[test]
+fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
+    let nodes = start();
+    let _agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    wait_for_pings(&nodes);
+    let (lab, peer) = (&nodes.rig.lab, &nodes.peers[0]);
+    let rows = lab.static_bindings().unwrap();
+    let ip = IpAddr::V4(peer.ipv4());
+    let reply = Neighbour {
+        message: Message::ArpReply,
+        mac: NEW_MAC,
+        ip,
+        node_mac: BRIDGE_MAC,
+        to: neighsteer_tests::lab::NODE_IPV4.into(),
+        vlan: None,
+    };
+    let forged = [announcement(ip, NEW_MAC), reply.to_frame().unwrap()];
+    let capture = lab.capture_outside().unwrap();
+    let is_probe = |frame: &[u8]| {
+        let header = [&peer.mac().0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
+        frame.starts_with(&header) && frame.get(20..22) == Some(&[0, 1])
+    };
+    let started = Instant::now();
+    wait_until(PATIENCE, "three probes", || {
+        lab.send_from_outside(&forged, Duration::ZERO).unwrap();
+        let probes = capture.count(is_probe);
+        (probes >= 3).then_some(()).ok_or(format!("{probes}"))
+    })
+    .unwrap();
+    // On a busy machine a reply may take more than one round.
+    let (probes, seconds) = (capture.count(is_probe) as u64, started.elapsed().as_secs());
+    assert!(probes <= 3 * (1 + seconds / 2), "{probes} in {seconds} s");
+    assert_eq!(lab.static_bindings().unwrap(), rows);
+    assert!(lab.ping(POD, ip, PING).unwrap().is_some());
+    assert_eq!(failovers(&nodes.rig.status()), 0);
+}

@@ -1,0 +1,325 @@
+//! A node that has another MAC on the wire than in its Node object, as after a failover of its bond.
+//!
+//! A frame that claims a node's address for another MAC changes nothing by itself: any host can send one. It
+//! starts a [`Probe`], and the static rows get the new MAC only if the present one does not answer.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{Wanted, WantedBindings};
+use crate::{
+    book::{Cause, Issue},
+    ids::Mac,
+    mirror::Millis,
+};
+
+/// From one probe of an address to the next, at least.
+const HOLD_OFF_MS: u64 = 2_000;
+/// Probes at the same time.
+const MAX_PROBES: usize = 16;
+/// Requests that a MAC leaves unanswered before it loses its address.
+const SILENT_ROUNDS: u32 = 3;
+/// Rounds after which a probe ends without a result.
+const MAX_ROUNDS: u32 = 5;
+
+/// A bridge, and a node's address on its network.
+type Key = (Arc<str>, IpAddr);
+
+/// What is known of a node's address.
+#[derive(Clone, Debug)]
+struct Address {
+    /// The MAC in the Node object.
+    node: Mac,
+    /// The MAC that answered in its place.
+    wire: Option<Mac>,
+    /// The last other MAC that has claimed the address, until a probe starts.
+    claimant: Option<Mac>,
+    /// Claims up to this time are dealt with.
+    settled: Option<Millis>,
+    /// No probe starts before.
+    next_probe: Millis,
+}
+
+/// Unicast ARP requests or NS for one address, in rounds. The first of `macs` that answers gets the address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Probe {
+    /// The bridge.
+    pub bridge: Arc<str>,
+    /// The node's address.
+    pub ip: IpAddr,
+    /// The MAC in the Node object, the one in the rows, and the claimant; none twice.
+    pub macs: Vec<Mac>,
+    /// How many of them held the address before the claim.
+    holders: usize,
+}
+
+/// What a probe does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Send a request to each of these MACs, and wait [`Probe::ROUND_MS`].
+    Send(Vec<Mac>),
+    /// End: this MAC has the address, or none has answered.
+    Done(Option<Mac>),
+}
+
+impl Probe {
+    /// How long each round waits for replies.
+    pub const ROUND_MS: u64 = 60;
+
+    /// The step after so many rounds, in which these MACs have answered.
+    #[must_use]
+    pub fn step(&self, rounds: u32, answered: &[Mac]) -> Step {
+        let first = self.macs.iter().position(|mac| answered.contains(mac));
+        if first == Some(0) || (first.is_some() && rounds >= SILENT_ROUNDS) || rounds >= MAX_ROUNDS
+        {
+            return Step::Done(first.and_then(|at| self.macs.get(at).copied()));
+        }
+        // The claimant's reply would put a forged MAC into the source's row: it gets a request only once it may win.
+        let candidates = match rounds + 1 < SILENT_ROUNDS {
+            true => self.holders,
+            false => self.macs.len(),
+        };
+        let silent = first.map_or(candidates, |at| at.min(candidates));
+        Step::Send(self.macs.iter().take(silent).copied().collect())
+    }
+}
+
+/// The MACs of nodes with static rows, as the wire has them. Its size is bounded by the nodes' addresses.
+#[derive(Clone, Debug, Default)]
+pub struct Failovers {
+    addresses: BTreeMap<Key, Address>,
+    /// Addresses with a claimant, by when their probe may start.
+    waiting: BTreeSet<(Millis, Key)>,
+    probing: usize,
+}
+
+impl Failovers {
+    /// Takes the Node objects' MACs on the bridges that `has_rows`. Returns `wanted` with the MACs of the wire.
+    pub fn plan(
+        &mut self,
+        wanted: &WantedBindings,
+        has_rows: impl Fn(&str) -> bool,
+        now: Millis,
+    ) -> WantedBindings {
+        let mut former = std::mem::take(&mut self.addresses);
+        let mut wanted = wanted.clone();
+        for (bridge, bindings) in wanted.bridges.iter_mut().filter(|(it, _)| has_rows(it)) {
+            for (ip, binding) in &mut bindings.bindings {
+                let Wanted::Binding(mac) = binding else {
+                    continue;
+                };
+                let key = (Arc::clone(bridge), *ip);
+                let address = match former.remove(&key) {
+                    Some(address) if address.node == *mac => address,
+                    known => Address {
+                        node: *mac,
+                        wire: None,
+                        claimant: None,
+                        // A Node object that changes is newer than all claims so far.
+                        settled: known.map(|_| now),
+                        next_probe: now,
+                    },
+                };
+                *mac = address.wire.unwrap_or(address.node);
+                self.addresses.insert(key, address);
+            }
+        }
+        let is_claimed = |key: &Key| {
+            self.addresses
+                .get(key)
+                .is_some_and(|it| it.claimant.is_some())
+        };
+        self.waiting.retain(|(_, key)| is_claimed(key));
+        wanted
+    }
+
+    /// The addresses that are watched, with their bridges.
+    pub fn addresses(&self) -> impl Iterator<Item = &(Arc<str>, IpAddr)> {
+        self.addresses.keys()
+    }
+
+    /// A frame that came in `at` that time claims an address for a MAC.
+    pub fn claim(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac, at: Millis) {
+        let key = (Arc::clone(bridge), ip);
+        let Some(address) = self.addresses.get_mut(&key) else {
+            return;
+        };
+        let is_news = mac != address.wire.unwrap_or(address.node) && Some(at) > address.settled;
+        if is_news && !mac.is_multicast() && !mac.is_zero() {
+            address.claimant = Some(mac);
+            self.waiting.insert((address.next_probe, key));
+        }
+    }
+
+    /// When [`take_probe`](Self::take_probe) has the next one.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        let first = self.waiting.first().filter(|_| self.probing < MAX_PROBES);
+        first.map(|(at, _)| *at)
+    }
+
+    /// The next probe that is due. Its result goes to [`settle`](Self::settle).
+    pub fn take_probe(&mut self, now: Millis) -> Option<Probe> {
+        self.next_deadline().filter(|due| *due <= now)?;
+        let (_, key) = self.waiting.pop_first()?;
+        let address = self.addresses.get_mut(&key)?;
+        let mut macs = Vec::from_iter(std::iter::once(address.node).chain(address.wire));
+        let holders = macs.len();
+        macs.extend(address.claimant.take().filter(|mac| !macs.contains(mac)));
+        address.settled = Some(now);
+        address.next_probe = now.after(HOLD_OFF_MS);
+        self.probing += 1;
+        let (bridge, ip) = key;
+        Some(Probe {
+            bridge,
+            ip,
+            macs,
+            holders,
+        })
+    }
+
+    /// Takes the MAC that has won a probe. Returns whether the rows need another MAC: then plan again.
+    pub fn settle(&mut self, probe: &Probe, winner: Option<Mac>) -> bool {
+        self.probing = self.probing.saturating_sub(1);
+        let address = self
+            .addresses
+            .get_mut(&(Arc::clone(&probe.bridge), probe.ip));
+        // The Node object may have changed meanwhile.
+        let address = address.filter(|it| probe.macs.first() == Some(&it.node));
+        let Some((address, winner)) = address.zip(winner) else {
+            return false;
+        };
+        let wire = (winner != address.node).then_some(winner);
+        std::mem::replace(&mut address.wire, wire) != wire
+    }
+
+    /// One issue for each address whose rows do not have the MAC of its Node object.
+    pub fn issues(&self) -> impl Iterator<Item = Issue> {
+        self.addresses.iter().filter_map(|((bridge, ip), address)| {
+            let (node, wire) = (address.node, address.wire?);
+            Some(Issue {
+                cause: Cause::OldMac,
+                bridge: Some(Arc::clone(bridge)),
+                subject: ip.to_string(),
+                what: format!("{ip} answers at {wire}, and not at {node}, which its Node object has"),
+                effect: format!("its static rows have {wire} until {node} answers again or the object changes"),
+                advice: "restart ovnkube-node on that node, which writes k8s.ovn.org/l3-gateway-config; if the node is down, another host has taken its address".to_owned(),
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::statics::tests::{MAC_A, MAC_B, binding, known};
+
+    const IP: &str = "172.18.0.4";
+    const FORGED: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
+
+    /// The MAC that the rows get, with this one in the Node object.
+    fn planned(failovers: &mut Failovers, node: Mac, now: u64) -> Wanted {
+        let wanted = failovers.plan(&known([binding(IP, node)]), |_| true, Millis(now));
+        wanted.bridges["breth0"].bindings[&IP.parse().unwrap()]
+    }
+
+    /// Claims the address, and runs the probe that is due on a wire with these MACs. Returns its requests.
+    fn claim(failovers: &mut Failovers, mac: Mac, now: u64, alive: &[Mac]) -> Vec<Mac> {
+        failovers.claim(&"breth0".into(), IP.parse().unwrap(), mac, Millis(now));
+        let (mut sent, mut answered) = (Vec::new(), Vec::new());
+        let Some(probe) = failovers.take_probe(Millis(now)) else {
+            return sent;
+        };
+        for round in 0.. {
+            match probe.step(round, &answered) {
+                Step::Send(macs) => {
+                    answered.extend(macs.iter().filter(|mac| alive.contains(mac)));
+                    sent.extend(macs);
+                }
+                Step::Done(winner) => {
+                    failovers.settle(&probe, winner);
+                    break;
+                }
+            }
+        }
+        sent
+    }
+
+    fn started() -> Failovers {
+        let mut failovers = Failovers::default();
+        planned(&mut failovers, MAC_A, 0);
+        failovers
+    }
+
+    #[test]
+    fn a_forger_costs_a_live_node_one_request_in_two_seconds() {
+        let mut failovers = started();
+        let sent = (1..10_000).flat_map(|now| claim(&mut failovers, FORGED, now, &[MAC_A, FORGED]));
+        assert_eq!(sent.collect::<Vec<_>>(), [MAC_A; 5]);
+        assert_eq!(
+            planned(&mut failovers, MAC_A, 10_000),
+            Wanted::Binding(MAC_A)
+        );
+        assert_eq!(failovers.issues().count(), 0);
+    }
+
+    #[test]
+    fn rows_follow_a_mac_that_answers_in_place_of_a_silent_one_and_go_back() {
+        let mut failovers = started();
+        assert_eq!(
+            claim(&mut failovers, MAC_B, 1, &[MAC_B]),
+            [MAC_A, MAC_A, MAC_A, MAC_B]
+        );
+        assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_B));
+        assert_eq!(failovers.issues().count(), 1);
+
+        let sent = claim(&mut failovers, FORGED, 3_000, &[MAC_B, FORGED]);
+        assert!(!sent.contains(&FORGED), "{sent:?}");
+        assert_eq!(
+            planned(&mut failovers, MAC_A, 3_000),
+            Wanted::Binding(MAC_B)
+        );
+
+        claim(&mut failovers, MAC_A, 6_000, &[MAC_A, MAC_B]);
+        assert_eq!(
+            planned(&mut failovers, MAC_A, 6_000),
+            Wanted::Binding(MAC_A)
+        );
+    }
+
+    #[test]
+    fn a_claimant_that_does_not_answer_gets_nothing_and_is_not_probed_again() {
+        let mut failovers = started();
+        assert_eq!(claim(&mut failovers, MAC_B, 1, &[]).len(), 8);
+        assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_A));
+        // The neighbour book shows the same frame at each reading.
+        failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(1));
+        assert_eq!(failovers.next_deadline(), None);
+    }
+
+    #[test]
+    fn a_node_object_that_changes_goes_before_all_earlier_claims() {
+        let mut failovers = started();
+        claim(&mut failovers, MAC_B, 1, &[MAC_B]);
+        assert_eq!(
+            planned(&mut failovers, FORGED, 5_000),
+            Wanted::Binding(FORGED)
+        );
+        assert_eq!(claim(&mut failovers, MAC_B, 5_000, &[MAC_B]), []);
+    }
+
+    #[test]
+    fn claims_to_many_addresses_start_few_probes_at_a_time() {
+        let bindings = (1..=200).map(|host| binding(&format!("172.18.1.{host}"), MAC_A));
+        let mut failovers = Failovers::default();
+        failovers.plan(&known(bindings), |_| true, Millis(0));
+        for (bridge, ip) in Vec::from_iter(failovers.addresses().cloned()) {
+            failovers.claim(&bridge, ip, FORGED, Millis(1));
+        }
+        let probes = std::iter::from_fn(|| failovers.take_probe(Millis(1)));
+        assert_eq!(probes.count(), MAX_PROBES);
+    }
+}
