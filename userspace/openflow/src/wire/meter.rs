@@ -25,7 +25,8 @@ pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl Bu
     to.put_bytes(0, 6);
     for (property, value) in [(MAX_LEN, max_len), (CONTROLLER_ID, id)] {
         to.put_u16(property);
-        to.put_u16(6);
+        // With its padding, as Open vSwitch writes it.
+        to.put_u16(8);
         to.put_u16(value);
         to.put_u16(0);
     }
