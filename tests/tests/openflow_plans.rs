@@ -127,7 +127,9 @@ fn outputs(trace: &str) -> Vec<String> {
     let line = trace
         .lines()
         .find_map(|line| line.strip_prefix("Datapath actions: "));
-    let actions = line.unwrap().split(',').map(str::to_owned);
+    // The packet-in comes first, and its arguments are in parentheses.
+    let ports = line.unwrap().rsplit("),").next().unwrap();
+    let actions = ports.split(',').map(str::to_owned);
     actions.collect()
 }
 

@@ -1,5 +1,7 @@
 //! Reading what `ofproto/trace` says about one frame.
 
+use neighsteer::plan::INGRESS_CONTROLLER_ID;
+
 /// One lookup in a flow table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lookup {
@@ -70,7 +72,8 @@ impl Trace {
                     });
                 }
             } else if text.starts_with("controller(") {
-                learned += 1;
+                // The agent's own packet-ins are made on the external bridge.
+                learned += usize::from(!text.contains(&format!("id={INGRESS_CONTROLLER_ID},")));
             } else if let Some(actions) = text.strip_prefix("Datapath actions: ") {
                 datapath_actions = actions.to_owned();
             }

@@ -75,7 +75,14 @@ fn with_default_settings_the_node_sends_no_more_requests_than_without_the_agent(
     )
     .unwrap();
     let state = with.lab.state_directory().display().to_string();
-    let incidents = ["incidents", "--all", "--output", "json", "--state-dir", &state];
+    let incidents = [
+        "incidents",
+        "--all",
+        "--output",
+        "json",
+        "--state-dir",
+        &state,
+    ];
     let incidents = with.lab.neighsteer(&incidents).unwrap().output().unwrap();
     let incidents: Value = serde_json::from_slice(&incidents.stdout).unwrap();
     assert_eq!(incidents, json!({"open": [], "over": [], "left_out": 0}));
