@@ -23,7 +23,6 @@ pub fn generate(seed: u64) -> History {
         hosts: Hosts::default(),
         steps: Vec::new(),
         running: false,
-        timers,
     };
     let addresses: Vec<_> = (0..writer.rng.u8(1..=2))
         .map(|_| writer.address())
@@ -31,9 +30,12 @@ pub fn generate(seed: u64) -> History {
     if writer.percent(70) {
         writer.start();
     }
-    for _ in 0..writer.rng.u8(if timers { 4..=6 } else { 6..=10 }) {
+    for nth in 0..writer.rng.u8(if timers { 4..=5 } else { 6..=10 }) {
         let address = writer.one_of(&addresses);
         writer.episode(address);
+        if timers && nth % 2 == 1 {
+            writer.pass_time(address);
+        }
         if writer.percent(40) {
             writer.start();
         }
@@ -58,7 +60,6 @@ struct Writer {
     hosts: Hosts,
     steps: Vec<Step>,
     running: bool,
-    timers: bool,
 }
 
 impl Writer {
@@ -145,9 +146,6 @@ impl Writer {
         let Some(owner) = self.hosts.owners(address).first().copied() else {
             return self.arrive(address);
         };
-        if self.timers && self.percent(45) {
-            return self.pass_time(address);
-        }
         match self.rng.u8(..100) {
             0..20 => self.ping(address),
             20..45 => self.fail_over(address),
@@ -246,7 +244,8 @@ impl Writer {
         // A row that was in use lasts for two thresholds, and for three if OVN probes it.
         let thresholds = self.one_of(&[1, 1, 2, 3]);
         let seconds = thresholds * SHORT_THRESHOLD + 2;
-        if thresholds < 3 && self.percent(60) {
+        let is_owned = !self.hosts.owners(address).is_empty();
+        if is_owned && thresholds < 3 && self.percent(60) {
             self.push(Step::Talk(address, networks, seconds));
         } else {
             self.push(Step::Wait(seconds));
