@@ -81,6 +81,10 @@ pub fn judge(history: &History, without: &Record, with: &Record, setting: Settin
             counts.entry(*target).or_default().with += requests;
         }
         past.note(step, without, with);
+        for (address, probes) in past.node_probes(step, with) {
+            let count = counts.entry(Some(address)).or_default();
+            *count.explained.entry(Limit::NodeProbes).or_default() += probes;
+        }
         let Some(address) = step.address() else {
             continue;
         };

@@ -16,6 +16,8 @@ use crate::frames::Mac;
 const SOURCE: u8 = 0;
 /// How many changes of a neighbour's MAC in a minute the agent mirrors at once.
 const FREE_MOVES: usize = 3;
+/// The requests by which the agent checks one claim to a node's address at most: five rounds to three MACs.
+const MAX_NODE_PROBES: usize = 15;
 /// A reply before this time is one to the first retry, a second after the step began.
 const FIRST_RETRY: Duration = Duration::from_millis(1900);
 
@@ -39,6 +41,9 @@ pub enum Limit {
     ProbesOfUnusedRows,
     /// Another node's address has moved, no frame has said so, and its Node object has the old MAC.
     WrongNodeObject,
+    /// Another MAC has claimed a node's address. Static rows follow only after probes which the old MAC leaves
+    /// unanswered: these are requests, and they take time.
+    NodeProbes,
     /// Two hosts replied for one address, and one has left without a frame from the other. It is chance whose reply
     /// a router has kept, with the agent or without.
     TwoOwners,
@@ -86,6 +91,8 @@ pub(super) struct Past {
     unannounced: BTreeSet<Address>,
     /// The MAC of a stale copy that has kept a follower from sending a request, whose reply would have corrected all.
     copied: BTreeMap<Address, Mac>,
+    /// Nodes' addresses that have had another owner or claimant.
+    contested: BTreeSet<Address>,
     /// The MACs that the source has had in turn, since the agent started.
     macs: BTreeMap<Address, Vec<Mac>>,
 }
@@ -101,6 +108,11 @@ impl Past {
                 macs.extend([other.mac(), *mac].repeat(2 * usize::from(seconds)));
             }
             macs.dedup();
+        }
+        if let Step::Move(address, _) | Step::Share(address, _) | Step::Dispute(address, ..) = *step
+            && address.is_peer()
+        {
+            self.contested.insert(address);
         }
         match *step {
             Step::Agent(AgentStep::Start) => {
@@ -184,6 +196,15 @@ impl Past {
         if address.is_peer() && moved && self.unannounced.contains(&address) {
             return Some(Limit::WrongNodeObject);
         }
+        let reply = moment.with.first_reply(moment.network);
+        if self.contested.contains(&address) {
+            // The record has no static rows. While the agent is dead, none follows a claim.
+            if self.unsteered.contains(&address) || self.agent != Agent::Running {
+                return Some(Limit::AgentDead);
+            } else if reply.is_some() {
+                return Some(Limit::NodeProbes);
+            }
+        }
         stale?;
         if self.unsteered.contains(&address) {
             return Some(Limit::AgentDead);
@@ -192,8 +213,17 @@ impl Past {
             return Some(Limit::MissedAnnouncement);
         }
         let moves = self.macs.get(&address).map_or(0, |macs| macs.len() - 1);
-        let reply = moment.with.first_reply(moment.network);
         (moves > FREE_MOVES && reply.is_some_and(|it| it < FIRST_RETRY)).then_some(Limit::Flapping)
+    }
+
+    /// How many of a step's requests may be the agent's probes of nodes, by address.
+    pub(super) fn node_probes(&self, step: &Step, with: &Seen) -> Vec<(Address, usize)> {
+        let claims = match step {
+            Step::Dispute(.., seconds) => 1 + usize::from(*seconds),
+            _ => 1,
+        };
+        let probes = |it: &Address| with.requests_for(Some(*it)).min(claims * MAX_NODE_PROBES);
+        self.contested.iter().map(|it| (*it, probes(it))).collect()
     }
 
     /// The limit by which a network sent requests that it did not send without the agent.

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ use super::text::word;
 use super::wire::{State, Wire};
 use crate::frames::Mac;
 use crate::lab::{
-    self, AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Manifests, Network, OvnVersion,
+    self, AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Manifests, Network, OvnVersion, STEERING,
     check_interrupted, node_manifest, wait_until,
 };
 
@@ -29,8 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a lab must be at rest before the next step. ovn-controller delays a row that it learns from a broadcast by
 /// up to 50 ms, and the agent holds rows back for 100 ms after a request.
 const QUIET: Duration = Duration::from_millis(130);
-/// The most rounds of [`QUIET`] after a step.
-const MAX_ROUNDS: usize = 20;
+/// The same for a lab whose threads wait for a processor.
+const BUSY_QUIET: Duration = Duration::from_millis(750);
 /// What one ARP frame may take of the meter that all routers share: a packet-in for each, at 25 a second.
 const METER_PER_FRAME: Duration = Duration::from_millis(40 * NETWORKS as u64);
 /// The time between two announcements of a dispute, which that meter lets pass.
@@ -86,7 +86,8 @@ impl Node {
             .for_measuring()
             .version(version)
             .udns(networks - 1);
-        let lab = builder.pods(0..networks).start()?;
+        // A history says when the flows are replaced, so that it can be replayed.
+        let lab = builder.pods(0..networks).manager(false).start()?;
         for family in ["ipv4", "ipv6"] {
             // The host probes a neighbour 5 s after it has replied to it, which may be after the last step or not.
             let key = format!("net/{family}/neigh/{BRIDGE}/delay_first_probe_time");
@@ -282,10 +283,8 @@ impl Node {
         }
         let mut command = self.lab.neighsteer(&["agent"])?;
         command.envs(self.lab.shell_environment());
-        command.args([
-            "--enable-network-segmentation",
-            "--disable-udn-arp-ndp-flood",
-        ]);
+        // The eBPF program only counts, and to load it takes more CPU than the rest of a history.
+        command.args(STEERING);
         command.arg(format!("--mirror={}", self.mode));
         let numbering = self.wire.state().numbering;
         let (ipv4, ipv6) = (
@@ -348,14 +347,18 @@ impl Node {
     fn settle(&self) -> Result<()> {
         let threads = self.threads();
         let mut rows = self.rows()?;
-        for _ in 0..MAX_ROUNDS {
+        let (start, mut changed) = (Instant::now(), Instant::now());
+        while start.elapsed() < TIMEOUT {
             thread::sleep(QUIET);
-            let idle = threads.are_idle();
-            if mem::replace(&mut rows, self.rows()?) == rows && idle {
-                break;
+            // On a busy machine some thread always waits, if only after a timer of its own.
+            let idle = threads.are_idle() || changed.elapsed() >= BUSY_QUIET;
+            if mem::replace(&mut rows, self.rows()?) != rows {
+                changed = Instant::now();
+            } else if idle {
+                return Ok(());
             }
         }
-        Ok(())
+        bail!("rows go on changing: {rows:?}")
     }
 }
 

@@ -220,3 +220,13 @@ fn after_a_dispute_a_follower_may_need_one_retry_but_not_two() {
     let once = verdict("send a4 h2 announcement", 1005);
     assert_eq!(once, differs(Kind::Reach));
 }
+
+#[test]
+fn the_probes_of_a_node_explain_a_retry_but_no_loss() {
+    let verdict = |reply| {
+        let text = "agent start; move peer4 h3; send peer4 h3 announcement; ping peer4 1";
+        Twins::of(text).echo([Some(5), reply]).verdict()
+    };
+    assert_eq!(verdict(Some(1005)), limited(Limit::NodeProbes));
+    assert_eq!(verdict(NEVER), differs(Kind::Reach));
+}
