@@ -132,11 +132,8 @@ async fn broadcast_and_multicast_from_outside_reach_everybody_but_followers() {
             for (what, frame) in announcements() {
                 let (trace, receivers) = lab.trace(&bridge, port, &on(&bridge, &frame)).await;
                 let mut expected = bridge.everybody_but_followers(port);
-                let mut priority = match (bridge.flows, what) {
-                    (
-                        Flows::Overlay,
-                        "announcement" | "probe" | "who has the node" | "unsolicited NA",
-                    ) => 13,
+                let mut priority = match what {
+                    "announcement" | "probe" | "who has the node" | "unsolicited NA" => 13,
                     _ => 0,
                 };
                 if (bridge.flows, what, default) == (Flows::Overlay, "NS for the node", true) {
