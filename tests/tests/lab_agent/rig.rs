@@ -12,7 +12,7 @@ use neighsteer::{
     agent::database_locks::lock_name,
     datapath::{DEFAULT_BPFFS, bpffs},
 };
-use neighsteer_tests::lab::{AgentProcess, Builder, FlowSet, Lab, Network, wait_until};
+use neighsteer_tests::lab::{AgentProcess, Builder, FlowSet, Lab, Network, OvnVersion, wait_until};
 use serde_json::Value;
 
 /// How long anything may take on a busy machine.
@@ -38,6 +38,8 @@ const fn flows(followers: usize) -> usize {
 pub struct Rig {
     pub lab: Lab,
     pub bpffs: PathBuf,
+    /// `--mirror` of its agents, if their flags name none.
+    mirror: Option<&'static str>,
 }
 
 impl Drop for Rig {
@@ -48,13 +50,14 @@ impl Drop for Rig {
 }
 
 impl Rig {
+    /// A lab as by default, whose followers get every neighbour.
     pub fn start(udns: u16, pods: &[u16]) -> Self {
-        Self::build(Lab::builder(), udns, pods)
+        Self::build(Lab::builder(), udns, pods).mirroring_to_all()
     }
 
     /// A lab whose flows nothing replaces: for tests that count writes, or look at flows that no agent restores.
     pub fn unmanaged(udns: u16, pods: &[u16]) -> Self {
-        Self::build(Lab::builder().manager(false), udns, pods)
+        Self::build(Lab::builder().manager(false), udns, pods).mirroring_to_all()
     }
 
     /// A lab that is to be otherwise than by default too.
@@ -69,7 +72,17 @@ impl Rig {
         bpffs::ensure(bpffs).unwrap();
         let bpffs = bpffs.join(format!("neighsteer-test-{}", lab.state().id));
         fs::create_dir(&bpffs).unwrap();
-        Self { lab, bpffs }
+        Self {
+            lab,
+            bpffs,
+            mirror: None,
+        }
+    }
+
+    /// Has followers get every neighbour also on an OVN after 25.03, on which `auto` may choose `asked`.
+    pub fn mirroring_to_all(mut self) -> Self {
+        self.mirror = (self.lab.state().ovn > OvnVersion::V25_03).then_some("all");
+        self
     }
 
     /// How many flows of ours steer the bridge.
@@ -116,7 +129,12 @@ impl Rig {
 
     /// An agent with these flags.
     pub fn agent(&self, flags: &[&str]) -> AgentProcess {
+        let names_one = flags
+            .iter()
+            .any(|flag| flag.split('=').next() == Some("--mirror"));
+        let mirror = self.mirror.filter(|_| !names_one);
         let flags = flags.iter().map(|flag| (*flag).to_owned());
+        let flags = flags.chain(mirror.map(|mode| format!("--mirror={mode}")));
         self.lab.agent(flags.chain(self.bpffs_flags())).unwrap()
     }
 

@@ -202,7 +202,7 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
 pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_meters(
     version: OvnVersion,
 ) {
-    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let rig = Rig::build(Lab::builder().version(version).manager(false), 2, &[1, 2]);
     let mut agent = rig.steering_agent_with(&STEER);
     agent.kill().unwrap();
     for (udn, host) in [1, 2].into_iter().zip(HOSTS) {

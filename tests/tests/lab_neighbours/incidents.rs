@@ -25,9 +25,12 @@ fn two_hosts_with_one_address_disturb_who_talks_to_them_alone() {
         let address = format!("{shared}/16");
         run(&host, &["ip", "addr", "add", &address, "dev", "eth0"]);
     }
-    // One question is enough: the bridge has the router ask twice.
-    rig.lab.ping(Network(1), SHARED.into(), PING).unwrap();
-    wait_for(&rig, &[format!("address-disputed {SHARED}")], || {});
+    // One reply of each could be a failover: it takes a second request.
+    wait_for(&rig, &[format!("address-disputed {SHARED}")], || {
+        rig.lab.clear_mac_bindings().unwrap();
+        rig.lab.sync().unwrap();
+        rig.lab.ping(Network(1), SHARED.into(), PING).unwrap();
+    });
     let part = |address: &str| wrong(&rig, &["tenant-1", address]);
     // It asks the wire, and both answer.
     assert_eq!(part(&shared).as_deref(), Some("wire"));
@@ -118,7 +121,9 @@ fn tables_and_limits_that_cut_neighbours_off_are_named() {
     control_plane::set(&rig.lab, 2).unwrap();
     let size = "other_config:mac-table-size=16";
     rig.lab.vsctl(["set", "bridge", "br-ex", size]).unwrap();
-    let _agent = rig.steering_agent_with(&[&STEER[..], &["--mirror-neighbours", "2"]].concat());
+    // `auto` would go over to `asked`, which has no such incident.
+    let limit = ["--mirror", "all", "--mirror-neighbours", "2"];
+    let _agent = rig.steering_agent_with(&[&STEER[..], &limit].concat());
     let many_hosts = || {
         let hosts = (100..140).map(|host| {
             let mac = Mac([2, 0, 0, 0, 1, host]);

@@ -87,7 +87,8 @@ fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
 
 #[test]
 fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
-    let rig = Rig::start(2, &[1]);
+    // The hundred hosts come faster than OVN-Kubernetes' meter allows, which is an incident.
+    let rig = Rig::build(Lab::builder().meter(false), 2, &[1]);
     add_port(&rig);
     let _agent = rig.steering_agent();
     let hosts = [1, 2, 3, 4].map(|number| rig.lab.add_peer_node(number).unwrap());
