@@ -2,6 +2,7 @@
 
 use std::{
     net::IpAddr,
+    process::Stdio,
     time::{Duration, Instant},
 };
 
@@ -53,7 +54,7 @@ fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
 fn wait_for_pings(nodes: &Nodes) {
     for ip in nodes.addresses() {
         wait_until(PATIENCE, format_args!("a ping to {ip}"), || {
-            let answer = nodes.rig.lab.ping(POD, ip, Duration::from_millis(100));
+            let answer = nodes.rig.lab.ping(POD, ip, Duration::from_secs(1));
             answer
                 .unwrap()
                 .ok_or(nodes.rig.status()["nodes"].to_string())
@@ -77,10 +78,21 @@ fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_s
     wait_for_pings(&nodes);
     let old = nodes.peers[0].mac();
 
-    let started = Instant::now();
+    let mut stream = nodes.rig.lab.pod_netns(POD).command("ping");
+    stream.args([
+        "-q",
+        "-i",
+        "0.01",
+        "-c",
+        "150",
+        &nodes.peers[0].ipv4().to_string(),
+    ]);
+    let stream = stream.stdout(Stdio::piped()).spawn().unwrap();
     fail_over(&mut nodes, NEW_MAC);
     wait_for_pings(&nodes);
-    println!("reached again after {:?}", started.elapsed());
+    // How many are lost depends on the machine: `--nocapture` shows it.
+    let summary = stream.wait_with_output().unwrap().stdout;
+    println!("{}", String::from_utf8_lossy(&summary));
     nodes.wait_for_static_rows();
     let has_incidents = |status: &Value| (failovers(status) == 2).then_some(());
     nodes.rig.wait_for_status("incidents", has_incidents);
