@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     ids::OfPort,
-    openflow::{FlowChanges, Match, Switch},
+    openflow::{Action, Flow, FlowChanges, Match, Switch},
     plan::{
         self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, awaits_manager, is_steered_by_others,
         is_steering, manager_flows,
@@ -171,6 +171,9 @@ impl Bridge<'_> {
             awaits = self.is_bootstrapped_by_manager() && awaits_manager(&all);
             flows = plan::diff(&plan.flows, &all);
         }
+        if flows.add.is_empty() && flows.foreign.is_empty() {
+            flows.add = self.flows_without_meter().await?;
+        }
         let record = self.state.bridge(self.name);
         let taken_over =
             self.is_taken_over(&record).await? || flows.foreign.iter().any(is_steering);
@@ -215,6 +218,20 @@ impl Bridge<'_> {
         };
         let flows = self.switch.dump_flows_matching(self.name, &from_source);
         Ok(awaits_manager(&flows.await?))
+    }
+
+    /// The flows of the plan whose meter is missing, as after a restore of flows alone. To add them adds the meter.
+    async fn flows_without_meter(&self) -> anyhow::Result<Vec<Flow>> {
+        let flows = &self.desired.plan.flows;
+        if !flows.iter().any(is_steering) {
+            return Ok(Vec::new());
+        }
+        let there = self.switch.meters(self.name).await?;
+        let is_missing = |action: &Action| matches!(action, Action::MeteredController { meter, .. } if there.iter().all(|it| it.number != *meter));
+        let flows = flows
+            .iter()
+            .filter(|flow| flow.actions.iter().any(is_missing));
+        Ok(flows.cloned().collect())
     }
 
     /// Whether OVN-Kubernetes steers a bridge on which we want nothing, and which has gateway routers or something of
