@@ -90,3 +90,14 @@ pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(versi
     })
     .unwrap();
 }
+
+/// The same holds for an announcement whose packet-in a broadcast storm has displaced.
+pub fn a_failover_while_no_agent_runs_reaches_followers_at_the_next_start(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[]);
+    insert(&rig, &[1], IP.into());
+    let mut agent = rig.steering_agent_with(&ASKED);
+    agent.kill().unwrap();
+    send(&rig, arp_announcement(MACS[1], IP));
+    let _agent = rig.steering_agent_with(&ASKED);
+    wait_for_mac(&rig, IP.into(), MACS[1], PATIENCE);
+}

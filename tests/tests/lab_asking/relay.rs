@@ -9,6 +9,7 @@ use std::{
 
 use neighsteer::{ids::Mac, plan::METERS};
 use neighsteer_tests::{
+    control_plane,
     frames::{Arp, BROADCAST, arp_reply, hex, neighbor_advertisement, unsolicited_advertisement},
     lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, wait_until},
 };
@@ -231,4 +232,40 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
         meters.matches("meter=").count() == 1 && meters.contains("rate=7"),
         "{meters}"
     );
+}
+
+pub fn meters_that_are_deleted_come_back(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 1, &[]);
+    let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--check-interval", "1"]);
+    let ofctl = |command| {
+        rig.lab
+            .ofctl_on("br-ex", &["-OOpenFlow13", command], &[])
+            .unwrap()
+    };
+    ofctl("del-meters");
+    wait_until(PATIENCE, "both meters", || {
+        let meters = ofctl("dump-meters");
+        (meters.matches("meter=").count() == 2)
+            .then_some(())
+            .ok_or(meters)
+    })
+    .unwrap();
+}
+
+/// The scan uses up the meter that all routers share, so no other router's request goes out.
+pub fn with_default_settings_known_neighbours_stay_reachable_beside_a_scan(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[0, 1, 2]);
+    let _agent = rig.steering_agent_with(&STEER);
+    let host = HOSTS[0];
+    rig.lab.add_external_host(host).unwrap();
+    ping(&rig, 0, host);
+    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let lab = &rig.lab;
+    thread::scope(|scope| {
+        scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
+        let _ends_the_scan = stop;
+        rig.wait_for_bindings(host, &[0, 1, 2]);
+        lab.sync().unwrap();
+        ping(&rig, 2, host);
+    });
 }

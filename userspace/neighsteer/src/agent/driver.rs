@@ -439,6 +439,7 @@ impl Driver {
                 setting: self.config.mirror_to,
                 ovn_version: northd_version(self.model.rows()).cloned(),
                 has_packet_ins: self.questions.are_heard(&group.bridge),
+                drops_requests: self.neighbours.drops_requests,
             };
             (Arc::clone(&group.bridge), mode)
         });
@@ -491,8 +492,15 @@ impl Driver {
                     }
                 }
                 self.check_node_macs();
+                self.forward_missed_claims();
             }
-            Brought::Tables(look) => self.neighbours.looked(look, self.model.rows()),
+            Brought::Tables(look) => {
+                let before = self.neighbours.drops_requests;
+                self.neighbours.looked(look, self.model.rows());
+                if self.neighbours.drops_requests != before {
+                    self.carry_out();
+                }
+            }
             Brought::Missed(missed) => self.neighbours.measured(missed),
         }
     }

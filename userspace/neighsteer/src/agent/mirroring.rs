@@ -11,8 +11,8 @@ use super::{
 use crate::{
     ids::Mac,
     mirror::{
-        BindingRow, GroupMembers, Mirror, Mode, NextHopMoved, Reason, RowWrite, Settings, Status,
-        TABLE,
+        BindingRow, GroupMembers, Mirror, Mode, NextHopMoved, Now, Reason, RowWrite, Settings,
+        Status, TABLE,
     },
     ovsdb::{Change, Client, Lock, LockState},
 };
@@ -62,6 +62,11 @@ impl Mirrors {
         let Question { ip, is_probe } = question;
         let now = self.clock.now();
         self.mirrors.get_mut(bridge)?.ask(port, ip, is_probe, now)
+    }
+
+    /// This instant on the mirrors' clock.
+    pub(super) fn now(&self) -> Now {
+        self.clock.now()
     }
 
     /// Whether a source knows a neighbour.

@@ -42,7 +42,7 @@ use crate::{
     },
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     ids::Mac,
-    mirror::Millis,
+    mirror::{Millis, RequestDrops},
     rows::Rows,
     topology::{BridgeGroup, Topology},
 };
@@ -139,6 +139,9 @@ pub struct Neighbours {
     /// What each limit of ovn-controller has dropped.
     dropped: BTreeMap<u32, u64>,
     drops: Vec<MeterDrops>,
+    request_drops: RequestDrops,
+    /// Whether OVN's shared meter keeps dropping ARP requests.
+    pub(super) drops_requests: bool,
     networks: BTreeMap<Arc<str>, Network>,
     missed: Missed,
     /// When the last measurement began.
@@ -171,6 +174,8 @@ impl Neighbours {
             looking: JoinSet::new(),
             dropped: BTreeMap::new(),
             drops: Vec::new(),
+            request_drops: RequestDrops::default(),
+            drops_requests: false,
             networks: BTreeMap::new(),
             missed: Missed::new(),
             measured: Instant::now(),
@@ -272,6 +277,7 @@ impl Neighbours {
                 network.forwarding.take(look, &network.book, now);
             }
         }
+        self.drops_requests = self.request_drops.read(&look.drops, now);
         (self.dropped, self.drops) = (look.dropped, look.drops);
     }
 

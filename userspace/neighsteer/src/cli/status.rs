@@ -91,7 +91,8 @@ pub(super) fn problems(status: &Value) -> Vec<String> {
     problems.extend(lock_problem("mirror", &status["mirror_lock"]));
     for (bridge, mirror) in objects(status, "mirror") {
         // Older agents have no `mode`.
-        let is_unconnected = mirror["mode"]["packet_ins"] == false || mirror["recipients"] == "all";
+        let mode = &mirror["mode"];
+        let is_unconnected = mode["packet_ins"] == false || mirror["recipients"] == "all";
         if is_unconnected && status["settled"] != false {
             problems.push(format!(
                 "bridge {bridge} accepts no OpenFlow connection for packet-ins: followers that resolve one neighbour at the same time wait for each other"
@@ -176,7 +177,10 @@ fn print(status: &Value, output: &mut Output<'_>) -> io::Result<()> {
         if !mirror["lag_ms"].is_null() {
             templates.push("the followers' rows lag by {lag_ms} ms");
         }
-        if !mirror["counters"]["answer"]["p50"].is_null() {
+        if mirror
+            .pointer("/counters/answer/p50")
+            .is_some_and(Value::is_u64)
+        {
             templates.push(
                 "from a request to its row: median {counters.answer.p50} ms, p99 {counters.answer.p99} ms",
             );

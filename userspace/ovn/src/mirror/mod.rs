@@ -37,7 +37,7 @@ pub use compare::{Compared, RowState, compare, recompute};
 pub use counters::{BadRows, Counters, Counts, Histogram};
 pub use group::{GroupMembers, Member, Recipients};
 pub use machine::{Mirror, NextHopMoved, Settings, Status};
-pub use mode::{AUTO_MAX_ROWS, MirrorTo, Mode, ModeStatus};
+pub use mode::{AUTO_MAX_ROWS, MirrorTo, Mode, ModeStatus, RequestDrops};
 pub use moves::Moving;
 pub use queue::QueueDepth;
 pub(crate) use rows::logical_port;

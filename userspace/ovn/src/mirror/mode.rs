@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::group::Recipients;
+use super::{clock::Millis, group::Recipients};
+use crate::book::MeterDrops;
 
 /// `--mirror auto` gives every follower every neighbour up to so many rows.
 pub const AUTO_MAX_ROWS: usize = 5_000;
+
+/// For how long requests count as dropped after the last drop, ms.
+const DROPS_HOLD_MS: u64 = 60_000;
 
 /// OVN probes such a row every 3/16 of its age threshold, for one threshold.
 const PROBES_FOR_A_ROW: usize = 5;
@@ -47,6 +51,27 @@ pub struct Mode {
     pub ovn_version: Option<Arc<str>>,
     /// Whether the bridge sends packet-ins.
     pub has_packet_ins: bool,
+    /// Whether OVN's shared meter drops ARP requests, so that followers cannot resolve neighbours themselves.
+    pub drops_requests: bool,
+}
+
+/// Tells a lasting overload of OVN's `arp-resolve` meter, as in a scan, from a burst.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestDrops {
+    /// Whether the last reading had drops.
+    had_drops: bool,
+    until: Millis,
+}
+
+impl RequestDrops {
+    /// Takes a reading of the meters. Returns whether requests count as dropped now.
+    pub fn read(&mut self, drops: &[MeterDrops], now: Millis) -> bool {
+        let has_drops = drops.iter().any(|it| it.meter.starts_with("arp-resolve"));
+        if std::mem::replace(&mut self.had_drops, has_drops) && has_drops {
+            self.until = now.after(DROPS_HOLD_MS);
+        }
+        now < self.until
+    }
 }
 
 /// The mode in use, for people.
@@ -72,12 +97,15 @@ impl Mode {
     #[must_use]
     pub fn recipients(&self, rows: usize, before: Recipients) -> Recipients {
         let max_rows = match before {
-            Recipients::Askers => AUTO_MAX_ROWS / 2,
+            Recipients::Askers if !self.drops_requests => AUTO_MAX_ROWS / 2,
             _ => AUTO_MAX_ROWS,
         };
-        let is_harmless = self.probes_unused_rows() == Some(false) && rows <= max_rows;
+        // Probes do less harm than networks that reach no neighbour. Without steering they would have these rows too.
+        let is_better = self.drops_requests || self.probes_unused_rows() == Some(false);
         match self.setting {
-            MirrorTo::Auto if is_harmless => MirrorTo::All.recipients(self.has_packet_ins),
+            MirrorTo::Auto if is_better && rows <= max_rows => {
+                MirrorTo::All.recipients(self.has_packet_ins)
+            }
             setting => setting.recipients(self.has_packet_ins),
         }
     }
@@ -115,6 +143,10 @@ impl Mode {
         };
         let why = match (self.setting, probes, in_use) {
             (MirrorTo::All | MirrorTo::Asked, ..) => "--mirror says so".to_owned(),
+            (.., MirrorTo::All) if self.drops_requests => {
+                "OVN's meter arp-resolve drops requests, so followers cannot resolve neighbours"
+                    .to_owned()
+            }
             (_, None, _) => "the version of OVN is not known".to_owned(),
             (_, Some(true), _) => format!("OVN {release} probes rows that no packet uses"),
             (.., MirrorTo::All) => format!("it takes {rows} rows, of {AUTO_MAX_ROWS} at most"),
@@ -124,7 +156,7 @@ impl Mode {
                 AUTO_MAX_ROWS / 2
             ),
         };
-        let is_loud = in_use == MirrorTo::All && probes == Some(true) && followers > 0;
+        let is_loud = self.setting == MirrorTo::All && probes == Some(true) && followers > 0;
         let expected_probes = is_loud.then(|| rows.saturating_mul(PROBES_FOR_A_ROW));
         let warning = expected_probes.map(|probes| {
             let each = followers.saturating_mul(PROBES_FOR_A_ROW);
@@ -153,6 +185,7 @@ mod tests {
             setting,
             ovn_version: Some(version.into()),
             has_packet_ins: true,
+            drops_requests: false,
         }
     }
 
@@ -178,6 +211,29 @@ mod tests {
         ] {
             assert_eq!(of(version), Recipients::Askers, "{version}");
         }
+    }
+
+    #[test]
+    fn auto_is_all_within_its_bound_while_ovn_drops_requests_but_not_for_one_burst() {
+        let drops = |meter: &str| {
+            [MeterDrops {
+                meter: meter.to_owned(),
+                packets: 9,
+            }]
+        };
+        let (shared, other) = (drops("arp-resolve-rate-limiter"), drops("arp-rate-limiter"));
+        let mut meter = RequestDrops::default();
+        let readings = [&shared, &other, &shared, &shared, &other];
+        let found = readings.map(|drops| meter.read(drops, Millis(1)));
+        assert_eq!(found, [false, false, false, true, true]);
+        assert!(!meter.read(&[], Millis(1 + DROPS_HOLD_MS)));
+        let mode = Mode {
+            drops_requests: true,
+            ..mode(MirrorTo::Auto, "26.03.1")
+        };
+        let of = |rows| mode.recipients(rows, Recipients::Askers);
+        assert_eq!(of(AUTO_MAX_ROWS), Recipients::AskersFirst);
+        assert_eq!(of(AUTO_MAX_ROWS + 1), Recipients::Askers);
     }
 
     #[test]

@@ -65,6 +65,27 @@ impl Driver {
         }
     }
 
+    /// The same for frames that made no packet-in: those of a broadcast storm, and those from before the agent's start.
+    /// The eBPF program has counted them, so followers get a reply with the last MAC that it saw.
+    pub(super) fn forward_missed_claims(&self) {
+        let Some(mirrors) = &self.mirrors else { return };
+        let now = mirrors.now();
+        for group in &self.model.topology().groups {
+            let mirror = mirrors.of_bridge(&group.bridge);
+            let unknown = mirror.into_iter().flat_map(|it| it.unknown_to_source());
+            let claims = unknown.filter_map(|(ip, stamped)| {
+                let (mac, at) = self
+                    .neighbours
+                    .claims(group, ip)
+                    .max_by_key(|(_, at)| *at)?;
+                // A later row may come of a frame on a port that no program counts.
+                let mac = (now.wall_ms_of(at) > stamped).then_some(mac)?;
+                Some((ip, (mac, reply(group, ip, mac)?.into())))
+            });
+            self.claims(&group.bridge, claims.collect());
+        }
+    }
+
     /// A reply has reached a source. Followers that still wait for it get one in its place.
     pub(super) fn offer_resolved(&mut self) {
         let resolved = self.mirrors.iter_mut().flat_map(|it| it.take_resolved());

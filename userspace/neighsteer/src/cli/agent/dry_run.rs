@@ -184,6 +184,7 @@ pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
         setting: config.mirror_to,
         ovn_version: northd_version(model.rows()).cloned(),
         has_packet_ins: true,
+        drops_requests: false,
     }
 }
 

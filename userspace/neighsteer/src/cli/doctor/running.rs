@@ -82,7 +82,7 @@ fn differences(report: &mut Report, status: &Value, settings: &AgentSettings) {
         report.warn("agent", problem, "see `neighsteer status`");
     }
     let mirrors = status["mirror"].as_object().into_iter().flatten();
-    for warning in mirrors.filter_map(|(_, it)| it["mode"]["warning"].as_str()) {
+    for warning in mirrors.filter_map(|(_, it)| it.pointer("/mode/warning")?.as_str()) {
         report.warn("agent", warning, "restart it with --mirror auto");
     }
     if other_mode.is_none() && !other_gate {

@@ -96,6 +96,23 @@ impl Mirror {
         others.filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
     }
 
+    /// The neighbours that only followers have rows for, each with the newest timestamp of these.
+    pub fn unknown_to_source(&self) -> impl Iterator<Item = (IpAddr, i64)> {
+        let ips = self
+            .table
+            .ips()
+            .filter(|ip| self.table.truth(*ip).is_none());
+        ips.filter_map(|ip| {
+            let slots = self.table.rows_for(ip).map(|(slot, _)| slot);
+            Some((
+                ip,
+                slots
+                    .filter_map(|slot| self.table.timestamp(Key { ip, slot }))
+                    .max()?,
+            ))
+        })
+    }
+
     /// Whether every follower is to have a row for a neighbour. Other rows are OVN's to make and to refresh.
     pub(super) fn is_for_all(&self, ip: IpAddr) -> bool {
         self.group.members.are_all_told(ip) && self.places.has(ip)

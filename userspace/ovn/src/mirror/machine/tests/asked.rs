@@ -216,6 +216,7 @@ fn auto_ends_to_mirror_to_all_at_its_bound_and_begins_again_at_half_of_it() {
         setting: MirrorTo::Auto,
         ovn_version: Some("26.09.0".into()),
         has_packet_ins: true,
+        drops_requests: false,
     });
     let in_use = |bench: &Bench| bench.mirror.status(bench.now).mode.unwrap().in_use;
     let ips: Vec<_> = (1..=12).map(|it| format!("192.0.2.{it}")).collect();
