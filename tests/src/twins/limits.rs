@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::history::{Address, AgentStep, Form, Step};
+use super::history::{Address, AgentStep, Form, Reply, Step};
 use super::hosts::Hosts;
 use super::record::Seen;
 use crate::frames::Mac;
@@ -27,6 +27,9 @@ pub enum Limit {
     /// While the agent is dead and its flows are still there, followers get no announcements and no replies to
     /// others. Their rows are judged again once it is back.
     AgentDead,
+    /// While the agent is dead, the bridge hands a reply only to the last follower that has sent a request, and only
+    /// a unicast one.
+    NoRelay,
     /// An address moved while the agent was dead, and the source had no row to note that in.
     MissedAnnouncement,
     /// A follower has a copy of the source's row, and the address has moved without a frame that corrects the source.
@@ -204,6 +207,13 @@ impl Past {
             } else if reply.is_some() {
                 return Some(Limit::NodeProbes);
             }
+        }
+        if self.agent == Agent::Dead && moment.row_with().is_none() {
+            let waits = |it: &&u8| **it != SOURCE && !moment.with.rows.contains_key(*it);
+            let mut owners = self.hosts.owners(address).iter();
+            let unserved = moment.with.echoes.keys().filter(waits).count() > 1
+                || owners.any(|it| it.reply == Reply::BroadcastReplies);
+            return unserved.then_some(Limit::NoRelay);
         }
         stale?;
         if self.unsteered.contains(&address) {

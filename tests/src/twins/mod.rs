@@ -1,7 +1,7 @@
 //! Twin labs: one history of the external network, played on a lab without the agent and on one with it.
 //!
 //! With the agent, no pod may reach less or noticeably later, and the node may send no more ARP requests and NS.
-//! [`generate`], [`judge`] and [`shrink`] are pure; [`Node`] plays a history on real OVN.
+//! [`generate()`], [`judge()`] and [`shrink()`] are pure; [`Node`] plays a history on real OVN.
 
 mod campaign;
 mod command;

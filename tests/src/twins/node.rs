@@ -1,12 +1,14 @@
 //! One lab, on which histories are played one after another.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
+use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use serde_json::{Value, json};
 
 use super::history::{
@@ -20,7 +22,7 @@ use super::text::word;
 use super::wire::{State, Wire};
 use crate::frames::Mac;
 use crate::lab::{
-    self, AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Manifests, Network, OvnVersion, STEERING,
+    self, AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Manifests, Network, OvnVersion,
     check_interrupted, node_manifest, wait_until,
 };
 
@@ -283,8 +285,10 @@ impl Node {
         }
         let mut command = self.lab.neighsteer(&["agent"])?;
         command.envs(self.lab.shell_environment());
-        // The eBPF program only counts, and to load it takes more CPU than the rest of a history.
-        command.args(STEERING);
+        command.args([
+            "--enable-network-segmentation",
+            "--disable-udn-arp-ndp-flood",
+        ]);
         command.arg(format!("--mirror={}", self.mode));
         let numbering = self.wire.state().numbering;
         let (ipv4, ipv6) = (
@@ -295,6 +299,10 @@ impl Node {
             let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
             self.manifests.write(PEER, &manifest)?;
             command.arg("--nodes").arg(self.manifests.directory());
+            bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
+        } else {
+            // Only the probes of nodes depend on the eBPF program, which doubles the agent's CPU time here.
+            command.arg("--datapath=none");
         }
         let first = !mem::replace(&mut self.touched, true);
         self.agent = Some(self.lab.start_agent(command)?);

@@ -172,10 +172,15 @@ fn a_failover_while_the_agent_is_dead_is_judged_again_once_it_is_back() {
 }
 
 #[test]
-fn a_dead_agent_explains_no_loss_that_has_no_stale_row() {
-    let twins = Twins::of("agent start; agent kill; move a4 h1; ping a4 1");
-    let twins = twins.echo([Some(5), NEVER]).requests([1, 3]);
-    assert_eq!(twins.verdict(), differs(Kind::Reach));
+fn without_a_running_agent_a_follower_must_still_resolve_alone_by_a_unicast_reply() {
+    let verdict = |owner| {
+        let twins = Twins::of(&format!(
+            "agent start; agent kill; move a4 {owner}; ping a4 1"
+        ));
+        twins.echo([Some(5), NEVER]).requests([1, 3]).verdict()
+    };
+    assert_eq!(verdict("h1"), differs(Kind::Reach));
+    assert_eq!(verdict("h1 broadcast-replies"), limited(Limit::NoRelay));
 }
 
 #[test]
