@@ -108,7 +108,11 @@ impl Writer {
 
     fn new_owner(&mut self, address: Address) -> Owner {
         let mut owner = Owner::plain(self.other_host(address));
-        if !address.is_peer() && self.percent(25) {
+        // Nodes run Linux, with one MAC and ordinary replies.
+        if address.is_peer() {
+            return owner;
+        }
+        if self.percent(25) {
             owner.mac = self.one_of(&[MacKind::VirtualMac, MacKind::MulticastMac]);
         }
         if self.percent(25) {

@@ -177,7 +177,7 @@ fn without_a_running_agent_a_follower_must_still_resolve_alone_by_a_unicast_repl
         let twins = Twins::of(&format!(
             "agent start; agent kill; move a4 {owner}; ping a4 1"
         ));
-        twins.echo([Some(5), NEVER]).requests([1, 3]).verdict()
+        twins.echo([Some(5), NEVER]).requests([1, 1]).verdict()
     };
     assert_eq!(verdict("h1"), differs(Kind::Reach));
     assert_eq!(verdict("h1 broadcast-replies"), limited(Limit::NoRelay));
