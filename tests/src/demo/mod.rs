@@ -52,6 +52,8 @@ pub fn run(udns: u16, version: OvnVersion, progress: &mut Progress) -> Result<Re
     let mut agent = lab.agent([
         "--enable-network-segmentation",
         "--disable-udn-arp-ndp-flood",
+        // The mode that does what the fan-out does. `auto` would depend on the OVN and on the number of UDNs.
+        "--mirror=all",
     ])?;
     agent::wait_until_steered(&lab, &mut agent)?;
     let steered = measure_mode(&lab, last, Addresses::of_run(2), progress, "steered", true)?;

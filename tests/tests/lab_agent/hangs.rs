@@ -33,7 +33,7 @@ fn wait_until_steered(rig: &Rig) {
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 fn agent_command(rig: &Rig) -> Command {
-    rig.command(&[&["agent"], &STEER[..]].concat())
+    rig.command(&[&["agent", "--mirror=all"], &STEER[..]].concat())
 }
 
 /// An agent that steers, and its log.
@@ -126,7 +126,7 @@ fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
     assert_eq!(first.next().unwrap(), "READY=1");
     wait_until(PATIENCE, "a steered bridge", || {
         assert_eq!(next(), "WATCHDOG=1");
-        let converged = rig.status()["steering"][0]["converged"].take();
+        let converged = rig.status()["steering"][0]["converged"].clone();
         (converged == true).then_some(()).ok_or(converged)
     })
     .unwrap();

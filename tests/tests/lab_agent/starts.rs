@@ -111,7 +111,7 @@ fn where_no_program_can_be_attached_steering_and_mirroring_go_on() {
     let file = rig.lab.directory().join("no-bpffs");
     fs::write(&file, "").unwrap();
     let file = file.display().to_string();
-    let flags = [&STEER[..], &["--bpffs", &file]].concat();
+    let flags = [&STEER[..], &["--mirror=all", "--bpffs", &file]].concat();
     let mut agent = rig.lab.agent(&flags).unwrap();
     goes_on_without(&rig, "172.18.7.1", "bpffs");
     assert!(agent.terminate(PATIENCE).unwrap().success());
@@ -128,7 +128,7 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     let mut all = Pod::of_the_chart().capabilities();
     let rig = Rig::start(1, &[]);
     let pins = rig.bpffs().display().to_string();
-    let flags = [&STEER[..], &["--bpffs", &pins]].concat();
+    let flags = [&STEER[..], &["--mirror=all", "--bpffs", &pins]].concat();
     for (nth, missing) in all.iter().enumerate() {
         let others: Vec<String> = all.iter().filter(|it| *it != missing).cloned().collect();
         let mut agent = rig.lab.agent_with_capabilities(&others, &flags).unwrap();

@@ -117,8 +117,13 @@ pub fn a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only
         unicast_solicitation(moved_too.mac, moved_too.ipv6, BRIDGE_MAC, NODE_IPV6),
     ];
     send(&rig, &then, last);
-    for neighbour in [moved, moved_too] {
-        let mac = Some(neighbour.mac.to_string());
-        wait_until_known(&rig, neighbour, &[mac.clone(), mac]);
-    }
+    let text = |neighbour: Neighbour| Some(neighbour.mac.to_string());
+    wait_until_known(&rig, moved_too, &[text(moved_too), text(moved_too)]);
+    // From 26.03 on, the external switch floods no NS for another host's address to routers.
+    let by_ipv6 = if version < OvnVersion::V26_03 {
+        moved
+    } else {
+        by_reply
+    };
+    wait_until_known(&rig, moved, &[text(moved), text(by_ipv6)]);
 }
