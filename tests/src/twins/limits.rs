@@ -28,7 +28,7 @@ pub enum Limit {
     /// others. Their rows are judged again once it is back.
     AgentDead,
     /// While the agent is dead, the bridge hands a reply only to the last follower that has sent a request, and only
-    /// a unicast one.
+    /// a unicast one. The datapath may still have the follower before it in its cache.
     NoRelay,
     /// An address moved while the agent was dead, and the source had no row to note that in.
     MissedAnnouncement,
@@ -42,8 +42,8 @@ pub enum Limit {
     OnDemand,
     /// With `--mirror all`, an OVN that probes unused rows probes each copy.
     ProbesOfUnusedRows,
-    /// Another node's address has moved, no frame has said so, and its Node object has the old MAC.
-    WrongNodeObject,
+    /// Another node's address has moved, and neither a frame nor its Node object has said so. Static rows do not age.
+    SilentNode,
     /// Another MAC has claimed a node's address. Static rows follow only after probes which the old MAC leaves
     /// unanswered: these are requests, and they take time.
     NodeProbes,
@@ -94,6 +94,8 @@ pub(super) struct Past {
     unannounced: BTreeSet<Address>,
     /// The MAC of a stale copy that has kept a follower from sending a request, whose reply would have corrected all.
     copied: BTreeMap<Address, Mac>,
+    /// Followers that have sent a request for an address.
+    resolvers: BTreeSet<(Address, u8)>,
     /// Nodes' addresses that have had another owner or claimant.
     contested: BTreeSet<Address>,
     /// The MACs that the source has had in turn, since the agent started.
@@ -149,6 +151,10 @@ impl Past {
             }
             _ => {}
         }
+        let followers = with.echoes.keys().filter(|it| **it != SOURCE);
+        for network in followers.filter(|it| !with.rows.contains_key(it)) {
+            self.resolvers.extend(step.address().zip(Some(*network)));
+        }
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
             self.unsteered.extend(with.requests.keys().flatten());
@@ -194,10 +200,8 @@ impl Past {
         if moment.network == SOURCE {
             return None;
         }
-        let first = address.first_owner().map(|host| host.mac());
-        let moved = first.is_some_and(|mac| !self.hosts.accepts(address, mac));
-        if address.is_peer() && moved && self.unannounced.contains(&address) {
-            return Some(Limit::WrongNodeObject);
+        if address.is_peer() && self.unannounced.contains(&address) {
+            return Some(Limit::SilentNode);
         }
         let reply = moment.with.first_reply(moment.network);
         if self.contested.contains(&address) {
@@ -213,7 +217,10 @@ impl Past {
             let mut owners = self.hosts.owners(address).iter();
             let unserved = moment.with.echoes.keys().filter(waits).count() > 1
                 || owners.any(|it| it.reply == Reply::BroadcastReplies);
-            return unserved.then_some(Limit::NoRelay);
+            let mut resolvers = self.resolvers.iter();
+            let cached = resolvers.any(|it| it.0 == address && it.1 != moment.network)
+                && reply.is_some_and(|it| it < FIRST_RETRY);
+            return (unserved || cached).then_some(Limit::NoRelay);
         }
         stale?;
         if self.unsteered.contains(&address) {

@@ -194,7 +194,7 @@ fn a_stale_copy_is_a_limit_only_if_the_source_is_as_wrong_without_the_agent() {
 }
 
 #[test]
-fn an_announcement_ends_the_limits_of_two_owners_and_of_a_wrong_node_object() {
+fn an_announcement_ends_the_limits_of_two_owners_and_of_a_silent_node() {
     let shared = "agent start; move a4 h1; share a4 h2; leave a4 h1";
     for (past, address, host, limit) in [
         (shared, "a4", "h2", Limit::TwoOwners),
@@ -202,7 +202,7 @@ fn an_announcement_ends_the_limits_of_two_owners_and_of_a_wrong_node_object() {
             "agent start; move peer4 h3",
             "peer4",
             "h3",
-            Limit::WrongNodeObject,
+            Limit::SilentNode,
         ),
     ] {
         let silent = stale(&format!("{past}; ping {address} 1"));
