@@ -110,6 +110,30 @@ fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_s
 }
 
 #[test]
+fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
+    let mut nodes = start();
+    let _agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    let capture = nodes.rig.lab.capture_outside().unwrap();
+    nodes.peers[0]
+        .set_mac(Mac([0x02, 0xcc, 0, 0, 0, 2]))
+        .unwrap();
+    let frames = nodes.peers[0]
+        .addresses()
+        .map(|ip| announcement(ip, NEW_MAC));
+    (nodes.rig.lab.send_from_outside(&frames, Duration::ZERO)).unwrap();
+    // One probe sends the claimant three requests.
+    let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
+    wait_until(PATIENCE, "a second probe", || {
+        let requests = capture.count(|frame: &[u8]| frame.starts_with(&header));
+        (requests > 3).then_some(()).ok_or(format!("{requests}"))
+    })
+    .unwrap();
+    nodes.peers[0].set_mac(NEW_MAC).unwrap();
+    nodes.wait_for_static_rows();
+}
+
+#[test]
 fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
     let nodes = start();
     let _agent = nodes.agent(&[]);

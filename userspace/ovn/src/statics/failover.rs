@@ -16,7 +16,7 @@ use crate::{
     mirror::Millis,
 };
 
-/// From one probe of an address to the next, at least.
+/// From a probe of an address to the one for the next claim, at least.
 const HOLD_OFF_MS: u64 = 2_000;
 /// Probes at the same time.
 const MAX_PROBES: usize = 16;
@@ -24,6 +24,8 @@ const MAX_PROBES: usize = 16;
 const SILENT_ROUNDS: u32 = 3;
 /// Rounds after which a probe ends without a result.
 const MAX_ROUNDS: u32 = 5;
+/// From the end of a probe without a result to the next. A bond may announce a MAC before it answers there.
+const RETRIES_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
 
 /// A bridge, and a node's address on its network.
 type Key = (Arc<str>, IpAddr);
@@ -39,8 +41,24 @@ struct Address {
     claimant: Option<Mac>,
     /// Claims up to this time are dealt with.
     settled: Option<Millis>,
-    /// No probe starts before.
+    /// No probe for a new claim starts before.
     next_probe: Millis,
+    /// When the claimant's probe starts.
+    due: Option<Millis>,
+    /// How many of [`RETRIES_MS`] the last claim has used.
+    retries: usize,
+}
+
+impl Address {
+    /// Queues a probe for a claimant. One that is queued for an earlier time keeps that time.
+    fn queue(&mut self, key: Key, mac: Mac, at: Millis, waiting: &mut BTreeSet<(Millis, Key)>) {
+        let due = self.due.map_or(at, |due| due.min(at));
+        if let Some(former) = self.due.replace(due) {
+            waiting.remove(&(former, key.clone()));
+        }
+        self.claimant = Some(mac);
+        waiting.insert((due, key));
+    }
 }
 
 /// Unicast ARP requests or NS for one address, in rounds. The first of `macs` that answers gets the address.
@@ -54,6 +72,8 @@ pub struct Probe {
     pub macs: Vec<Mac>,
     /// How many of them held the address before the claim.
     holders: usize,
+    claimant: Option<Mac>,
+    started: Millis,
 }
 
 /// What a probe does next.
@@ -121,6 +141,8 @@ impl Failovers {
                         // A Node object that changes is newer than all claims so far.
                         settled: known.map(|_| now),
                         next_probe: now,
+                        due: None,
+                        retries: 0,
                     },
                 };
                 *mac = address.wire.unwrap_or(address.node);
@@ -149,8 +171,8 @@ impl Failovers {
         };
         let is_news = mac != address.wire.unwrap_or(address.node) && Some(at) > address.settled;
         if is_news && !mac.is_multicast() && !mac.is_zero() {
-            address.claimant = Some(mac);
-            self.waiting.insert((address.next_probe, key));
+            address.retries = 0;
+            address.queue(key, mac, address.next_probe, &mut self.waiting);
         }
     }
 
@@ -168,7 +190,9 @@ impl Failovers {
         let address = self.addresses.get_mut(&key)?;
         let mut macs = Vec::from_iter(std::iter::once(address.node).chain(address.wire));
         let holders = macs.len();
-        macs.extend(address.claimant.take().filter(|mac| !macs.contains(mac)));
+        let claimant = address.claimant.take();
+        macs.extend(claimant.filter(|mac| !macs.contains(mac)));
+        address.due = None;
         address.settled = Some(now);
         address.next_probe = now.after(HOLD_OFF_MS);
         self.probing += 1;
@@ -178,18 +202,31 @@ impl Failovers {
             ip,
             macs,
             holders,
+            claimant,
+            started: now,
         })
     }
 
     /// Takes the MAC that has won a probe. Returns whether the rows need another MAC: then plan again.
+    ///
+    /// If no MAC has answered, the probe is repeated with a backoff, five times at most.
     pub fn settle(&mut self, probe: &Probe, winner: Option<Mac>) -> bool {
         self.probing = self.probing.saturating_sub(1);
-        let address = self
-            .addresses
-            .get_mut(&(Arc::clone(&probe.bridge), probe.ip));
+        let key = (Arc::clone(&probe.bridge), probe.ip);
+        let address = self.addresses.get_mut(&key);
         // The Node object may have changed meanwhile.
         let address = address.filter(|it| probe.macs.first() == Some(&it.node));
-        let Some((address, winner)) = address.zip(winner) else {
+        let Some(address) = address else {
+            return false;
+        };
+        let Some(winner) = winner else {
+            // A newer claim has a probe of its own.
+            let claimant = probe.claimant.filter(|_| address.claimant.is_none());
+            if let Some((mac, pause)) = claimant.zip(RETRIES_MS.get(address.retries)) {
+                let ended = probe.started.after(u64::from(MAX_ROUNDS) * Probe::ROUND_MS);
+                address.retries += 1;
+                address.queue(key, mac, ended.after(*pause), &mut self.waiting);
+            }
             return false;
         };
         let wire = (winner != address.node).then_some(winner);
@@ -229,6 +266,11 @@ mod tests {
     /// Claims the address, and runs the probe that is due on a wire with these MACs. Returns its requests.
     fn claim(failovers: &mut Failovers, mac: Mac, now: u64, alive: &[Mac]) -> Vec<Mac> {
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), mac, Millis(now));
+        run(failovers, now, alive)
+    }
+
+    /// The same without a claim.
+    fn run(failovers: &mut Failovers, now: u64, alive: &[Mac]) -> Vec<Mac> {
         let (mut sent, mut answered) = (Vec::new(), Vec::new());
         let Some(probe) = failovers.take_probe(Millis(now)) else {
             return sent;
@@ -291,12 +333,44 @@ mod tests {
     }
 
     #[test]
-    fn a_claimant_that_does_not_answer_gets_nothing_and_is_not_probed_again() {
+    fn a_claimant_that_does_not_answer_gets_nothing_and_is_probed_five_more_times() {
         let mut failovers = started();
         assert_eq!(claim(&mut failovers, MAC_B, 1, &[]).len(), 8);
-        assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_A));
+        let retries = (2..60_000).filter(|now| !run(&mut failovers, *now, &[]).is_empty());
+        assert_eq!(
+            retries.collect::<Vec<_>>(),
+            [801, 2_101, 4_401, 8_701, 17_001]
+        );
+        assert_eq!(
+            planned(&mut failovers, MAC_A, 60_000),
+            Wanted::Binding(MAC_A)
+        );
         // The neighbour book shows the same frame at each reading.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(1));
+        assert_eq!(failovers.next_deadline(), None);
+    }
+
+    #[test]
+    fn rows_follow_a_mac_that_answers_only_some_time_after_its_announcement() {
+        let mut failovers = started();
+        claim(&mut failovers, MAC_B, 1, &[]);
+        run(&mut failovers, 801, &[MAC_B]);
+        assert_eq!(planned(&mut failovers, MAC_A, 801), Wanted::Binding(MAC_B));
+        assert_eq!(failovers.next_deadline(), None);
+    }
+
+    #[test]
+    fn a_new_claim_does_not_wait_for_the_backoff_of_an_earlier_one() {
+        let mut failovers = started();
+        claim(&mut failovers, FORGED, 1, &[]);
+        for now in 2..11_000 {
+            run(&mut failovers, now, &[]);
+        }
+        claim(&mut failovers, MAC_B, 11_000, &[MAC_B]);
+        assert_eq!(
+            planned(&mut failovers, MAC_A, 11_000),
+            Wanted::Binding(MAC_B)
+        );
         assert_eq!(failovers.next_deadline(), None);
     }
 
