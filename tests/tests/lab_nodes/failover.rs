@@ -134,6 +134,25 @@ fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
 }
 
 #[test]
+fn an_agent_with_an_empty_neighbour_map_keeps_the_rows_that_have_followed_a_failover() {
+    let mut nodes = start();
+    let mut agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    fail_over(&mut nodes, NEW_MAC);
+    nodes.wait_for_static_rows();
+    agent.terminate(PATIENCE).unwrap();
+    let cleanup = nodes.rig.run(&["cleanup", "--keep-rows"]);
+    assert!(cleanup.status.success(), "{cleanup:?}");
+    let rows = nodes.rig.lab.static_bindings().unwrap();
+
+    let _agent = nodes.agent(&[]);
+    let has_incidents = |status: &Value| (failovers(status) == 2).then_some(());
+    nodes.rig.wait_for_status("incidents", has_incidents);
+    wait_for_pings(&nodes);
+    assert_eq!(nodes.rig.lab.static_bindings().unwrap(), rows);
+}
+
+#[test]
 fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
     let nodes = start();
     let _agent = nodes.agent(&[]);

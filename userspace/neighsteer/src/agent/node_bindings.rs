@@ -225,11 +225,12 @@ impl NodeBindings {
         own_node(&inventory, topology, self.config.name.as_deref()).cloned()
     }
 
-    /// Checks whether static rows can be written now. Returns whether that has changed: then the mirrors have
-    /// to be told.
+    /// Checks whether static rows can be written now, and which MACs the rows of new addresses have. Returns
+    /// whether that changes anything: then rows and mirrors have to be planned again.
     pub fn follow_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
-        std::mem::replace(&mut self.could_write, can_write) != can_write
+        let has_other_macs = self.rows.pass_macs_to(&mut self.probes.failovers);
+        std::mem::replace(&mut self.could_write, can_write) != can_write || has_other_macs
     }
 
     /// Logs what is new among the warnings.

@@ -94,9 +94,11 @@ impl Probes {
             tracing::debug!(%bridge, %ip, error = %chain(&*error), "node not probed");
             None
         });
-        let mac = self.failovers.settle(&probe, winner).then_some(winner)??;
-        tracing::info!(%bridge, %ip, %mac, "static bindings follow the MAC that answers for a node");
-        Some(ip)
+        let is_changed = self.failovers.settle(&probe, winner);
+        if let Some(mac) = winner.filter(|_| is_changed) {
+            tracing::info!(%bridge, %ip, %mac, "static bindings follow the MAC that answers for a node");
+        }
+        is_changed.then_some(ip)
     }
 }
 

@@ -15,8 +15,8 @@ use crate::{
     mirror::Millis,
     ovsdb::{Change, Client, Lock, LockState, Uuid},
     statics::{
-        InTheWay, Mode, Owner, Reason, RowWrite, Settings, StaticBindings, StaticRow, Status,
-        TABLE, Target, WantedBindings,
+        Failovers, InTheWay, Mode, Owner, Reason, RowWrite, Settings, StaticBindings, StaticRow,
+        Status, TABLE, Target, WantedBindings,
     },
 };
 
@@ -140,6 +140,12 @@ impl StaticRows {
     /// Writes the rows of an address without waiting for further changes.
     pub(super) fn expedite(&mut self, ip: IpAddr) {
         self.machine.expedite(ip);
+    }
+
+    /// As [`Failovers::inherit`], once the rows of all targets are known.
+    pub(super) fn pass_macs_to(&self, failovers: &mut Failovers) -> bool {
+        let are_known = self.connected && self.targeted && self.writing.covered.are_known();
+        are_known && failovers.inherit(|bridge, ip, mac| self.machine.other_mac(bridge, ip, mac))
     }
 
     fn now(&self) -> Millis {

@@ -37,6 +37,8 @@ struct Address {
     node: Mac,
     /// The MAC that answered in its place.
     wire: Option<Mac>,
+    /// Whether `wire` is only the MAC that the rows had, and no probe has ended since.
+    is_inherited: bool,
     /// The last other MAC that has claimed the address, until a probe starts.
     claimant: Option<Mac>,
     /// Claims up to this time are dealt with.
@@ -114,6 +116,8 @@ pub struct Failovers {
     /// Addresses with a claimant, by when their probe may start.
     waiting: BTreeSet<(Millis, Key)>,
     probing: usize,
+    /// New addresses, until [`inherit`](Self::inherit) has looked at their rows.
+    unchecked: BTreeSet<Key>,
 }
 
 impl Failovers {
@@ -132,11 +136,15 @@ impl Failovers {
                     continue;
                 };
                 let key = (Arc::clone(bridge), *ip);
+                if !former.contains_key(&key) {
+                    self.unchecked.insert(key.clone());
+                }
                 let address = match former.remove(&key) {
                     Some(address) if address.node == *mac => address,
                     known => Address {
                         node: *mac,
                         wire: None,
+                        is_inherited: false,
                         claimant: None,
                         // A Node object that changes is newer than all claims so far.
                         settled: known.map(|_| now),
@@ -155,7 +163,29 @@ impl Failovers {
                 .is_some_and(|it| it.claimant.is_some())
         };
         self.waiting.retain(|(_, key)| is_claimed(key));
+        self.unchecked
+            .retain(|key| self.addresses.contains_key(key));
         wanted
+    }
+
+    /// Looks at the rows of new addresses; call it once rows are known, and before any is written. `other_mac` gives
+    /// the MAC of a row of ours that differs from the Node object's. Returns whether to plan again.
+    ///
+    /// An earlier run may have followed a failover, so such a MAC stays in the rows until a probe has ended.
+    pub fn inherit(&mut self, other_mac: impl Fn(&str, IpAddr, Mac) -> Option<Mac>) -> bool {
+        let mut is_changed = false;
+        for key in std::mem::take(&mut self.unchecked) {
+            let address = self.addresses.get_mut(&key);
+            if let Some(address) = address.filter(|it| it.wire.is_none())
+                && let Some(mac) = other_mac(&key.0, key.1, address.node)
+            {
+                (address.wire, address.is_inherited) = (Some(mac), true);
+                let claimant = address.claimant.unwrap_or(mac);
+                address.queue(key, claimant, address.next_probe, &mut self.waiting);
+                is_changed = true;
+            }
+        }
+        is_changed
     }
 
     /// The addresses that are watched, with their bridges.
@@ -219,6 +249,7 @@ impl Failovers {
         let Some(address) = address else {
             return false;
         };
+        let is_inherited = std::mem::take(&mut address.is_inherited);
         let Some(winner) = winner else {
             // A newer claim has a probe of its own.
             let claimant = probe.claimant.filter(|_| address.claimant.is_none());
@@ -227,7 +258,8 @@ impl Failovers {
                 address.retries += 1;
                 address.queue(key, mac, ended.after(*pause), &mut self.waiting);
             }
-            return false;
+            // Without a reply, the Node object goes before the rows of an earlier run.
+            return address.wire.take_if(|_| is_inherited).is_some();
         };
         let wire = (winner != address.node).then_some(winner);
         std::mem::replace(&mut address.wire, wire) != wire
@@ -236,7 +268,7 @@ impl Failovers {
     /// One issue for each address whose rows do not have the MAC of its Node object.
     pub fn issues(&self) -> impl Iterator<Item = Issue> {
         self.addresses.iter().filter_map(|((bridge, ip), address)| {
-            let (node, wire) = (address.node, address.wire?);
+            let (node, wire) = (address.node, address.wire.filter(|_| !address.is_inherited)?);
             Some(Issue {
                 cause: Cause::OldMac,
                 bridge: Some(Arc::clone(bridge)),
@@ -372,6 +404,32 @@ mod tests {
             Wanted::Binding(MAC_B)
         );
         assert_eq!(failovers.next_deadline(), None);
+    }
+
+    #[test]
+    fn inherited_rows_keep_their_mac_until_a_probe_has_decided() {
+        for (alive, mac, issues) in [
+            (&[MAC_B][..], MAC_B, 1),
+            (&[MAC_A, MAC_B], MAC_A, 0),
+            (&[], MAC_A, 0),
+        ] {
+            let mut failovers = started();
+            assert!(failovers.inherit(|_, _, _| Some(MAC_B)));
+            assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_B));
+            assert_eq!(failovers.issues().count(), 0);
+            run(&mut failovers, 1, alive);
+            assert_eq!(planned(&mut failovers, MAC_A, 2), Wanted::Binding(mac));
+            assert_eq!(failovers.issues().count(), issues);
+            assert_eq!(failovers.next_deadline().is_some(), alive.is_empty());
+        }
+    }
+
+    #[test]
+    fn rows_are_not_inherited_when_a_node_object_changes() {
+        let mut failovers = started();
+        assert!(!failovers.inherit(|_, _, _| None));
+        planned(&mut failovers, MAC_B, 1);
+        assert!(!failovers.inherit(|_, _, _| Some(MAC_A)));
     }
 
     #[test]

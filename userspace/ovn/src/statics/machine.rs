@@ -23,6 +23,7 @@ use super::{
     wanted::BridgeBindings,
 };
 use crate::{
+    ids::Mac,
     mirror::Millis,
     ovsdb::Uuid,
     writer::{Holds, Retry, Table, Wakes, Writer},
@@ -232,6 +233,18 @@ impl StaticBindings {
             followers.is_subset(&ports)
         };
         self.table.ips().filter(has_all).collect()
+    }
+
+    /// A MAC other than `mac` that a marked row on a bridge has for an address.
+    #[must_use]
+    pub fn other_mac(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<Mac> {
+        self.table.rows_for(ip).iter().find_map(|(port, row)| {
+            let other = row
+                .mac
+                .filter(|it| *it != mac && row.owner == Owner::Ours)?;
+            let role = self.ports.by_id.get(port)?.role.as_ref()?;
+            (role.bridge.as_deref() == Some(bridge)).then_some(other)
+        })
     }
 
     /// The ports to hand to [`targets()`](super::targets()): those that have rows of ours or may get some.
