@@ -281,6 +281,26 @@ fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
 }
 
 #[test]
+fn rows_of_an_earlier_release_go_once_a_bridge_without_flows_has_them_again() {
+    let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
+    let lab = &nodes.rig.lab;
+    write_unmarked_rows(&nodes);
+    record_ports(&nodes);
+    lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
+    let _agent = observer(&nodes);
+    assert_eq!(nodes.written(), nodes.wanted());
+
+    lab.set_flows(FlowSet::Legacy).unwrap();
+    nodes.wait_for_rows(&BTreeSet::new());
+    wait_until(PATIENCE, "the record to end", || {
+        let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
+        (!text.contains("rtoe-")).then_some(()).ok_or(text)
+    })
+    .unwrap();
+    nodes.masquerade_rows_are_untouched();
+}
+
+#[test]
 fn unmarked_rows_go_only_as_far_as_the_record_of_an_earlier_release_shows_them() {
     let nodes = start();
     add_masquerade_subnet(&nodes);

@@ -271,6 +271,7 @@ impl Driver {
                 _ = check.tick() => {
                     lock::still_there(&self.config.connection.ovs_run_directory)?;
                     self.read_host_again();
+                    self.survey_again();
                     self.attachments.check();
                 }
                 ended = &mut steering_task => {

@@ -7,8 +7,10 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 
 use super::{
+    Connection, chain,
     clock::Clock,
     config::{AgentConfig, NodeConfig},
     database_locks::lock_name,
@@ -18,7 +20,10 @@ use super::{
     model::Model,
     probes::Probes,
     state::StateFile,
-    static_rows::{Inherited, StaticRows},
+    static_rows::{
+        Inherited, StaticRows,
+        survey::{self, Survey},
+    },
 };
 use crate::{
     ovsdb::LockState,
@@ -51,6 +56,8 @@ pub struct NodeBindings {
     ipv4_only: bool,
     /// Whether rows of an earlier run were there at the start.
     has_inherited: bool,
+    /// The repeated survey of an earlier release's rows; one at most.
+    survey: JoinSet<Option<Inherited>>,
 }
 
 /// The node IPs of a bridge, as far as its mirror is concerned.
@@ -106,6 +113,7 @@ impl NodeBindings {
             has_inherited: !inherited.ports.is_empty(),
             probes: Probes::new(config, clock.clone()),
             rows: StaticRows::of_agent(client, clock, settings, lock, state, inherited),
+            survey: JoinSet::new(),
             config: nodes,
             feed,
             wanted: None,
@@ -113,6 +121,36 @@ impl NodeBindings {
             could_write: true,
             ipv4_only: config.connection.host.mode == NodeMode::Dpu,
         })
+    }
+
+    /// Starts a survey of the rows at the `recorded` ports of an earlier release, unless one was conclusive.
+    pub(super) fn survey_again(
+        &mut self,
+        connection: &Connection,
+        model: &Model,
+        recorded: BTreeSet<Arc<str>>,
+    ) {
+        if recorded.is_empty() || self.rows.inherited.ends_record || !self.survey.is_empty() {
+            return;
+        }
+        let (connection, places) = (connection.clone(), model.places().to_vec());
+        let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
+        let masquerade = self.config.settings.masquerade.clone();
+        let unknown = self.rows.inherited.unknown_gates.clone();
+        self.survey.spawn(async move {
+            let gates = survey::gates_of(&connection, bridges).await;
+            // The table may be large, and the same gates give the same result.
+            if unknown == Some(survey::unknown(&gates)) {
+                return None;
+            }
+            match Survey::read(&connection, &places, gates, &recorded, &masquerade).await {
+                Ok(survey) => Some(Inherited::from(survey)),
+                Err(error) => {
+                    tracing::debug!(error = %chain(&error), "static bindings of an earlier release were not read");
+                    None
+                }
+            }
+        });
     }
 
     /// The address that this node's object has for the host of a DPU.
@@ -140,6 +178,14 @@ impl NodeBindings {
             }
             moved = self.probes.next() => {
                 Ok(moved.inspect(|ip| self.rows.expedite(*ip)).is_some())
+            }
+            Some(ended) = self.survey.join_next() => {
+                let Ok(Some(found)) = ended.map_err(super::pass_on_panic) else {
+                    return Ok(false);
+                };
+                self.has_inherited |= !found.ports.is_empty();
+                self.rows.inherit(found);
+                Ok(true)
             }
             changed = if_any(self.feed.as_mut().map(NodeFeed::changed)) => changed.map(|_| true),
         }

@@ -3,8 +3,14 @@
 pub mod orphans;
 pub(crate) mod survey;
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Instant,
+};
 
+use self::survey::Survey;
 use super::{
     chain,
     clock::Clock,
@@ -12,6 +18,7 @@ use super::{
     writing::{self, Writing},
 };
 use crate::{
+    ids::Mac,
     mirror::Millis,
     ovsdb::{Change, Client, Lock, LockState, Uuid},
     statics::{
@@ -26,15 +33,29 @@ const NAMED: usize = 10;
 /// What static rows wait for.
 pub type Done = writing::Done<(), RowWrite, Reason>;
 
-/// What the northbound database had of ours when the agent started.
+/// What the northbound database had of ours when the agent started, or at a later survey.
 #[derive(Debug, Default)]
 pub(super) struct Inherited {
-    /// The ports with rows of ours.
+    /// The ports with rows of ours, until they are targets.
     pub(super) ports: BTreeSet<Arc<str>>,
-    /// The rows that an earlier release wrote without a mark.
-    pub(super) earlier: BTreeSet<Uuid>,
+    /// The rows that an earlier release wrote without a mark, with their MACs.
+    pub(super) earlier: BTreeMap<Uuid, Option<Mac>>,
     /// Whether that release's record can go once these rows have.
     pub(super) ends_record: bool,
+    /// The bridges whose gate was not known; `None` if no survey has succeeded.
+    pub(super) unknown_gates: Option<BTreeSet<Arc<str>>>,
+}
+
+impl From<Survey> for Inherited {
+    fn from(survey: Survey) -> Self {
+        let earlier = survey.rows.iter().filter(|row| row.owner == Owner::Earlier);
+        Self {
+            ports: survey.ports(),
+            earlier: earlier.map(|row| (row.uuid, row.mac)).collect(),
+            ends_record: survey.is_conclusive(),
+            unknown_gates: Some(survey::unknown(&survey.gates)),
+        }
+    }
 }
 
 /// The static bindings of this node's gateway routers, and the connection that writes them.
@@ -49,7 +70,7 @@ pub struct StaticRows {
     targeted: bool,
     /// The lock, until a transaction may need it: an agent that only observes requests none.
     lock_to_request: Option<String>,
-    inherited: Inherited,
+    pub(super) inherited: Inherited,
     /// The first rows that are in the way; they were logged.
     in_the_way: Vec<InTheWay>,
     /// Whether rows or what is wanted have changed since the last look at them.
@@ -113,11 +134,22 @@ impl StaticRows {
     /// The ports to hand to [`targets`](crate::statics::targets()).
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
-        if self.targeted {
-            self.machine.remembered()
-        } else {
-            self.inherited.ports.clone()
+        &self.machine.remembered() | &self.inherited.ports
+    }
+
+    /// Takes the result of a later survey. Plan again afterwards: it may have found further ports.
+    pub(super) fn inherit(&mut self, mut found: Inherited) {
+        for (row, mac) in &found.earlier {
+            self.machine.adopt(*row, *mac);
         }
+        found.ports.append(&mut self.inherited.ports);
+        found.earlier.append(&mut self.inherited.earlier);
+        // Another program may have written a row since the survey read it.
+        found
+            .earlier
+            .retain(|row, _| self.machine.owner(*row) != Some(Owner::Foreign));
+        self.inherited = found;
+        self.is_changed = true;
     }
 
     /// Takes the ports that matter, and what they should hold. The machine hears of new ports once the
@@ -156,6 +188,7 @@ impl StaticRows {
         let now = self.now();
         self.machine.set_targets(&self.wanted, now);
         self.targeted = true;
+        self.inherited.ports.clear();
         self.is_changed = true;
         if self.connected {
             self.machine.synced(now);
@@ -174,7 +207,7 @@ impl StaticRows {
             let row = change.new.as_ref();
             match row.map(|row| StaticRow::parse(change.uuid, row)) {
                 Some(Ok(mut row)) => {
-                    if self.inherited.earlier.contains(&row.uuid) {
+                    if self.inherited.earlier.get(&row.uuid) == Some(&row.mac) {
                         row.owner = Owner::Earlier;
                     }
                     self.machine.upsert(&row, now);
@@ -266,7 +299,7 @@ impl StaticRows {
 
     /// Empties the record of an earlier release once none of its rows is left: it says nothing of later rows.
     fn end_record(&mut self) {
-        let mut earlier = self.inherited.earlier.iter();
+        let mut earlier = self.inherited.earlier.keys();
         if !self.inherited.ends_record || earlier.any(|row| self.machine.owner(*row).is_some()) {
             return;
         }

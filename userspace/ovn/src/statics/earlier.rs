@@ -69,7 +69,9 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::{Network, Node},
+        mirror::Millis,
         ovsdb::Uuid,
+        statics::{Mode, StaticBindings},
         topology::places,
     };
 
@@ -105,6 +107,26 @@ mod tests {
         let rows = ["blue", "green", "gone", "new"].map(|it| (it, "172.18.0.4"));
         assert_eq!(claimed(&rows, true), [true, true, true, false]);
         assert_eq!(claimed(&rows, false), [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_known_row_is_adopted_only_with_the_mac_that_the_survey_read() {
+        let row = StaticRow {
+            uuid: Uuid::random(),
+            port: "rtoe-GR_blue_node-1".into(),
+            ip: "172.18.0.4".parse().ok(),
+            mac: Some(Mac([2, 0, 0, 0, 0, 1])),
+            override_dynamic_mac: true,
+            owner: Owner::Foreign,
+        };
+        let mut machine = StaticBindings::default();
+        machine.set_mode(Mode::Withdraw, Millis(0));
+        machine.upsert(&row, Millis(0));
+        machine.adopt(row.uuid, Some(Mac([2, 0, 0, 0, 0, 2])));
+        assert!(!machine.may_transact());
+        machine.adopt(row.uuid, row.mac);
+        assert_eq!(machine.owner(row.uuid), Some(Owner::Earlier));
+        assert!(machine.may_transact());
     }
 
     #[test]

@@ -15,11 +15,21 @@ use crate::{
         },
     },
     mirror::GroupMembers,
-    statics::Owner,
     topology::BridgeGroup,
 };
 
 impl Driver {
+    /// Repeats the survey of an earlier release's rows, if the last one was not conclusive.
+    pub(super) fn survey_again(&mut self) {
+        if let Some(nodes) = &mut self.nodes {
+            nodes.survey_again(
+                &self.config.connection,
+                &self.model,
+                self.state.static_ports(),
+            );
+        }
+    }
+
     /// Checks the nodes' MACs against the neighbour book. It has the frames that no packet-in has brought: those
     /// of a flood, and those from before the agent's start.
     pub(super) fn check_node_macs(&mut self) {
@@ -63,15 +73,8 @@ pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &State
             gates(connection, model).await,
             &config.nodes.settings.masquerade,
         );
-        let survey = Survey::read(connection, model, gates, &recorded, masquerade).await;
-        survey.map(|survey| {
-            let earlier = survey.rows.iter().filter(|row| row.owner == Owner::Earlier);
-            Inherited {
-                ports: survey.ports(),
-                earlier: earlier.map(|row| row.uuid).collect(),
-                ends_record: survey.is_conclusive(),
-            }
-        })
+        let survey = Survey::read(connection, model.places(), gates, &recorded, masquerade).await;
+        survey.map(Inherited::from)
     };
     found.unwrap_or_else(|error| {
         tracing::warn!(error = %chain(&error), "static bindings of earlier runs were not looked for; `neighsteer doctor` shows those that matter");

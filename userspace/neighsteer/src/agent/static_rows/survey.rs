@@ -1,4 +1,4 @@
-//! Reads once which static rows are ours: for the agent's start, a dry run, `cleanup` and `doctor`.
+//! Reads which static rows are ours: for the agent, a dry run, `cleanup` and `doctor`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,6 +12,7 @@ use crate::{
     plan::{COOKIE, MANAGER_COOKIE, is_steered_by_others},
     rows::Table,
     statics::{COLUMNS, Masquerade, Owner, StaticRow, TABLE, claim_earlier, marked_mac},
+    topology::Place,
 };
 
 /// OVN-Kubernetes' own steering on a bridge, as the flows show it.
@@ -27,28 +28,53 @@ pub(crate) enum Gate {
     Unknown(SwitchError),
 }
 
-/// The gate on each bridge that has gateway routers, also on those that are left out.
-pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
-    let switch = Switch::new(&connection.ovs_run_directory);
-    let gate = async |bridge: &str| {
+impl Gate {
+    /// Whether the flows have shown it.
+    pub(crate) const fn is_known(&self) -> bool {
+        matches!(self, Self::On | Self::Off)
+    }
+
+    async fn read(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
         let theirs = switch.dump_flows(bridge, Some(MANAGER_COOKIE)).await?;
         Ok(if is_steered_by_others(&theirs) {
-            Gate::On
+            Self::On
         } else if theirs.is_empty() && switch.dump_flows(bridge, Some(COOKIE)).await?.is_empty() {
-            Gate::NoFlows
+            Self::NoFlows
         } else {
-            Gate::Off
+            Self::Off
         })
-    };
+    }
+}
+
+/// The gate on each bridge that has gateway routers, also on those that are left out.
+pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
+    let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
+    gates_of(connection, bridges).await
+}
+
+/// The gate on each of these bridges.
+pub(crate) async fn gates_of(
+    connection: &Connection,
+    bridges: Vec<Arc<str>>,
+) -> BTreeMap<Arc<str>, Gate> {
+    let switch = Switch::new(&connection.ovs_run_directory);
     let mut gates = BTreeMap::new();
-    for bridge in model.bridges_with_routers() {
-        let gate = gate(bridge).await.unwrap_or_else(|error| match error {
-            SwitchError::SocketMissing { .. } | SwitchError::Refused { .. } => Gate::NoFlows,
-            error => Gate::Unknown(error),
-        });
-        gates.insert(Arc::clone(bridge), gate);
+    for bridge in bridges {
+        let gate = Gate::read(&switch, &bridge)
+            .await
+            .unwrap_or_else(|error| match error {
+                SwitchError::SocketMissing { .. } | SwitchError::Refused { .. } => Gate::NoFlows,
+                error => Gate::Unknown(error),
+            });
+        gates.insert(bridge, gate);
     }
     gates
+}
+
+/// The bridges whose gate the flows have not shown.
+pub(crate) fn unknown(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
+    let unknown = gates.iter().filter(|(_, gate)| !gate.is_known());
+    unknown.map(|(bridge, _)| Arc::clone(bridge)).collect()
 }
 
 /// The static rows at the external ports of this node's gateway routers, and at those that no router has.
@@ -73,7 +99,7 @@ impl Survey {
     /// If the northbound database does not answer.
     pub(crate) async fn read(
         connection: &Connection,
-        model: &Model,
+        places: &[Place],
         gates: BTreeMap<Arc<str>, Gate>,
         recorded: &BTreeSet<Arc<str>>,
         masquerade: &Masquerade,
@@ -82,7 +108,7 @@ impl Survey {
         let columns = ["ip_prefix", "nexthop", "output_port"];
         let request = request(&COLUMNS).table(TableRequest::new(routes, columns));
         let snapshot = northbound::read(connection, request).await?;
-        let ports = Ports::of(&snapshot, model);
+        let ports = Ports::of(&snapshot, places);
         let routed = snapshot.rows(routes).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok()??;
             let (prefix, next_hop) = (route.string("ip_prefix"), route.string("nexthop"));
@@ -95,10 +121,10 @@ impl Survey {
         let mut rows: Vec<_> = rows.filter(|row| ports.matters(&row.port)).collect();
         rows.sort_by(|one, other| (&one.port, one.ip).cmp(&(&other.port, other.ip)));
         let is_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
-        claim_earlier(&mut rows, recorded, model.places(), &masquerade, is_off);
+        claim_earlier(&mut rows, recorded, places, &masquerade, is_off);
         let gone = rows.iter().map(|row| &row.port);
         let gone = gone.filter(|port| !ports.here.contains(*port));
-        let places = model.places().iter();
+        let places = places.iter();
         let bridges = places.filter_map(|it| Some((Arc::clone(&it.port), it.bridge.clone()?)));
         Ok(Self {
             gone: gone.cloned().collect(),
@@ -117,8 +143,7 @@ impl Survey {
 
     /// Whether the gate of each bridge is known, so that a later survey would claim no further row.
     pub(crate) fn is_conclusive(&self) -> bool {
-        let mut gates = self.gates.values();
-        gates.all(|gate| matches!(gate, Gate::On | Gate::Off))
+        self.gates.values().all(Gate::is_known)
     }
 
     /// The rows that cannot be shown to be ours, and are not known to be in use by OVN-Kubernetes either.
@@ -141,7 +166,7 @@ pub(crate) async fn marked_ports(
     model: &Model,
 ) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
     let snapshot = northbound::read(connection, request(&["logical_port"])).await?;
-    let ports = Ports::of(&snapshot, model);
+    let ports = Ports::of(&snapshot, model.places());
     let rows = snapshot.rows(TABLE);
     let marked = rows.filter(|(uuid, _)| marked_mac(*uuid).is_some());
     let marked = marked.filter_map(|(_, row)| row.string("logical_port").ok());
@@ -163,10 +188,10 @@ struct Ports {
 }
 
 impl Ports {
-    fn of(snapshot: &Snapshot, model: &Model) -> Self {
+    fn of(snapshot: &Snapshot, places: &[Place]) -> Self {
         let all = snapshot.rows(Table::LogicalRouterPort.name());
         Self {
-            here: (model.places().iter().map(|it| Arc::clone(&it.port))).collect(),
+            here: (places.iter().map(|it| Arc::clone(&it.port))).collect(),
             all: all.filter_map(|(_, row)| row.string("name").ok()).collect(),
         }
     }

@@ -74,7 +74,7 @@ async fn delete(
         }
     }
     let masquerade = Masquerade::new(args.masquerade_subnet.iter().copied());
-    let survey = Survey::read(&connection, &model, gates, recorded, &masquerade).await?;
+    let survey = Survey::read(&connection, model.places(), gates, recorded, &masquerade).await?;
     report.static_bindings_not_ours = survey.unexplained().map(NotOurs::from).collect();
     let ports = survey.ports();
     report.may_have_rows = !ports.is_empty();

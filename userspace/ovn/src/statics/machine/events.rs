@@ -8,11 +8,12 @@ use std::{
 
 use super::{Mode, StaticBindings, Window};
 use crate::{
+    ids::Mac,
     mirror::Millis,
     ovsdb::Uuid,
     statics::{
         Owner, StaticRow, Target, Treatment, WantedBindings,
-        decide::shows,
+        decide::{Known, shows},
         ports::{Key, Port, PortId},
         wanted::BridgeBindings,
     },
@@ -135,6 +136,23 @@ impl StaticBindings {
         self.row_changed(key, now);
         if let Some((port, ip)) = moved_from {
             self.row_gone(port, ip, now);
+        }
+    }
+
+    /// A row that counted as foreign is an earlier release's, if it still has this MAC.
+    pub fn adopt(&mut self, uuid: Uuid, mac: Option<Mac>) {
+        let Some((port, ip, row)) = self.table.find(uuid) else {
+            return;
+        };
+        if row.owner != Owner::Foreign || row.mac != mac || !self.may_bind(ip) {
+            return;
+        }
+        let owner = Owner::Earlier;
+        self.table.put(port, ip, Known { uuid, mac, owner });
+        self.count(port, Some(owner));
+        self.uncount(port, Some(Owner::Foreign));
+        if self.synced {
+            self.requeue(Key { port, ip });
         }
     }
 

@@ -46,7 +46,7 @@ pub(super) async fn plan(
     let (rows, topology) = (model.rows(), model.topology());
     let (connection, masquerade) = (&config.connection, &config.nodes.settings.masquerade);
     let (gates, recorded) = (gates(connection, model).await, state.static_ports());
-    let survey = Survey::read(connection, model, gates, &recorded, masquerade).await?;
+    let survey = Survey::read(connection, model.places(), gates, &recorded, masquerade).await?;
     let ports = survey.ports();
     let mut targets = targets(model.places(), rows, topology, &ports);
     for target in &mut targets {
