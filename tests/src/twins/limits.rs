@@ -143,9 +143,14 @@ impl Past {
                 if !with.on_demand || address.is_gateway() =>
             {
                 let source = without.rows.get(&SOURCE);
-                let stale = source.filter(|mac| !self.hosts.accepts(address, **mac));
-                let is_copy = |it| !without.rows.contains_key(it) && with.rows.get(it) == stale;
-                if let Some(mac) = stale.filter(|_| networks.iter().any(is_copy)) {
+                let copies = networks
+                    .iter()
+                    .filter(|it| **it != SOURCE && !without.rows.contains_key(it));
+                // A copy may outlive the source's row.
+                let mut copies = copies
+                    .filter_map(|it| with.rows.get(it))
+                    .filter(|mac| source.is_none_or(|it| it == *mac));
+                if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, **mac)) {
                     self.copied.insert(address, *mac);
                 }
             }

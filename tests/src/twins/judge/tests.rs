@@ -184,11 +184,13 @@ fn without_a_running_agent_a_follower_must_still_resolve_alone_by_a_unicast_repl
 }
 
 #[test]
-fn a_stale_copy_is_a_limit_only_if_the_source_is_as_wrong_without_the_agent() {
+fn a_stale_copy_is_a_limit_unless_the_source_knows_better_without_the_agent() {
     let moved = || stale("agent start; move a4 h2; ping a4 1");
     let copied = moved().rows([[1, 0], [1, 1]]);
     assert_eq!(copied.verdict(), limited(Limit::StaleCopy));
     assert_eq!(copied.on_demand().verdict(), differs(Kind::Reach));
+    let outlived = moved().rows([[0, 0], [0, 1]]);
+    assert_eq!(outlived.verdict(), limited(Limit::StaleCopy));
     let own = moved().rows([[2, 0], [1, 1]]);
     assert_eq!(own.verdict(), differs(Kind::Reach));
 }
