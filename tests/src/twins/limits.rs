@@ -42,7 +42,8 @@ pub enum Limit {
     OnDemand,
     /// With `--mirror all`, an OVN that probes unused rows probes each copy.
     ProbesOfUnusedRows,
-    /// Another node's address has moved, and neither a frame nor its Node object has said so. Static rows do not age.
+    /// Another node's address has moved, and neither its Node object nor a frame to a running agent has said so.
+    /// Static rows do not age.
     SilentNode,
     /// Another MAC has claimed a node's address. Static rows follow only after probes which the old MAC leaves
     /// unanswered: these are requests, and they take time.
