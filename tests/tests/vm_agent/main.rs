@@ -168,6 +168,8 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
     let offload = "other_config:hw-offload=true";
     lab.vsctl(["set", "Open_vSwitch", ".", offload]).unwrap();
     lab.restart_daemon(Daemon::Vswitchd).unwrap();
+    // The agent's flows wait for the manager's.
+    lab.set_flows(FlowSet::Base).unwrap();
     let mut agent = agent_with(&lab, &["--check-interval", "1"]);
     lab.restart_daemon(Daemon::Vswitchd).unwrap();
     if vm::kernel().as_deref() == Some("6.1") {

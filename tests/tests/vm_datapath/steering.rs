@@ -109,7 +109,9 @@ async fn outputs(rig: &mut Rig, decision: Decision) -> Vec<String> {
         panic!("not one flow of {kind}: {flows}");
     };
     let (_, actions) = flow.split_once("actions:").unwrap();
-    let mut outputs: Vec<_> = actions.trim().split(',').map(str::to_owned).collect();
+    // The packet-in comes first, and its arguments are in parentheses.
+    let ports = actions.rsplit("),").next().unwrap();
+    let mut outputs: Vec<_> = ports.trim().split(',').map(str::to_owned).collect();
     outputs.sort_unstable();
     outputs
 }
