@@ -30,7 +30,7 @@ pub enum Limit {
     /// While the agent is dead, the bridge hands a reply only to the last follower that has sent a request, and only
     /// a unicast one. The datapath may still have the follower before it in its cache.
     NoRelay,
-    /// An address moved while the agent was dead, and the source had no row to note that in.
+    /// An address moved while the agent was dead, and neither a row of the source nor the eBPF program has noted it.
     MissedAnnouncement,
     /// A follower has a copy of the source's row, and the address has moved without a frame that corrects the source.
     /// Without the copy the follower would have sent a request.
