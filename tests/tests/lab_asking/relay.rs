@@ -226,7 +226,12 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
             &[&format!("cookie={}/-1", crate::rig::COOKIE)],
         )
         .unwrap();
-    assert!(rig.run(&["cleanup"]).status.success());
+    let cleanup = rig.run(&["cleanup"]);
+    let said = String::from_utf8_lossy(&cleanup.stdout);
+    assert!(
+        cleanup.status.success() && said.contains("1 meters deleted"),
+        "{cleanup:?}"
+    );
     let meters = ofctl("dump-meters", &[]);
     assert!(
         meters.matches("meter=").count() == 1 && meters.contains("rate=7"),

@@ -188,24 +188,35 @@ impl Switch {
         Ok(())
     }
 
-    /// Deletes those of these meters that have the settings with which [`Switch::change_flows`] adds them. Sends
-    /// no change if there is none.
+    /// Those of these meters that the bridge has with the settings with which [`Switch::change_flows`] adds them.
     ///
     /// # Errors
     /// As [`SwitchError`] says.
-    pub async fn delete_packet_in_meters(
+    pub async fn packet_in_meters(
         &self,
         bridge: &str,
         meters: &[u32],
-    ) -> Result<(), SwitchError> {
+    ) -> Result<Vec<u32>, SwitchError> {
+        let mut session = Session::connect(self, bridge, "list the meters", Version::V1_3).await?;
+        let parts = session.list(Request::MeterConfigs).await?;
+        let there = parts.into_iter().filter_map(|part| match part {
+            Message::PacketInMeters(meters) => Some(meters),
+            _ => None,
+        });
+        Ok(there.flatten().filter(|it| meters.contains(it)).collect())
+    }
+
+    /// Deletes meters.
+    ///
+    /// # Errors
+    /// As [`SwitchError`] says.
+    pub async fn delete_meters(&self, bridge: &str, meters: &[u32]) -> Result<(), SwitchError> {
+        if meters.is_empty() {
+            return Ok(());
+        }
         let mut session = Session::connect(self, bridge, "delete meters", Version::V1_3).await?;
-        for part in session.list(Request::MeterConfigs).await? {
-            let Message::PacketInMeters(there) = part else {
-                continue;
-            };
-            for meter in there.into_iter().filter(|it| meters.contains(it)) {
-                session.send(Request::DeleteMeter(meter))?;
-            }
+        for meter in meters {
+            session.send(Request::DeleteMeter(*meter))?;
         }
         match session.settle(Request::Barrier).await? {
             Some((_, error)) => Err(session.rejected("to delete a meter", &error)),

@@ -74,6 +74,8 @@ pub struct Difference {
     pub flows: FlowChanges,
     /// No-flood flags by port.
     pub no_flood: BTreeMap<OfPort, bool>,
+    /// Meters of ours that no wanted flow uses. They outlast flows that a manager has removed.
+    pub meters: Vec<u32>,
     /// The static FDB entry that is missing.
     fdb_missing: Option<FdbWrite>,
     /// Changes that undo static FDB entries of ours that are not wanted.
@@ -92,7 +94,10 @@ impl Difference {
     /// Whether the bridge matches its plan.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.flows.is_empty() && self.no_flood.is_empty() && self.fdb().next().is_none()
+        self.flows.is_empty()
+            && self.meters.is_empty()
+            && self.no_flood.is_empty()
+            && self.fdb().next().is_none()
     }
 
     /// Changes to static FDB entries.
@@ -185,8 +190,17 @@ impl Bridge<'_> {
             flows.add.clear();
             flows.delete = ours.into_iter().map(|it| it.flow).collect();
         }
+        let meters = match wanted.flows.iter().any(is_steering) {
+            true => Vec::new(),
+            false => {
+                self.switch
+                    .packet_in_meters(self.name, &plan::METERS)
+                    .await?
+            }
+        };
         let mut difference = Difference {
             flows,
+            meters,
             taken_over,
             managed,
             awaits_manager: awaits,
@@ -257,13 +271,9 @@ impl Bridge<'_> {
         if !flows.is_empty() {
             self.switch.change_flows(self.name, flows).await?;
         }
-        if !self.desired.plan.flows.iter().any(is_steering) || !flows.foreign.is_empty() {
-            // They outlast flows that a manager has removed.
-            let meters = self
-                .switch
-                .delete_packet_in_meters(self.name, &plan::METERS);
-            meters.await?;
-        }
+        self.switch
+            .delete_meters(self.name, &difference.meters)
+            .await?;
         self.write_flags(no_flood, true).await?;
         self.write_fdb(&difference.fdb_undone).await?;
         self.state.settle(self.name, record.clone());

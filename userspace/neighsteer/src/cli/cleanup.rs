@@ -23,7 +23,7 @@ use crate::{
     },
     datapath,
     openflow::{Flow, Switch, unixctl::UnixCtl},
-    plan::COOKIE,
+    plan::{COOKIE, METERS},
     rows::Database,
     topology::Prefix,
 };
@@ -40,7 +40,7 @@ pub(super) const LIST_NOT_OURS: &str =
 Stop the agent first: it would put everything back.
 
 This command removes
-* flows with neighsteer's cookie, attached programs and their pins
+* flows with neighsteer's cookie and their two meters, attached programs and their pins
 * no-flood flags and static FDB entries that the state file records as set by the agent
 * northbound Static_MAC_Binding rows that neighsteer wrote. Others stay: each is named with the command that deletes it
 * scan limits: northbound Copp and Meter rows of routers that scan, which get their former policy back
@@ -97,6 +97,7 @@ struct Report {
 struct BridgeReport {
     bridge: String,
     flows_deleted: usize,
+    meters_deleted: usize,
     no_flood_flags_restored: usize,
     static_fdb_entries_deleted: usize,
 }
@@ -108,11 +109,12 @@ impl Report {
             .ok()
     }
 
-    fn add(&mut self, bridge: &str, [flows, flags, entries]: [usize; 3]) {
-        if flows + flags + entries > 0 {
+    fn add(&mut self, bridge: &str, [flows, meters, flags, entries]: [usize; 4]) {
+        if flows + meters + flags + entries > 0 {
             self.bridges.push(BridgeReport {
                 bridge: bridge.to_owned(),
                 flows_deleted: flows,
+                meters_deleted: meters,
                 no_flood_flags_restored: flags,
                 static_fdb_entries_deleted: entries,
             });
@@ -212,7 +214,10 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         };
         if let Some(it) = report.take(difference) {
             let flows = it.flows.delete.len();
-            report.add(name, [flows, it.no_flood.len(), it.fdb().count()]);
+            report.add(
+                name,
+                [flows, it.meters.len(), it.no_flood.len(), it.fdb().count()],
+            );
         }
     }
     Ok(())
@@ -243,7 +248,19 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
                 true => Some(()),
                 false => report.take(switch.delete_flows(bridge, &ours).await),
             };
-            report.add(bridge, [deleted.map_or(0, |()| ours.len()), 0, 0]);
+            let meters = report.take(switch.packet_in_meters(bridge, &METERS).await);
+            let mut meters = meters.filter(|_| deleted.is_some()).unwrap_or_default();
+            if !report.dry_run
+                && report
+                    .take(switch.delete_meters(bridge, &meters).await)
+                    .is_none()
+            {
+                meters.clear();
+            }
+            report.add(
+                bridge,
+                [deleted.map_or(0, |()| ours.len()), meters.len(), 0, 0],
+            );
         }
     }
     Ok(())
@@ -262,8 +279,12 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
     for it in &report.bridges {
         writeln!(
             output,
-            "bridge {}: {} flows deleted, {} no-flood flags restored, {} static FDB entries deleted",
-            it.bridge, it.flows_deleted, it.no_flood_flags_restored, it.static_fdb_entries_deleted
+            "bridge {}: {} flows deleted, {} no-flood flags restored, {} static FDB entries deleted, {} meters deleted",
+            it.bridge,
+            it.flows_deleted,
+            it.no_flood_flags_restored,
+            it.static_fdb_entries_deleted,
+            it.meters_deleted
         )?;
     }
     for interface in &report.detached {
