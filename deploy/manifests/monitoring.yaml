@@ -109,8 +109,8 @@ spec:
         severity: warning
     - alert: NeighsteerSilent
       annotations:
-        description: Without an agent, followers keep the old MAC of a neighbour that
-          gets another one.
+        description: Without an agent, the fan-out of ARP and NDP is back within 15
+          s.
         summary: '{{ $labels.instance }}: the agent does not answer'
       expr: up == 0 and on (instance) last_over_time(neighsteer_build_info[1d])
       for: 5m

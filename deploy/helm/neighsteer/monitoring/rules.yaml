@@ -66,4 +66,4 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the agent does not answer"
-          description: Without an agent, followers keep the old MAC of a neighbour that gets another one.
+          description: Without an agent, the fan-out of ARP and NDP is back within 15 s.

@@ -83,7 +83,7 @@ fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
     let config = settings.config();
     match config.as_ref().map(|config| config.gates.steering()) {
         Ok(true) => report.ok("gates", "on: the agent steers and mirrors"),
-        Ok(false) => report.ok("gates", "off: the agent observes"),
+        Ok(false) => report.ok("gates", "off: with these settings the agent observes"),
         Err(error) => {
             let advice = "change the flags: the agent does not start with them";
             report.error("flags", format!("{error:#}"), advice);

@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// The flags of `neighsteer pause` and `neighsteer resume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A paused agent removes its flows, no-flood flags and static FDB entries from every bridge. It mirrors nothing
+A paused agent removes its flows and meters, and the no-flood flags and FDB entries that only it needs. It mirrors nothing
 and deletes scan limits and the static bindings of node IPs. The datapath goes on counting. The agent stays paused when
 it restarts, until `resume` or a reboot of the node.
 

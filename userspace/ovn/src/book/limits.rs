@@ -62,7 +62,7 @@ impl MeterDrops {
                 "the limit {meter} of ovn-controller dropped {packets} packets in the last seconds"
             ),
             effect: "gateway routers learn new neighbours late: first packets are lost".to_owned(),
-            advice: "look who sends that much in `neighsteer top`; `ovn-nbctl list copp meter` shows the limits".to_owned(),
+            advice: "look who sends that much in `neighsteer top`; `ovn-nbctl meter-list` shows the limits".to_owned(),
         })
     }
 }

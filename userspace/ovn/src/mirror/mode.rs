@@ -144,8 +144,7 @@ impl Mode {
         let why = match (self.setting, probes, in_use) {
             (MirrorTo::All | MirrorTo::Asked, ..) => "--mirror says so".to_owned(),
             (.., MirrorTo::All) if self.drops_requests => {
-                "OVN's meter arp-resolve drops requests, so followers cannot resolve neighbours"
-                    .to_owned()
+                "OVN's meter arp-resolve has dropped requests within the last minute".to_owned()
             }
             (_, None, _) => "the version of OVN is not known".to_owned(),
             (_, Some(true), _) => format!("OVN {release} probes rows that no packet uses"),
@@ -162,7 +161,7 @@ impl Mode {
             let each = followers.saturating_mul(PROBES_FOR_A_ROW);
             format!(
                 "OVN {release} probes rows that no packet uses: with --mirror all, expect up to {each} ARP requests \
-                 or NS for each new neighbour, {probes} for the {neighbours} of now"
+                 or NS for each new neighbour, {probes} for the {neighbours} present neighbours"
             )
         });
         ModeStatus {
