@@ -1,5 +1,5 @@
 # What `neighsteer agent --nodes PATH` reads of Node and UplinkState objects. Other fields may be there, too.
-# This is an example, and nothing to apply to a cluster.
+# This is an example, and nothing to apply to a cluster. Add a Node like this one for the agent's own node, with its system-id.
 apiVersion: v1
 kind: Node
 metadata:
