@@ -16,8 +16,9 @@ use crate::frames::Mac;
 const SOURCE: u8 = 0;
 /// How many changes of a neighbour's MAC in a minute the agent mirrors at once.
 const FREE_MOVES: usize = 3;
-/// The requests by which the agent checks one claim to a node's address at most: five rounds to three MACs.
-const MAX_NODE_PROBES: usize = 15;
+/// The requests by which the agent checks one claim to a node's address at most: five rounds to three MACs, and five
+/// retries if none answers.
+const MAX_NODE_PROBES: usize = 6 * 15;
 /// A reply before this time is one to the first retry, a second after the step began.
 const FIRST_RETRY: Duration = Duration::from_millis(1900);
 
