@@ -237,3 +237,11 @@ fn a_missing_file_is_named() {
     let error = capture::open(args.file.as_deref()).err().unwrap();
     assert_eq!(error.to_string(), "cannot open /nonexistent.pcap");
 }
+
+#[test]
+fn ovns_recorded_probes_and_their_replies_have_nothing_odd() {
+    let capture = crate::fixtures::Recorded::STALE_PROBES;
+    let (output, result) = run_on(&[BRIDGE], Format::Json, capture);
+    assert_eq!(result.unwrap(), (60, None));
+    assert_eq!(output.matches(r#""notes":[]"#).count(), 60, "{output}");
+}

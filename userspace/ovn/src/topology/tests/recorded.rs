@@ -14,6 +14,7 @@ fn every_router_is_found_beside_egress_ips_in_local_mode_and_on_a_vlan() {
         (Recorded::EGRESS_IP, 12, None),
         (Recorded::LOCAL_GATEWAY, 10, None),
         (Recorded::VLAN, 10, Some(100)),
+        (Recorded::SCAN_LIMIT, 10, None),
     ] {
         assert!(node.rows().unreadable.is_empty());
         let topology = node.topology();
