@@ -4,16 +4,18 @@
 pub mod agent;
 pub mod cli;
 mod one_line;
+mod released;
 
 pub use neighsteer_common::{ids, plain_file};
 pub use neighsteer_datapath as datapath;
 pub use neighsteer_openflow as openflow;
 pub use neighsteer_ovn::{
-    audit, book, mirror, nodes, plan, relay, representor, rows, scans, statics, topology, why,
-    writer,
+    audit, frames, incidents, mirror, nodes, plan, relay, representor, rows, scans, statics,
+    topology, why, writer,
 };
 pub use neighsteer_ovsdb as ovsdb;
 pub use neighsteer_sources as sources;
+pub use released::root::*;
 
 #[cfg(test)]
 use neighsteer_ovn::fixtures;

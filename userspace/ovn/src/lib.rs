@@ -4,13 +4,15 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
-pub mod book;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
+pub mod frames;
+pub mod incidents;
 pub mod mirror;
 pub mod nodes;
 pub mod plan;
 pub mod relay;
+mod released;
 pub mod representor;
 pub mod rows;
 pub mod scans;
@@ -22,3 +24,4 @@ pub mod writer;
 use neighsteer_common::ids;
 use neighsteer_openflow as openflow;
 use neighsteer_ovsdb as ovsdb;
+pub use released::root::*;

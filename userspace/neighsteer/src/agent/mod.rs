@@ -1,45 +1,28 @@
 //! The agent: everything with a clock, a socket or a file.
 
-pub mod attachments;
+pub mod api;
+pub mod bindings;
 pub mod clock;
 pub mod config;
-pub mod control;
-pub mod converge;
-pub mod covered;
-pub mod database_locks;
-pub mod databases;
+pub mod db;
+pub mod dpu;
 mod driver;
-pub mod dropping;
-pub mod host_side;
-mod http;
-pub mod lock;
-pub(crate) mod lookups;
-pub mod metrics;
-pub mod mirroring;
+pub mod ebpf;
 pub mod mode;
 pub mod model;
-pub mod neighbours;
-pub mod node_bindings;
-pub(crate) mod northbound;
-mod observing;
-mod probes;
-pub mod questions;
-pub(crate) mod scans;
-mod service;
+pub mod monitor;
+pub mod process;
 pub mod state;
-pub mod static_rows;
-pub mod status;
 pub mod steering;
-mod sysfs;
-pub mod watchdog;
-mod writing;
 
 use std::fmt::Write as _;
 
 pub use config::{AgentConfig, Connection, MirrorTo, NodeConfig};
+pub use dpu::host_agent::interfaces as observed_interfaces;
 pub use driver::run;
 pub use mode::{HostConfig, ModeError, NodeMode};
-pub use observing::interfaces as observed_interfaces;
+
+pub use crate::released::agent::*;
 
 /// Waits for a future. Without one, it waits for ever.
 async fn if_any<F: Future>(future: Option<F>) -> F::Output {

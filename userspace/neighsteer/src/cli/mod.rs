@@ -1,36 +1,10 @@
 //! The command line: arguments in, text or JSON out.
 
-mod agent;
-mod answer;
-mod audit;
-pub mod bindings;
-mod capture;
-mod classify;
-mod cleanup;
-mod config;
-mod connection;
-pub mod datapath;
-mod doctor;
-mod events;
-mod flows;
-mod host;
-mod incidents;
-mod live;
-mod log;
-mod manual;
-mod neighbors;
-mod nodes;
+pub mod args;
+pub(crate) mod capture;
+pub(crate) mod client;
+pub mod commands;
 pub mod output;
-mod pause;
-pub mod policy;
-mod reference;
-mod status;
-mod terminal;
-mod top;
-mod topology;
-mod trace;
-mod watch;
-mod why;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -38,10 +12,11 @@ use anyhow::Context as _;
 use clap::{ArgMatches, FromArgMatches as _, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::{
-    output::{Finding, Format, Output},
+use self::output::{
+    Finding, Format, Output,
     terminal::{Terminal, say},
 };
+pub use crate::released::cli::*;
 
 /// How long threads that read files may go on after a command has ended: a file or a credential plugin that
 /// hangs must not keep it.
@@ -99,48 +74,48 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the daemon: observe, or with both feature gates steer and mirror
-    Agent(Box<agent::AgentArgs>),
+    Agent(Box<commands::agent::AgentArgs>),
     /// Show the state of the running agent
-    Status(status::StatusArgs),
+    Status(commands::status::StatusArgs),
     /// Stop steering and mirroring until `resume`. Counting goes on
-    Pause(pause::PauseArgs),
+    Pause(commands::pause::PauseArgs),
     /// Steer and mirror again after `pause`
-    Resume(pause::PauseArgs),
+    Resume(commands::pause::PauseArgs),
     /// Attach the datapath to an interface and count its ARP and NDP
-    Attach(datapath::AttachArgs),
+    Attach(commands::datapath::AttachArgs),
     /// Detach the datapath from an interface and remove its pins
-    Detach(datapath::DetachArgs),
+    Detach(commands::datapath::DetachArgs),
     /// Show what the datapath has counted
-    Stats(datapath::StatsArgs),
+    Stats(commands::datapath::StatsArgs),
     /// Classify the frames of a pcap, a pcapng or lines of hex
     ///
     /// Each frame gets one line: its kind, the decision of the steering flows, and what is odd about it. The
     /// eBPF program uses the same classifier. This command needs no privilege and no kernel support.
     ///
     /// A frame that cannot be read is left out. The exit code is then 1.
-    Classify(classify::ClassifyArgs),
+    Classify(commands::classify::ClassifyArgs),
     /// Show the desired flows of a bridge, or compare them with the installed ones
-    Flows(flows::FlowsArgs),
+    Flows(commands::flows::FlowsArgs),
     /// Show the source's bindings, and which followers lack them
-    Bindings(bindings::BindingsArgs),
+    Bindings(commands::bindings::BindingsArgs),
     /// Show who is who on the external network, and what the gateway routers believe
     ///
     /// The eBPF program counts the ARP and NDP frames of each host by the address that it claims. This command
     /// asks the running agent, and sends nothing.
-    Neighbors(neighbors::NeighborsArgs),
+    Neighbors(commands::neighbors::NeighborsArgs),
     /// Show rates, incidents and neighbours on the terminal, again every two seconds
-    Top(top::TopArgs),
+    Top(commands::top::TopArgs),
     /// Show frames of note as they come: new hosts, hosts with another MAC, odd frames
-    Events(events::EventsArgs),
+    Events(commands::events::EventsArgs),
     /// Show what is wrong on the external network, what it does to pods, and what to do
     ///
     /// The running agent looks every two seconds.
-    Incidents(incidents::IncidentsArgs),
+    Incidents(commands::incidents::IncidentsArgs),
     /// Show which gateway routers share which bridge, and what was left out
     ///
     /// This command reads the databases once and writes nothing. A running agent says how the followers know
     /// node IPs.
-    Topology(topology::TopologyArgs),
+    Topology(commands::topology::TopologyArgs),
     /// Compare each bridge with the design
     ///
     /// The design is OKEP-6691 with the gate on. This command reads flows (with any cookie), port flags, the
@@ -149,35 +124,35 @@ enum Command {
     ///
     /// A finding is a rule of the design that does not hold, a flow that hands neighbour or multicast traffic to
     /// several gateway routers, or a frame that needs more lookups than Open vSwitch makes.
-    Audit(audit::AuditArgs),
+    Audit(commands::audit::AuditArgs),
     /// Show what happens to a frame: the classifier's decision beside the flows that it takes
     ///
     /// The frame comes as hex, as a capture, or as a neighbour's message. Open vSwitch gets the fields of the
     /// frame and never the frame itself: nothing is sent, learned or changed. The answer names the parts of the
     /// frame that have no field. Exit code 1 where the decision and the flows disagree.
-    Trace(Box<trace::TraceArgs>),
+    Trace(Box<commands::trace::TraceArgs>),
     /// Say why a network, a gateway router or a pod cannot reach an address
     ///
     /// This command follows the way to the address and back: route, the host on the wire, the router's binding,
     /// the bridge's forwarding table, its flows. It stops at the first thing that is wrong, and says what to do.
-    Why(Box<why::WhyArgs>),
+    Why(Box<commands::why::WhyArgs>),
     /// Check that the agent finds what it needs here
     ///
     /// This command checks the kernel, the databases, ovn-northd, the bridges and the running agent. It changes
     /// nothing. Each line is ok, warning or error, and says what to do.
-    Doctor(Box<doctor::DoctorArgs>),
+    Doctor(Box<commands::doctor::DoctorArgs>),
     /// Show the agent's settings, and where each comes from
     ///
     /// A setting has the name of the agent's flag, without the dashes in front. The command line goes before the
     /// environment, and the environment before the file. The agent reads the file again at SIGHUP.
-    Config(config::ConfigArgs),
+    Config(args::config_file::ConfigArgs),
     /// Remove neighsteer's flows, flags, entries, programs and pins from the node
-    Cleanup(cleanup::CleanupArgs),
+    Cleanup(commands::cleanup::CleanupArgs),
     /// Print the version
     Version,
     /// Write man pages and shell completions
     #[command(hide = true)]
-    Manual(manual::ManualArgs),
+    Manual(commands::manual::ManualArgs),
     /// Print the reference of all commands as Markdown
     #[command(hide = true)]
     Reference,
@@ -186,21 +161,21 @@ enum Command {
 /// Runs the command line and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let arguments = config::arguments();
-    let command = match config::command(&arguments) {
+    let arguments = args::config_file::arguments();
+    let command = match args::config_file::command(&arguments) {
         Ok(command) => command,
         Err(error) => return failed(&error),
     };
     let matches = command.clone().try_get_matches_from(&arguments);
     let parsed = matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it)));
     let (cli, matches) = parsed.unwrap_or_else(|error| {
-        if let Some(variable) = config::variable(&error, &command, &arguments) {
+        if let Some(variable) = args::config_file::variable(&error, &command, &arguments) {
             say(&format!("the environment variable {variable} is at fault:"));
         }
         error.exit()
     });
     let mut stdout = Terminal::new(std::io::stdout());
-    let result = log::start(&cli).and_then(|()| {
+    let result = output::log::start(&cli).and_then(|()| {
         let mut output = Output {
             format: cli.output,
             writer: &mut stdout,
@@ -225,31 +200,35 @@ fn failed(error: &anyhow::Error) -> ExitCode {
 
 fn run(cli: &Cli, matches: &ArgMatches, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     match &cli.command {
-        Command::Agent(args) => block_on(agent::run(args, output)),
-        Command::Status(args) => block_on(status::run(args, output)),
-        Command::Pause(args) => block_on(pause::run(args, true, output)),
-        Command::Resume(args) => block_on(pause::run(args, false, output)),
-        Command::Attach(args) => datapath::attach(args, output),
-        Command::Detach(args) => datapath::detach(args, output),
-        Command::Stats(args) => datapath::stats(args, output),
-        Command::Classify(args) => classify::run(args, output),
-        Command::Flows(args) => block_on(flows::run(args, output)),
-        Command::Bindings(args) => block_on(bindings::run(args, output)),
-        Command::Neighbors(args) => block_on(neighbors::run(args, output)),
-        Command::Top(args) => block_on(top::run(args, output)),
-        Command::Events(args) => block_on(events::run(args, output)),
-        Command::Incidents(args) => block_on(incidents::run(args, output)),
-        Command::Topology(args) => block_on(topology::run(args, output)),
-        Command::Audit(args) => block_on(audit::run(args, output)),
-        Command::Trace(args) => block_on(trace::run(args, output)),
-        Command::Why(args) => block_on(why::run(args, output)),
-        Command::Doctor(args) => block_on(doctor::run(args, output)),
-        Command::Cleanup(args) => block_on(cleanup::run(args, output)),
-        Command::Config(args) => config::show(args, matches, output).map(|()| Finding::Clean),
+        Command::Agent(args) => block_on(commands::agent::run(args, output)),
+        Command::Status(args) => block_on(commands::status::run(args, output)),
+        Command::Pause(args) => block_on(commands::pause::run(args, true, output)),
+        Command::Resume(args) => block_on(commands::pause::run(args, false, output)),
+        Command::Attach(args) => commands::datapath::attach(args, output),
+        Command::Detach(args) => commands::datapath::detach(args, output),
+        Command::Stats(args) => commands::datapath::stats(args, output),
+        Command::Classify(args) => commands::classify::run(args, output),
+        Command::Flows(args) => block_on(commands::flows::run(args, output)),
+        Command::Bindings(args) => block_on(commands::bindings::run(args, output)),
+        Command::Neighbors(args) => block_on(commands::neighbors::run(args, output)),
+        Command::Top(args) => block_on(commands::top::run(args, output)),
+        Command::Events(args) => block_on(commands::events::run(args, output)),
+        Command::Incidents(args) => block_on(commands::incidents::run(args, output)),
+        Command::Topology(args) => block_on(commands::topology::run(args, output)),
+        Command::Audit(args) => block_on(commands::audit::run(args, output)),
+        Command::Trace(args) => block_on(commands::trace::run(args, output)),
+        Command::Why(args) => block_on(commands::why::run(args, output)),
+        Command::Doctor(args) => block_on(commands::doctor::run(args, output)),
+        Command::Cleanup(args) => block_on(commands::cleanup::run(args, output)),
+        Command::Config(args) => {
+            args::config_file::show(args, matches, output).map(|()| Finding::Clean)
+        }
         Command::Version => version(output),
-        Command::Manual(args) => manual::write(args).map(|()| Finding::Clean),
+        Command::Manual(args) => commands::manual::write(args).map(|()| Finding::Clean),
         Command::Reference => {
-            output.writer.write_all(reference::markdown()?.as_bytes())?;
+            output
+                .writer
+                .write_all(commands::reference::markdown()?.as_bytes())?;
             Ok(Finding::Clean)
         }
     }

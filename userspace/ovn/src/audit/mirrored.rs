@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use super::Finding;
 use crate::{
-    book::names,
     ids::Mac,
+    incidents::names,
     mirror::{BindingRow, GroupMembers, Now, RowState, ServerClock, Settings, compare},
     statics::{Masquerade, StaticRow},
     topology::BridgeGroup,

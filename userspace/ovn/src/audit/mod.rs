@@ -3,7 +3,6 @@
 
 mod fields;
 mod finding;
-mod frame;
 mod leads;
 mod mirrored;
 mod observed;
@@ -19,16 +18,16 @@ use std::{net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
+pub use crate::released::audit::*;
 pub use fields::Fields;
 pub use finding::{FanOut, Finding};
-pub use frame::{FrameError, Message, Neighbour};
 pub use mirrored::{RouterRows, mirrored};
 pub use observed::{Observed, PortNames};
 pub use reach::TrafficKind;
 pub use sight::{Disagreement, Question, Sight, disagreements, sights};
 pub use translation::{DatapathPorts, LOOKUP_LIMIT, Step, Translation, Visit};
 
-use self::frame::ALL_NODES;
+use super::frames::ALL_NODES;
 use crate::{
     ids::Mac,
     plan::{BridgePlan, is_steering},

@@ -12,6 +12,7 @@
 //! 4. A lost connection is [`Mirror::disconnected`]; then again rows (what differs from before is
 //!    enough, with [`Mirror::remove`]) and [`Mirror::synced`].
 
+mod admission;
 mod batch;
 mod clock;
 mod compare;
@@ -22,9 +23,8 @@ mod holds;
 mod machine;
 mod mode;
 mod moves;
-mod places;
-mod questions;
 mod queue;
+mod requests;
 mod rows;
 mod table;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::{clock::Millis, group::Recipients};
-use crate::book::MeterDrops;
+use crate::incidents::MeterDrops;
 
 /// `--mirror auto` gives every follower every neighbour up to so many rows.
 pub const AUTO_MAX_ROWS: usize = 5_000;

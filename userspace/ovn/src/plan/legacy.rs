@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::design::{
+use super::flows::{
     self, ARP_REQUEST, NEIGHBOR_ADVERTISEMENT, NEIGHBOR_SOLICITATION, ROUTER_ADVERTISEMENT, arp,
     flow, icmpv6,
 };
@@ -67,7 +67,7 @@ fn all_routers(source: OfPort, followers: &BTreeSet<OfPort>) -> impl Iterator<It
 /// Only the uplink's: secondary localnet ports have none today.
 fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item = Flow> {
     let actions = [&[Action::Normal], user_defined].concat();
-    let matches = design::announcements(group, &group.uplink);
+    let matches = flows::announcements(group, &group.uplink);
     matches
         .filter(|_| !user_defined.is_empty())
         .map(move |matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))

@@ -1,7 +1,7 @@
 //! What a bridge should have, for the gate `disable-udn-arp-ndp-flood` of OKEP-6691 on or off. Pure: a
 //! group and the gates in, flows, port flags and a forwarding entry out.
 
-mod design;
+mod flows;
 mod legacy;
 mod others;
 mod ports;
@@ -13,8 +13,8 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use design::is_for_followers;
-pub use design::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
+pub(crate) use flows::is_for_followers;
+pub use flows::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
 pub use others::{
     MANAGER_COOKIE, awaits_manager, foreign_gate, is_steered_by_others, manager_flows,
 };
@@ -141,20 +141,20 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     let ingress = ingress_ports(group);
     let ingress = || ingress.iter().copied();
     let mut flows: Vec<Flow> = if is_steered {
-        let steering = ingress().flat_map(|ingress| design::steering(group, ingress));
+        let steering = ingress().flat_map(|ingress| flows::steering(group, ingress));
         steering
-            .chain(design::questions(group, &followers))
+            .chain(flows::questions(group, &followers))
             .collect()
     } else {
         legacy::fan_out(group, &followers)
     };
     if is_steered {
-        flows.extend(ingress().flat_map(|ingress| design::shadows(group, ingress)));
+        flows.extend(ingress().flat_map(|ingress| flows::shadows(group, ingress)));
     }
     if install == Install::Complete {
         let patch_ports = std::iter::once(source).chain(followers.iter().copied());
-        flows.extend(design::egress_validation(group, patch_ports));
-        flows.push(design::catch_all());
+        flows.extend(flows::egress_validation(group, patch_ports));
+        flows.push(flows::catch_all());
     }
     // Without steering, the routers of an uplink's own bridge get multicast by the flood.
     let (no_flood, flood) = match is_steered || is_default {
@@ -196,7 +196,7 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     let mut changes = openflow::diff(COOKIE, desired, installed.iter().map(|it| &it.flow));
     // A new bridge has a catch-all.
-    let catch_all = design::catch_all();
+    let catch_all = flows::catch_all();
     let is_catch_all = |it: &Flow| it.key() == catch_all.key() && it.actions == catch_all.actions;
     changes.foreign.retain(|flow| !is_catch_all(flow));
     changes

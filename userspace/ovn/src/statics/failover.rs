@@ -11,8 +11,8 @@ use std::{
 
 use super::{Wanted, WantedBindings};
 use crate::{
-    book::{Cause, Issue},
     ids::Mac,
+    incidents::{Cause, Issue},
     mirror::Millis,
 };
 

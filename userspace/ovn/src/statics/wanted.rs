@@ -109,7 +109,7 @@ pub enum Warning {
     /// Several nodes have one address.
     #[error(
         "nodes {} report different MACs for {ip}; existing bindings are unchanged",
-        crate::book::names(nodes)
+        crate::incidents::names(nodes)
     )]
     Conflict {
         /// The address.
@@ -150,7 +150,7 @@ pub enum Warning {
     /// Several nodes report this node's chassis.
     #[error(
         "nodes {} report the chassis of this node, which is taken to be {chosen}",
-        crate::book::names(nodes)
+        crate::incidents::names(nodes)
     )]
     SameChassis {
         /// The nodes.

@@ -11,8 +11,8 @@ mod bridge;
 mod build;
 mod group;
 mod host;
+mod northbound;
 mod on_link;
-mod places;
 mod skip;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -23,8 +23,8 @@ pub use address::{ParsePrefixError, Prefix};
 pub use age::AgeThreshold;
 pub use build::{build, build_on_dpu, is_mapped};
 pub use host::{Dpu, HostEndpoint};
+pub use northbound::{Place, places};
 pub use on_link::OnLink;
-pub use places::{Place, places};
 pub use skip::{SkipReason, Skipped};
 
 use neighsteer_common::Policy;

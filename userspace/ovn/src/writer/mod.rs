@@ -10,11 +10,11 @@
 
 mod batch;
 mod holds;
+mod in_flight;
 mod table;
-mod under_way;
 
 pub use batch::{Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation};
 pub use holds::Retry;
 pub(crate) use holds::{Holds, MEMORY_MS, Wakes};
+pub(crate) use in_flight::{News, Writer};
 pub(crate) use table::{Identified, Table};
-pub(crate) use under_way::{News, Writer};

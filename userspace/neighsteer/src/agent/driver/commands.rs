@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::Driver;
 use crate::agent::{
-    control::Command,
-    dropping::drops_in_vain,
-    metrics::Samples,
-    mirroring::Mirrors,
-    neighbours::Known,
-    node_bindings::NodeBindings,
-    status::{AgentStatus, GroupStatus},
+    api::{
+        metrics::Samples,
+        socket::Command,
+        status::{AgentStatus, GroupStatus},
+    },
+    bindings::{mirrors::Mirrors, node_ips::NodeBindings},
+    ebpf::drop_support::drops_in_vain,
+    monitor::Known,
 };
 
 impl Driver {

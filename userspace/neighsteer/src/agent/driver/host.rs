@@ -4,7 +4,7 @@ use anyhow::Context as _;
 
 use super::Driver;
 use crate::{
-    agent::host_side::{HostSide, rebuild},
+    agent::dpu::representors::{HostSide, rebuild},
     datapath::netlink::LinkWatch,
     topology::{SkipReason, Skipped},
 };

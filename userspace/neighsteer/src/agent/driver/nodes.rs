@@ -5,14 +5,17 @@ use std::sync::Arc;
 use super::Driver;
 use crate::{
     agent::{
-        AgentConfig, chain,
-        model::Model,
-        node_bindings::NodeBindings,
-        state::StateFile,
-        static_rows::{
-            Inherited,
-            survey::{Survey, gates, marked_ports},
+        AgentConfig,
+        bindings::{
+            node_ips::NodeBindings,
+            static_rows::{
+                Inherited,
+                survey::{Survey, gates, marked_ports},
+            },
         },
+        chain,
+        model::Model,
+        state::StateFile,
     },
     mirror::GroupMembers,
     topology::BridgeGroup,

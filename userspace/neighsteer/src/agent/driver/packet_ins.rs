@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use super::Driver;
 use crate::{
-    agent::questions::{Answer, Asked, Claims, News},
+    agent::bindings::packet_ins::{Answer, Asked, Claims, News},
     audit::Neighbour,
     ids::Mac,
     topology::BridgeGroup,

@@ -5,8 +5,9 @@
 //! differences. It also watches flows and ports, and restores at once what other programs remove. The order
 //! of its writes is in docs/architecture.md.
 
+mod changes;
 mod contention;
-mod news;
+pub mod reconcile;
 mod record;
 mod task;
 mod watches;
@@ -22,8 +23,8 @@ pub use record::BridgeSteering;
 
 use self::task::BridgeTask;
 use super::{
+    process::watchdog,
     state::{BridgeState, StateFile},
-    watchdog,
 };
 use crate::{ids::OfPort, openflow::Switch, plan::BridgePlan};
 

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::DesiredBridge;
 use crate::agent::{
     chain,
-    converge::{AwaitsManager, Difference, Managed},
+    steering::reconcile::{AwaitsManager, Difference, Managed},
 };
 
 /// The state of one bridge.

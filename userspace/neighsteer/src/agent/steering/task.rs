@@ -9,15 +9,14 @@ use tokio::{
 
 use super::{
     BridgeSteering, Desired, DesiredBridge, Steering,
+    changes::{self, News},
     contention::Contention,
-    news::{self, News},
     watches::{Event, Watches},
 };
 use crate::{
     agent::{
-        chain,
-        converge::{AwaitsManager, Bridge, Managed},
-        if_any,
+        chain, if_any,
+        steering::reconcile::{AwaitsManager, Bridge, Managed},
     },
     openflow::{Flow, FlowEvent, FlowKey},
     ovsdb::Backoff,
@@ -115,7 +114,7 @@ impl BridgeTask {
         let flows = &self.desired.plan.flows;
         self.wanted = flows.iter().map(|it| (it.key(), it.clone())).collect();
         self.watches
-            .want((!flows.is_empty()).then(|| news::cover(flows)));
+            .want((!flows.is_empty()).then(|| changes::cover(flows)));
         self.due = Some(Instant::now());
     }
 

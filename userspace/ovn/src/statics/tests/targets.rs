@@ -1,8 +1,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::fixtures::{Network, Node};
 use crate::{
-    fixtures as rows,
+    fixtures::{self as rows, Network, Node},
     rows::{DatapathBinding, Rows, Table},
     statics::{Treatment, targets},
     topology::{Incumbents, build, places},

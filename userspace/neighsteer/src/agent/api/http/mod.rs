@@ -1,0 +1,330 @@
+//! The agent's HTTP port: metrics, probes and what commands print, for reading only.
+
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use http_body_util::Full;
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::{Bytes, Incoming},
+    header,
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde_json::Value;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+    task::{JoinHandle, yield_now},
+    time::{Instant, sleep, timeout},
+};
+
+use super::socket::{Caller, Command, Control};
+use crate::{agent::config::AgentConfig, topology::Prefix};
+
+/// Connections at once. A further one ends the oldest, so that idle ones keep no probe waiting.
+const CONNECTIONS: usize = 128;
+/// Answers in memory at once, those to probes aside; a further request waits.
+const ANSWERS: usize = 16;
+/// The longest head of a request.
+const REQUEST_BYTES: usize = 32 << 10;
+/// How long a client may take for its request: one that is idle must not hold up others.
+const REQUEST_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a connection may last.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How often a client that is turned away is logged, at most.
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
+/// The media type of OpenMetrics.
+const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The segment as a picture. It loads nothing but this port's own answers.
+const PAGE: &str = include_str!("page.html");
+/// What a browser may load for it.
+const POLICY: &str =
+    "default-src 'none'; connect-src 'self'; script-src 'unsafe-inline'; style-src 'unsafe-inline'";
+
+/// Who may reach a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// This machine: answers may name addresses and tenants' networks.
+    Machine,
+    /// Other machines: metrics, which name none.
+    Network,
+}
+
+/// What is answered: status, media type and text.
+type Answer = (StatusCode, &'static str, String);
+
+/// Listens on an address, as soon as no other process has the port: nothing waits for it.
+pub(crate) fn start(config: &AgentConfig, control: &mut Control) {
+    if let Some(address) = config.http {
+        control.listen(|caller| listen(address, Audience::Machine, Vec::new(), caller));
+    }
+    if let Some(address) = config.metrics {
+        let from = config.metrics_from.clone();
+        control.listen(|caller| listen(address, Audience::Network, from, caller));
+    }
+}
+
+async fn listen(address: SocketAddr, audience: Audience, from: Vec<Prefix>, caller: Caller) {
+    let mut is_told = false;
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => {
+                tracing::info!(%address, "metrics and probes");
+                return serve(listener, audience, &from, caller).await;
+            }
+            Err(error) if !is_told => {
+                is_told = true;
+                tracing::warn!(%address, %error, "no metrics and probes yet (--http, --metrics)");
+            }
+            Err(_) => {}
+        }
+        sleep(PATIENCE).await;
+    }
+}
+
+async fn serve(listener: TcpListener, audience: Audience, from: &[Prefix], caller: Caller) {
+    let port = Arc::new(Port {
+        audience,
+        caller,
+        places: Arc::new(Semaphore::new(ANSWERS)),
+        turn: Semaphore::new(1),
+    });
+    let mut connections = VecDeque::<JoinHandle<()>>::new();
+    let mut next_log = Instant::now();
+    loop {
+        match listener.accept().await {
+            // It gets no answer, and takes no place.
+            Ok((_, client)) if !is_served(client.ip(), from) => {
+                if Instant::now() >= next_log {
+                    next_log = Instant::now() + LOG_INTERVAL;
+                    tracing::warn!(client = %client.ip(), "turned away from the metrics: not in --metrics-from");
+                }
+            }
+            Ok((stream, _)) => {
+                connections.retain(|it| !it.is_finished());
+                if connections.len() >= CONNECTIONS
+                    && let Some(oldest) = connections.pop_front()
+                {
+                    oldest.abort();
+                }
+                connections.push_back(tokio::spawn(Arc::clone(&port).converse(stream)));
+                // It is served before a flood can make it the oldest.
+                yield_now().await;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "HTTP port refused a client");
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+/// What the connections of a port share.
+struct Port {
+    audience: Audience,
+    caller: Caller,
+    places: Arc<Semaphore>,
+    /// All neighbours are a large answer: one is made at a time.
+    turn: Semaphore,
+}
+
+impl Port {
+    async fn converse(self: Arc<Self>, stream: TcpStream) {
+        // It is kept until the answer has been sent.
+        let place = OnceLock::new();
+        let service = service_fn(|request: Request<Incoming>| {
+            let (port, place) = (&self, &place);
+            async move {
+                let path = request.uri().path();
+                if !["/healthz", "/readyz"].contains(&path) {
+                    drop(place.set(Arc::clone(&port.places).acquire_owned().await));
+                }
+                let _turn = match path {
+                    "/neighbors" => Some(port.turn.acquire().await),
+                    _ => None,
+                };
+                let answer = answer(&request, port.audience, &port.caller).await;
+                Ok::<_, Infallible>(response(answer))
+            }
+        });
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .max_buf_size(REQUEST_BYTES)
+            .timer(TokioTimer::new())
+            .header_read_timeout(REQUEST_PATIENCE)
+            .serve_connection(TokioIo::new(stream), service);
+        if let Ok(Err(error)) = timeout(PATIENCE, connection).await {
+            tracing::debug!(%error, "HTTP client left without an answer");
+        }
+    }
+}
+
+/// Whether a client is in one of the networks. Without any, all are.
+fn is_served(client: IpAddr, from: &[Prefix]) -> bool {
+    // A port of IPv6 also has clients of IPv4.
+    let client = client.to_canonical();
+    from.is_empty() || from.iter().any(|network| network.contains(client))
+}
+
+fn response((status, kind, text): Answer) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(Bytes::from(text)));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
+    let policy = header::HeaderValue::from_static(POLICY);
+    headers.insert(header::CONTENT_SECURITY_POLICY, policy);
+    response
+}
+
+async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) -> Answer {
+    let plain = |status, text: &str| (status, "text/plain; charset=utf-8", format!("{text}\n"));
+    let is_public = audience == Audience::Network;
+    if !is_public && !is_of_this_machine(request.headers().get(header::HOST)) {
+        return plain(StatusCode::FORBIDDEN, "use an IP address or localhost");
+    }
+    if request.method() != Method::GET {
+        return plain(StatusCode::METHOD_NOT_ALLOWED, "this port is for reading");
+    }
+    let command = match request.uri().path() {
+        path if is_public && path != "/metrics" => {
+            return plain(StatusCode::NOT_FOUND, "try /metrics");
+        }
+        "/" => return (StatusCode::OK, "text/html; charset=utf-8", PAGE.to_owned()),
+        "/metrics" => Command::Metrics,
+        "/healthz" => {
+            return match caller.is_alive().await {
+                true => plain(StatusCode::OK, "ok"),
+                false => plain(StatusCode::SERVICE_UNAVAILABLE, "the agent is busy"),
+            };
+        }
+        "/readyz" | "/status" => Command::Status,
+        "/neighbors" => Command::Neighbours,
+        "/incidents" => Command::Incidents,
+        "/rates" => Command::Rates,
+        _ => {
+            return plain(
+                StatusCode::NOT_FOUND,
+                "try /, /metrics, /healthz, /readyz, /status, /neighbors, /incidents or /rates",
+            );
+        }
+    };
+    let value = match caller.call(command).await {
+        Ok(value) => value,
+        Err(error) => {
+            return plain(
+                StatusCode::SERVICE_UNAVAILABLE,
+                &crate::agent::chain(&*error),
+            );
+        }
+    };
+    match (request.uri().path(), value) {
+        ("/metrics", Value::String(text)) => (StatusCode::OK, OPENMETRICS, text),
+        ("/readyz", status) => match not_ready(&status) {
+            None => plain(StatusCode::OK, "ok"),
+            Some(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
+        },
+        (_, value) => (StatusCode::OK, "application/json", value.to_string()),
+    }
+}
+
+/// Whether a request is for an address or `localhost` (DNS rebinding): a web page whose name leads to 127.0.0.1 could
+/// otherwise read the answers in a browser on this machine.
+fn is_of_this_machine(host: Option<&header::HeaderValue>) -> bool {
+    let Some(host) = host.and_then(|host| host.to_str().ok()) else {
+        return host.is_none();
+    };
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    };
+    let address = name.trim_start_matches('[').trim_end_matches(']');
+    name == "localhost" || address.parse::<std::net::IpAddr>().is_ok()
+}
+
+/// Why the node is not as the agent wants it.
+fn not_ready(status: &Value) -> Option<String> {
+    let databases = status["databases"].as_object().into_iter().flatten();
+    let mut lost = databases.filter(|(_, it)| it["connected"] == false);
+    if let Some((name, _)) = lost.next() {
+        return Some(format!("database {name} is disconnected"));
+    }
+    if let (None, Some(skipped)) = (status["groups"].get(0), status["skipped"].get(0)) {
+        let [object, reason] =
+            ["object", "reason"].map(|key| skipped[key].as_str().unwrap_or_default());
+        return Some(format!("all bridges are left out; {object}: {reason}"));
+    }
+    let mut bridges = status["steering"].as_array().into_iter().flatten();
+    if let Some(it) = bridges.find(|it| it["waits_for_manager"] == true) {
+        let [bridge, reason] =
+            ["bridge", "last_error"].map(|key| it[key].as_str().unwrap_or_default());
+        return Some(format!("bridge {bridge}: {reason}"));
+    }
+    (status["settled"] == false).then(|| "a bridge has not converged".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_requests_for_an_address_or_localhost_are_answered() {
+        let is =
+            |host: &'static str| is_of_this_machine(Some(&header::HeaderValue::from_static(host)));
+        assert!(
+            [
+                "127.0.0.1:9477",
+                "127.0.0.1",
+                "localhost:80",
+                "[::1]:9477",
+                "[::1]"
+            ]
+            .into_iter()
+            .all(is)
+        );
+        assert!(
+            !["evil.example", "evil.example:9477", ""]
+                .into_iter()
+                .any(is)
+        );
+        assert!(is_of_this_machine(None));
+    }
+
+    #[test]
+    fn clients_are_served_from_the_networks_that_were_named_or_from_all() {
+        let networks: Vec<Prefix> = ["10.0.0.0/8", "fd00::7"]
+            .map(|it| it.parse().unwrap())
+            .into();
+        let is = |client: &str, from| is_served(client.parse().unwrap(), from);
+        for client in ["10.1.2.3", "::ffff:10.1.2.3", "fd00::7"] {
+            assert!(is(client, &networks), "{client}");
+        }
+        for client in ["11.0.0.1", "::ffff:11.0.0.1", "fd00::8", "127.0.0.1"] {
+            assert!(!is(client, &networks), "{client}");
+            assert!(is(client, &[]), "{client}");
+        }
+    }
+
+    #[test]
+    fn a_lost_database_or_a_bridge_on_its_way_is_not_ready() {
+        let status = |connected, settled| {
+            serde_json::json!({
+                "settled": settled, "databases": { "OVN_Southbound": { "connected": connected } },
+            })
+        };
+        assert_eq!(not_ready(&status(true, true)), None);
+        assert!(
+            not_ready(&status(false, true))
+                .unwrap()
+                .contains("OVN_Southbound")
+        );
+        assert!(not_ready(&status(true, false)).is_some());
+    }
+}

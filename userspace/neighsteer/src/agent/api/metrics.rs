@@ -1,0 +1,324 @@
+//! The agent's metrics, in the text format of OpenMetrics 1.0.
+//!
+//! No label holds an address, a MAC or a tenant's network: their number is bounded, whatever hosts and tenants do.
+
+use std::{collections::BTreeMap, fmt, fs};
+
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric as _, text::encode},
+    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
+    registry::Registry,
+};
+
+use super::status::AgentStatus;
+
+/// A metric.
+#[derive(Clone, Copy, Debug)]
+pub struct Metric {
+    /// Its name; a counter's gets `_total` behind it.
+    pub name: &'static str,
+    /// Whether it only grows.
+    pub is_counter: bool,
+    /// The names of its labels.
+    pub labels: &'static [&'static str],
+    /// What it says.
+    pub help: &'static str,
+}
+
+const fn gauge(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Metric {
+    Metric {
+        name,
+        is_counter: false,
+        labels,
+        help,
+    }
+}
+
+const fn counter(
+    name: &'static str,
+    labels: &'static [&'static str],
+    help: &'static str,
+) -> Metric {
+    Metric {
+        is_counter: true,
+        ..gauge(name, labels, help)
+    }
+}
+
+const BUILD_INFO: Metric = gauge(
+    "neighsteer_build_info",
+    &["version", "mode"],
+    "The running agent; always 1",
+);
+const STEERING: Metric = gauge(
+    "neighsteer_steering",
+    &["bridge"],
+    "1 where this agent steers the bridge, 0 where it observes or leaves the bridge to another program",
+);
+const CONVERGED: Metric = gauge(
+    "neighsteer_converged",
+    &["bridge"],
+    "1 where the bridge has the flows, port flags and FDB entry that it should have",
+);
+const ROUTERS: Metric = gauge(
+    "neighsteer_gateway_routers",
+    &["bridge"],
+    "Gateway routers that share the bridge, the source included",
+);
+const CONTENDED: Metric = gauge(
+    "neighsteer_contended",
+    &["bridge"],
+    "1 while another program removes flows of neighsteer again and again",
+);
+const CONNECTED: Metric = gauge(
+    "neighsteer_database_connected",
+    &["database"],
+    "1 while the database is connected",
+);
+const DISCONNECTS: Metric = counter(
+    "neighsteer_database_disconnects",
+    &["database"],
+    "Connections that broke",
+);
+const ATTACHED: Metric = gauge(
+    "neighsteer_datapath_attached",
+    &["interface"],
+    "1 while the eBPF program is attached",
+);
+pub(crate) const FRAMES: Metric = counter(
+    "neighsteer_frames",
+    &["bridge", "interface", "direction", "kind", "decision"],
+    "ARP and NDP frames that an interface has received (ingress) or sent (egress)",
+);
+pub(crate) const FAILED_CHECKS: Metric = counter(
+    "neighsteer_failed_checks",
+    &["bridge", "interface", "check"],
+    "Frames that failed a check of their validity",
+);
+pub(crate) const NEIGHBOURS: Metric = gauge(
+    "neighsteer_neighbours",
+    &["bridge"],
+    "Addresses that were seen on the external network",
+);
+pub(crate) const FRAME_RATE: Metric = gauge(
+    "neighsteer_frames_per_second",
+    &["bridge"],
+    "ARP and NDP frames a second, over the last two seconds",
+);
+pub(crate) const INCIDENTS: Metric = gauge(
+    "neighsteer_incidents",
+    &["cause"],
+    "Open incidents; `neighsteer incidents` says more",
+);
+pub(crate) const INCIDENTS_OPENED: Metric = counter(
+    "neighsteer_incidents_opened",
+    &["cause"],
+    "Incidents since the start",
+);
+const BINDINGS: Metric = gauge(
+    "neighsteer_bindings",
+    &["bridge"],
+    "Neighbours that the source has learnt",
+);
+const LEFT_OUT: Metric = gauge(
+    "neighsteer_neighbours_not_mirrored",
+    &["bridge"],
+    "Neighbours beyond the limit of the mirror",
+);
+const LAG: Metric = gauge(
+    "neighsteer_mirror_lag_seconds",
+    &["bridge"],
+    "How long the oldest new binding has waited for the followers' rows",
+);
+const ROWS_WRITTEN: Metric = counter(
+    "neighsteer_rows_written",
+    &["bridge"],
+    "Rows of MAC_Binding that the mirror has written",
+);
+const QUESTIONS: Metric = counter(
+    "neighsteer_questions",
+    &["bridge"],
+    "Questions of gateway routers for neighbours that they did not know",
+);
+const UNANSWERED: Metric = gauge(
+    "neighsteer_questions_unanswered",
+    &["bridge"],
+    "Questions that wait for an answer",
+);
+const MEMORY: Metric = gauge(
+    "process_resident_memory_bytes",
+    &[],
+    "The agent's resident memory",
+);
+const CPU: Metric = counter("process_cpu_seconds", &[], "The agent's CPU time");
+
+/// Every metric, in the order of the output.
+pub const ALL: [Metric; 22] = [
+    BUILD_INFO,
+    STEERING,
+    CONVERGED,
+    ROUTERS,
+    CONTENDED,
+    CONNECTED,
+    DISCONNECTS,
+    ATTACHED,
+    FRAMES,
+    FAILED_CHECKS,
+    NEIGHBOURS,
+    FRAME_RATE,
+    INCIDENTS,
+    INCIDENTS_OPENED,
+    BINDINGS,
+    LEFT_OUT,
+    LAG,
+    ROWS_WRITTEN,
+    QUESTIONS,
+    UNANSWERED,
+    MEMORY,
+    CPU,
+];
+
+/// Label values, and the number.
+type Sample = (Vec<String>, f64);
+
+/// The values of metrics at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Samples(BTreeMap<&'static str, Vec<Sample>>);
+
+impl Samples {
+    /// What the status says, and what the process uses.
+    #[must_use]
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
+    pub fn of_agent(status: &AgentStatus) -> Self {
+        let mut samples = Self::default();
+        samples.add(BUILD_INFO, [status.version, status.mode.word()], 1.0);
+        for datapath in &status.datapath {
+            let is_attached = f64::from(datapath.mode.is_some());
+            samples.add(ATTACHED, [&datapath.interface], is_attached);
+        }
+        for group in &status.groups {
+            samples.add(ROUTERS, [&group.bridge], (group.followers.len() + 1) as f64);
+        }
+        for bridge in &status.steering {
+            let name = [&*bridge.bridge];
+            let is_steering = status.steering_gate
+                && !status.paused
+                && !bridge.standing_down
+                && !bridge.waits_for_manager;
+            samples.add(STEERING, name, f64::from(is_steering));
+            samples.add(CONVERGED, name, f64::from(bridge.converged));
+            samples.add(CONTENDED, name, f64::from(bridge.contended));
+        }
+        for (name, database) in &status.databases {
+            samples.add(CONNECTED, [name], f64::from(database.connected));
+            samples.add(DISCONNECTS, [name], database.disconnects as f64);
+        }
+        for (bridge, mirror) in &status.mirror {
+            let bridge = [&**bridge];
+            samples.add(BINDINGS, bridge, mirror.bindings as f64);
+            samples.add(LEFT_OUT, bridge, mirror.left_out as f64);
+            samples.add(LAG, bridge, mirror.lag_ms.unwrap_or(0) as f64 / 1e3);
+            samples.add(ROWS_WRITTEN, bridge, mirror.counters.writes.total() as f64);
+            samples.add(QUESTIONS, bridge, mirror.counters.questions as f64);
+            samples.add(UNANSWERED, bridge, mirror.unanswered as f64);
+        }
+        if let Some((cpu_seconds, memory)) = process() {
+            samples.add(CPU, [], cpu_seconds);
+            samples.add(MEMORY, [], memory);
+        }
+        samples
+    }
+
+    /// Adds a value to that of the same labels; `labels` are the values of the metric's labels, in their order.
+    pub fn add<const N: usize>(&mut self, metric: Metric, labels: [&str; N], value: f64) {
+        debug_assert_eq!(metric.labels.len(), N, "{}", metric.name);
+        let labels = labels.map(ToOwned::to_owned).to_vec();
+        let samples = self.0.entry(metric.name).or_default();
+        match samples.iter_mut().find(|(known, _)| *known == labels) {
+            Some((_, sum)) => *sum += value,
+            None => samples.push((labels, value)),
+        }
+    }
+
+    /// The text that Prometheus reads.
+    ///
+    /// # Errors
+    /// None that is known: it writes to a string.
+    pub fn text(self) -> Result<String, fmt::Error> {
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(self));
+        let mut text = String::new();
+        encode(&mut text, &registry)?;
+        Ok(text)
+    }
+}
+
+impl Collector for Samples {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        for metric in ALL {
+            let Some(samples) = self.0.get(metric.name) else {
+                continue;
+            };
+            let kind = match metric.is_counter {
+                true => MetricType::Counter,
+                false => MetricType::Gauge,
+            };
+            let mut family = encoder.encode_descriptor(metric.name, metric.help, None, kind)?;
+            for (values, value) in samples {
+                let labels = metric.labels.iter().copied();
+                let labels: Vec<_> = labels.zip(values.iter().map(String::as_str)).collect();
+                let encoder = family.encode_family(&labels)?;
+                match metric.is_counter {
+                    true => ConstCounter::new(*value).encode(encoder)?,
+                    false => ConstGauge::new(*value).encode(encoder)?,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// This process' CPU time (s) and resident memory (bytes).
+fn process() -> Option<(f64, f64)> {
+    let stat = fs::read_to_string("/proc/self/stat").ok()?;
+    // The name may hold blanks and parentheses.
+    let fields = stat.rsplit_once(')')?.1.split_whitespace();
+    let fields: Vec<f64> = fields.map(|it| it.parse().unwrap_or(0.0)).collect();
+    // Fields 14, 15 and 24 of proc(5), in ticks of 10 ms and pages; the first two are cut off.
+    let [user, system, pages] = [11, 12, 21].map(|field| fields.get(field).copied().unwrap_or(0.0));
+    let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok()??;
+    let page = f64::from(u32::try_from(page).ok()?);
+    Some(((user + system) / 100.0, pages * page))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_printed_as_openmetrics_with_their_labels_escaped() {
+        let mut samples = Samples::default();
+        let labels = ["br\"ex\n", "eth1", "ingress", "arp-reply", "steer-arp"];
+        samples.add(FRAMES, labels, 12.0);
+        samples.add(INCIDENTS, ["scan"], 0.0);
+        assert_eq!(
+            samples.text().unwrap(),
+            "\
+# HELP neighsteer_frames ARP and NDP frames that an interface has received (ingress) or sent (egress)
+# TYPE neighsteer_frames counter
+neighsteer_frames_total{bridge=\"br\\\"ex\\n\",interface=\"eth1\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"} 12.0
+# HELP neighsteer_incidents Open incidents; `neighsteer incidents` says more
+# TYPE neighsteer_incidents gauge
+neighsteer_incidents{cause=\"scan\"} 0.0
+# EOF
+"
+        );
+    }
+
+    #[test]
+    fn names_are_unique() {
+        let names: std::collections::BTreeSet<_> = ALL.iter().map(|metric| metric.name).collect();
+        assert_eq!(names.len(), ALL.len());
+    }
+}

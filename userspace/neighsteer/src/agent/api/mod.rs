@@ -1,0 +1,6 @@
+//! What the agent serves: its socket, its HTTP port, its status and its metrics.
+
+pub(crate) mod http;
+pub mod metrics;
+pub mod socket;
+pub mod status;

@@ -1,0 +1,434 @@
+//! The agent's socket: one JSON line in, one JSON line out.
+
+use std::{
+    fs, io,
+    os::fd::AsFd as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    net::{UnixListener, UnixStream},
+    sync::{Semaphore, mpsc, oneshot},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::agent::process::{
+    lock::{LockError, NodeLock, is_full},
+    systemd::Heartbeat,
+    watchdog::Activity,
+};
+
+/// The longest request that is read.
+const REQUEST_BYTES: u64 = 4096;
+/// How long a client may take for its request: one that is idle must not hold up others.
+const REQUEST_PATIENCE: Duration = Duration::from_millis(500);
+/// How long the agent may take for the answer, and the client to read it.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Clients served at once; a further one waits in the listen queue.
+const CLIENTS: usize = 128;
+/// Commands that may wait for the agent.
+const CALLS: usize = 16;
+/// How long a full file system is left alone.
+const WAIT_FOR_ROOM: Duration = Duration::from_secs(2);
+
+/// What a client may ask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Command {
+    /// The agent's status.
+    Status,
+    /// Remove our flows, flags and entries, and mirror nothing until the agent is resumed.
+    Pause,
+    /// Steer and mirror again.
+    Resume,
+    /// The nodes' addresses that are not mirrored, by bridge.
+    Nodes,
+    /// All neighbours.
+    Neighbours,
+    /// What is wrong on the wire, and what was.
+    Incidents,
+    /// The metrics, as text.
+    Metrics,
+    /// How many frames came in, over the last hour.
+    Rates,
+    /// The last frames of note, behind the one with this number.
+    Events(u64),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Request {
+    command: Command,
+}
+
+/// A command on its way to the driver, and where the answer goes: a JSON object, with `error` where
+/// the command failed.
+#[derive(Debug)]
+pub(crate) struct Call {
+    command: Command,
+    answer: oneshot::Sender<serde_json::Value>,
+}
+
+impl Call {
+    /// Answers with the result of `carry_out`. If the client has gone, `carry_out` does not run.
+    pub(crate) fn answer(
+        self,
+        carry_out: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>,
+    ) {
+        if !self.answer.is_closed() {
+            let _activity = Activity::begin("answering a command");
+            let value = carry_out(self.command).unwrap_or_else(
+                |error| serde_json::json!({ "error": crate::agent::chain(&*error) }),
+            );
+            // A client that has gone away needs no answer.
+            drop(self.answer.send(value));
+        }
+    }
+}
+
+/// Asks the driver, for clients that do not come by the socket.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller(mpsc::Sender<Call>);
+
+impl Caller {
+    /// Has the driver carry out a command.
+    pub(crate) async fn call(&self, command: Command) -> anyhow::Result<serde_json::Value> {
+        let value = timeout(PATIENCE, self.ask(command)).await;
+        let value = value.context("the agent is busy")??;
+        match value.get("error").and_then(serde_json::Value::as_str) {
+            Some(error) => anyhow::bail!("{error}"),
+            None => Ok(value),
+        }
+    }
+
+    /// Whether the driver answers at all. One that waits for a database does.
+    pub(crate) async fn is_alive(&self) -> bool {
+        let answer = timeout(PATIENCE, self.ask(Command::Status)).await;
+        matches!(answer, Ok(Ok(_)))
+    }
+
+    /// Has the driver carry out a command, with an error as a part of the answer.
+    async fn ask(&self, command: Command) -> io::Result<serde_json::Value> {
+        let stopping = || io::Error::other("the agent is stopping");
+        let (answer, receiver) = oneshot::channel();
+        let call = Call { command, answer };
+        self.0.send(call).await.map_err(|_| stopping())?;
+        receiver.await.map_err(|_| stopping())
+    }
+}
+
+/// What went wrong between a client and the agent.
+#[derive(Debug, thiserror::Error)]
+pub enum ControlError {
+    /// No agent listens.
+    #[error("no agent answers on {path}: {source}; is `neighsteer agent` running with this state directory?", path = .path.display())]
+    Connect {
+        /// The socket.
+        path: PathBuf,
+        /// Why not.
+        source: io::Error,
+    },
+    /// Its socket belongs to another user.
+    #[error("may not ask the agent on {path}: {source}; run this as root or as the agent's user", path = .path.display())]
+    Denied {
+        /// The socket.
+        path: PathBuf,
+        /// The system's answer.
+        source: io::Error,
+    },
+    /// The agent says that it could not do it.
+    #[error("the agent on {path} could not do it: {reason}", path = .path.display())]
+    Refused {
+        /// The socket.
+        path: PathBuf,
+        /// Why.
+        reason: String,
+    },
+    /// No answer came, or none that this version reads.
+    #[error("the agent on {path} gives no answer that can be read ({source}): does it hang, or is it of another version?", path = .path.display())]
+    Answer {
+        /// The socket.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: io::Error,
+    },
+}
+
+/// An agent's place on the node: its locks, its control socket and its heartbeat.
+#[derive(Debug)]
+pub(crate) struct Control {
+    calls: mpsc::Receiver<Call>,
+    caller: Caller,
+    /// The tasks that listen for clients. None ends.
+    serving: JoinSet<()>,
+    pub(crate) heartbeat: Heartbeat,
+    _lock: NodeLock,
+}
+
+impl Control {
+    /// Takes the locks, and listens for clients. On a full file system, it waits for the locks. The socket is
+    /// then made later.
+    ///
+    /// # Errors
+    /// Where another agent runs, or the socket cannot be made.
+    pub(crate) async fn start(
+        state_directory: &Path,
+        ovs_run_directory: Option<&Path>,
+    ) -> anyhow::Result<Self> {
+        let mut told = false;
+        let mut heartbeat = Heartbeat::new();
+        let lock = loop {
+            heartbeat.feed();
+            match NodeLock::acquire(state_directory, ovs_run_directory) {
+                Err(LockError::Io { path, source }) if is_full(&source) => {
+                    if !told {
+                        let path = path.display();
+                        tracing::warn!(%path, error = %source, "waiting for room; nothing is mirrored meanwhile");
+                    }
+                    told = true;
+                    sleep(WAIT_FOR_ROOM).await;
+                }
+                lock => break lock?,
+            }
+        };
+        let path = socket_path(state_directory);
+        let mut listener = match listen(&path) {
+            Err(error) if is_full(&error) => {
+                tracing::warn!(%error, "`neighsteer status`, `pause` and `resume` have to wait for room");
+                None
+            }
+            listener => {
+                Some(listener.with_context(|| format!("cannot listen on {}", path.display()))?)
+            }
+        };
+        let (sender, calls) = mpsc::channel(CALLS);
+        let caller = Caller(sender);
+        let asks = caller.clone();
+        let mut serving = JoinSet::new();
+        serving.spawn(async move {
+            while listener.is_none() {
+                sleep(WAIT_FOR_ROOM).await;
+                listener = listen(&path).ok();
+            }
+            if let Some(listener) = listener {
+                serve(listener, asks).await;
+            }
+        });
+        Ok(Self {
+            calls,
+            caller,
+            serving,
+            heartbeat,
+            _lock: lock,
+        })
+    }
+
+    /// Starts another task that listens for clients, and asks in their name.
+    pub(crate) fn listen<F>(&mut self, task: impl FnOnce(Caller) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.serving.spawn(task(self.caller.clone()));
+    }
+
+    /// The next command. A loop that waits for it feeds the watchdogs. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> anyhow::Result<Call> {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.heartbeat.tick() => {}
+                ended = self.serving.join_next() => anyhow::bail!("a task that listens for clients has ended: {ended:?}"),
+                Some(call) = self.calls.recv() => return Ok(call),
+            }
+        }
+    }
+
+    /// Tells clients that the agent is still starting, until no more clients can come.
+    pub(crate) async fn put_off(&mut self) -> anyhow::Error {
+        let why = "it is starting, and waits for a database or for the kernel (see its log)";
+        loop {
+            match self.next().await {
+                Ok(call) => call.answer(|_| anyhow::bail!(why)),
+                Err(error) => return error,
+            }
+        }
+    }
+}
+
+/// The socket's path below the state directory.
+fn socket_path(state_directory: &Path) -> PathBuf {
+    state_directory.join("agent.sock")
+}
+
+/// Takes the place of a socket file that an earlier agent left: the node's lock is held.
+fn listen(path: &Path) -> io::Result<UnixListener> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => UnixListener::bind(path),
+    }
+}
+
+/// Serves clients; hands each command to the driver.
+async fn serve(listener: UnixListener, caller: Caller) {
+    let places = Arc::new(Semaphore::new(CLIENTS));
+    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                let answered = timeout(REQUEST_PATIENCE + PATIENCE, answer(stream, caller.clone()));
+                tokio::spawn(async move {
+                    let _place = place;
+                    if let Err(error) = answered.await.unwrap_or_else(|late| Err(late.into())) {
+                        tracing::debug!(%error, "control client left without an answer");
+                    }
+                });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "control socket refused a client");
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+async fn answer(stream: UnixStream, caller: Caller) -> io::Result<()> {
+    let (reader, mut writer) = stream.into_split();
+    let mut line = String::new();
+    let mut reader = BufReader::new(reader.take(REQUEST_BYTES));
+    timeout(REQUEST_PATIENCE, reader.read_line(&mut line)).await??;
+    let value = match serde_json::from_str::<Request>(&line) {
+        // To carry out later what was given up long ago would be a surprise.
+        Ok(_) if has_gone(writer.as_ref())? => return Err(io::ErrorKind::BrokenPipe.into()),
+        Ok(Request { command }) => caller.ask(command).await?,
+        Err(error) => serde_json::json!({ "error": error.to_string() }),
+    };
+    writer.write_all(&as_line(&value)?).await?;
+    writer.shutdown().await
+}
+
+fn as_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    Ok((serde_json::to_string(value)? + "\n").into_bytes())
+}
+
+/// Whether the other end is closed. A client that has only closed its writing side still waits for its
+/// answer.
+fn has_gone(stream: &UnixStream) -> io::Result<bool> {
+    let mut polled = [PollFd::new(stream.as_fd(), PollFlags::empty())];
+    poll(&mut polled, PollTimeout::ZERO)?;
+    let events = polled.first().and_then(PollFd::revents);
+    Ok(events.is_some_and(|events| events.contains(PollFlags::POLLHUP)))
+}
+
+/// Has the agent carry out a command; returns its answer.
+///
+/// # Errors
+/// Where no agent answers, or not as this version expects, or it could not do it.
+pub async fn request(
+    state_directory: &Path,
+    command: Command,
+) -> Result<serde_json::Value, ControlError> {
+    let path = socket_path(state_directory);
+    let mut stream = match UnixStream::connect(&path).await {
+        Ok(stream) => stream,
+        Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
+            return Err(ControlError::Denied { path, source });
+        }
+        Err(source) => return Err(ControlError::Connect { path, source }),
+    };
+    let conversation = async {
+        stream.write_all(&as_line(&Request { command })?).await?;
+        let mut answer = Vec::new();
+        stream.read_to_end(&mut answer).await?;
+        Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)
+    };
+    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in 5 s"));
+    match timeout(PATIENCE, conversation).await.unwrap_or_else(late) {
+        Ok(value) => match value.get("error").and_then(serde_json::Value::as_str) {
+            Some(reason) => Err(ControlError::Refused {
+                path,
+                reason: reason.to_owned(),
+            }),
+            None => Ok(value),
+        },
+        Err(source) => Err(ControlError::Answer { path, source }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_with_more_than_its_command_is_refused() {
+        let read = |text| serde_json::from_str::<Request>(text);
+        assert_eq!(
+            read(r#"{"command":"pause"}"#).unwrap().command,
+            Command::Pause
+        );
+        for wrong in [
+            r#"{"command":"status","bridge":"br-ex"}"#,
+            r#"{"command":"stop"}"#,
+            "{}",
+        ] {
+            read(wrong).unwrap_err();
+        }
+    }
+
+    #[tokio::test]
+    async fn what_a_client_that_has_gone_had_asked_for_is_not_done() {
+        let directory = tempfile::tempdir().unwrap();
+        let listener = listen(&socket_path(directory.path())).unwrap();
+        let ask = async |command: &str| {
+            let path = socket_path(directory.path());
+            let mut stream = UnixStream::connect(path).await.unwrap();
+            stream.write_all(command.as_bytes()).await.unwrap();
+            stream
+        };
+        drop(ask("{\"command\":\"pause\"}\n").await);
+        // One that writes no more, as `nc -U` at the end of its input, still waits for the answer.
+        let mut waiting = ask("{\"command\":\"resume\"}\n").await;
+        waiting.shutdown().await.unwrap();
+        let (calls, mut receiver) = mpsc::channel::<Call>(2);
+        let serving = tokio::spawn(serve(listener, Caller(calls)));
+        let first = receiver.recv().await.unwrap();
+        assert_eq!(first.command, Command::Resume);
+        first.answer.send(serde_json::json!({})).unwrap();
+        let mut answer = String::new();
+        waiting.read_to_string(&mut answer).await.unwrap();
+        assert_eq!(answer, "{}\n");
+        assert!(receiver.try_recv().is_err());
+        serving.abort();
+    }
+
+    #[tokio::test]
+    async fn idle_clients_do_not_hold_up_one_that_asks() {
+        let directory = tempfile::tempdir().unwrap();
+        let listener = listen(&socket_path(directory.path())).unwrap();
+        let (calls, mut receiver) = mpsc::channel::<Call>(1);
+        let serving = tokio::spawn(serve(listener, Caller(calls)));
+        let answering = tokio::spawn(async move {
+            let call = receiver.recv().await.unwrap();
+            call.answer
+                .send(serde_json::json!({ "paused": true }))
+                .unwrap();
+        });
+        let mut idle = Vec::new();
+        for _ in 0..CLIENTS {
+            idle.push(
+                UnixStream::connect(socket_path(directory.path()))
+                    .await
+                    .unwrap(),
+            );
+        }
+        let answer = request(directory.path(), Command::Pause).await.unwrap();
+        assert_eq!(answer["paused"], true);
+        answering.await.unwrap();
+        serving.abort();
+    }
+}

@@ -1,0 +1,266 @@
+//! Runs one mirror for each bridge. All mirrors share one southbound connection.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Instant};
+
+use super::packet_ins::Question;
+use crate::{
+    agent::{
+        chain,
+        clock::Clock,
+        db::transact::{self, Writing},
+    },
+    ids::Mac,
+    mirror::{
+        BindingRow, GroupMembers, Mirror, Mode, NextHopMoved, Now, Reason, RowWrite, Settings,
+        Status, TABLE,
+    },
+    ovsdb::{Change, Client, Lock, LockState},
+};
+
+/// What the mirrors wait for: transactions by their bridge, and the lock.
+pub type Done = transact::Done<Arc<str>, RowWrite, Reason>;
+
+/// The mirrors of all groups.
+#[derive(Debug)]
+pub struct Mirrors {
+    writing: Writing<Arc<str>, RowWrite, Reason>,
+    clock: Clock,
+    settings: Settings,
+    mirrors: BTreeMap<Arc<str>, Mirror>,
+    /// Rows since the start with an address or MAC that is empty or unreadable.
+    pub(crate) bad_rows: u64,
+    wanted: BTreeMap<Arc<str>, GroupMembers>,
+    /// By bridge. Without one, a group's members name the recipients.
+    modes: BTreeMap<Arc<str>, Mode>,
+    connected: bool,
+    grouped: bool,
+    /// Whether IPv6 is left alone, as on a DPU: rows of such addresses are neither copied nor compared.
+    pub(crate) ipv4_only: bool,
+}
+
+impl Mirrors {
+    /// No mirrors yet. With a lock they write only while it is held: another agent may mirror for the same
+    /// chassis.
+    #[must_use]
+    pub fn new(client: Client, lock: Option<Lock>, clock: Clock, settings: Settings) -> Self {
+        Self {
+            writing: Writing::new(client, lock, TABLE),
+            clock,
+            settings,
+            mirrors: BTreeMap::new(),
+            bad_rows: 0,
+            wanted: BTreeMap::new(),
+            modes: BTreeMap::new(),
+            connected: true,
+            grouped: false,
+            ipv4_only: false,
+        }
+    }
+
+    /// The gateway router with this external port asks for a neighbour. Returns the MAC address where it is known.
+    pub fn ask(&mut self, bridge: &str, port: &str, question: Question) -> Option<Mac> {
+        let Question { ip, is_probe } = question;
+        let now = self.clock.now();
+        self.mirrors.get_mut(bridge)?.ask(port, ip, is_probe, now)
+    }
+
+    /// This instant on the mirrors' clock.
+    pub(crate) fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    /// Whether a source knows a neighbour.
+    #[must_use]
+    pub fn know(&self, ip: IpAddr) -> bool {
+        let mut mirrors = self.mirrors.values();
+        mirrors.any(|mirror| mirror.source_learnt(ip).is_some())
+    }
+
+    /// The mirror of a bridge.
+    #[must_use]
+    pub fn of_bridge(&self, bridge: &str) -> Option<&Mirror> {
+        self.mirrors.get(bridge)
+    }
+
+    /// What is known of the lock.
+    #[must_use]
+    pub fn lock_state(&self) -> Option<LockState> {
+        self.writing.lock_state()
+    }
+
+    /// Takes the groups that are mirrored, by bridge. The mirrors get them once the monitor covers their
+    /// ports. Each mirror knows all rows, because a port may move to another bridge.
+    pub fn regroup(&mut self, wanted: BTreeMap<Arc<str>, GroupMembers>) {
+        if wanted == self.wanted && self.grouped {
+            return;
+        }
+        self.wanted = wanted;
+        for bridge in self.wanted.keys() {
+            if !self.mirrors.contains_key(bridge) {
+                let other = self.mirrors.values().next();
+                let mut new = other.map_or_else(|| Mirror::new(self.settings), Mirror::beside);
+                if let Some(mode) = self.modes.get(bridge) {
+                    new.set_mode(mode.clone());
+                }
+                self.mirrors.insert(Arc::clone(bridge), new);
+            }
+        }
+        let groups = self.wanted.values();
+        let ports = groups.flat_map(|members| members.source.iter().chain(&members.followers));
+        let ports = ports.map(|member| Arc::clone(&member.port)).collect();
+        if self.writing.cover(ports) {
+            self.apply_groups();
+        }
+    }
+
+    /// Takes what the recipients are chosen by, by bridge.
+    pub(crate) fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
+        for (bridge, mirror) in &mut self.mirrors {
+            if let Some(mode) = modes.get(bridge) {
+                mirror.set_mode(mode.clone());
+            }
+        }
+        self.modes = modes;
+    }
+
+    /// The neighbours that sources have learnt since the last call while followers wait for them, with their bridges.
+    pub(crate) fn take_resolved(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
+        let resolved = self.mirrors.iter_mut().flat_map(|(bridge, mirror)| {
+            let resolved = mirror.take_resolved().into_iter();
+            resolved.map(|(ip, mac)| (Arc::clone(bridge), ip, mac))
+        });
+        resolved.collect()
+    }
+
+    fn apply_groups(&mut self) {
+        let now = self.clock.now();
+        self.mirrors
+            .retain(|bridge, _| self.wanted.contains_key(bridge));
+        for (bridge, mirror) in &mut self.mirrors {
+            if let Some(members) = self.wanted.get(bridge) {
+                mirror.set_group(members.clone(), now);
+            }
+            if self.connected {
+                mirror.synced(now);
+            }
+        }
+        self.grouped = true;
+    }
+
+    /// Takes changed rows of `MAC_Binding`; `conditions` as the monitor's batch says them.
+    pub fn apply(&mut self, changes: &[Change], conditions: u64) {
+        let now = self.clock.now();
+        for change in changes.iter().filter(|change| &*change.table == TABLE) {
+            let new = change.new.as_ref();
+            let row = match new.map(|row| BindingRow::parse(change.uuid, row)) {
+                Some(Ok(row)) if self.ipv4_only && row.ip.is_ipv6() => continue,
+                Some(Ok(row)) => {
+                    // A row whose MAC cannot be read still holds its place in the index.
+                    self.bad_rows += u64::from(row.mac.is_none());
+                    Some(row)
+                }
+                Some(Err(skip)) => {
+                    self.bad_rows += 1;
+                    tracing::debug!(uuid = %change.uuid, ?skip, "binding skipped");
+                    None
+                }
+                None => None,
+            };
+            for mirror in self.mirrors.values_mut() {
+                match &row {
+                    Some(row) => mirror.upsert(row, now),
+                    None => mirror.remove(change.uuid, now),
+                }
+            }
+        }
+        if self.writing.covered.reached(conditions) {
+            self.apply_groups();
+        }
+    }
+
+    /// The connection stands and every row is known.
+    pub fn synced(&mut self) {
+        self.connected = true;
+        let now = self.clock.now();
+        if self.grouped {
+            for mirror in self.mirrors.values_mut() {
+                mirror.synced(now);
+            }
+        }
+    }
+
+    /// The connection is lost.
+    pub fn disconnected(&mut self) {
+        self.connected = false;
+        for mirror in self.mirrors.values_mut() {
+            mirror.disconnected();
+        }
+    }
+
+    /// Sends every transaction that is due; none without the lock.
+    pub fn pump(&mut self) {
+        let now = self.clock.now();
+        for (bridge, mirror) in &mut self.mirrors {
+            for NextHopMoved { ip, macs } in mirror.take_news() {
+                let [from, to] = macs;
+                tracing::warn!(%bridge, %ip, %from, %to, "a next hop has another MAC; every gateway router gets it");
+            }
+        }
+        if !self.writing.may_write() {
+            return;
+        }
+        for (bridge, mirror) in &mut self.mirrors {
+            while let Some(batch) = mirror.take_batch(now) {
+                self.writing.send(Arc::clone(bridge), batch);
+            }
+        }
+    }
+
+    /// When [`Mirrors::pump`] is due again, if nothing happens before.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let next = self.mirrors.values().filter_map(Mirror::next_deadline);
+        let next = next.min().filter(|_| self.writing.may_write())?;
+        Some(self.clock.instant(next))
+    }
+
+    /// The next transaction that is done, or news of the lock; for ever pending where neither is
+    /// awaited. Cancel-safe.
+    pub async fn finished(&mut self) -> Done {
+        self.writing.finished().await
+    }
+
+    /// Tells the mirror what became of its batch.
+    pub fn settle(&mut self, done: Done) {
+        let now = self.clock.now();
+        let (bridge, batch, result) = match done {
+            Done::Lock(state) => return self.writing.note_lock(state),
+            Done::Batch(finished) => *finished,
+        };
+        let Some(mirror) = self.mirrors.get_mut(&bridge) else {
+            return;
+        };
+        let rows = batch.operations.len();
+        match result {
+            Ok(results) => {
+                let missed = batch.missed(&results);
+                mirror.committed(batch.id, &missed, now);
+                tracing::debug!(%bridge, rows, missed = missed.len(), "bindings written");
+            }
+            Err(error) => {
+                tracing::warn!(%bridge, rows, error = %chain(&error), "bindings not written");
+                mirror.failed(batch.id, &batch.failure(&error), now);
+            }
+        }
+    }
+
+    /// The mirrors' states by bridge.
+    #[must_use]
+    pub fn status(&self) -> BTreeMap<String, Status> {
+        let now = self.clock.now();
+        self.mirrors
+            .iter()
+            .map(|(bridge, mirror)| (bridge.to_string(), mirror.status(now)))
+            .collect()
+    }
+}

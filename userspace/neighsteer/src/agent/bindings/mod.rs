@@ -1,0 +1,8 @@
+//! Gives followers their MAC bindings: mirrored rows, relayed replies and static rows of node IPs.
+
+pub mod mirrors;
+pub mod node_ips;
+pub(crate) mod node_probes;
+pub mod packet_ins;
+pub(crate) mod scan_limits;
+pub mod static_rows;

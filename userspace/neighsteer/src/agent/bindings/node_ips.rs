@@ -1,0 +1,322 @@
+//! Turns the addresses of nodes into static rows.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use super::{
+    node_probes::Probes,
+    static_rows::{
+        Inherited, StaticRows,
+        survey::{self, Survey},
+    },
+};
+use crate::{
+    agent::{
+        Connection, chain,
+        clock::Clock,
+        config::{AgentConfig, NodeConfig},
+        db::{connect::Databases, locks::lock_name},
+        if_any,
+        mode::NodeMode,
+        model::Model,
+        state::StateFile,
+    },
+    ovsdb::LockState,
+    sources::{self, NodeFeed, SourceEnded, SourceStatus},
+    statics::{
+        self, BridgeBindings, Mode, OwnNode, Strategy, Target, WantedBindings, Warning, Why,
+        northd_version, own_node, rows_wanted, strategy, targets, wanted,
+    },
+    topology::Topology,
+};
+
+/// Warnings about nodes that are logged at once; `status` has them all.
+const WARNINGS: usize = 10;
+
+/// The node IPs, and their static rows.
+#[derive(Debug)]
+pub struct NodeBindings {
+    config: NodeConfig,
+    /// `None` where no source of nodes is configured: then rows of earlier runs are withdrawn.
+    feed: Option<NodeFeed>,
+    /// The northbound rows.
+    pub rows: StaticRows,
+    /// Nodes whose address another MAC claims.
+    pub(crate) probes: Probes,
+    wanted: Option<WantedBindings>,
+    strategy: Option<(Strategy, Why)>,
+    /// Whether static rows could be written when the mirrors last got the addresses to leave alone.
+    could_write: bool,
+    /// Whether no binding of an IPv6 address is wanted, as on a DPU.
+    ipv4_only: bool,
+    /// Whether rows of an earlier run were there at the start.
+    has_inherited: bool,
+    /// The repeated survey of an earlier release's rows; one at most.
+    survey: JoinSet<Option<Inherited>>,
+}
+
+/// The node IPs of a bridge, as far as its mirror is concerned.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeIps {
+    /// Those that it leaves alone: this node's, and those for which every follower has a static row or gets one
+    /// soon.
+    pub not_mirrored: BTreeSet<IpAddr>,
+    /// Those that routers ask for themselves.
+    pub asked: BTreeSet<IpAddr>,
+}
+
+/// The status of node IPs.
+#[derive(Clone, Debug, Serialize)]
+pub struct NodeBindingsStatus {
+    /// The state of the source of nodes.
+    pub source: Option<SourceStatus>,
+    /// How followers know node IPs; `None` while nodes are not known.
+    pub strategy: Option<Strategy>,
+    /// Why this strategy is in force.
+    pub why: Option<String>,
+    /// What is wrong with the objects, and the first rows of other programs that are in the way.
+    pub warnings: Vec<String>,
+    /// Whether rows of ours stay although the gate is off.
+    pub keep_rows: bool,
+    /// Whether rows of an earlier run go, since no source is configured.
+    pub withdraws: bool,
+    /// The lock under which static rows are written for this chassis.
+    pub lock: LockState,
+    /// The northbound rows.
+    pub static_rows: statics::Status,
+    /// Always `None`: static rows no longer depend on the state file.
+    pub state_error: Option<String>,
+    /// Static rows seen since the start that name no port.
+    pub bad_rows: u64,
+}
+
+impl NodeBindings {
+    /// Nothing is known yet. Without a source, what an earlier run wrote is withdrawn.
+    pub(crate) fn start(
+        config: &AgentConfig,
+        databases: &Databases,
+        state: &StateFile,
+        clock: Clock,
+        inherited: Inherited,
+    ) -> anyhow::Result<Self> {
+        let nodes = config.nodes.clone();
+        let feed = nodes.source.clone().map(sources::start).transpose()?;
+        let client = databases.northbound.client.clone();
+        let lock = lock_name("static", &databases.chassis);
+        let (settings, state) = (nodes.settings.clone(), state.clone());
+        Ok(Self {
+            has_inherited: !inherited.ports.is_empty(),
+            probes: Probes::new(config, clock.clone()),
+            rows: StaticRows::of_agent(client, clock, settings, lock, state, inherited),
+            survey: JoinSet::new(),
+            config: nodes,
+            feed,
+            wanted: None,
+            strategy: None,
+            could_write: true,
+            ipv4_only: config.connection.host.mode == NodeMode::Dpu,
+        })
+    }
+
+    /// Starts a survey of the rows at the `recorded` ports of an earlier release, unless one was conclusive.
+    pub(crate) fn survey_again(
+        &mut self,
+        connection: &Connection,
+        model: &Model,
+        recorded: BTreeSet<Arc<str>>,
+    ) {
+        if recorded.is_empty() || self.rows.inherited.ends_record || !self.survey.is_empty() {
+            return;
+        }
+        let (connection, places) = (connection.clone(), model.places().to_vec());
+        let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
+        let masquerade = self.config.settings.masquerade.clone();
+        let unknown = self.rows.inherited.unknown_gates.clone();
+        self.survey.spawn(async move {
+            let gates = survey::gates_of(&connection, bridges).await;
+            // The table may be large, and the same gates give the same result.
+            if unknown == Some(survey::unknown(&gates)) {
+                return None;
+            }
+            match Survey::read(&connection, &places, gates, &recorded, &masquerade).await {
+                Ok(survey) => Some(Inherited::from(survey)),
+                Err(error) => {
+                    tracing::debug!(error = %chain(&error), "static bindings of an earlier release were not read");
+                    None
+                }
+            }
+        });
+    }
+
+    /// The address that this node's object has for the host of a DPU.
+    #[must_use]
+    pub fn dpu_host_address(&self, topology: &Topology) -> Option<Ipv4Addr> {
+        let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
+        let name = own_node(&inventory, topology, self.config.name.as_deref())?;
+        match inventory.nodes.get(name)?.dpu_host?.address {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        }
+    }
+
+    /// Takes what happens next to nodes or to their static rows. Returns whether the nodes have changed: then
+    /// the rows have to be planned again. Cancel-safe.
+    ///
+    /// # Errors
+    /// Where the source's task has ended.
+    pub async fn next(&mut self) -> Result<bool, SourceEnded> {
+        tokio::select! {
+            biased;
+            done = self.rows.finished() => {
+                self.rows.settle(done);
+                Ok(false)
+            }
+            moved = self.probes.next() => {
+                Ok(moved.inspect(|ip| self.rows.expedite(*ip)).is_some())
+            }
+            Some(ended) = self.survey.join_next() => {
+                let Ok(Some(found)) = ended.map_err(crate::agent::pass_on_panic) else {
+                    return Ok(false);
+                };
+                self.has_inherited |= !found.ports.is_empty();
+                self.rows.inherit(found);
+                Ok(true)
+            }
+            changed = if_any(self.feed.as_mut().map(NodeFeed::changed)) => changed.map(|_| true),
+        }
+    }
+
+    /// Decides anew what static rows should be. Rows of bridges that are not `active` belong to another program;
+    /// without `steering` there are none.
+    pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
+        let (rows, topology) = (model.rows(), model.topology());
+        let remembered = self.rows.remembered();
+        let mut targets = targets(model.places(), rows, topology, &remembered);
+        for target in &mut targets {
+            let bridge = target.bridge.as_deref();
+            if self.config.keep_rows || bridge.is_some_and(|bridge| !active(bridge)) {
+                target.leave_alone();
+            }
+        }
+        let inventory = self.feed.as_ref().and_then(NodeFeed::inventory);
+        let own = OwnNode {
+            name: self.config.name.as_deref(),
+            masquerade: &self.config.settings.masquerade,
+        };
+        let wanted = wanted(inventory.as_deref(), model.places(), topology, own);
+        let wanted = match self.ipv4_only {
+            true => wanted.map(WantedBindings::without_ipv6),
+            false => wanted,
+        };
+        if let Some(wanted) = wanted {
+            self.note_warnings(&wanted);
+            self.wanted = Some(wanted);
+        }
+        self.choose(&targets, northd_version(rows).map(|version| &**version));
+        let mode = match &self.strategy {
+            _ if !steering || self.feed.is_none() => Mode::Withdraw,
+            Some((Strategy::Static, _)) => Mode::Write,
+            Some((Strategy::Asked, _)) => Mode::Withdraw,
+            None => Mode::Retain,
+        };
+        let has_rows = |bridge: &str| mode == Mode::Write && active(bridge);
+        let wanted = (self.wanted.as_ref()).map(|wanted| self.probes.plan(wanted, has_rows));
+        self.rows.plan(targets, wanted.as_ref(), mode);
+    }
+
+    fn choose(&mut self, targets: &[Target], version: Option<&str>) {
+        let Some(wanted) = &self.wanted else { return };
+        let count = rows_wanted(targets, wanted);
+        let current = self.strategy.as_ref().map(|(strategy, _)| *strategy);
+        let (asked_for, most) = (self.config.bindings, self.config.static_rows);
+        let (next, why) = strategy(asked_for, version, count, most, current);
+        if current != Some(next) {
+            tracing::info!(strategy = %next, %why, "how followers know node IPs");
+        }
+        self.strategy = Some((next, why));
+    }
+
+    /// What the mirror of a bridge is told.
+    #[must_use]
+    pub fn node_ips(&self, bridge: &str) -> NodeIps {
+        let (Some(bindings), Some((strategy, _))) = (self.of_bridge(bridge), &self.strategy) else {
+            return NodeIps::default();
+        };
+        let mut not_mirrored = bindings.not_mirrored(*strategy);
+        if !self.could_write {
+            let written = self.rows.written(bridge);
+            not_mirrored.retain(|ip| written.contains(ip) || bindings.own.contains(ip));
+        }
+        NodeIps {
+            not_mirrored,
+            asked: bindings.asked(*strategy),
+        }
+    }
+
+    /// What the Node objects say of the addresses on a bridge's external network.
+    #[must_use]
+    pub fn of_bridge(&self, bridge: &str) -> Option<&BridgeBindings> {
+        self.wanted.as_ref()?.bridges.get(bridge)
+    }
+
+    /// This node's name in Kubernetes.
+    #[must_use]
+    pub fn own_name(&self, topology: &Topology) -> Option<Arc<str>> {
+        let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
+        own_node(&inventory, topology, self.config.name.as_deref()).cloned()
+    }
+
+    /// Checks whether static rows can be written now, and which MACs the rows of new addresses have. Returns
+    /// whether that changes anything: then rows and mirrors have to be planned again.
+    pub fn follow_rows(&mut self) -> bool {
+        let can_write = self.rows.can_write();
+        let has_other_macs = self.rows.pass_macs_to(&mut self.probes.failovers);
+        std::mem::replace(&mut self.could_write, can_write) != can_write || has_other_macs
+    }
+
+    /// Logs what is new among the warnings.
+    fn note_warnings(&self, wanted: &WantedBindings) {
+        let former = self.wanted.as_ref().map(|wanted| &wanted.warnings);
+        let known = |warning: &&Warning| former.is_some_and(|former| former.contains(*warning));
+        let mut new = wanted.warnings.iter().filter(|warning| !known(warning));
+        for warning in new.by_ref().take(WARNINGS) {
+            tracing::warn!(kind = warning.kind(), %warning, "nodes");
+        }
+        let further = new.count();
+        if further > 0 {
+            tracing::warn!(further, "more warnings of nodes: see `neighsteer status`");
+        }
+    }
+
+    /// The status.
+    #[must_use]
+    pub fn status(&self) -> NodeBindingsStatus {
+        let warnings = self.wanted.iter().flat_map(|wanted| &wanted.warnings);
+        let in_the_way = self
+            .rows
+            .in_the_way()
+            .into_iter()
+            .map(|row| row.to_string());
+        NodeBindingsStatus {
+            source: self.feed.as_ref().map(NodeFeed::status),
+            strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
+            why: self.strategy.as_ref().map(|(_, why)| why.to_string()),
+            keep_rows: self.config.keep_rows,
+            withdraws: self.feed.is_none() && self.has_inherited,
+            warnings: warnings
+                .map(ToString::to_string)
+                .chain(in_the_way)
+                .collect(),
+            lock: self.rows.lock_state(),
+            static_rows: self.rows.status(),
+            state_error: None,
+            bad_rows: self.rows.bad_rows,
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Sends the probes of nodes whose address another MAC claims. [`Failovers`] decides.
+//!
+//! Replies are read from the eBPF program's map, and not from packet-ins: those are metered, so a forger could hide
+//! the node's reply in a flood.
+
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use tokio::{
+    task::{JoinSet, spawn_blocking},
+    time::{sleep, sleep_until},
+};
+
+use crate::{
+    agent::{AgentConfig, chain, clock::Clock, if_any},
+    audit::{Message, Neighbour},
+    datapath::read::{answered, now_ns},
+    ids::{Mac, OfPort},
+    openflow::Switch,
+    statics::{Failovers, Probe, Step, WantedBindings},
+    topology::{BridgeGroup, Topology},
+};
+
+/// How long a bridge may take for a packet-out.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The probes under way, and what earlier ones have found.
+#[derive(Debug)]
+pub(crate) struct Probes {
+    pub(crate) failovers: Failovers,
+    clock: Clock,
+    switch: Switch,
+    /// `None` without an eBPF program: then no reply is seen, and nothing is probed.
+    bpffs: Option<PathBuf>,
+    tasks: JoinSet<(Probe, anyhow::Result<Option<Mac>>)>,
+}
+
+impl Probes {
+    pub(crate) fn new(config: &AgentConfig, clock: Clock) -> Self {
+        Self {
+            failovers: Failovers::default(),
+            clock,
+            switch: Switch::new(&config.connection.ovs_run_directory).with_timeout(TIMEOUT),
+            bpffs: config.hook.map(|_| config.bpffs.clone()),
+            tasks: JoinSet::new(),
+        }
+    }
+
+    /// As [`Failovers::plan`].
+    pub(crate) fn plan(
+        &mut self,
+        wanted: &WantedBindings,
+        has_rows: impl Fn(&str) -> bool,
+    ) -> WantedBindings {
+        let is_watched = |bridge: &str| self.bpffs.is_some() && has_rows(bridge);
+        self.failovers.plan(wanted, is_watched, self.clock.now().at)
+    }
+
+    /// A frame that has just come in claims an address for a MAC.
+    pub(crate) fn claim(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac) {
+        self.failovers.claim(bridge, ip, mac, self.clock.now().at);
+    }
+
+    /// Starts the probes that are due.
+    pub(crate) fn pump(&mut self, topology: &Topology) {
+        while let Some(probe) = self.failovers.take_probe(self.clock.now().at) {
+            let known = topology.group(&probe.bridge).zip(self.bpffs.clone());
+            let wire = known.and_then(|(group, bpffs)| Wire::of(group, probe.ip, bpffs));
+            let switch = self.switch.clone();
+            self.tasks.spawn(async move {
+                let winner = match wire {
+                    Some(wire) => Arc::new(wire).run(&switch, &probe).await,
+                    None => Ok(None),
+                };
+                (probe, winner)
+            });
+        }
+    }
+
+    /// Waits until a probe ends or is due. Returns an address whose rows need another MAC. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Option<IpAddr> {
+        let due = self
+            .failovers
+            .next_deadline()
+            .map(|at| self.clock.instant(at));
+        let ended = tokio::select! {
+            Some(ended) = self.tasks.join_next() => ended,
+            () = if_any(due.map(|due| sleep_until(due.into()))) => return None,
+        };
+        let (probe, winner) = ended.map_err(crate::agent::pass_on_panic).ok()?;
+        let (bridge, ip) = (&probe.bridge, probe.ip);
+        let winner = winner.unwrap_or_else(|error| {
+            // `status` says why a bridge does not answer, or nothing is attached.
+            tracing::debug!(%bridge, %ip, error = %chain(&*error), "node not probed");
+            None
+        });
+        let is_changed = self.failovers.settle(&probe, winner);
+        if let Some(mac) = winner.filter(|_| is_changed) {
+            tracing::info!(%bridge, %ip, %mac, "static bindings follow the MAC that answers for a node");
+        }
+        is_changed.then_some(ip)
+    }
+}
+
+/// How requests for one address leave, and where their replies are counted.
+struct Wire {
+    uplink: OfPort,
+    interface: Arc<str>,
+    bpffs: PathBuf,
+    request: Neighbour,
+}
+
+impl Wire {
+    /// `None` if this node has no address of that family.
+    fn of(group: &BridgeGroup, ip: IpAddr, bpffs: PathBuf) -> Option<Self> {
+        let request = Neighbour {
+            message: match ip {
+                IpAddr::V4(_) => Message::ArpRequest,
+                IpAddr::V6(_) => Message::NeighborSolicitation,
+            },
+            mac: group.bridge_mac,
+            ip: group.own_address(ip)?,
+            node_mac: group.bridge_mac,
+            to: ip,
+            vlan: group.gateway_vlan,
+        };
+        Some(Self {
+            uplink: group.uplink.ofport,
+            interface: Arc::clone(&group.uplink.name),
+            bpffs,
+            request,
+        })
+    }
+
+    /// Returns the MAC that has the address.
+    async fn run(self: Arc<Self>, switch: &Switch, probe: &Probe) -> anyhow::Result<Option<Mac>> {
+        let (request, since) = (self.request.to_frame()?, now_ns());
+        let unicast =
+            |to: Mac| Vec::from_iter(to.0.into_iter().chain(request.iter().copied().skip(6)));
+        // Nothing is sent if no reply could be seen.
+        let mut replies = self.replies(probe, since).await?;
+        let mut rounds = 0;
+        loop {
+            let frames: Vec<_> = match probe.step(rounds, &replies) {
+                Step::Done(winner) => return Ok(winner),
+                Step::Send(macs) => macs.into_iter().map(unicast).collect(),
+            };
+            switch.output(&probe.bridge, self.uplink, &frames).await?;
+            sleep(Duration::from_millis(Probe::ROUND_MS)).await;
+            // The map may evict an entry between two rounds.
+            replies.extend(self.replies(probe, since).await?);
+            rounds += 1;
+        }
+    }
+
+    async fn replies(self: &Arc<Self>, probe: &Probe, since_ns: u64) -> anyhow::Result<Vec<Mac>> {
+        let (wire, macs) = (Arc::clone(self), probe.macs.clone());
+        let place = (self.request.vlan.unwrap_or_default(), probe.ip);
+        let read = move || answered(&wire.interface, &wire.bpffs, place, &macs, since_ns);
+        spawn_blocking(read)
+            .await?
+            .context("replies are not counted")
+    }
+}

@@ -1,0 +1,188 @@
+//! Gives followers that scan a limit of their own, and takes it away again.
+
+use std::{net::IpAddr, time::Duration};
+
+use neighsteer_common::backoff::Backoff;
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, Interval, MissedTickBehavior, interval, sleep},
+};
+
+use crate::{
+    agent::{AgentConfig, Connection, chain, db::oneshot, if_any},
+    openflow::Switch,
+    ovsdb::Uuid,
+    scans::{RATE, Routers, Scanners, next_hop_requests, policy},
+    statics::Masquerade,
+    topology::Topology,
+};
+
+/// How often rows are compared in a row at most.
+const COMPARISONS: usize = 4;
+const RETRY: Backoff = Backoff {
+    first: Duration::from_millis(500),
+    longest: Duration::from_secs(30),
+};
+
+/// The followers that scan, and the task that limits them.
+#[derive(Debug)]
+pub(crate) struct Scans {
+    pub(crate) scanners: Scanners,
+    seconds: Interval,
+    last_tick: Instant,
+    wanted: watch::Sender<Routers>,
+    written: watch::Receiver<Routers>,
+    task: JoinSet<()>,
+    switch: Switch,
+    masquerade: Masquerade,
+    /// ARP requests for next hops that are being sent.
+    sending: JoinSet<()>,
+}
+
+impl Scans {
+    /// Starts the task. It first takes away the limits of a former run, which it finds by a monitor: without any, it
+    /// opens no transaction.
+    pub(crate) fn start(config: &AgentConfig, chassis: &str) -> Self {
+        let (wanted, written) = (watch::Sender::default(), watch::Sender::default());
+        let mut scans = Self {
+            scanners: Scanners::default(),
+            seconds: interval(Duration::from_secs(1)),
+            written: written.subscribe(),
+            wanted,
+            task: JoinSet::new(),
+            last_tick: Instant::now(),
+            switch: Switch::new(&config.connection.ovs_run_directory),
+            masquerade: config.nodes.settings.masquerade.clone(),
+            sending: JoinSet::new(),
+        };
+        (scans.seconds).set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let wanted = scans.wanted.subscribe();
+        (scans.task).spawn(keep(config.clone(), chassis.to_owned(), wanted, written));
+        scans
+    }
+
+    /// Waits until [`tick`](Self::tick) is due. Cancel-safe.
+    ///
+    /// # Errors
+    /// Where the task has ended.
+    pub(crate) async fn due(&mut self) -> anyhow::Result<()> {
+        tokio::select! {
+            _ = self.seconds.tick() => Ok(()),
+            ended = self.task.join_next() => anyhow::bail!("the task that limits scans has ended: {ended:?}"),
+        }
+    }
+
+    /// Hands the task the routers that need a limit now.
+    pub(crate) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) {
+        let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
+        let routers = self.scanners.tick_after(elapsed, has_answered);
+        if routers != *self.wanted.borrow() {
+            self.wanted.send_replace(routers);
+        }
+    }
+
+    /// Sends ARP requests for the next hops of routers that use up their limit. Called at each tick.
+    pub(crate) fn resolve_next_hops(&mut self, topology: &Topology) {
+        while self.sending.try_join_next().is_some() {}
+        let limited = self.limited();
+        if limited.is_empty() || !self.sending.is_empty() {
+            return;
+        }
+        for group in &topology.groups {
+            let mut names = group.followers.iter().map(|router| &router.name);
+            if !names.any(|it| limited.contains(it) && self.scanners.is_saturated(it)) {
+                continue;
+            }
+            let requests = next_hop_requests(group, &self.masquerade);
+            let (switch, bridge) = (self.switch.clone(), group.bridge.to_string());
+            let source = group.source.ofport;
+            self.sending.spawn(async move {
+                // The next tick tries again, and `status` reports a bridge that does not answer.
+                if let Err(error) = switch.switch_frames(&bridge, source, &requests).await {
+                    tracing::debug!(bridge, error = %chain(&error), "ARP requests for next hops were not sent");
+                }
+            });
+        }
+    }
+
+    /// The routers whose limit is written.
+    pub(crate) fn limited(&self) -> Routers {
+        self.written.borrow().clone()
+    }
+}
+
+/// Keeps the limits as they are wanted.
+async fn keep(
+    config: AgentConfig,
+    chassis: String,
+    mut wanted: watch::Receiver<Routers>,
+    written: watch::Sender<Routers>,
+) {
+    let mut failures = 0;
+    loop {
+        let routers = wanted.borrow_and_update().clone();
+        let limited = match write(&config.connection, &chassis, &routers, false).await {
+            Ok((limited, _)) => limited,
+            Err(error) => {
+                if failures == 0 {
+                    tracing::warn!(error = %chain(error.as_ref()), "scan limits are not up to date; trying again");
+                }
+                failures += 1;
+                sleep(RETRY.wait(failures, fastrand::f64())).await;
+                continue;
+            }
+        };
+        failures = 0;
+        let former = written.send_replace(limited.clone());
+        for router in limited.difference(&former) {
+            tracing::warn!(%router, a_second = RATE, "a router sends too many unanswered ARP requests: it has a limit of its own now");
+        }
+        for router in former.difference(&limited) {
+            tracing::info!(%router, "a router has no limit of its own any more");
+        }
+        // OVN-Kubernetes sets its own policy again whenever it writes a router.
+        let check = (!routers.is_empty()).then(|| sleep(config.check_interval));
+        tokio::select! {
+            changed = wanted.changed() => if changed.is_err() {
+                return;
+            },
+            () = if_any(check) => {}
+        }
+    }
+}
+
+/// Limits these routers of a chassis and no others. Returns how many limits go.
+///
+/// # Errors
+/// Where the northbound database does not answer, or refuses.
+pub(crate) async fn converge(
+    connection: &Connection,
+    chassis: &str,
+    routers: &Routers,
+    dry_run: bool,
+) -> anyhow::Result<usize> {
+    let (_, removed) = write(connection, chassis, routers, dry_run).await?;
+    Ok(removed)
+}
+
+/// Returns the routers that have a limit in the end, and how many limits go.
+async fn write(
+    connection: &Connection,
+    chassis: &str,
+    routers: &Routers,
+    dry_run: bool,
+) -> anyhow::Result<(Routers, usize)> {
+    let mut removed = 0;
+    // A write misses a router that has changed since it was read.
+    for _ in 0..COMPARISONS {
+        let rows = oneshot::read(connection, policy::request()).await?;
+        let difference = policy::difference(&rows, chassis, routers, Uuid::random);
+        removed += difference.removed;
+        if dry_run || difference.operations.is_empty() {
+            return Ok((policy::limited(&rows, chassis), removed));
+        }
+        oneshot::write(connection, [&*difference.operations]).await?;
+    }
+    anyhow::bail!("another program keeps changing the routers' policies: see `ovn-nbctl list copp`")
+}

@@ -1,0 +1,374 @@
+//! Writes the static rows for node IPs to the northbound database.
+
+pub mod orphans;
+pub(crate) mod survey;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Instant,
+};
+
+use self::survey::Survey;
+use crate::{
+    agent::{
+        chain,
+        clock::Clock,
+        db::transact::{self, Writing},
+        state::StateFile,
+    },
+    ids::Mac,
+    mirror::Millis,
+    ovsdb::{Change, Client, Lock, LockState, Uuid},
+    statics::{
+        Failovers, InTheWay, Mode, Owner, Reason, RowWrite, Settings, StaticBindings, StaticRow,
+        Status, TABLE, Target, WantedBindings,
+    },
+};
+
+/// How many rows that are in the way are named, in the log and in `status`.
+const NAMED: usize = 10;
+
+/// What static rows wait for.
+pub type Done = transact::Done<(), RowWrite, Reason>;
+
+/// What the northbound database had of ours when the agent started, or at a later survey.
+#[derive(Debug, Default)]
+pub(crate) struct Inherited {
+    /// The ports with rows of ours, until they are targets.
+    pub(crate) ports: BTreeSet<Arc<str>>,
+    /// The rows that an earlier release wrote without a mark, with their MACs.
+    pub(crate) earlier: BTreeMap<Uuid, Option<Mac>>,
+    /// Whether that release's record can go once these rows have.
+    pub(crate) ends_record: bool,
+    /// The bridges whose gate was not known; `None` if no survey has succeeded.
+    pub(crate) unknown_gates: Option<BTreeSet<Arc<str>>>,
+}
+
+impl From<Survey> for Inherited {
+    fn from(survey: Survey) -> Self {
+        let earlier = survey.rows.iter().filter(|row| row.owner == Owner::Earlier);
+        Self {
+            ports: survey.ports(),
+            earlier: earlier.map(|row| (row.uuid, row.mac)).collect(),
+            ends_record: survey.is_conclusive(),
+            unknown_gates: Some(survey::unknown(&survey.gates)),
+        }
+    }
+}
+
+/// The static bindings of this node's gateway routers, and the connection that writes them.
+#[derive(Debug)]
+pub struct StaticRows {
+    writing: Writing<(), RowWrite, Reason>,
+    clock: Clock,
+    machine: StaticBindings,
+    state: StateFile,
+    wanted: Vec<Target>,
+    connected: bool,
+    targeted: bool,
+    /// The lock, until a transaction may need it: an agent that only observes requests none.
+    lock_to_request: Option<String>,
+    pub(crate) inherited: Inherited,
+    /// The first rows that are in the way; they were logged.
+    in_the_way: Vec<InTheWay>,
+    /// Whether rows or what is wanted have changed since the last look at them.
+    is_changed: bool,
+    /// Rows seen since the start that name no port.
+    pub(crate) bad_rows: u64,
+}
+
+impl StaticRows {
+    /// No rows yet. Nothing is written while `lock` is not held.
+    #[must_use]
+    pub fn new(
+        client: Client,
+        clock: Clock,
+        settings: Settings,
+        lock: Lock,
+        state: StateFile,
+    ) -> Self {
+        let writing = Writing::new(client, Some(lock), TABLE);
+        Self::with(writing, clock, settings, state)
+    }
+
+    /// The same for an agent: it starts with what it found, and requests the lock once it may have to write.
+    pub(crate) fn of_agent(
+        client: Client,
+        clock: Clock,
+        settings: Settings,
+        lock: String,
+        state: StateFile,
+        inherited: Inherited,
+    ) -> Self {
+        Self {
+            lock_to_request: Some(lock),
+            inherited,
+            ..Self::with(Writing::new(client, None, TABLE), clock, settings, state)
+        }
+    }
+
+    fn with(
+        writing: Writing<(), RowWrite, Reason>,
+        clock: Clock,
+        settings: Settings,
+        state: StateFile,
+    ) -> Self {
+        Self {
+            writing,
+            clock,
+            machine: StaticBindings::new(settings),
+            state,
+            wanted: Vec::new(),
+            connected: true,
+            targeted: false,
+            lock_to_request: None,
+            inherited: Inherited::default(),
+            in_the_way: Vec::new(),
+            is_changed: false,
+            bad_rows: 0,
+        }
+    }
+
+    /// The ports to hand to [`targets`](crate::statics::targets()).
+    #[must_use]
+    pub fn remembered(&self) -> BTreeSet<Arc<str>> {
+        &self.machine.remembered() | &self.inherited.ports
+    }
+
+    /// Takes the result of a later survey. Plan again afterwards: it may have found further ports.
+    pub(crate) fn inherit(&mut self, mut found: Inherited) {
+        for (row, mac) in &found.earlier {
+            self.machine.adopt(*row, *mac);
+        }
+        found.ports.append(&mut self.inherited.ports);
+        found.earlier.append(&mut self.inherited.earlier);
+        // Another program may have written a row since the survey read it.
+        found
+            .earlier
+            .retain(|row, _| self.machine.owner(*row) != Some(Owner::Foreign));
+        self.inherited = found;
+        self.is_changed = true;
+    }
+
+    /// Takes the ports that matter, and what they should hold. The machine hears of new ports once the
+    /// monitor covers them.
+    pub fn plan(&mut self, targets: Vec<Target>, wanted: Option<&WantedBindings>, mode: Mode) {
+        let now = self.now();
+        self.machine.set_wanted(wanted, now);
+        self.machine.set_mode(mode, now);
+        self.is_changed = true;
+        if targets == self.wanted && self.targeted {
+            return;
+        }
+        self.wanted = targets;
+        let ports = self.wanted.iter().map(|target| Arc::clone(&target.port));
+        if self.writing.cover(ports.collect()) {
+            self.apply_targets();
+        }
+    }
+
+    /// Writes the rows of an address without waiting for further changes.
+    pub(crate) fn expedite(&mut self, ip: IpAddr) {
+        self.machine.expedite(ip);
+    }
+
+    /// As [`Failovers::inherit`], once the rows of all targets are known.
+    pub(crate) fn pass_macs_to(&self, failovers: &mut Failovers) -> bool {
+        let are_known = self.connected && self.targeted && self.writing.covered.are_known();
+        are_known && failovers.inherit(|bridge, ip, mac| self.machine.other_mac(bridge, ip, mac))
+    }
+
+    fn now(&self) -> Millis {
+        self.clock.now().at
+    }
+
+    fn apply_targets(&mut self) {
+        let now = self.now();
+        self.machine.set_targets(&self.wanted, now);
+        self.targeted = true;
+        self.inherited.ports.clear();
+        self.is_changed = true;
+        if self.connected {
+            self.machine.synced(now);
+        }
+    }
+
+    /// Takes changed rows of `Static_MAC_Binding`; `conditions` as the monitor's batch says them.
+    pub fn apply(&mut self, changes: &[Change], conditions: u64) {
+        let now = self.now();
+        for change in changes.iter().filter(|change| &*change.table == TABLE) {
+            self.is_changed = true;
+            if change.old.is_some() {
+                // Another program has written it, or it is gone.
+                self.inherited.earlier.remove(&change.uuid);
+            }
+            let row = change.new.as_ref();
+            match row.map(|row| StaticRow::parse(change.uuid, row)) {
+                Some(Ok(mut row)) => {
+                    if self.inherited.earlier.get(&row.uuid) == Some(&row.mac) {
+                        row.owner = Owner::Earlier;
+                    }
+                    self.machine.upsert(&row, now);
+                }
+                Some(Err(skip)) => {
+                    self.bad_rows += 1;
+                    tracing::debug!(uuid = %change.uuid, ?skip, "static binding skipped");
+                    self.machine.remove(change.uuid, now);
+                }
+                None => self.machine.remove(change.uuid, now),
+            }
+        }
+        if self.writing.covered.reached(conditions) {
+            self.apply_targets();
+        }
+    }
+
+    /// The connection stands and every row is known.
+    pub fn synced(&mut self) {
+        self.connected = true;
+        if self.targeted {
+            self.machine.synced(self.now());
+        }
+    }
+
+    /// The connection is lost.
+    pub fn disconnected(&mut self) {
+        self.connected = false;
+        self.machine.disconnected();
+    }
+
+    /// Whether the lock is held, and the rows of all targets are known.
+    fn may_write(&self) -> bool {
+        self.writing.may_write() && self.writing.covered.are_known()
+    }
+
+    /// Whether rows that are missing will be written soon, by this agent or the one that has the lock.
+    #[must_use]
+    pub const fn can_write(&self) -> bool {
+        self.connected
+    }
+
+    /// The addresses for which every follower on a bridge has a row.
+    #[must_use]
+    pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
+        self.machine.written(bridge)
+    }
+
+    /// Sends every transaction that is due; none without the lock, and none while the rows of all
+    /// targets are not known.
+    pub fn pump(&mut self) {
+        if let Some(lock) = &self.lock_to_request
+            && self.machine.may_transact()
+        {
+            if let Err(error) = self.writing.request_lock(lock) {
+                return tracing::error!(%error, "no static binding is written");
+            }
+            self.lock_to_request = None;
+        }
+        if !self.may_write() {
+            return;
+        }
+        let now = self.now();
+        if self.machine.next_deadline().is_some_and(|due| due <= now) {
+            while let Some(batch) = self.machine.take_batch(now) {
+                self.writing.send((), batch);
+            }
+        }
+        if self.is_changed && self.is_idle() {
+            self.is_changed = false;
+            self.note_rows_in_the_way();
+            self.end_record();
+        }
+    }
+
+    fn note_rows_in_the_way(&mut self) {
+        let rows = self.in_the_way();
+        for row in rows.iter().filter(|row| !self.in_the_way.contains(row)) {
+            tracing::warn!(%row, "another program's static binding is in the way");
+        }
+        self.in_the_way = rows;
+    }
+
+    /// The first rows of other programs that keep a follower from getting a node's MAC.
+    #[must_use]
+    pub fn in_the_way(&self) -> Vec<InTheWay> {
+        self.machine.in_the_way().take(NAMED).collect()
+    }
+
+    /// Empties the record of an earlier release once none of its rows is left: it says nothing of later rows.
+    fn end_record(&mut self) {
+        let mut earlier = self.inherited.earlier.keys();
+        if !self.inherited.ends_record || earlier.any(|row| self.machine.owner(*row).is_some()) {
+            return;
+        }
+        match self.state.set_static_ports(BTreeSet::new()) {
+            Ok(()) => self.inherited.ends_record = false,
+            Err(error) => {
+                tracing::warn!(error = %chain(&error), "the ports of an earlier release stay in the state file");
+            }
+        }
+    }
+
+    /// When [`StaticRows::pump`] is due again, if nothing happens before.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Instant> {
+        if !self.may_write() {
+            return None;
+        }
+        Some(self.clock.instant(self.machine.next_deadline()?))
+    }
+
+    /// The next transaction that is done, or news of the lock. Cancel-safe.
+    pub async fn finished(&mut self) -> Done {
+        self.writing.finished().await
+    }
+
+    /// Tells the machine what became of its batch.
+    pub fn settle(&mut self, done: Done) {
+        let now = self.now();
+        let ((), batch, result) = match done {
+            Done::Lock(state) => return self.writing.note_lock(state),
+            Done::Batch(finished) => *finished,
+        };
+        self.is_changed = true;
+        let rows = batch.operations.len();
+        match result {
+            Ok(results) => {
+                let missed = batch.missed(&results);
+                self.machine.committed(batch.id, &missed, now);
+                tracing::info!(rows, missed = missed.len(), "static bindings written");
+            }
+            Err(error) => {
+                tracing::warn!(rows, error = %chain(&error), "static bindings not written");
+                self.machine.failed(batch.id, &batch.failure(&error), now);
+            }
+        }
+    }
+
+    /// Whether nothing is left to write for now.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.targeted && self.writing.covered.are_known() && self.machine.is_idle()
+    }
+
+    /// A summary of the state.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.machine.status(self.now())
+    }
+
+    /// What is known of the lock.
+    #[must_use]
+    pub fn lock_state(&self) -> LockState {
+        self.writing.lock_state().unwrap_or_default()
+    }
+
+    /// Always `None`: rows are written whether or not the state file can be.
+    #[must_use]
+    #[deprecated(note = "static rows no longer depend on the state file")]
+    pub const fn state_error(&self) -> Option<&str> {
+        None
+    }
+}

@@ -1,0 +1,32 @@
+//! Rows of ports that no router has.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use crate::{
+    agent::{
+        Connection,
+        db::{connect::STATIC_MAC_BINDING, oneshot},
+    },
+    ovsdb::{MonitorRequest, SnapshotError, TableRequest},
+    rows::Table,
+};
+
+/// External ports of gateway routers that northbound static rows name, but that no router has. Such a row is
+/// of no use, and stops northd before OVN 25.03.
+///
+/// # Errors
+/// Where the northbound database does not answer.
+pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
+    let request = MonitorRequest::new()
+        .table(TableRequest::new(STATIC_MAC_BINDING, ["logical_port"]))
+        .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]));
+    let snapshot = oneshot::read(connection, request).await?;
+    let texts = |table, column| {
+        let rows = snapshot.rows(table);
+        rows.filter_map(move |(_, row)| row.string(column).ok())
+    };
+    let ports: BTreeSet<Arc<str>> = texts(Table::LogicalRouterPort.name(), "name").collect();
+    let named = texts(STATIC_MAC_BINDING, "logical_port");
+    let orphaned = named.filter(|port| port.starts_with("rtoe-GR_") && !ports.contains(port));
+    Ok(orphaned.collect())
+}

@@ -1,0 +1,203 @@
+//! Reads which static rows are ours: for the agent, a dry run, `cleanup` and `doctor`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    agent::{Connection, db::oneshot, model::Model},
+    openflow::{Switch, SwitchError},
+    ovsdb::{MonitorRequest, Snapshot, SnapshotError, TableRequest},
+    plan::{COOKIE, MANAGER_COOKIE, is_steered_by_others},
+    rows::Table,
+    statics::{COLUMNS, Masquerade, Owner, StaticRow, TABLE, claim_earlier, marked_mac},
+    topology::Place,
+};
+
+/// OVN-Kubernetes' own steering on a bridge, as the flows show it.
+#[derive(Debug)]
+pub(crate) enum Gate {
+    /// It steers.
+    On,
+    /// The bridge has its flows or ours, and it does not steer.
+    Off,
+    /// The bridge has neither, as after a restart of ovs-vswitchd; or that daemon does not run.
+    NoFlows,
+    /// The flows could not be read.
+    Unknown(SwitchError),
+}
+
+impl Gate {
+    /// Whether the flows have shown it.
+    pub(crate) const fn is_known(&self) -> bool {
+        matches!(self, Self::On | Self::Off)
+    }
+
+    async fn read(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
+        let theirs = switch.dump_flows(bridge, Some(MANAGER_COOKIE)).await?;
+        Ok(if is_steered_by_others(&theirs) {
+            Self::On
+        } else if theirs.is_empty() && switch.dump_flows(bridge, Some(COOKIE)).await?.is_empty() {
+            Self::NoFlows
+        } else {
+            Self::Off
+        })
+    }
+}
+
+/// The gate on each bridge that has gateway routers, also on those that are left out.
+pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
+    let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
+    gates_of(connection, bridges).await
+}
+
+/// The gate on each of these bridges.
+pub(crate) async fn gates_of(
+    connection: &Connection,
+    bridges: Vec<Arc<str>>,
+) -> BTreeMap<Arc<str>, Gate> {
+    let switch = Switch::new(&connection.ovs_run_directory);
+    let mut gates = BTreeMap::new();
+    for bridge in bridges {
+        let gate = Gate::read(&switch, &bridge)
+            .await
+            .unwrap_or_else(|error| match error {
+                SwitchError::SocketMissing { .. } | SwitchError::Refused { .. } => Gate::NoFlows,
+                error => Gate::Unknown(error),
+            });
+        gates.insert(bridge, gate);
+    }
+    gates
+}
+
+/// The bridges whose gate the flows have not shown.
+pub(crate) fn unknown(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
+    let unknown = gates.iter().filter(|(_, gate)| !gate.is_known());
+    unknown.map(|(bridge, _)| Arc::clone(bridge)).collect()
+}
+
+/// The static rows at the external ports of this node's gateway routers, and at those that no router has.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    /// The rows, sorted by port and address.
+    pub(crate) rows: Vec<StaticRow>,
+    /// Their ports that no router has.
+    pub(crate) gone: BTreeSet<Arc<str>>,
+    /// By bridge.
+    pub(crate) gates: BTreeMap<Arc<str>, Gate>,
+    /// The configured subnets, and those that the routers have routes for.
+    pub(crate) masquerade: Masquerade,
+    /// The bridge of each port.
+    bridges: BTreeMap<Arc<str>, Arc<str>>,
+}
+
+impl Survey {
+    /// Reads the rows. `recorded` are the ports in the state file of an earlier release.
+    ///
+    /// # Errors
+    /// If the northbound database does not answer.
+    pub(crate) async fn read(
+        connection: &Connection,
+        places: &[Place],
+        gates: BTreeMap<Arc<str>, Gate>,
+        recorded: &BTreeSet<Arc<str>>,
+        masquerade: &Masquerade,
+    ) -> Result<Self, SnapshotError> {
+        let routes = Table::StaticRoute.name();
+        let columns = ["ip_prefix", "nexthop", "output_port"];
+        let request = request(&COLUMNS).table(TableRequest::new(routes, columns));
+        let snapshot = oneshot::read(connection, request).await?;
+        let ports = Ports::of(&snapshot, places);
+        let routed = snapshot.rows(routes).filter_map(|(_, route)| {
+            let port = route.optional_string("output_port").ok()??;
+            let (prefix, next_hop) = (route.string("ip_prefix"), route.string("nexthop"));
+            let subnet = Masquerade::of_route(&prefix.ok()?, &next_hop.ok()?);
+            subnet.filter(|_| ports.here.contains(&port))
+        });
+        let masquerade = masquerade.with(routed);
+        let rows = snapshot.rows(TABLE);
+        let rows = rows.filter_map(|(uuid, row)| StaticRow::parse(uuid, row).ok());
+        let mut rows: Vec<_> = rows.filter(|row| ports.matters(&row.port)).collect();
+        rows.sort_by(|one, other| (&one.port, one.ip).cmp(&(&other.port, other.ip)));
+        let is_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
+        claim_earlier(&mut rows, recorded, places, &masquerade, is_off);
+        let gone = rows.iter().map(|row| &row.port);
+        let gone = gone.filter(|port| !ports.here.contains(*port));
+        let places = places.iter();
+        let bridges = places.filter_map(|it| Some((Arc::clone(&it.port), it.bridge.clone()?)));
+        Ok(Self {
+            gone: gone.cloned().collect(),
+            bridges: bridges.collect(),
+            rows,
+            gates,
+            masquerade,
+        })
+    }
+
+    /// The ports that have rows of ours.
+    pub(crate) fn ports(&self) -> BTreeSet<Arc<str>> {
+        let ours = self.rows.iter().filter(|row| row.owner != Owner::Foreign);
+        ours.map(|row| Arc::clone(&row.port)).collect()
+    }
+
+    /// Whether the gate of each bridge is known, so that a later survey would claim no further row.
+    pub(crate) fn is_conclusive(&self) -> bool {
+        self.gates.values().all(Gate::is_known)
+    }
+
+    /// The rows that cannot be shown to be ours, and are not known to be in use by OVN-Kubernetes either.
+    pub(crate) fn unexplained(&self) -> impl Iterator<Item = &StaticRow> {
+        self.rows.iter().filter(|row| {
+            let gate = self.bridges.get(&row.port);
+            let is_theirs = matches!(gate.and_then(|it| self.gates.get(it)), Some(Gate::On))
+                || row.ip.is_some_and(|ip| self.masquerade.contains(ip));
+            row.owner == Owner::Foreign && (!is_theirs || self.gone.contains(&row.port))
+        })
+    }
+}
+
+/// The ports that may have rows with our mark. It reads less than [`Survey::read`].
+///
+/// # Errors
+/// If the northbound database does not answer.
+pub(crate) async fn marked_ports(
+    connection: &Connection,
+    model: &Model,
+) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
+    let snapshot = oneshot::read(connection, request(&["logical_port"])).await?;
+    let ports = Ports::of(&snapshot, model.places());
+    let rows = snapshot.rows(TABLE);
+    let marked = rows.filter(|(uuid, _)| marked_mac(*uuid).is_some());
+    let marked = marked.filter_map(|(_, row)| row.string("logical_port").ok());
+    Ok(marked.filter(|port| ports.matters(port)).collect())
+}
+
+/// Rows and ports of the same moment: a port that is newer than the model is not gone.
+fn request(columns: &[&'static str]) -> MonitorRequest {
+    MonitorRequest::new()
+        .table(TableRequest::new(TABLE, columns.iter().copied()))
+        .table(TableRequest::new(Table::LogicalRouterPort.name(), ["name"]))
+}
+
+/// Names of router ports.
+struct Ports {
+    /// Of this node's gateway routers, the external ones.
+    here: BTreeSet<Arc<str>>,
+    all: BTreeSet<Arc<str>>,
+}
+
+impl Ports {
+    fn of(snapshot: &Snapshot, places: &[Place]) -> Self {
+        let all = snapshot.rows(Table::LogicalRouterPort.name());
+        Self {
+            here: (places.iter().map(|it| Arc::clone(&it.port))).collect(),
+            all: all.filter_map(|(_, row)| row.string("name").ok()).collect(),
+        }
+    }
+
+    /// Whether a port is this node's, or was the external port of a gateway router that is gone.
+    fn matters(&self, port: &str) -> bool {
+        self.here.contains(port) || (port.starts_with("rtoe-GR_") && !self.all.contains(port))
+    }
+}

@@ -1,0 +1,405 @@
+//! Connects to the three databases, and gets the first snapshot of each.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    agent::config::{Connection, in_both_folders},
+    ovsdb::{
+        self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest, Options,
+        Remote, SessionError, TableRequest, TlsFiles,
+    },
+    rows::{self, Database, StringMap},
+};
+pub use crate::{
+    mirror::{COLUMNS as MAC_BINDING_COLUMNS, TABLE as MAC_BINDING},
+    statics::{COLUMNS as STATIC_MAC_BINDING_COLUMNS, TABLE as STATIC_MAC_BINDING},
+};
+
+/// What the agent monitors of a database, bindings aside.
+pub use crate::rows::monitored as request;
+
+/// A start that takes longer watches whether the Open_vSwitch row changes meanwhile.
+const SLOW_START: Duration = Duration::from_secs(1);
+
+/// `system-id` and `ovn-remote` of the Open_vSwitch row.
+type ChassisIds = [Option<Arc<str>>; 2];
+
+/// One database: its handle and its news.
+#[derive(Debug)]
+pub struct Followed {
+    /// Which one.
+    pub database: Database,
+    /// Sends transactions.
+    pub client: Client,
+    monitor: Monitor,
+    task: JoinHandle<()>,
+    remotes: Vec<Remote>,
+}
+
+impl Followed {
+    fn start(
+        database: Database,
+        remotes: Vec<Remote>,
+        request: MonitorRequest,
+        tls: Option<&TlsFiles>,
+        writes: bool,
+    ) -> Self {
+        let options = Options {
+            tls: tls.cloned(),
+            // A lock does not exclude clients of other members. Rows that are only read are known
+            // to any member that is not behind.
+            leader_only: writes,
+            // A packet that waits for a binding need not wait for the monitor's news of it.
+            dedicated_writer: writes,
+            ..Options::new(remotes.clone(), database.name(), request)
+        };
+        let (client, monitor, driver) = Client::connect(options);
+        Self {
+            database,
+            client,
+            monitor,
+            task: tokio::spawn(crate::agent::process::watchdog::task(
+                "reading a database",
+                driver.run(),
+            )),
+            remotes,
+        }
+    }
+
+    fn open_vswitch(connection: &Connection) -> Self {
+        let database = Database::OpenVSwitch;
+        let (remotes, tls) = (connection.ovs.clone(), connection.tls.as_ref());
+        Self::start(database, remotes, request(database, ""), tls, false)
+    }
+
+    /// Looks for the database elsewhere from now on.
+    fn move_to(&mut self, remotes: Vec<Remote>) {
+        if remotes != self.remotes {
+            let (database, from) = (self.database.name(), self.remotes());
+            self.remotes.clone_from(&remotes);
+            tracing::warn!(database, %from, to = %self.remotes(), "database is elsewhere now");
+            self.client.set_remotes(remotes);
+        }
+    }
+
+    /// The next event. Cancel-safe.
+    ///
+    /// # Errors
+    /// Where the task behind it has ended.
+    pub async fn next(&mut self) -> anyhow::Result<Event> {
+        let (database, event) = (self.database.name(), self.monitor.next().await);
+        event.with_context(|| format!("the task that follows database {database} has ended"))
+    }
+
+    /// Waits for the first snapshot. An error that a retry will hardly cure (no permission, a schema that
+    /// lacks a table) ends it at once. So does a missing socket or database, unless the caller waits for it: at boot, the
+    /// server may start after the agent.
+    async fn first_snapshot(
+        &mut self,
+        patience: Duration,
+        is_awaited: bool,
+    ) -> anyhow::Result<Batch> {
+        let (database, remotes) = (self.database.name(), self.remotes());
+        let mut last = None;
+        // Several are tried in turn, in any order: one that may do better comes within so many.
+        let (mut hopeless, enough) = (0, 2 * self.remotes.len() - 1);
+        let waited = timeout(patience, async {
+            while hopeless < enough {
+                match self.next().await? {
+                    Event::Synced(batch) => return Ok(Some(batch)),
+                    Event::Changes(_) => {}
+                    Event::Disconnected { error } => {
+                        hopeless = match is_final(&error, is_awaited) {
+                            true => hopeless + 1,
+                            false => 0,
+                        };
+                        if is_awaited && last.is_none() && hopeless < enough {
+                            tracing::warn!(database, %error, "waiting up to {patience:?} for a database");
+                        }
+                        last = Some(error);
+                    }
+                }
+            }
+            anyhow::Ok(None)
+        });
+        if let Some(batch) = waited.await.unwrap_or(Ok(None))? {
+            return Ok(batch);
+        }
+        let Some(error) = last else {
+            anyhow::bail!("database {database} at {remotes} gave no answer in {patience:?}");
+        };
+        Err(error).context(format!("cannot read database {database} at {remotes}"))
+    }
+
+    fn remotes(&self) -> String {
+        let remotes: Vec<_> = self.remotes.iter().map(ToString::to_string).collect();
+        remotes.join(",")
+    }
+}
+
+impl Drop for Followed {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// `system-id` and `ovn-remote`, where these changes have the Open_vSwitch row. An empty one is not set.
+fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
+    let ids = external_ids(changes)?;
+    let id = |key: &str| ids.get(key).filter(|it| !it.is_empty()).cloned();
+    Some(["system-id", "ovn-remote"].map(id))
+}
+
+/// The name of this chassis, and where its southbound database is.
+fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String, Vec<Remote>)> {
+    let missing = |key| {
+        format!(
+            "external_ids:{key} of the Open_vSwitch row is not set: is this node an OVN chassis?"
+        )
+    };
+    let [name, remote] = ids.each_ref().map(Option::as_deref);
+    let name = name.context(missing("system-id"))?.to_owned();
+    if let Some(remotes) = &connection.southbound {
+        return Ok((name, remotes.clone()));
+    }
+    let remotes = Remote::parse_list(remote.context(missing("ovn-remote"))?)
+        .context("external_ids:ovn-remote of the Open_vSwitch row; give --ovn-sb instead")?;
+    let directory = &connection.ovs_run_directory;
+    Ok((name, in_both_folders(remotes, directory)))
+}
+
+/// Waits until the ids are others. On a new node, OVN's start-up sets them.
+async fn other_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<()> {
+    sleep(SLOW_START).await;
+    let mut ovs = Followed::open_vswitch(connection);
+    loop {
+        if let Event::Synced(batch) | Event::Changes(batch) = ovs.next().await?
+            && chassis_ids(&batch.changes).is_some_and(|now| now != *ids)
+        {
+            return Ok(());
+        }
+    }
+}
+
+fn is_final(error: &SessionError, is_awaited: bool) -> bool {
+    use ovsdb::ConnectError::{NoPermission, NoTlsFiles, SocketMissing};
+    match error {
+        SessionError::Connect(SocketMissing { .. }) => !is_awaited,
+        SessionError::Refused { error, .. } if error.error == "unknown database" => !is_awaited,
+        SessionError::Connect(NoPermission { .. } | NoTlsFiles { .. })
+        | SessionError::Schema(_)
+        | SessionError::Refused { .. } => true,
+        _ => false,
+    }
+}
+
+/// All three, each with its first snapshot taken.
+#[derive(Debug)]
+pub struct Databases {
+    /// Open_vSwitch.
+    pub ovs: Followed,
+    /// OVN_Northbound.
+    pub northbound: Followed,
+    /// OVN_Southbound.
+    pub southbound: Followed,
+    /// `external_ids:system-id` of the Open_vSwitch row.
+    pub chassis: String,
+    /// Whether the southbound database is where `ovn-remote` says.
+    follow_ovn_remote: bool,
+    ovs_run_directory: PathBuf,
+}
+
+impl Databases {
+    /// Connects to all three, waits for those that come late, and returns the first snapshots, in the order
+    /// of the fields.
+    ///
+    /// They have no rows of `MAC_Binding`, `Static_MAC_Binding` and `Datapath_Binding`: the agent learns only
+    /// from the snapshots which of these it needs.
+    ///
+    /// # Errors
+    /// Where one of them does not answer, or this node is not an OVN chassis.
+    pub async fn connect(
+        connection: &Connection,
+        writes_static_rows: bool,
+    ) -> anyhow::Result<(Self, [Batch; 3])> {
+        let patience = connection.startup_timeout;
+        loop {
+            let mut ovs = Followed::open_vswitch(connection);
+            let batch = ovs.first_snapshot(patience, true).await?;
+            let ids = chassis_ids(&batch.changes).unwrap_or_default();
+            let started = async {
+                let chassis = chassis(connection, &ids);
+                if let Err(error) = &chassis {
+                    tracing::warn!(error = %crate::agent::chain(&**error), "waiting up to {patience:?} for a chassis");
+                    sleep(patience).await;
+                }
+                Self::start(connection, (ovs, batch), chassis?, writes_static_rows, true).await
+            };
+            tokio::select! {
+                started = started => return started,
+                changed = other_ids(connection, &ids) => changed?,
+            }
+        }
+    }
+
+    /// The same for a command that only reads: it takes any member of a cluster, and does not wait for a
+    /// missing socket.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn connect_to_read(connection: &Connection) -> anyhow::Result<(Self, [Batch; 3])> {
+        let mut ovs = Followed::open_vswitch(connection);
+        let patience = connection.startup_timeout;
+        let batch = ovs.first_snapshot(patience, false).await?;
+        let chassis = chassis(connection, &chassis_ids(&batch.changes).unwrap_or_default())?;
+        Self::start(connection, (ovs, batch), chassis, false, false).await
+    }
+
+    async fn start(
+        connection: &Connection,
+        (ovs, ovs_batch): (Followed, Batch),
+        (chassis, remotes): (String, Vec<Remote>),
+        writes_static_rows: bool,
+        mirrors: bool,
+    ) -> anyhow::Result<(Self, [Batch; 3])> {
+        let patience = connection.startup_timeout;
+        let tls = connection.tls.as_ref();
+        let no_rows = |table: TableRequest| table.filter(MonitorCondition::AnyOf(Vec::new()));
+
+        let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
+        let (database, at) = (Database::Northbound, connection.northbound.clone());
+        let tables = request(database, &chassis).table(no_rows(statics));
+        let mut northbound = Followed::start(database, at, tables, tls, writes_static_rows);
+
+        let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);
+        let table = rows::Table::DatapathBinding;
+        let datapaths = TableRequest::new(table.name(), table.columns().iter().copied());
+        let tables = request(Database::Southbound, &chassis);
+        let tables = tables.table(no_rows(bindings)).table(no_rows(datapaths));
+        let mut southbound = Followed::start(Database::Southbound, remotes, tables, tls, mirrors);
+
+        let northbound_batch = northbound.first_snapshot(patience, mirrors).await?;
+        let southbound_batch = southbound.first_snapshot(patience, mirrors).await?;
+        let databases = Self {
+            ovs,
+            northbound,
+            southbound,
+            chassis,
+            follow_ovn_remote: connection.southbound.is_none(),
+            ovs_run_directory: connection.ovs_run_directory.clone(),
+        };
+        Ok((databases, [ovs_batch, northbound_batch, southbound_batch]))
+    }
+
+    /// Takes changes of the Open_vSwitch database. `ovn-remote` says where the southbound database is, as for
+    /// ovn-controller. If it is gone or cannot be read, nothing changes.
+    pub fn follow_ovn_remote(&mut self, changes: &[Change]) {
+        let ids = external_ids(changes).filter(|_| self.follow_ovn_remote);
+        let Some(text) = ids.as_ref().and_then(|ids| ids.get("ovn-remote")) else {
+            return;
+        };
+        match Remote::parse_list(text) {
+            Ok(remotes) => {
+                let remotes = in_both_folders(remotes, &self.ovs_run_directory);
+                self.southbound.move_to(remotes);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "ovn-remote cannot be read; the former one stays");
+            }
+        }
+    }
+
+    /// The next event of any of them. Cancel-safe.
+    ///
+    /// # Errors
+    /// Where a task behind one has ended, or the node has become another chassis.
+    pub async fn next(&mut self) -> anyhow::Result<(Database, Event)> {
+        tokio::select! {
+            // Bindings first: a packet may be waiting for one.
+            biased;
+            event = self.southbound.next() => Ok((Database::Southbound, event?)),
+            event = self.ovs.next() => {
+                let event = event?;
+                if let Event::Synced(batch) | Event::Changes(batch) = &event
+                    && let Some([Some(chassis), _]) = chassis_ids(&batch.changes)
+                    && *chassis != self.chassis
+                {
+                    // Monitors and locks are those of another chassis.
+                    anyhow::bail!("external_ids:system-id of the Open_vSwitch row is {chassis} now: start the agent again");
+                }
+                Ok((Database::OpenVSwitch, event))
+            }
+            event = self.northbound.next() => Ok((Database::Northbound, event?)),
+        }
+    }
+}
+
+/// `external_ids` of the one Open_vSwitch row.
+fn external_ids(changes: &[Change]) -> Option<StringMap> {
+    changes
+        .iter()
+        .filter(|change| &*change.table == rows::Table::OpenVSwitch.name())
+        .find_map(|change| change.new.as_ref())?
+        .string_map("external_ids")
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ovsdb::{Atom, Datum, Row};
+
+    /// What a change of the Open_vSwitch row brings; `None`: it goes.
+    fn ovs_row(remote: Option<&str>) -> Change {
+        let new = remote.map(|remote| {
+            let ids = [(
+                Atom::String("ovn-remote".into()),
+                Atom::String(remote.into()),
+            )];
+            let columns: [Arc<str>; 1] = ["external_ids".into()];
+            Row::new(columns.into(), vec![Datum::map(ids)]).unwrap()
+        });
+        Change {
+            table: rows::Table::OpenVSwitch.name().into(),
+            uuid: ovsdb::Uuid(uuid::Uuid::nil()),
+            old: None,
+            new,
+        }
+    }
+
+    fn databases(follow_ovn_remote: bool) -> Databases {
+        let start = |database: Database| {
+            let remotes = vec!["unix:/nowhere".parse().unwrap()];
+            Followed::start(database, remotes, request(database, "a"), None, false)
+        };
+        Databases {
+            ovs: start(Database::OpenVSwitch),
+            northbound: start(Database::Northbound),
+            southbound: start(Database::Southbound),
+            chassis: "a".to_owned(),
+            follow_ovn_remote,
+            ovs_run_directory: PathBuf::new(),
+        }
+    }
+
+    #[tokio::test]
+    async fn southbound_database_is_where_ovn_remote_says_unless_it_was_given() {
+        let mut given = databases(false);
+        given.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
+        assert_eq!(given.southbound.remotes(), "unix:/nowhere");
+        let mut followed = databases(true);
+        // A row that is made anew goes and comes.
+        followed.follow_ovn_remote(&[ovs_row(None), ovs_row(Some("unix:/a,tcp:b:1"))]);
+        assert_eq!(followed.southbound.remotes(), "unix:/a,tcp:b:1");
+        for nothing in [ovs_row(Some("garbage")), ovs_row(Some("")), ovs_row(None)] {
+            followed.follow_ovn_remote(&[nothing]);
+            assert_eq!(followed.southbound.remotes(), "unix:/a,tcp:b:1");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Reads what sysfs says of an interface.
+
+use std::path::Path;
+
+use nix::errno::Errno;
+
+use crate::{
+    plain_file,
+    representor::{Reading, SwitchPort, is_interface_name},
+};
+
+#[cfg(test)]
+mod tests;
+
+/// The kernel's names for switches (`MAX_PHYS_ITEM_ID_LEN`, as hex) and ports (`IFNAMSIZ`) are shorter.
+const LONGEST: u64 = 128;
+
+/// Reads what an interface is, below `root` (`/sys`). A missing attribute, or one that the driver does not
+/// serve, says nothing.
+///
+/// # Errors
+/// Where an attribute is there and cannot be understood, or there is no sysfs.
+pub(crate) fn read(root: &Path, interface: &str) -> Reading {
+    if !is_interface_name(interface) {
+        return Ok(None);
+    }
+    let interfaces = root.join("class/net");
+    let attribute = |name| attribute(&interfaces.join(interface).join(name));
+    let switch = attribute("phys_switch_id")?;
+    let port = switch.as_ref().map(|_| attribute("phys_port_name"));
+    let port = port.transpose()?.flatten();
+    let found = SwitchPort::of(interface, switch.as_deref(), port.as_deref())?;
+    if found.is_none() && !interfaces.is_dir() {
+        let root = root.display();
+        return Err(format!(
+            "{root} is no sysfs: mount it there, or name it by --sysfs"
+        ));
+    }
+    Ok(found)
+}
+
+/// A file's text without the white space around it; `None` where there is none.
+fn attribute(file: &Path) -> Result<Option<String>, String> {
+    // The interface is not there, or went meanwhile, or its driver has no such attribute.
+    let silent = [
+        Errno::ENOENT,
+        Errno::ENOTDIR,
+        Errno::EOPNOTSUPP,
+        Errno::ENODEV,
+        Errno::EINVAL,
+    ];
+    let is_silent = |errno| silent.contains(&Errno::from_raw(errno));
+    let text = match plain_file::read_text(file, LONGEST) {
+        Ok(text) => text,
+        Err(error) if error.raw_os_error().is_some_and(is_silent) => return Ok(None),
+        Err(error) => return Err(format!("{} cannot be read: {error}", file.display())),
+    };
+    match text.trim() {
+        "" => Ok(None),
+        name if name.contains(char::is_control) => Err(format!("{} holds no name", file.display())),
+        name => Ok(Some(name.to_owned())),
+    }
+}

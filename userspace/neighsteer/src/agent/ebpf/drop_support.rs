@@ -1,0 +1,30 @@
+//! Finds the bridges for which tc cannot drop invalid frames.
+
+use neighsteer_common::Validate;
+
+use crate::{
+    agent::{AgentConfig, model::Model},
+    datapath::Hook,
+    topology::BridgeGroup,
+};
+
+/// Why invalid frames reach the bridge although they should be dropped at the uplink. `None` = they do not
+/// reach it, or none should be dropped.
+#[must_use]
+pub fn drops_in_vain(group: &BridgeGroup, config: &AgentConfig) -> Option<&'static str> {
+    let in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
+    let is_netdev = !matches!(&*group.datapath_type, "" | "system");
+    (in_tc && is_netdev).then_some(
+        "its datapath (netdev) takes frames before tc: invalid ones are counted as dropped and reach it \
+         all the same; use --datapath xdp",
+    )
+}
+
+/// Logged at start only; later `status` says it.
+pub fn warn_of_drops_in_vain(model: &Model, config: &AgentConfig) {
+    for group in &model.topology().groups {
+        if let Some(reason) = drops_in_vain(group, config) {
+            tracing::warn!(bridge = %group.bridge, reason, "invalid frames are not kept from a bridge");
+        }
+    }
+}

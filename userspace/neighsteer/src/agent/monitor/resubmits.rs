@@ -1,0 +1,112 @@
+//! Reads a bridge, and has Open vSwitch say what it would do with a frame. Nothing is sent, learned or changed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+};
+
+use anyhow::Context as _;
+
+use crate::{
+    audit::{
+        DatapathPorts, Fields, Lookups, Observed, PortNames, Sight, Translation, probes, sights,
+    },
+    openflow::{
+        Port, Switch,
+        unixctl::{UnixCtl, UnixCtlSession},
+    },
+    rows::Rows,
+    topology::BridgeGroup,
+};
+
+/// Reads one bridge.
+pub(crate) async fn observe(
+    group: &BridgeGroup,
+    rows: &Rows,
+    switch: &Switch,
+    control: &mut UnixCtlSession,
+) -> anyhow::Result<Observed> {
+    let bridge = &group.bridge;
+    Ok(Observed {
+        flows: switch.dump_flows(bridge, None).await?,
+        ports: switch.ports(bridge).await?,
+        fdb: control.fdb_show(bridge).await?,
+        names: PortNames::of(rows, bridge),
+    })
+}
+
+/// Translates the frames that are measured, as if they came in by the uplink.
+pub(crate) async fn measure(
+    group: &BridgeGroup,
+    names: &PortNames,
+    control: &mut UnixCtlSession,
+) -> anyhow::Result<Vec<Lookups>> {
+    let mut measured = Vec::new();
+    let in_port = Port::Number(group.uplink.ofport);
+    for (kind, frame) in probes(group) {
+        let fields = Fields::of(&frame);
+        let datapath = DatapathPorts::default();
+        let translated = translate(group, names, in_port, &fields, &datapath, control).await;
+        let (translation, sights) = translated?;
+        measured.push(Lookups {
+            frame: kind,
+            lookups: translation.lookups,
+            over_limit: translation.over_limit,
+            routers: sights.iter().filter(|it| it.router.is_some()).count(),
+            source: sights.iter().any(|it| it.is_source),
+        });
+    }
+    Ok(measured)
+}
+
+/// By bridge: the external ports of the gateway routers that a frame for all of them misses.
+pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+
+/// Has Open vSwitch say which gateway routers a frame for all of them misses, where it gives up on the way.
+pub(crate) async fn missed(
+    groups: &[(BridgeGroup, PortNames)],
+    run_directory: &Path,
+) -> anyhow::Result<Missed> {
+    let mut control = UnixCtl::of_vswitchd(run_directory)?.connect().await?;
+    let (mut missed, datapath) = (BTreeMap::new(), DatapathPorts::default());
+    for (group, names) in groups {
+        let uplink = Port::Number(group.uplink.ofport);
+        for (_, frame) in probes(group) {
+            let fields = Fields::of(&frame);
+            let translated = translate(group, names, uplink, &fields, &datapath, &mut control);
+            let (translation, sights) = translated.await?;
+            if translation.over_limit {
+                let sights = sights.into_iter().filter(|it| !it.cut_off);
+                let seen: BTreeSet<_> = sights.filter_map(|it| it.router).collect();
+                let routers = std::iter::once(&group.source).chain(&group.followers);
+                let routers = routers.filter(|it| !seen.contains(&it.name));
+                let ports: Vec<_> = routers.map(|it| Arc::clone(&it.external_port)).collect();
+                if !ports.is_empty() {
+                    missed.insert(Arc::clone(&group.bridge), ports);
+                    // One such frame is enough: each takes long.
+                    break;
+                }
+            }
+        }
+    }
+    Ok(missed)
+}
+
+/// What Open vSwitch would do with a frame of these fields, and which gateway routers would see it.
+pub(crate) async fn translate(
+    group: &BridgeGroup,
+    names: &PortNames,
+    in_port: Port,
+    fields: &Fields,
+    datapath: &DatapathPorts,
+    control: &mut UnixCtlSession,
+) -> anyhow::Result<(Translation, Vec<Sight>)> {
+    let bridge = &group.bridge;
+    let flow = format!("in_port={in_port}{}", fields.text);
+    let traced = control.trace(bridge, &flow).await;
+    let text = traced.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
+    let translation = Translation::parse(&text).with_names(names, datapath);
+    let sights = sights(group, names, &translation);
+    Ok((translation, sights))
+}

@@ -1,0 +1,256 @@
+//! Locks that allow one agent for each node and for each switch. Only the agent's user can open the lock
+//! files: another user could lock them, and keep the agent from starting.
+
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions, Permissions},
+    io::{self, Read as _, Seek as _, Write as _},
+    os::unix::fs::{
+        DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
+    },
+    path::{Path, PathBuf},
+};
+
+use nix::{
+    errno::Errno,
+    fcntl::{Flock, FlockArg, OFlag},
+    unistd::geteuid,
+};
+
+use crate::plain_file;
+
+/// The lock of a state directory.
+const LOCK: &str = "agent.lock";
+/// Where the locks of switches are, whatever state directory an agent was given.
+const SWITCH_LOCKS: &str = "/run/neighsteer";
+
+/// Why the agent has no lock.
+#[derive(Debug, thiserror::Error)]
+pub enum LockError {
+    /// Another agent holds it.
+    #[error("another agent runs on this node (pid {holder}): it holds {path}; stop that one first", path = .path.display())]
+    Held {
+        /// The lock file.
+        path: PathBuf,
+        /// What the holder wrote into it.
+        holder: String,
+    },
+    /// The file system refused.
+    #[error("cannot lock {path}: {source}; is its file system writable for this user (root may), and not full?", path = .path.display())]
+    Io {
+        /// The lock file.
+        path: PathBuf,
+        /// Why not.
+        source: io::Error,
+    },
+}
+
+/// Whether a file system has no room left for this user.
+#[must_use]
+pub fn is_full(error: &io::Error) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded)
+}
+
+/// The locks, held until they are dropped (or the process ends, however).
+#[derive(Debug)]
+pub struct NodeLock(#[expect(dead_code, reason = "open files hold the locks")] Vec<Flock<File>>);
+
+impl NodeLock {
+    /// Locks `directory`, which is made if it is missing. Also locks the switch with this run directory: two
+    /// agents with different state directories could still write to one switch.
+    ///
+    /// # Errors
+    /// Where another process holds one of them or the file system refuses.
+    pub fn acquire(directory: &Path, ovs_run_directory: Option<&Path>) -> Result<Self, LockError> {
+        Self::acquire_in(Path::new(SWITCH_LOCKS), directory, ovs_run_directory)
+    }
+
+    fn acquire_in(
+        switches: &Path,
+        directory: &Path,
+        ovs: Option<&Path>,
+    ) -> Result<Self, LockError> {
+        let mut locks = vec![take(directory, LOCK)?];
+        if let Some(name) = ovs.and_then(switch_name) {
+            match take(switches, &name) {
+                Ok(switch) => locks.push(switch),
+                Err(error @ LockError::Held { .. }) => return Err(error),
+                // The mirror has a lock in its database besides.
+                Err(error) => {
+                    tracing::debug!(%error, "an agent with another state directory is not kept out");
+                }
+            }
+        }
+        Ok(Self(locks))
+    }
+}
+
+/// The lock file of a switch, by the inode of its run directory: a pod may see it under another path.
+fn switch_name(ovs_run_directory: &Path) -> Option<String> {
+    let metadata = fs::metadata(ovs_run_directory).ok()?;
+    let (device, inode) = (metadata.dev(), metadata.ino());
+    let name = format!("switch-{device}-{inode}.lock");
+    metadata.is_dir().then_some(name)
+}
+
+/// Where an agent locks the switch of this run directory, if there is one.
+#[must_use]
+pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {
+    Some(Path::new(SWITCH_LOCKS).join(switch_name(ovs_run_directory)?))
+}
+
+/// Looks whether a switch's run directory is still the node's. A pod keeps a folder that the node has removed, and only
+/// another container sees what takes its place.
+///
+/// # Errors
+/// Where the node has removed it.
+pub(crate) fn still_there(ovs_run_directory: &Path) -> anyhow::Result<()> {
+    let is_removed = fs::metadata(ovs_run_directory).is_ok_and(|it| it.nlink() == 0);
+    anyhow::ensure!(
+        !is_removed,
+        "the node has removed {}, which is mounted here: the agent has to be started again to see a new one",
+        ovs_run_directory.display()
+    );
+    Ok(())
+}
+
+/// Locks a file that only this user can open.
+fn take(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
+    let path = directory.join(name);
+    let refused = |source| LockError::Io {
+        path: path.clone(),
+        source,
+    };
+    let file = open(directory, &path).map_err(refused)?;
+    match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+        Ok(mut file) => {
+            if let Err(error) = name_holder(&mut file) {
+                tracing::debug!(path = %path.display(), %error, "the lock does not name its holder");
+            }
+            Ok(file)
+        }
+        Err((mut file, Errno::EAGAIN)) => {
+            let mut holder = String::new();
+            if file.read_to_string(&mut holder).is_err() || holder.is_empty() {
+                "unknown".clone_into(&mut holder);
+            }
+            Err(LockError::Held { path, holder })
+        }
+        Err((_, errno)) => Err(refused(errno.into())),
+    }
+}
+
+fn open(directory: &Path, path: &Path) -> io::Result<File> {
+    let mut builder = DirBuilder::new();
+    builder.recursive(true).mode(0o700).create(directory)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        // The file is written to: no link is followed, and no FIFO waited for.
+        .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits())
+        .open(path)?;
+    let metadata = file.metadata()?;
+    if !metadata.is_file() || metadata.uid() != geteuid().as_raw() {
+        return Err(io::Error::other("it is no ordinary file of this user"));
+    }
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    Ok(file)
+}
+
+fn name_holder(file: &mut File) -> io::Result<()> {
+    file.set_len(0)?;
+    file.rewind()?;
+    write!(file, "{}", std::process::id())
+}
+
+/// The pid in the lock file of a directory. The process may have ended since.
+#[must_use]
+pub fn holder_in(directory: &Path) -> Option<u32> {
+    let path = directory.join(LOCK);
+    plain_file::read_text(&path, 64).ok()?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A state directory, a switch's run directory, and where switches are locked.
+    fn directories() -> [tempfile::TempDir; 3] {
+        [(); 3].map(|()| tempfile::tempdir().unwrap())
+    }
+
+    #[test]
+    fn the_second_agent_is_refused_and_told_who_the_first_is() {
+        let [state, switch, switches] = directories();
+        let other = tempfile::tempdir().unwrap();
+        let acquire =
+            |state: &Path, switch| NodeLock::acquire_in(switches.path(), state, Some(switch));
+        let refused = |state, switch| {
+            let error = acquire(state, switch).unwrap_err().to_string();
+            let me = format!("pid {}", std::process::id());
+            assert!(error.contains(&me), "{error}");
+        };
+        let first = acquire(state.path(), switch.path()).unwrap();
+        refused(state.path(), other.path());
+        refused(other.path(), switch.path());
+        drop(first);
+        acquire(state.path(), switch.path()).unwrap();
+    }
+
+    #[test]
+    fn no_lock_can_be_opened_by_other_users() {
+        let [state, switch, switches] = directories();
+        let _lock =
+            NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path())).unwrap();
+        let mut files = 0;
+        for directory in [&state, &switches] {
+            for entry in fs::read_dir(directory.path()).unwrap() {
+                let metadata = entry.unwrap().metadata().unwrap();
+                assert_eq!(metadata.mode() & 0o7777, 0o600);
+                files += 1;
+            }
+        }
+        assert_eq!(files, 2);
+    }
+
+    #[test]
+    fn a_lock_on_what_any_user_can_open_keeps_no_agent_out() {
+        let [state, switch, switches] = directories();
+        let held = [&state, &switch, &switches].map(|it| File::open(it.path()).unwrap());
+        for directory in &held {
+            directory.try_lock().unwrap();
+        }
+        let acquire = || NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path()));
+        for _ in 0..2 {
+            let lock = acquire().unwrap();
+            assert!(matches!(acquire(), Err(LockError::Held { .. })));
+            drop(lock);
+        }
+    }
+
+    #[test]
+    fn what_is_no_ordinary_file_is_not_another_agents_lock() {
+        let [state, switch, switches] = directories();
+        let acquire = || NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path()));
+        let path = state.path().join(LOCK);
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let error = acquire().unwrap_err().to_string();
+        assert!(error.contains("no ordinary file of this user"), "{error}");
+        fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(state.path().join("elsewhere"), &path).unwrap();
+        assert!(matches!(acquire(), Err(LockError::Io { .. })));
+        fs::remove_file(&path).unwrap();
+        acquire().unwrap();
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_made_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let below = file.path().join("below");
+        let error = NodeLock::acquire(&below, None).unwrap_err();
+        assert!(matches!(error, LockError::Io { .. }));
+    }
+}

@@ -1,0 +1,5 @@
+//! The agent as a process: its locks, systemd and the watchdog.
+
+pub mod lock;
+pub(crate) mod systemd;
+pub mod watchdog;

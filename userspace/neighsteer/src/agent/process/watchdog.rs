@@ -1,0 +1,132 @@
+//! Aborts the process if its main loop has been silent for 30 s, and logs where it stood.
+//!
+//! All tasks share one thread, so a task that blocks or never yields silences the main loop too. A task that waits for
+//! another program does not: each such wait has a timeout of its own.
+
+use std::{
+    fs, io,
+    pin::pin,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
+    thread,
+    time::Duration,
+};
+
+/// How often the watchdog checks. The main loop must feed it at least as often.
+pub(crate) const PERIOD: Duration = Duration::from_secs(1);
+/// Checks in a row without a feed. They are counted, not timed, so that a machine that was suspended does not abort.
+const MAX_SILENT_CHECKS: u32 = 30;
+/// How long the last line may take: the thread that hangs may hold the log.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether the main loop has run since the last check.
+static IS_FED: AtomicBool = AtomicBool::new(false);
+/// What the main thread is doing. It only serves the last line of the log.
+static ACTIVITY: Mutex<&str> = Mutex::new("running a background task");
+
+/// Starts the watchdog's thread. It lasts as long as the process.
+///
+/// # Errors
+/// If no thread can be started.
+pub(crate) fn start() -> io::Result<()> {
+    let watch = || {
+        wait_for_silence(|| {
+            thread::sleep(PERIOD);
+            IS_FED.swap(false, Ordering::Relaxed)
+        });
+        let (logging, logged) = mpsc::channel::<()>();
+        let _aborts_in_any_case = thread::Builder::new().spawn(move || {
+            log_hang();
+            drop(logging);
+        });
+        let _aborts_in_any_case = logged.recv_timeout(LOG_TIMEOUT);
+        std::process::abort();
+    };
+    let thread = thread::Builder::new().name("watchdog".to_owned());
+    thread.spawn(watch).map(drop)
+}
+
+/// The main loop has run.
+pub(crate) fn feed() {
+    IS_FED.store(true, Ordering::Relaxed);
+}
+
+fn wait_for_silence(mut check: impl FnMut() -> bool) {
+    while (0..MAX_SILENT_CHECKS).any(|_| check()) {}
+}
+
+fn log_hang() {
+    // These files describe the process's first thread, which runs the tasks.
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let (status, wchan) = (read("/proc/self/status"), read("/proc/self/wchan"));
+    let state = status.lines().find_map(|it| it.strip_prefix("State:"));
+    let activity = *activity();
+    tracing::error!(
+        activity,
+        thread_state = state.unwrap_or_default().trim(),
+        wchan,
+        "the main loop has not run for {MAX_SILENT_CHECKS} s: aborting. Check the node's load and disks; if they are fine, \
+         report this line, with the core dump if there is one"
+    );
+}
+
+fn activity() -> MutexGuard<'static, &'static str> {
+    ACTIVITY.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Names what the main thread does, until it is dropped. Not to be held across an `await`: see [`task`].
+#[must_use]
+pub(crate) struct Activity(&'static str);
+
+impl Activity {
+    pub(crate) fn begin(name: &'static str) -> Self {
+        Self(std::mem::replace(&mut activity(), name))
+    }
+}
+
+impl Drop for Activity {
+    fn drop(&mut self) {
+        *activity() = self.0;
+    }
+}
+
+/// Names what the main thread does whenever it polls a future.
+pub(crate) async fn task<F: Future>(name: &'static str, future: F) -> F::Output {
+    let mut future = pin!(future);
+    std::future::poll_fn(|context| {
+        let _activity = Activity::begin(name);
+        future.as_mut().poll(context)
+    })
+    .await
+}
+
+/// Runs `agent`, and never calls `hung`.
+///
+/// # Errors
+/// None.
+#[deprecated(note = "it does nothing: await the agent itself, which feeds systemd and `/healthz`")]
+pub async fn watched<T>(
+    agent: impl Future<Output = T>,
+    _follows_hang: bool,
+    _hung: impl FnOnce() + Send + 'static,
+) -> io::Result<T> {
+    Ok(agent.await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_thirty_silent_checks_in_a_row_are_a_hang() {
+        let mut checks = 0;
+        wait_for_silence(|| {
+            checks += 1;
+            [30, 60].contains(&checks)
+        });
+        assert_eq!(checks, 90);
+    }
+}

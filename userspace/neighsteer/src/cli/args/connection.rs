@@ -1,0 +1,103 @@
+//! The flags that say where databases, switch and state are.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::bail;
+
+use super::host::HostArgs;
+use crate::{
+    agent::{Connection, config::in_both_folders},
+    ovsdb::{Remote, TlsFiles},
+};
+
+/// One value of a flag. clap takes a type that is called `Vec` for a flag that is repeated.
+type List<T> = Vec<T>;
+
+/// Where the databases and the switch are.
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Where things are")]
+pub(crate) struct ConnectionArgs {
+    /// The Open_vSwitch database: `unix:<path>`, `tcp:<host>:<port>` or `ssl:<host>:<port>`. Separate the
+    /// members of a cluster by commas
+    #[arg(
+        long,
+        value_name = "REMOTE",
+        default_value = "unix:/var/run/openvswitch/db.sock",
+        value_parser = Remote::parse_list,
+        env = "NEIGHSTEER_OVS_DB"
+    )]
+    ovs_db: List<Remote>,
+    /// OVN's northbound database. A socket in /var/run/ovn may also be in --ovs-rundir
+    #[arg(
+        long,
+        value_name = "REMOTE",
+        default_value = "unix:/var/run/ovn/ovnnb_db.sock",
+        value_parser = Remote::parse_list,
+        env = "NEIGHSTEER_OVN_NB"
+    )]
+    ovn_nb: List<Remote>,
+    /// OVN's southbound database [default: external_ids:ovn-remote of the Open_vSwitch table]
+    #[arg(long, value_name = "REMOTE", value_parser = Remote::parse_list, env = "NEIGHSTEER_OVN_SB")]
+    ovn_sb: Option<List<Remote>>,
+    /// The run directory of ovs-vswitchd, with its control socket and `<bridge>.mgmt`
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        default_value = "/var/run/openvswitch",
+        env = "NEIGHSTEER_OVS_RUNDIR"
+    )]
+    pub(crate) ovs_rundir: PathBuf,
+    /// The private key for `ssl:` remotes: PEM, not encrypted
+    #[arg(long, value_name = "FILE", env = "NEIGHSTEER_PRIVATE_KEY")]
+    private_key: Option<PathBuf>,
+    /// The certificate for `ssl:` remotes: PEM, followed by its intermediate certificates
+    #[arg(long, value_name = "FILE", env = "NEIGHSTEER_CERTIFICATE")]
+    certificate: Option<PathBuf>,
+    /// The CA certificates for `ssl:` remotes: PEM
+    #[arg(long, value_name = "FILE", env = "NEIGHSTEER_CA_CERT")]
+    ca_cert: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) host: HostArgs,
+}
+
+impl ConnectionArgs {
+    /// The connection; `startup_timeout` is what the agent gives a database at start.
+    pub(crate) fn parse(&self, startup_timeout: Duration) -> anyhow::Result<Connection> {
+        let tls = match (&self.private_key, &self.certificate, &self.ca_cert) {
+            (Some(private_key), Some(certificate), Some(ca_cert)) => Some(TlsFiles {
+                private_key: private_key.clone(),
+                certificate: certificate.clone(),
+                ca_cert: ca_cert.clone(),
+            }),
+            (None, None, None) => None,
+            _ => bail!("use --private-key, --certificate and --ca-cert together"),
+        };
+        let southbound = self.ovn_sb.iter().flatten();
+        let mut remotes = self.ovs_db.iter().chain(&self.ovn_nb).chain(southbound);
+        if let Some(remote) = remotes.find(|it| it.is_tls() && tls.is_none()) {
+            bail!("{remote} needs --private-key, --certificate and --ca-cert");
+        }
+        Ok(Connection {
+            ovs: self.ovs_db.clone(),
+            northbound: in_both_folders(self.ovn_nb.clone(), &self.ovs_rundir),
+            southbound: self.ovn_sb.clone(),
+            ovs_run_directory: self.ovs_rundir.clone(),
+            tls,
+            host: self.host.config()?,
+            startup_timeout,
+        })
+    }
+}
+
+/// Where the agent's state is.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct StateArgs {
+    /// The agent's directory for its state file, lock and control socket
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        default_value = "/run/neighsteer",
+        env = "NEIGHSTEER_STATE_DIR"
+    )]
+    pub(crate) state_dir: PathBuf,
+}

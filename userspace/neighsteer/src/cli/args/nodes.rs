@@ -1,0 +1,153 @@
+//! The flags about the cluster's nodes, and what is known of these.
+
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
+
+use clap::builder::RangedU64ValueParser as Ranged;
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use super::connection::StateArgs;
+use crate::{
+    agent::{
+        NodeConfig,
+        api::socket::{Command, ControlError, request},
+        bindings::node_ips::NodeIps,
+    },
+    cli::client::live,
+    mirror::{GroupMembers, Recipients},
+    nodes::Inventory,
+    sources::{self, SourceConfig},
+    statics::{Masquerade, Settings, Strategy},
+    topology::{BridgeGroup, Prefix},
+};
+
+/// What is known of nodes.
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Node IPs")]
+pub(crate) struct NodeArgs {
+    /// The source of Node and UplinkState objects: `kubernetes`, or a file or directory of manifests. Every
+    /// follower gets the addresses of the other nodes [default: none]
+    #[arg(long, value_name = "kubernetes|PATH", env = "NEIGHSTEER_NODES")]
+    nodes: Option<PathBuf>,
+    /// The kubeconfig for the API server [default: the service account of the pod]
+    #[arg(long, value_name = "FILE", env = "NEIGHSTEER_KUBECONFIG")]
+    kubeconfig: Option<PathBuf>,
+    /// The context of the kubeconfig [default: its current context]
+    #[arg(long, value_name = "NAME", requires = "kubeconfig")]
+    kube_context: Option<String>,
+    /// The name of this node. Needed where no Node has this chassis in k8s.ovn.org/node-chassis-id
+    #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
+    node_name: Option<String>,
+    /// static: every follower has a static binding for each node IP. asked: each gateway router asks for a
+    /// node when it needs it
+    #[arg(
+        long,
+        value_enum,
+        hide_possible_values = true,
+        value_name = "static|asked",
+        default_value_t,
+        env = "NEIGHSTEER_NODE_BINDINGS"
+    )]
+    node_bindings: Strategy,
+    /// Static bindings that an OVN before 25.03 gets at most. Where more are needed it gets none, as with
+    /// --node-bindings asked
+    #[arg(long, value_name = "ROWS", default_value_t = 5_000, value_parser = Ranged::<usize>::new().range(0..=10_000_000))]
+    node_static_rows: usize,
+    /// A masquerade subnet besides the node's own and OVN-Kubernetes' defaults, such as a former one. No
+    /// address in it gets a static binding. Repeatable
+    #[arg(long, value_name = "CIDR")]
+    masquerade_subnet: Vec<Prefix>,
+    /// The quiet time before changes of nodes are written. Five times as long at most
+    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = Ranged::<u64>::new().range(10..=60_000))]
+    node_gather: u64,
+}
+
+impl NodeArgs {
+    pub(crate) fn config(&self) -> NodeConfig {
+        let source = self.nodes.clone().map(|source| match source.to_str() {
+            Some("kubernetes") => SourceConfig::Kubernetes {
+                kubeconfig: self.kubeconfig.clone(),
+                context: self.kube_context.clone(),
+            },
+            _ => SourceConfig::Files(source),
+        });
+        NodeConfig {
+            source,
+            name: self.node_name.clone(),
+            bindings: self.node_bindings,
+            static_rows: self.node_static_rows,
+            settings: Settings {
+                gather_ms: self.node_gather,
+                most_gather_ms: self.node_gather.saturating_mul(5),
+                masquerade: Masquerade::new(self.masquerade_subnet.iter().copied()),
+                ..Settings::default()
+            },
+            keep_rows: false,
+        }
+    }
+}
+
+/// The nodes that a source knows, looked at once.
+pub(crate) async fn inventory(source: SourceConfig) -> anyhow::Result<Arc<Inventory>> {
+    let mut feed = sources::start(source)?;
+    if let Ok(inventory) = timeout(live::PATIENCE, feed.changed()).await {
+        return Ok(inventory?);
+    }
+    let status = feed.status();
+    let error = status.last_error.as_deref().unwrap_or("it does not answer");
+    anyhow::bail!("no node is known from {}: {error}", status.source)
+}
+
+/// What the running agent does not mirror; nothing without an agent.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NotMirrored {
+    /// By bridge.
+    nodes: BTreeMap<Arc<str>, NodeIps>,
+    /// By bridge.
+    mirrors: BTreeMap<String, MirrorStatus>,
+}
+
+/// What counts here of a mirror's status.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+struct MirrorStatus {
+    /// How many neighbours wait because of `--mirror-neighbours`.
+    left_out: u64,
+    recipients: Recipients,
+}
+
+impl NotMirrored {
+    /// Asks the agent.
+    pub(crate) async fn ask(state: &StateArgs) -> Self {
+        let ask = async |command| {
+            let answer = request(&state.state_dir, command).await;
+            let log = |error: &ControlError| tracing::debug!(%error, "the agent does not say what it mirrors");
+            answer.inspect_err(log).unwrap_or_default()
+        };
+        let (nodes, mut status) = (ask(Command::Nodes).await, ask(Command::Status).await);
+        let mirrors = status.get_mut("mirror").map(serde_json::Value::take);
+        Self {
+            nodes: serde_json::from_value(nodes).unwrap_or_default(),
+            mirrors: serde_json::from_value(mirrors.unwrap_or_default()).unwrap_or_default(),
+        }
+    }
+
+    /// A group as the agent mirrors it; `others` are further addresses that it leaves alone.
+    pub(crate) fn members(&self, group: &BridgeGroup, others: &[IpAddr]) -> GroupMembers {
+        let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
+        known.not_mirrored.extend(others);
+        GroupMembers {
+            nodes: Arc::new(known.asked),
+            recipients: self.mirror(&group.bridge).recipients,
+            ..GroupMembers::of(group, Arc::new(known.not_mirrored))
+        }
+    }
+
+    /// How many neighbours of a bridge are not mirrored because there are too many.
+    pub(crate) fn waiting(&self, bridge: &str) -> u64 {
+        self.mirror(bridge).left_out
+    }
+
+    fn mirror(&self, bridge: &str) -> MirrorStatus {
+        self.mirrors.get(bridge).copied().unwrap_or_default()
+    }
+}

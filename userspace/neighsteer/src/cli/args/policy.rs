@@ -1,0 +1,92 @@
+//! Flags of the datapath that several commands have.
+
+use std::{net::IpAddr, path::PathBuf};
+
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use neighsteer_common::{Decision, Policy, Validate};
+
+use crate::ids::Mac;
+
+/// What the classifier decides by.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct PolicyArgs {
+    /// The MAC address that the gateway routers share with the bridge. Without it frames are told apart by
+    /// kind, and no decision is made
+    #[arg(long, value_name = "MAC", value_parser = parse_bridge_mac)]
+    pub bridge_mac: Option<Mac>,
+    /// The gateway VLAN, if the node has one
+    #[arg(
+        long,
+        value_name = "ID",
+        requires = "bridge_mac",
+        value_parser = clap::value_parser!(u16).range(1..=4094)
+    )]
+    pub vlan: Option<u16>,
+    /// An address of this node on the bridge's network: one of IPv4, two of IPv6. ARP and NDP that announce
+    /// it from another MAC address are noted. Repeatable
+    #[arg(long, value_name = "IP", requires = "bridge_mac")]
+    pub own_address: Vec<IpAddr>,
+}
+
+impl PolicyArgs {
+    /// The policy that was asked for, if any.
+    #[must_use]
+    pub fn policy(&self) -> Option<Policy> {
+        self.bridge_mac.map(|mac| Policy {
+            bridge_mac: mac.0,
+            gateway_vlan: self.vlan,
+            node_addresses: self.own_address.iter().copied().collect(),
+        })
+    }
+}
+
+fn parse_bridge_mac(text: &str) -> Result<Mac, String> {
+    let mac: Mac = text.parse().map_err(|error| format!("{error}"))?;
+    if mac.is_multicast() || mac.is_zero() {
+        return Err("the MAC of a bridge is a unicast address".to_owned());
+    }
+    Ok(mac)
+}
+
+/// Reads what `--validate` says.
+pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
+    let values = Validate::ALL.map(|it| {
+        PossibleValue::new(it.name()).help(match it {
+            Validate::Off => "Pass it, and count no failed check",
+            Validate::Count => "Pass it, and count each failed check",
+            Validate::Drop => "Drop it, and count each failed check",
+        })
+    });
+    PossibleValuesParser::new(values).try_map(|name| {
+        let mut all = Validate::ALL.into_iter();
+        all.find(|it| it.name() == name).ok_or("no such action")
+    })
+}
+
+/// Reads the number of `--tag`: decimal, or hexadecimal after `0x`.
+pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
+    let parsed = match text.strip_prefix("0x") {
+        Some(digits) => u32::from_str_radix(digits, 16),
+        None => text.parse(),
+    };
+    let tag = parsed.map_err(|error| format!("not a 32-bit number, decimal or 0x…: {error}"))?;
+    let last = Decision::ALL.iter().map(|decision| *decision as u32).max();
+    let most = u32::MAX - last.unwrap_or_default();
+    match tag <= most {
+        true => Ok(tag),
+        false => Err(format!("more than {most:#x}: the decision is added to it")),
+    }
+}
+
+/// Where the pins are.
+#[derive(Clone, Debug, clap::Args)]
+pub struct BpffsArgs {
+    /// The BPF file system. It is mounted where it is missing
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        default_value = crate::datapath::DEFAULT_BPFFS,
+        env = "NEIGHSTEER_BPFFS"
+    )]
+    pub bpffs: PathBuf,
+}

@@ -1,0 +1,104 @@
+//! Writes pcapng (draft-ietf-opsawg-pcapng): one section, one Ethernet interface.
+
+use std::io::{self, Write};
+
+const SECTION: u32 = 0x0a0d_0d0a;
+const INTERFACE: u32 = 1;
+const ENHANCED_PACKET: u32 = 6;
+const END_OF_OPTIONS: u16 = 0;
+const COMMENT: u16 = 1;
+/// Whether the frame was received (1) or sent (2).
+const FLAGS: u16 = 2;
+/// LINKTYPE_ETHERNET.
+const ETHERNET: u16 = 1;
+
+/// A file that is being written, in the byte order of little-endian machines.
+#[derive(Debug)]
+pub(crate) struct Pcapng<W>(W);
+
+impl<W: Write> Pcapng<W> {
+    /// Begins the section.
+    pub(crate) fn new(writer: W) -> io::Result<Self> {
+        let mut file = Self(writer);
+        // Byte-order magic, version 1.0, and a length that is not known.
+        let mut header = 0x1a2b_3c4d_u32.to_le_bytes().to_vec();
+        header.extend([1, 0, 0, 0]);
+        header.extend([0xff; 8]);
+        file.block(SECTION, header)?;
+        // The link type, two bytes that are reserved, and no limit of the length.
+        let mut interface = ETHERNET.to_le_bytes().to_vec();
+        interface.extend([0; 6]);
+        file.block(INTERFACE, interface)?;
+        Ok(file)
+    }
+
+    /// Adds a frame that came `at_ms` after the epoch, with its length on the wire and a comment.
+    pub(crate) fn frame(
+        &mut self,
+        at_ms: u64,
+        bytes: &[u8],
+        length: u64,
+        is_leaving: bool,
+        comment: &str,
+    ) -> io::Result<()> {
+        // Microseconds, the upper half first.
+        let [h0, h1, h2, h3, low @ ..] = (at_ms * 1_000).to_be_bytes();
+        let [high, low] = [[h0, h1, h2, h3], low].map(u32::from_be_bytes);
+        let captured = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let length = u32::try_from(length).unwrap_or(u32::MAX).max(captured);
+        let mut body = Vec::with_capacity(bytes.len() + comment.len() + 48);
+        for word in [0, high, low, captured, length] {
+            body.extend(word.to_le_bytes());
+        }
+        body.extend(bytes);
+        pad(&mut body);
+        option(&mut body, COMMENT, comment.as_bytes());
+        option(&mut body, FLAGS, &(1 + u32::from(is_leaving)).to_le_bytes());
+        option(&mut body, END_OF_OPTIONS, &[]);
+        self.block(ENHANCED_PACKET, body)
+    }
+
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+
+    fn block(&mut self, kind: u32, body: Vec<u8>) -> io::Result<()> {
+        let length = u32::try_from(body.len() + 12).map_or([0; 4], u32::to_le_bytes);
+        let block = [&kind.to_le_bytes()[..], &length, &body, &length].concat();
+        self.0.write_all(&block)
+    }
+}
+
+/// Adds an option, with as much of its value as an option holds.
+fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
+    let length = u16::try_from(value.len()).unwrap_or(u16::MAX);
+    body.extend([code, length].into_iter().flat_map(u16::to_le_bytes));
+    body.extend(value.iter().take(length.into()));
+    pad(body);
+}
+
+/// Fills up to a multiple of four bytes.
+fn pad(body: &mut Vec<u8>) {
+    body.resize(body.len().next_multiple_of(4), 0);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::capture::read::Capture;
+
+    #[test]
+    fn what_is_written_reads_back() {
+        let mut file = Pcapng::new(Vec::new()).unwrap();
+        for length in [42, 61] {
+            file.frame(1_700_000_000_123, &vec![7; length], 90, false, "steer-arp")
+                .unwrap();
+        }
+        let mut capture = Capture::new(&*file.0).unwrap();
+        for length in [42, 61] {
+            let frame = capture.next_frame().unwrap().unwrap();
+            assert_eq!((frame.bytes.len(), frame.length), (length, 90));
+        }
+        assert!(capture.next_frame().unwrap().is_none());
+    }
+}

@@ -1,0 +1,239 @@
+//! The node as it is now, for commands that look once.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, ensure};
+
+use crate::{
+    agent::{
+        Connection, ModeError, NodeMode,
+        config::in_both_folders,
+        db::connect::{
+            MAC_BINDING, MAC_BINDING_COLUMNS, STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS,
+            request,
+        },
+        dpu::representors::{self, HostSide},
+        model::Model,
+    },
+    cli::output::terminal::say,
+    mirror::{BindingRow, GroupMembers},
+    openflow::unixctl::{UnixCtl, UnixCtlSession},
+    ovsdb::{
+        Change, Clause, MonitorCondition, MonitorRequest, Options, Remote, Snapshot, TableRequest,
+    },
+    rows::{Database, StringMap, Table},
+    statics::StaticRow,
+};
+
+/// How long one database may take.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+
+/// In front of what is wrong with a database.
+const WHERE: &str = "--ovs-db, --ovn-nb and --ovn-sb say where this node's databases are";
+
+/// The three databases. Each is found by what the one before says.
+pub(crate) const DATABASES: [Database; 3] = [
+    Database::OpenVSwitch,
+    Database::Northbound,
+    Database::Southbound,
+];
+
+/// Reads what the switch and OVN are configured to be, and finds the groups.
+pub(crate) async fn model(connection: &Connection) -> anyhow::Result<Model> {
+    let model = model_up_to(Database::Southbound, connection).await;
+    model.context(WHERE)
+}
+
+/// The same of the first databases only, up to `last`. Without the northbound database there are no groups,
+/// without the southbound one no router has a datapath.
+pub(crate) async fn model_up_to(last: Database, connection: &Connection) -> anyhow::Result<Model> {
+    read(last, connection, |_| {}).await
+}
+
+/// The same of all databases, with the routers of other chassis among what is left out.
+pub(crate) async fn model_of_every_chassis(connection: &Connection) -> anyhow::Result<Model> {
+    let every_router = |request: &mut MonitorRequest| {
+        for table in &mut request.tables {
+            if &*table.table == Table::LogicalRouter.name() {
+                table.condition = MonitorCondition::Every;
+            }
+        }
+    };
+    let model = read(Database::Southbound, connection, every_router).await;
+    model.context(WHERE)
+}
+
+async fn read(
+    last: Database,
+    connection: &Connection,
+    adjust: impl Fn(&mut MonitorRequest),
+) -> anyhow::Result<Model> {
+    let mut model = Model::default();
+    for database in DATABASES {
+        let chassis = match database {
+            Database::OpenVSwitch => "".into(),
+            _ => id(&model, "system-id")?,
+        };
+        let mut request = request(database, &chassis);
+        adjust(&mut request);
+        model.apply(&fetch(connection, &model, database, request).await?);
+        if database == last {
+            break;
+        }
+    }
+    // On a DPU the host is behind a representor.
+    representors::read_and_rebuild(&mut model, HostSide::of(&connection.host).as_mut()).await?;
+    Ok(model)
+}
+
+/// Connects to the control socket of ovs-vswitchd.
+pub(crate) async fn control(connection: &Connection) -> anyhow::Result<UnixCtlSession> {
+    let socket = UnixCtl::of_vswitchd(&connection.ovs_run_directory)?;
+    Ok(socket.connect().await?)
+}
+
+/// One of the `external_ids` of the Open_vSwitch row.
+pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
+    let root = model.rows().open_vswitch.values().next();
+    let root = root.context("the Open_vSwitch database has no Open_vSwitch row")?;
+    let id = root.external_ids.get(key).cloned();
+    id.with_context(|| format!("external_ids:{key} of the Open_vSwitch row is not set"))
+}
+
+/// Reads rows of a database, all of the same moment.
+async fn fetch(
+    connection: &Connection,
+    model: &Model,
+    database: Database,
+    request: MonitorRequest,
+) -> anyhow::Result<Vec<Change>> {
+    if connection.host.mode == NodeMode::DpuHost {
+        return Err(ModeError::NoDatabase.into());
+    }
+    let remotes = match (database, &connection.southbound) {
+        (Database::OpenVSwitch, _) => connection.ovs.clone(),
+        (Database::Northbound, _) => connection.northbound.clone(),
+        (Database::Southbound, Some(remotes)) => remotes.clone(),
+        (Database::Southbound, None) => {
+            let advice = "external_ids:ovn-remote does not say where the southbound database is: use --ovn-sb";
+            let remotes = Remote::parse_list(&id(model, "ovn-remote").context(advice)?);
+            in_both_folders(remotes.context(advice)?, &connection.ovs_run_directory)
+        }
+    };
+    let snapshot = Snapshot::fetch_with(Options {
+        connect_timeout: PATIENCE,
+        tls: connection.tls.clone(),
+        ..Options::new(remotes, database.name(), request)
+    })
+    .await?;
+    let changes = snapshot.tables.into_iter().flat_map(|(table, rows)| {
+        rows.into_iter().map(move |(uuid, row)| Change {
+            table: Arc::clone(&table),
+            uuid,
+            old: None,
+            new: Some(row),
+        })
+    });
+    Ok(changes.collect())
+}
+
+/// Some columns of a table, of the rows of these ports.
+fn of_ports<'a>(
+    table: &str,
+    columns: impl IntoIterator<Item = &'a str>,
+    ports: impl Iterator<Item = &'a Arc<str>>,
+) -> MonitorRequest {
+    let clauses = ports.map(|port| Clause::equal("logical_port", &**port));
+    let condition = MonitorCondition::AnyOf(clauses.collect());
+    MonitorRequest::new().table(TableRequest::new(table, columns).filter(condition))
+}
+
+/// The network of a pod: the primary one that is its own, or else `default`.
+pub(crate) async fn network_of_pod(
+    connection: &Connection,
+    model: &Model,
+    namespace: &str,
+    pod: &str,
+) -> anyhow::Result<String> {
+    let table = TableRequest::new(Table::LogicalSwitchPort.name(), ["name", "external_ids"]);
+    let request = MonitorRequest::new().table(table);
+    let ports = fetch(connection, model, Database::Northbound, request).await?;
+    let name = format!("{namespace}_{pod}");
+    let ids = ports.iter().filter_map(|change| {
+        let row = change.new.as_ref()?;
+        let port = row.string("name").ok()?;
+        // A port on another network has that network's name in front.
+        let is_its = *port == *name || port.ends_with(&format!("_{name}"));
+        row.string_map("external_ids").ok().filter(|_| is_its)
+    });
+    let ids: Vec<_> = ids.collect();
+    ensure!(
+        !ids.is_empty(),
+        "no pod {namespace}/{pod} has a port in the northbound database"
+    );
+    let routers = model.places().iter();
+    let with_router: Vec<_> = routers.filter_map(|place| place.network.clone()).collect();
+    let networks = ids.iter().filter_map(|ids| ids.get("k8s.ovn.org/network"));
+    let networks: Vec<_> = networks.collect();
+    let own = networks
+        .iter()
+        .find(|network| with_router.contains(network));
+    if own.is_none() && !networks.is_empty() {
+        say(
+            "no gateway router here belongs to the pod's own networks: this is about the default network",
+        );
+    }
+    Ok(own.map_or("default", |network| network).to_owned())
+}
+
+/// Reads the rows of `Static_MAC_Binding` of these ports.
+pub(crate) async fn static_rows<'a>(
+    connection: &Connection,
+    model: &Model,
+    ports: impl Iterator<Item = &'a Arc<str>>,
+) -> anyhow::Result<Vec<StaticRow>> {
+    let request = of_ports(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS, ports);
+    let changes = fetch(connection, model, Database::Northbound, request).await?;
+    let rows = changes
+        .iter()
+        .filter_map(|change| StaticRow::parse(change.uuid, change.new.as_ref()?).ok());
+    Ok(rows.collect())
+}
+
+/// Reads the rows of `MAC_Binding` of these groups' routers.
+pub(crate) async fn binding_rows<'a>(
+    connection: &Connection,
+    model: &Model,
+    groups: impl IntoIterator<Item = &'a GroupMembers>,
+) -> anyhow::Result<Vec<BindingRow>> {
+    let members = groups.into_iter();
+    let members = members.flat_map(|group| group.source.iter().chain(&group.followers));
+    let ports = members.map(|member| &member.port);
+    let request = of_ports(MAC_BINDING, MAC_BINDING_COLUMNS, ports);
+    let changes = fetch(connection, model, Database::Southbound, request).await?;
+    // The mirror ignores rows without an address, and on a DPU rows of IPv6.
+    let ipv4_only = connection.host.mode == NodeMode::Dpu;
+    let rows = changes
+        .iter()
+        .filter_map(|change| BindingRow::parse(change.uuid, change.new.as_ref()?).ok());
+    Ok(rows.filter(|row| !ipv4_only || row.ip.is_ipv4()).collect())
+}
+
+/// The options of the whole zone as the northbound database has them, and as northd has copied them to
+/// the southbound one.
+pub(crate) async fn zone_options(
+    connection: &Connection,
+    model: &Model,
+) -> anyhow::Result<[StringMap; 2]> {
+    let read = async |database, table| {
+        let request = MonitorRequest::new().table(TableRequest::new(table, ["options"]));
+        let rows = fetch(connection, model, database, request).await?;
+        let row = rows.first().and_then(|change| change.new.as_ref());
+        let options = row.map(|row| row.string_map("options")).transpose()?;
+        anyhow::Ok(options.unwrap_or_default())
+    };
+    Ok([
+        read(Database::Northbound, "NB_Global").await?,
+        read(Database::Southbound, "SB_Global").await?,
+    ])
+}

@@ -1,0 +1,4 @@
+//! Reads the node for commands: from the running agent, or from the databases.
+
+pub(crate) mod answer;
+pub(crate) mod live;

@@ -1,0 +1,317 @@
+//! `neighsteer agent --dry-run`: what the agent would write.
+
+mod nodes;
+
+use std::{collections::BTreeSet, io, net::IpAddr, sync::Arc};
+
+use serde::Serialize;
+
+use self::nodes::PlannedNodes;
+use crate::{
+    agent::{
+        self, AgentConfig, NodeMode, clock::Clock, model::Model, state::StateFile,
+        steering::reconcile::Bridge,
+    },
+    cli::{
+        client::live,
+        output::{Finding, Output},
+    },
+    mirror::{
+        BindingRow, GroupMembers, Mirror, Mode, Now, RowOperation, RowWrite, Settings, Status,
+    },
+    openflow::Switch,
+    statics::northd_version,
+    topology::Skipped,
+};
+
+/// What the agent would write.
+#[derive(Debug, Default, Serialize)]
+struct DryRun {
+    paused: bool,
+    attach: Vec<String>,
+    bridges: Vec<BridgeChanges>,
+    bindings: Vec<BindingChange>,
+    /// What is done about node IPs; `None` = nothing is known of nodes.
+    nodes: Option<PlannedNodes>,
+    /// Bridges, routers and ports that are in no group.
+    left_out: Vec<Skipped>,
+}
+
+#[derive(Debug, Serialize)]
+struct BridgeChanges {
+    bridge: Arc<str>,
+    standing_down: bool,
+    waits_for_manager: bool,
+    delete_flows: Vec<String>,
+    add_flows: Vec<String>,
+    foreign_flows: Vec<String>,
+    no_flood: Vec<String>,
+    static_fdb: Vec<String>,
+    /// Neighbours that are not mirrored because there are too many (`--mirror-neighbours`).
+    neighbours_left_out: usize,
+}
+
+#[derive(Debug, Serialize)]
+struct BindingChange {
+    bridge: Arc<str>,
+    logical_port: Arc<str>,
+    ip: IpAddr,
+    change: &'static str,
+}
+
+/// Prints what the agent would write, and writes nothing.
+pub(super) async fn dry_run(
+    config: &AgentConfig,
+    output: &mut Output<'_>,
+) -> anyhow::Result<Finding> {
+    let report = match config.connection.host.mode {
+        // The host of a DPU has no database to look at.
+        NodeMode::DpuHost => DryRun {
+            attach: match config.hook {
+                Some(_) => texts(agent::observed_interfaces(&config.connection.host)?),
+                None => Vec::new(),
+            },
+            ..DryRun::default()
+        },
+        _ => planned(config).await?,
+    };
+    output.report(&report, |output| print(&report, output))?;
+    Ok(Finding::Clean)
+}
+
+/// Fails where an agent with these settings would end at its start, or wait for a database. Writes nothing.
+pub(super) async fn check(config: &AgentConfig) -> anyhow::Result<()> {
+    if config.connection.host.mode == NodeMode::DpuHost {
+        return agent::observed_interfaces(&config.connection.host).map(drop);
+    }
+    config.nodes.check()?;
+    let model = live::model(&config.connection).await?;
+    let switch = Switch::new(&config.connection.ovs_run_directory);
+    Ok(agent::converge::refuse_managed(&model, config, &switch).await?)
+}
+
+async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
+    let state = StateFile::open(&config.state_directory)?;
+    if let Some(damage) = state.damage() {
+        tracing::warn!(%damage, "the state file is damaged");
+    }
+    let mut model = live::model(&config.connection).await?;
+    model.incumbents = state.sources();
+    model.rebuild();
+    model.check_bridges()?;
+    let switch = Switch::new(&config.connection.ovs_run_directory);
+    agent::converge::refuse_managed(&model, config, &switch).await?;
+    let paused = state.paused();
+    let desired = match paused {
+        true => model.unsteered(),
+        false => model.desired(config.gates, config.install),
+    };
+    let mut report = DryRun {
+        paused,
+        left_out: model.topology().skipped.clone(),
+        ..DryRun::default()
+    };
+    let mut left_to_others = BTreeSet::new();
+    for (name, desired) in &desired {
+        let bridge = Bridge {
+            name,
+            desired,
+            switch: &switch,
+            state: &state,
+        };
+        let difference = bridge.compare().await?;
+        if difference.stands_down() {
+            left_to_others.insert(Arc::clone(name));
+        }
+        let flags = difference.no_flood.iter().map(|(port, no_flood)| {
+            let verb = if *no_flood { "set" } else { "clear" };
+            format!("{verb} no-flood on port {port}")
+        });
+        report.bridges.push(BridgeChanges {
+            bridge: Arc::clone(name),
+            standing_down: difference.stands_down(),
+            waits_for_manager: difference.awaits_manager(),
+            delete_flows: texts(&difference.flows.delete),
+            add_flows: texts(&difference.flows.add),
+            foreign_flows: texts(&difference.flows.foreign),
+            no_flood: flags.collect(),
+            static_fdb: texts(difference.fdb()),
+            neighbours_left_out: 0,
+        });
+    }
+    let steering = config.gates.steering() && !paused;
+    report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
+    for group in &model.topology().groups {
+        if config.hook.is_some() {
+            let interfaces = std::iter::once(&group.uplink.name).chain(group.host.representor());
+            report.attach.extend(texts(interfaces));
+        }
+        if !steering || left_to_others.contains(&group.bridge) {
+            continue;
+        }
+        let nodes = report.nodes.as_ref();
+        let ips = nodes.and_then(|nodes| nodes.node_ips(&group.bridge));
+        let (not_mirrored, asked) = ips.unwrap_or_default();
+        let members = GroupMembers {
+            nodes: Arc::new(asked),
+            ..GroupMembers::of(group, Arc::new(&config.node_addresses | &not_mirrored))
+        };
+        let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
+        let mode = Some(mode(config, &model));
+        let now = Clock::start().now();
+        let (writes, status) = mirrored(members, mode, rows, config.mirror, now);
+        let mut bridges = report.bridges.iter_mut();
+        if let Some(bridge) = bridges.find(|it| it.bridge == group.bridge) {
+            bridge.neighbours_left_out = status.left_out;
+        }
+        let changes = writes.into_iter().map(|write| BindingChange {
+            bridge: Arc::clone(&group.bridge),
+            logical_port: write.port,
+            ip: write.ip,
+            change: match write.write {
+                RowWrite::Insert { .. } => "insert",
+                RowWrite::Update { mac: Some(_), .. } => "correct",
+                RowWrite::Update { mac: None, .. } => "refresh",
+            },
+        });
+        report.bindings.extend(changes);
+    }
+    Ok(report)
+}
+
+/// What an agent with these settings chooses the recipients of rows by.
+pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
+    Mode {
+        setting: config.mirror_to,
+        ovn_version: northd_version(model.rows()).cloned(),
+        has_packet_ins: true,
+        drops_requests: false,
+    }
+}
+
+/// What a mirror that starts now writes, by neighbour, and its status.
+pub(in crate::cli) fn mirrored(
+    members: GroupMembers,
+    mode: Option<Mode>,
+    rows: Vec<BindingRow>,
+    settings: Settings,
+    now: Now,
+) -> (Vec<RowOperation>, Status) {
+    let mut mirror = Mirror::new(Settings {
+        // Everything at once.
+        spread_ms: 0,
+        in_flight: usize::MAX,
+        ..settings
+    });
+    for row in &rows {
+        mirror.upsert(row, now);
+    }
+    if let Some(mode) = mode {
+        mirror.set_mode(mode);
+    }
+    mirror.set_group(members, now);
+    mirror.synced(now);
+    let mut writes = Vec::new();
+    while mirror.next_deadline().is_some_and(|next| next <= now.at) {
+        let batch = mirror.take_batch(now);
+        writes.extend(batch.into_iter().flat_map(|batch| batch.operations));
+    }
+    writes.sort_by(|one, other| (one.ip, &one.port).cmp(&(other.ip, &other.port)));
+    (writes, mirror.status(now))
+}
+
+fn texts(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+    items.into_iter().map(|it| it.to_string()).collect()
+}
+
+fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
+    if report.paused {
+        writeln!(output, "the agent is paused: `neighsteer resume` ends that")?;
+    }
+    output.lines("attach the datapath to ", &report.attach)?;
+    for bridge in &report.bridges {
+        let name = &bridge.bridge;
+        if bridge.standing_down {
+            writeln!(output, "{name}: stand down, another program steers")?;
+        }
+        if bridge.waits_for_manager {
+            writeln!(
+                output,
+                "{name}: {}",
+                crate::agent::steering::reconcile::AwaitsManager
+            )?;
+        }
+        for (verb, changes) in [
+            ("delete flow ", &bridge.delete_flows),
+            ("add flow ", &bridge.add_flows),
+            ("leave another program's flow ", &bridge.foreign_flows),
+            ("", &bridge.no_flood),
+            ("", &bridge.static_fdb),
+        ] {
+            output.lines(&format!("{name}: {verb}"), changes)?;
+        }
+        if bridge.neighbours_left_out > 0 {
+            let left_out = bridge.neighbours_left_out;
+            writeln!(
+                output,
+                "{name}: {left_out} neighbours are not mirrored, there are too many (--mirror-neighbours)"
+            )?;
+        }
+    }
+    for it in &report.bindings {
+        let (bridge, change, ip, port) = (&it.bridge, it.change, it.ip, &it.logical_port);
+        writeln!(output, "{bridge}: {change} {ip} of {port}")?;
+    }
+    output.lines("left out: ", &report.left_out)?;
+    output.lines("", report.nodes.iter().flat_map(PlannedNodes::lines))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        fixtures::everywhere,
+        mirror::{Member, Millis},
+        ovsdb::Uuid,
+        topology::AgeThreshold,
+    };
+
+    #[test]
+    fn no_more_neighbours_are_mirrored_than_the_agent_is_told() {
+        let member = |port: &str, datapath| Member {
+            port: port.into(),
+            datapath: Uuid(uuid::Uuid::from_u128(datapath)),
+            age: AgeThreshold::from_option(None),
+        };
+        let members = GroupMembers {
+            source: Some(member("rtoe-GR_node", 1)),
+            followers: vec![member("rtoe-GR_blue", 2), member("rtoe-GR_green", 3)],
+            on_link: everywhere(),
+            ..GroupMembers::default()
+        };
+        let now = Now {
+            at: Millis(1_000),
+            wall_ms: 1_700_000_000_000,
+        };
+        let rows = (1..=9_u8).map(|host| BindingRow {
+            uuid: Uuid(uuid::Uuid::from_u128(host.into())),
+            port: "rtoe-GR_node".into(),
+            datapath: Uuid(uuid::Uuid::from_u128(1)),
+            ip: [172, 18, 7, host].into(),
+            ip_text: format!("172.18.7.{host}").into(),
+            mac: Some(crate::ids::Mac([2, 0, 0, 0, 0, host])),
+            timestamp: now.wall_ms,
+        });
+        let rows: Vec<BindingRow> = rows.collect();
+        let planned = |neighbours| {
+            let settings = Settings {
+                neighbours,
+                ..Settings::default()
+            };
+            let (writes, status) = mirrored(members.clone(), None, rows.clone(), settings, now);
+            (writes.len(), status.left_out)
+        };
+        assert_eq!(planned(None), (18, 0));
+        assert_eq!(planned(Some(4)), (8, 5));
+    }
+}

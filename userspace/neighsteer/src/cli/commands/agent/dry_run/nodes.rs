@@ -1,0 +1,139 @@
+//! What a dry run says of node IPs.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use anyhow::Context as _;
+use serde::Serialize;
+
+use crate::{
+    agent::{
+        AgentConfig, NodeMode,
+        bindings::static_rows::survey::{Survey, gates},
+        model::Model,
+        state::StateFile,
+    },
+    cli::{args::nodes::inventory, commands::status::nodes::sentence},
+    statics::{
+        Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, in_the_way,
+        northd_version, recompute, rows_wanted, strategy, targets, wanted,
+    },
+};
+
+/// What would be done about node IPs.
+#[derive(Debug, Serialize)]
+pub(super) struct PlannedNodes {
+    nodes: usize,
+    /// `None` without a source of nodes.
+    strategy: Option<Strategy>,
+    why: String,
+    /// What the agent does with static bindings.
+    summary: String,
+    warnings: Vec<String>,
+    static_rows: Vec<RowOperation>,
+    #[serde(skip)]
+    wanted: Option<WantedBindings>,
+}
+
+/// Reads the nodes and the static rows once; `None` without a source of nodes and without rows of an earlier
+/// run.
+pub(super) async fn plan(
+    config: &AgentConfig,
+    model: &Model,
+    state: &StateFile,
+    steering: bool,
+    left_to_others: &BTreeSet<Arc<str>>,
+) -> anyhow::Result<Option<PlannedNodes>> {
+    let (rows, topology) = (model.rows(), model.topology());
+    let (connection, masquerade) = (&config.connection, &config.nodes.settings.masquerade);
+    let (gates, recorded) = (gates(connection, model).await, state.static_ports());
+    let survey = Survey::read(connection, model.places(), gates, &recorded, masquerade).await?;
+    let ports = survey.ports();
+    let mut targets = targets(model.places(), rows, topology, &ports);
+    for target in &mut targets {
+        let bridge = target.bridge.as_ref();
+        if config.nodes.keep_rows || bridge.is_some_and(|it| left_to_others.contains(it)) {
+            target.leave_alone();
+        }
+    }
+    let mut planned = PlannedNodes {
+        nodes: 0,
+        strategy: None,
+        why: "--nodes is not given".to_owned(),
+        summary: "static bindings of node IPs are deleted: --nodes is not given".to_owned(),
+        warnings: Vec::new(),
+        static_rows: Vec::new(),
+        wanted: None,
+    };
+    let mut mode = Mode::Withdraw;
+    if let Some(source) = config.nodes.source.clone() {
+        let inventory = inventory(source).await?;
+        let own = OwnNode {
+            name: config.nodes.name.as_deref(),
+            masquerade,
+        };
+        let wanted = wanted(Some(&inventory), model.places(), topology, own);
+        let mut wanted = wanted.context("there is no node")?;
+        if config.connection.host.mode == NodeMode::Dpu {
+            wanted = wanted.without_ipv6();
+        }
+        let version = northd_version(rows).map(|version| &**version);
+        let needed = rows_wanted(&targets, &wanted);
+        let (asked_for, most) = (config.nodes.bindings, config.nodes.static_rows);
+        let (strategy, why) = strategy(asked_for, version, needed, most, None);
+        if steering && strategy == Strategy::Static {
+            mode = Mode::Write;
+        }
+        planned.nodes = inventory.nodes.len();
+        planned.strategy = Some(strategy);
+        planned.why = why.to_string();
+        planned.summary = match steering {
+            true => sentence(&strategy.to_string(), &planned.why),
+            false => "node IPs: no bindings, since steering is off or paused".to_owned(),
+        };
+        planned.warnings = wanted.warnings.iter().map(ToString::to_string).collect();
+        planned.wanted = Some(wanted);
+    } else if ports.is_empty() {
+        return Ok(None);
+    }
+    if config.nodes.keep_rows {
+        planned.summary = "node IPs: static bindings stay as they are (--keep-rows)".to_owned();
+    }
+    let wanted = planned.wanted.as_ref();
+    planned.static_rows = recompute(&survey.rows, &targets, wanted, mode, masquerade);
+    let in_the_way = in_the_way(&survey.rows, &targets, wanted, mode);
+    planned
+        .warnings
+        .extend(in_the_way.iter().map(ToString::to_string));
+    Ok(Some(planned))
+}
+
+impl PlannedNodes {
+    /// The addresses that a bridge's mirror leaves alone, and those that routers ask for themselves.
+    pub(super) fn node_ips(&self, bridge: &str) -> Option<(BTreeSet<IpAddr>, BTreeSet<IpAddr>)> {
+        let (wanted, strategy) = (self.wanted.as_ref()?.bridges.get(bridge)?, self.strategy?);
+        Some((wanted.not_mirrored(strategy), wanted.asked(strategy)))
+    }
+
+    /// For people.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let warnings = self.warnings.iter().map(|it| format!("nodes: {it}"));
+        let rows = self.static_rows.iter().filter_map(|row| {
+            let (verb, mac) = match (row.write, row.reason) {
+                // The insert that replaces the row has the line.
+                (write, reason) if write.makes_room(reason) => return None,
+                (RowWrite::Delete { .. }, _) => ("delete", String::new()),
+                (_, Reason::Unmarked) => ("mark", String::new()),
+                (RowWrite::Insert { mac }, Reason::Missing) => ("insert", format!(" at {mac}")),
+                (RowWrite::Insert { mac } | RowWrite::Update { mac, .. }, _) => {
+                    ("correct", format!(" to {mac}"))
+                }
+            };
+            Some(format!(
+                "{verb} static binding {} of {}{mac}",
+                row.ip, row.port
+            ))
+        });
+        let summary = format!("{} nodes known; {}", self.nodes, self.summary);
+        [summary].into_iter().chain(warnings).chain(rows)
+    }
+}

@@ -1,0 +1,108 @@
+//! The agent's process: it ends at a signal, and begins anew at SIGHUP.
+
+use std::{
+    cell::Cell,
+    io,
+    os::unix::process::CommandExt as _,
+    process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use anyhow::Context as _;
+use clap::FromArgMatches as _;
+use nix::sys::signal::{SigSet, Signal};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::dry_run;
+use crate::{
+    agent::{self, AgentConfig, process::watchdog},
+    cli::{self, Cli},
+};
+
+/// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it begins anew with the settings as they are then, unless no agent
+/// would start with them.
+pub(super) async fn run(config: AgentConfig) -> anyhow::Result<()> {
+    let ended = cli::ended()?;
+    let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
+    // A signal to end may come after the agent has stopped for a reload.
+    let is_ending = Arc::new(AtomicBool::new(false));
+    for signal in [Signal::SIGTERM, Signal::SIGINT] {
+        signal_hook::flag::register(signal as i32, Arc::clone(&is_ending))
+            .context("cannot catch SIGTERM and SIGINT")?;
+    }
+    caught().thread_unblock().context("cannot catch signals")?;
+
+    let (former, begins_anew) = (config.clone(), Cell::new(false));
+    let reload = async {
+        loop {
+            hangup.recv().await;
+            let Err(error) = check_settings(&former).await else {
+                tracing::info!("beginning anew with the settings as they are now");
+                return begins_anew.set(true);
+            };
+            let error = agent::chain(&*error);
+            tracing::error!(%error, "not reloaded; going on with the former settings");
+        }
+    };
+    let stop = async {
+        tokio::select! {
+            () = ended => {}
+            () = reload => {}
+            never = cli::output::log::tell_of_losses() => match never {},
+        }
+    };
+    watchdog::start().context("cannot start the watchdog's thread")?;
+    watchdog::task("running the main loop", agent::run(config, stop)).await?;
+    if begins_anew.get() {
+        begin_anew(&mut this_command(), &is_ending).context("cannot begin anew")?;
+    }
+    Ok(())
+}
+
+/// The signals that the agent acts on.
+fn caught() -> SigSet {
+    SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM])
+}
+
+fn this_command() -> Command {
+    let mut arguments = cli::args::config_file::arguments().into_iter();
+    let mut command = Command::new(arguments.next().unwrap_or_default());
+    command.args(arguments);
+    command
+}
+
+/// Replaces this process, unless it was told to end. The new one has nothing of it but its number, and the signals that
+/// come until it catches them. The datapath goes on.
+fn begin_anew(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
+    caught().thread_block()?;
+    match is_ending.load(Ordering::SeqCst) {
+        true => Ok(()),
+        false => Err(command.exec()),
+    }
+}
+
+/// Fails where an agent with this command line could not take the place of the former one now.
+async fn check_settings(former: &AgentConfig) -> anyhow::Result<()> {
+    let now = settings_now()?;
+    anyhow::ensure!(
+        now.state_directory == former.state_directory
+            && now.connection.ovs_run_directory == former.connection.ovs_run_directory,
+        "state-dir and ovs-rundir change only with a restart"
+    );
+    dry_run::check(&now).await?;
+    // That may have taken seconds, and the new agent reads the file again.
+    settings_now().map(drop)
+}
+
+/// The configuration that an agent with this command line would have now.
+fn settings_now() -> anyhow::Result<AgentConfig> {
+    let arguments = cli::args::config_file::arguments();
+    let matches = cli::args::config_file::command(&arguments)?.try_get_matches_from(&arguments)?;
+    match Cli::from_arg_matches(&matches)?.command {
+        cli::Command::Agent(args) => args.settings.config(),
+        _ => anyhow::bail!("this is no agent"),
+    }
+}

@@ -1,0 +1,127 @@
+//! `neighsteer audit`: whether the bridges are what the design wants them to be.
+
+#[cfg(test)]
+mod tests;
+
+use std::{io, sync::Arc};
+
+use crate::{
+    agent::{
+        clock::Clock,
+        monitor::resubmits::{measure, observe},
+    },
+    audit::{self, BridgeAudit, LOOKUP_LIMIT},
+    cli::{
+        args::connection::ConnectionArgs,
+        client::live,
+        output::{Finding, Output},
+    },
+    mirror::GroupMembers,
+    openflow::Switch,
+    plan::{Gates, Install, is_steered_by_others, plan},
+    topology::{BridgeGroup, Topology},
+};
+
+/// The flags of `neighsteer audit`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Exit code 1 where there is a finding.
+
+Examples:
+  neighsteer audit
+  neighsteer audit --bridge br-ex --output json | jq '.[].findings'")]
+pub(crate) struct AuditArgs {
+    /// Only this bridge [default: every bridge that gateway routers share]
+    #[arg(long, value_name = "NAME")]
+    bridge: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// Audits the bridges; [`Finding::Found`] where one differs from the design.
+pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let model = live::model(&connection).await?;
+    let named = args.bridge.as_deref();
+    let mut left_out = audit::left_out(model.topology(), model.rows());
+    left_out.retain(|audit| named.is_none_or(|name| *audit.bridge == *name));
+    let groups = match chosen(model.topology(), named) {
+        // The findings say why there is no group.
+        Err(_) if !left_out.is_empty() => Vec::new(),
+        chosen => chosen?,
+    };
+    let switch = Switch::new(&connection.ovs_run_directory);
+    let mut control = live::control(&connection).await?;
+    let gates = Gates::new(true, true)?;
+    let mut audits = Vec::with_capacity(groups.len());
+    for group in groups {
+        let observed = observe(group, model.rows(), &switch, &mut control).await?;
+        let lookups = measure(group, &observed.names, &mut control).await?;
+        // The complete set: the design has the same rules beside a manager, which installs all but the
+        // steering flows.
+        let plan = plan(group, gates, Install::Complete);
+        let mut audit = audit::audit(group, &plan, &observed, lookups);
+        if is_steered_by_others(&observed.flows) {
+            // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
+            let members = GroupMembers::of(group, Arc::default());
+            let rows = live::binding_rows(&connection, &model, [&members]).await?;
+            let ports = group.followers.iter().map(|it| &it.external_port);
+            let statics = live::static_rows(&connection, &model, ports).await?;
+            let (rows, now) = (Vec::from_iter(&rows), Clock::start().now());
+            let mirrored = audit::mirrored(group, &rows, &statics, now);
+            audit.findings.extend(mirrored);
+        }
+        audits.push(audit);
+    }
+    audits.extend(left_out);
+    output.report(&audits, |output| print(&audits, output))?;
+    let found = audits.iter().any(|audit| !audit.findings.is_empty());
+    Ok(Finding::if_any(found))
+}
+
+/// The group of the named bridge, or all of them.
+pub(crate) fn chosen<'a>(
+    topology: &'a Topology,
+    bridge: Option<&str>,
+) -> anyhow::Result<Vec<&'a BridgeGroup>> {
+    let groups: Vec<&BridgeGroup> = match bridge {
+        Some(bridge) => topology.group(bridge).into_iter().collect(),
+        None => topology.groups.iter().collect(),
+    };
+    if groups.is_empty() {
+        let which = bridge.map_or_else(|| "a bridge".to_owned(), |name| format!("bridge {name}"));
+        let reasons = topology.skipped.iter().take(3);
+        let reasons: String = reasons.map(|it| format!("; left out: {it}")).collect();
+        anyhow::bail!(
+            "no gateway routers of this node share {which}{reasons}; see `neighsteer topology`"
+        );
+    }
+    Ok(groups)
+}
+
+fn print(audits: &[BridgeAudit], output: &mut Output<'_>) -> io::Result<()> {
+    for (position, audit) in audits.iter().enumerate() {
+        if position > 0 {
+            writeln!(output)?;
+        }
+        let bridge = &audit.bridge;
+        match audit.findings.len() {
+            0 => writeln!(output, "bridge {bridge}: everything holds")?,
+            1 => writeln!(output, "bridge {bridge}: 1 finding")?,
+            count => writeln!(output, "bridge {bridge}: {count} findings")?,
+        }
+        output.lines("  ", &audit.findings)?;
+        if audit.lookups.is_empty() {
+            continue;
+        }
+        let rows = audit.lookups.iter().map(|it| {
+            let over = if it.over_limit { "over the limit" } else { "" };
+            let [lookups, routers] = [it.lookups, it.routers].map(|count| count.to_string());
+            [it.frame.to_string(), lookups, routers, over.to_owned()]
+        });
+        let header = format!("frame by the uplink|lookups of {LOOKUP_LIMIT}|routers|");
+        writeln!(output)?;
+        output.table(&header, rows, [1, 2])?;
+    }
+    Ok(())
+}

@@ -1,0 +1,217 @@
+//! `neighsteer bindings --watch`: follows the databases and prints what changes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    os::fd::AsFd as _,
+    sync::Arc,
+    time::Duration,
+};
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{BindingsArgs, Watch};
+use crate::{
+    agent::{
+        self, ModeError, NodeMode,
+        clock::Clock,
+        db::{
+            conditions::CoveredPorts,
+            connect::{Databases, MAC_BINDING},
+        },
+        dpu::representors::{self, HostSide},
+        model::Model,
+    },
+    cli::{
+        args::nodes::NotMirrored,
+        client::live,
+        output::{Finding, Output, terminal::say},
+    },
+    mirror::{BindingRow, GroupMembers, Settings},
+    ovsdb::{Batch, Event},
+    rows::Database,
+};
+
+/// For how long changes are gathered: a neighbour that is learnt and mirrored meanwhile is one line.
+const GATHER: Duration = Duration::from_millis(100);
+
+/// Watches until SIGTERM, SIGINT or the end of the reader.
+pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    tokio::select! {
+        () = dismissed()? => Ok(Finding::Clean),
+        error = watch(args, output) => error,
+    }
+}
+
+/// Follows the databases for ever.
+async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    if connection.host.mode == NodeMode::DpuHost {
+        return Err(ModeError::NoDatabase.into());
+    }
+    let (databases, batches) = Databases::connect_to_read(&connection).await?;
+    let mut watcher = Watcher {
+        args,
+        databases,
+        model: Model::default(),
+        host: HostSide::of(&connection.host),
+        watch: Watch::new(Settings::default()),
+        clock: Clock::start(),
+        agent: NotMirrored::ask(&args.state).await,
+        groups: BTreeMap::new(),
+        covered: CoveredPorts::of(MAC_BINDING),
+        due: None,
+        lost: BTreeSet::new(),
+    };
+    for batch in &batches {
+        watcher.model.apply(&batch.changes);
+    }
+    representors::read_and_rebuild(&mut watcher.model, watcher.host.as_mut()).await?;
+    watcher.regroup()?;
+    if watcher.groups.is_empty() {
+        let name = args.bridge.as_deref().unwrap_or("a bridge");
+        say(&format!("no gateway routers of this node share {name} yet"));
+    }
+    loop {
+        watcher.step(output).await?;
+    }
+}
+
+struct Watcher<'a> {
+    args: &'a BindingsArgs,
+    databases: Databases,
+    model: Model,
+    /// What is known of the host, on its DPU.
+    host: Option<HostSide>,
+    watch: Watch,
+    clock: Clock,
+    /// What the agent did not mirror at the start.
+    agent: NotMirrored,
+    /// The groups that are wanted; the watch has them once the rows of their ports are known.
+    groups: BTreeMap<Arc<str>, GroupMembers>,
+    covered: CoveredPorts,
+    /// When to print.
+    due: Option<Instant>,
+    /// Databases that are disconnected.
+    lost: BTreeSet<&'static str>,
+}
+
+impl Watcher<'_> {
+    async fn step(&mut self, output: &mut Output<'_>) -> anyhow::Result<()> {
+        tokio::select! {
+            // However many changes come: what is due is printed.
+            biased;
+            () = sleep_until(self.due.unwrap_or_else(Instant::now)), if self.due.is_some() => self.print(output)?,
+            event = self.databases.next() => {
+                let (database, event) = event?;
+                self.event(database, event).await?;
+            }
+        }
+        // Rows of ports that come under the monitor, or leave it, may arrive in pieces.
+        if self.due.is_none() && self.covered.are_known() && self.watch.is_pending() {
+            self.due = Some(Instant::now() + GATHER);
+        }
+        Ok(())
+    }
+
+    async fn event(&mut self, database: Database, event: Event) -> anyhow::Result<()> {
+        let name = database.name();
+        let is_live = matches!(event, Event::Changes(_));
+        let batch = match event {
+            Event::Disconnected { error } => {
+                if self.lost.insert(name) {
+                    let error = agent::chain(&*error);
+                    say(&format!("lost {name}: {error}; trying again"));
+                }
+                return Ok(());
+            }
+            Event::Synced(batch) | Event::Changes(batch) => batch,
+        };
+        if self.lost.remove(name) {
+            say(&format!("{name} is back"));
+        }
+        if database == Database::Southbound {
+            self.bindings_changed(&batch, is_live);
+        }
+        if self.model.apply(&batch.changes)
+            && representors::read_and_rebuild(&mut self.model, self.host.as_mut()).await?
+        {
+            self.regroup()?;
+        }
+        Ok(())
+    }
+
+    fn bindings_changed(&mut self, batch: &Batch, live: bool) {
+        let now = self.clock.now();
+        for change in batch.changes.iter().filter(|it| &*it.table == MAC_BINDING) {
+            let row = change.new.as_ref();
+            // The mirror ignores rows without an address, and on a DPU rows of IPv6.
+            match row.map(|row| BindingRow::parse(change.uuid, row)) {
+                Some(Ok(row)) if self.host.is_some() && row.ip.is_ipv6() => {}
+                Some(Ok(row)) => self.watch.upsert(row, live, now),
+                Some(Err(_)) | None => self.watch.remove(change.uuid, now),
+            }
+        }
+        if self.covered.reached(batch.conditions) {
+            self.watch.set_groups(self.groups.clone(), now);
+        }
+    }
+
+    /// Takes the groups as they are now, and asks for the rows of their routers.
+    fn regroup(&mut self) -> anyhow::Result<()> {
+        let groups = self.model.topology().groups.iter();
+        let wanted = |bridge: &str| self.args.bridge.as_ref().is_none_or(|it| it == bridge);
+        self.groups = groups
+            .filter(|group| wanted(&group.bridge))
+            .map(|group| {
+                let members = self.agent.members(group, &self.args.node_address);
+                (Arc::clone(&group.bridge), members)
+            })
+            .collect();
+        let members = self.groups.values();
+        let ports = members
+            .flat_map(|members| members.source.iter().chain(&members.followers))
+            .map(|member| Arc::clone(&member.port));
+        let southbound = &self.databases.southbound.client;
+        if self.covered.cover(southbound, ports.collect())? {
+            let now = self.clock.now();
+            self.watch.set_groups(self.groups.clone(), now);
+        } else {
+            self.due = None;
+        }
+        Ok(())
+    }
+
+    fn print(&mut self, output: &mut Output<'_>) -> io::Result<()> {
+        self.due = None;
+        for record in self.watch.take(self.clock.now()) {
+            output.record(&record, |output| writeln!(output, "{record}"))?;
+        }
+        output.writer.flush()
+    }
+}
+
+/// Ready at SIGTERM, SIGINT or the end of the reader.
+pub(crate) fn dismissed() -> anyhow::Result<impl Future<Output = ()>> {
+    let ended = crate::cli::ended()?;
+    Ok(async {
+        tokio::select! {
+            () = ended => {}
+            () = reader_left() => {}
+        }
+    })
+}
+
+/// Ready once standard output has no reader. While nothing is printed, no write tells.
+async fn reader_left() {
+    let stdout = io::stdout();
+    loop {
+        // `poll` tells of a closed pipe, socket or terminal in any case. A file is never closed.
+        let mut polled = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+        if poll(&mut polled, PollTimeout::ZERO).is_ok_and(|closed| closed > 0) {
+            return;
+        }
+        sleep(GATHER).await;
+    }
+}

@@ -1,0 +1,323 @@
+//! `neighsteer bindings`: what the source of a bridge has learnt, and which follower lacks what.
+
+mod elsewhere;
+pub(crate) mod follow;
+mod table;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+pub use elsewhere::OtherSources;
+pub use watch::{Record, Watch};
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use serde::Serialize;
+
+use super::audit::chosen;
+use crate::{
+    agent::clock::Clock,
+    cli::{
+        args::{
+            connection::{ConnectionArgs, StateArgs},
+            nodes::NotMirrored,
+        },
+        client::live,
+        output::{Finding, Output},
+    },
+    ids::Mac,
+    mirror::{
+        BindingRow, Compared, GroupMembers, Now, RowState, ServerClock, Settings, Skip, compare,
+    },
+};
+
+/// The flags of `neighsteer bindings`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  neighsteer bindings
+      exit code 1 where a follower lacks a binding
+  neighsteer bindings --watch
+      one line a change, until Ctrl-C, such as
+      2026-01-31T09:30:00.250Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 3 followers 3 right
+  neighsteer bindings --watch --output json | jq --unbuffered 'select(.event == \"moved\")'")]
+pub(crate) struct BindingsArgs {
+    /// Only this bridge [default: every bridge that gateway routers share]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) bridge: Option<String>,
+    /// An address that the agent does not mirror (`neighsteer agent --node-address`). Repeatable
+    #[arg(long, value_name = "IP")]
+    pub(crate) node_address: Vec<IpAddr>,
+    /// List followers that lack nothing, too
+    #[arg(long, conflicts_with = "watch")]
+    pub(crate) all: bool,
+    /// Print the state of each bridge, then one line for each change. Changes within 100 ms are one line
+    #[arg(long)]
+    pub(crate) watch: bool,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    #[command(flatten)]
+    pub(crate) state: StateArgs,
+}
+
+/// Compares the followers' rows with the source's; [`Finding::Found`] where a follower lacks something.
+pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    if args.watch {
+        return self::follow::run(args, output).await;
+    }
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let model = live::model(&connection).await?;
+    let groups = chosen(model.topology(), args.bridge.as_deref())?;
+    let agent = NotMirrored::ask(&args.state).await;
+    // Sources of other bridges, too: what they know tells which rows a router brought along from there.
+    let all = model.topology().groups.iter();
+    let members: BTreeMap<&str, GroupMembers> = all
+        .map(|group| (&*group.bridge, agent.members(group, &args.node_address)))
+        .collect();
+    let rows = live::binding_rows(&connection, &model, members.values()).await?;
+    let rows: Vec<&BindingRow> = rows.iter().collect();
+    let now = Clock::start().now();
+    let reports = groups.into_iter().filter_map(|group| {
+        let bridge = &*group.bridge;
+        let others = members.iter().filter(|(other, _)| **other != bridge);
+        let others: Vec<_> = others
+            .filter_map(|(other, members)| Some((*other, members.source.as_ref()?)))
+            .collect();
+        let is_default = group.source.network.is_none();
+        let others = OtherSources::of(&others, &rows).for_the_default_router(is_default);
+        let members = members.get(bridge)?;
+        let mut report = report(bridge, members, &rows, &others, &Settings::default(), now);
+        report.left_out = agent.waiting(bridge);
+        Some(report)
+    });
+    let reports: Vec<BindingsReport> = reports.collect();
+    output.report(&reports, |output| table::print(&reports, args.all, output))?;
+    let mut totals = reports.iter().map(|report| report.total);
+    Ok(Finding::if_any(!totals.all(|total| total.is_settled())))
+}
+
+/// How many rows stand how.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+struct Tally {
+    /// Right and fresh.
+    right: usize,
+    /// Right, but due for a refresh.
+    stale: usize,
+    /// Not there.
+    missing: usize,
+    /// Not there, and not to be put there: the source's row is about to expire.
+    expiring: usize,
+    /// Not there, since the router has not asked for the neighbour.
+    unasked: usize,
+    /// With another MAC than the source's, or one that cannot be read.
+    wrong: usize,
+    /// Left by a former router with the same port.
+    other_datapath: usize,
+}
+
+impl Tally {
+    fn count(&mut self, state: RowState) {
+        *match state {
+            RowState::Right => &mut self.right,
+            RowState::Stale => &mut self.stale,
+            RowState::Missing => &mut self.missing,
+            RowState::Expiring => &mut self.expiring,
+            RowState::Unasked => &mut self.unasked,
+            RowState::Wrong => &mut self.wrong,
+            RowState::OtherDatapath => &mut self.other_datapath,
+        } += 1;
+    }
+
+    /// Whether nothing is to be written.
+    const fn is_settled(&self) -> bool {
+        self.stale == 0 && self.missing == 0 && self.wrong == 0 && self.other_datapath == 0
+    }
+}
+
+impl std::iter::Sum for Tally {
+    fn sum<I: Iterator<Item = Self>>(tallies: I) -> Self {
+        tallies.fold(Self::default(), |sum, it| Self {
+            right: sum.right + it.right,
+            stale: sum.stale + it.stale,
+            missing: sum.missing + it.missing,
+            expiring: sum.expiring + it.expiring,
+            unasked: sum.unasked + it.unasked,
+            wrong: sum.wrong + it.wrong,
+            other_datapath: sum.other_datapath + it.other_datapath,
+        })
+    }
+}
+
+/// A binding of the source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct SourceBinding {
+    ip: IpAddr,
+    /// Its MAC; `None` where the row has none that can be read.
+    mac: Option<Mac>,
+    /// Since when the source's row was not refreshed, ms; `None` where it has no timestamp.
+    age_ms: Option<i64>,
+    /// Whether it is a node's address: the source's row for it is not mirrored.
+    node: bool,
+    /// Why followers get no row for it.
+    refused: Option<Skip>,
+    /// The other bridge on which it was learned, if any: the router came from there and has kept its
+    /// rows. See [`report`].
+    learned_on: Option<String>,
+    /// How the followers' rows stand to it.
+    followers: Tally,
+}
+
+/// A follower's row that is not as it should be.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Difference {
+    ip: IpAddr,
+    /// How the row stands to the source's.
+    state: RowState,
+    mac: Option<Mac>,
+    /// Since when it was not refreshed, ms.
+    age_ms: Option<i64>,
+}
+
+/// A follower's row that was learned on another bridge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Elsewhere {
+    ip: IpAddr,
+    /// The bridge on which it was learned.
+    bridge: String,
+}
+
+/// A follower.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct FollowerBindings {
+    port: String,
+    /// How its rows stand to the source's.
+    rows: Tally,
+    /// Its rows about neighbours that the source does not know (any more). They age by
+    /// themselves.
+    own: usize,
+    /// Those that are not as they should be.
+    differences: Vec<Difference>,
+    /// Those that were learned on another bridge. See [`report`].
+    learned_elsewhere: Vec<Elsewhere>,
+}
+
+/// One bridge's bindings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BindingsReport {
+    bridge: String,
+    /// The source's external port; `None` where the group has no source with a datapath.
+    source: Option<String>,
+    /// The source's bindings, by address.
+    bindings: Vec<SourceBinding>,
+    /// The followers.
+    pub followers: Vec<FollowerBindings>,
+    /// All followers' rows together.
+    total: Tally,
+    /// How many rows, the source's and the followers', were learned on another bridge.
+    learned_elsewhere: usize,
+    /// How many neighbours the running agent does not mirror because there are too many. Their rows count as
+    /// missing.
+    left_out: u64,
+}
+
+/// Compares the rows of a bridge's routers. Rows of other ports are left out.
+///
+/// A row is learned elsewhere where another bridge's source has the same address at the same MAC no
+/// less recently, while its own source has not learned it by itself: it lacks the address, or its own
+/// row is the older one (of two within 5 s the later one, since a copy is stamped when it is written).
+#[must_use]
+pub fn report(
+    bridge: &str,
+    members: &GroupMembers,
+    rows: &[&BindingRow],
+    others: &OtherSources<'_>,
+    settings: &Settings,
+    now: Now,
+) -> BindingsReport {
+    let clock = ServerClock::from_rows(rows, members, now);
+    let mut bindings = source_bindings(members, rows, others, now);
+    let mut total = Tally::default();
+    let mut followers: BTreeMap<&str, FollowerBindings> = BTreeMap::new();
+    for member in &members.followers {
+        let follower = followers.entry(&member.port).or_default();
+        follower.port = member.port.to_string();
+    }
+    for row in rows {
+        if let Some(follower) = followers.get_mut(&*row.port) {
+            let own = bindings.get(&row.ip);
+            follower.own += usize::from(own.is_none());
+            if own.is_none_or(|binding| binding.learned_on.is_some())
+                && let Some(bridge) = others.learned(row)
+            {
+                follower.learned_elsewhere.push(Elsewhere {
+                    ip: row.ip,
+                    bridge: bridge.to_owned(),
+                });
+            }
+        }
+    }
+    for compared in compare(rows, members, settings, &clock, now) {
+        total.count(compared.state);
+        if let Some(binding) = bindings.get_mut(&compared.ip) {
+            binding.followers.count(compared.state);
+        }
+        if let Some(follower) = followers.get_mut(&*compared.follower.port) {
+            follower.rows.count(compared.state);
+            follower.differences.extend(difference(&compared, now));
+        }
+    }
+    for follower in followers.values_mut() {
+        follower.learned_elsewhere.sort_by_key(|it| it.ip);
+    }
+    let of_source = bindings.values().filter(|it| it.learned_on.is_some());
+    let of_followers = followers.values().map(|it| it.learned_elsewhere.len());
+    BindingsReport {
+        bridge: bridge.to_owned(),
+        source: members.source.as_ref().map(|it| it.port.to_string()),
+        learned_elsewhere: of_source.count() + of_followers.sum::<usize>(),
+        bindings: bindings.into_values().collect(),
+        followers: followers.into_values().collect(),
+        total,
+        left_out: 0,
+    }
+}
+
+/// The source's rows, the newest where several spell the same address.
+fn source_bindings(
+    members: &GroupMembers,
+    rows: &[&BindingRow],
+    others: &OtherSources<'_>,
+    now: Now,
+) -> BTreeMap<IpAddr, SourceBinding> {
+    let Some(source) = &members.source else {
+        return BTreeMap::new();
+    };
+    let mut rows: Vec<_> = rows.iter().filter(|row| row.port == source.port).collect();
+    rows.sort_by_key(|row| (row.mac.is_some(), row.timestamp));
+    let bindings = rows.into_iter().map(|row| SourceBinding {
+        ip: row.ip,
+        mac: row.mac,
+        age_ms: age(row, now),
+        node: members.node_ips.contains(&row.ip),
+        refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
+        learned_on: others.copied(row).map(str::to_owned),
+        followers: Tally::default(),
+    });
+    bindings.map(|binding| (binding.ip, binding)).collect()
+}
+
+fn difference(compared: &Compared<'_>, now: Now) -> Option<Difference> {
+    match compared.state {
+        RowState::Right | RowState::Expiring | RowState::Unasked => None,
+        state => Some(Difference {
+            ip: compared.ip,
+            state,
+            mac: compared.row.and_then(|row| row.mac),
+            age_ms: compared.row.and_then(|row| age(row, now)),
+        }),
+    }
+}
+
+fn age(row: &BindingRow, now: Now) -> Option<i64> {
+    (row.timestamp > 0).then(|| now.wall_ms.saturating_sub(row.timestamp))
+}

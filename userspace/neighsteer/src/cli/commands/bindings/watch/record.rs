@@ -1,0 +1,171 @@
+//! One line each: what happened, and how it stands now.
+
+use std::{fmt, net::IpAddr, sync::Arc};
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::{
+    cli::commands::bindings::{Tally, table},
+    ids::Mac,
+};
+
+/// What happened to a bridge or a neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Event {
+    /// Gateway routers share the bridge, or others do than before.
+    Group,
+    /// No gateway routers share the bridge any more.
+    GroupGone,
+    /// The source knows the neighbour now.
+    Learnt,
+    /// The neighbour has another MAC.
+    Moved,
+    /// The source has refreshed the neighbour, and the followers' rows stand otherwise to it than before.
+    Refreshed,
+    /// Followers' rows changed.
+    Followers,
+    /// The source does not know the neighbour any more.
+    Gone,
+}
+
+/// How many followers stand how to a neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Followers {
+    /// All of them.
+    pub(super) total: usize,
+    /// How their rows stand to the source's.
+    #[serde(flatten)]
+    pub(super) rows: Tally,
+    /// How many have a row about a neighbour that the source does not know any more. These rows age.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) keeping: Option<usize>,
+}
+
+/// One line.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Record {
+    /// When the first of the changes behind it was seen, RFC 3339, UTC.
+    pub(super) time: String,
+    pub(super) bridge: Arc<str>,
+    pub(super) event: Event,
+    /// The bridge or the neighbour as it is now.
+    #[serde(flatten)]
+    pub(super) about: About,
+}
+
+/// What a record is about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub(super) enum About {
+    /// A bridge: at the start, and whenever its composition changes.
+    Bridge {
+        /// The source's external port; `None` where there is no source with a datapath.
+        source: Option<Arc<str>>,
+        /// The number of the source's bindings.
+        bindings: usize,
+        follower_count: usize,
+        /// All followers' rows together.
+        rows: Tally,
+    },
+    /// A neighbour on a bridge.
+    Neighbour {
+        ip: IpAddr,
+        /// Its MAC; the last one, where it is gone.
+        mac: Mac,
+        /// The MAC that it had before, where that was another one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        former_mac: Option<Mac>,
+        /// Whether it is a node's address: the source's row for it is not mirrored.
+        node: bool,
+        followers: Followers,
+    },
+}
+
+impl Record {
+    pub(super) fn new(at: i64, bridge: &Arc<str>, event: Event, about: About) -> Self {
+        Self {
+            time: rfc3339(at),
+            bridge: Arc::clone(bridge),
+            event,
+            about,
+        }
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} ", self.time, self.bridge)?;
+        match &self.about {
+            About::Bridge { .. } if self.event == Event::GroupGone => {
+                f.write_str("is shared by no gateway routers any more")
+            }
+            About::Bridge { source: None, .. } => f.write_str("has no source with a datapath yet"),
+            About::Bridge {
+                source: Some(source),
+                bindings,
+                follower_count,
+                rows,
+            } => write!(
+                f,
+                "bindings of {source}: {bindings}, followers: {follower_count}, their rows: {}",
+                table::sum(*rows)
+            ),
+            About::Neighbour {
+                ip,
+                mac,
+                former_mac,
+                node,
+                followers,
+            } => {
+                let event = match self.event {
+                    Event::Learnt => "learnt",
+                    Event::Moved => "moved",
+                    Event::Refreshed => "refreshed",
+                    Event::Gone => "gone",
+                    _ => "followers changed",
+                };
+                write!(f, "{ip} {mac} {event}")?;
+                if let Some(former) = former_mac {
+                    write!(f, " from {former}")?;
+                }
+                let total = followers.total;
+                match followers.keeping {
+                    Some(keeping) => write!(f, "; {keeping} of {total} followers keep a row"),
+                    None if *node => f.write_str("; a node's address, not mirrored"),
+                    None => write!(f, "; of {total} followers {}", table::sum(followers.rows)),
+                }
+            }
+        }
+    }
+}
+
+/// An instant in ms since the epoch, in UTC. One that no calendar has is the last that it has.
+fn rfc3339(ms: i64) -> String {
+    let time = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX);
+    format!("{time:.3}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instants_are_written_as_rfc_3339_has_them() {
+        for (ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_782_400_000, "2000-02-29T00:00:00.000Z"),
+            (1_704_067_199_999, "2023-12-31T23:59:59.999Z"),
+            (1_709_210_096_007, "2024-02-29T12:34:56.007Z"),
+            (1_709_251_200_000, "2024-03-01T00:00:00.000Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+            (-1, "1969-12-31T23:59:59.999Z"),
+        ] {
+            assert_eq!(rfc3339(ms), text);
+        }
+        // Whatever the clock says.
+        rfc3339(i64::MAX);
+        rfc3339(i64::MIN);
+    }
+}

@@ -1,0 +1,330 @@
+//! `neighsteer cleanup`: takes everything of ours off the node.
+
+mod static_rows;
+
+use std::io;
+
+use anyhow::Context as _;
+use serde::Serialize;
+
+use crate::{
+    agent::{
+        NodeMode,
+        bindings::scan_limits,
+        chain,
+        process::lock::NodeLock,
+        state::{BridgeState, StateFile},
+        steering::reconcile::Bridge,
+    },
+    cli::{
+        args::{
+            connection::{ConnectionArgs, StateArgs},
+            policy::BpffsArgs,
+        },
+        client::live,
+        output::{Finding, Output},
+    },
+    datapath,
+    openflow::{Flow, Switch, unixctl::UnixCtl},
+    plan::{COOKIE, METERS},
+    rows::Database,
+    topology::Prefix,
+};
+
+/// How many static bindings that stay are named.
+const NAMED: usize = 10;
+/// Prints the command that deletes each of them.
+pub(crate) const LIST_NOT_OURS: &str =
+    "neighsteer cleanup --dry-run --output json | jq -r '.static_bindings_not_ours[].command'";
+
+/// The flags of `neighsteer cleanup`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Stop the agent first: it would put everything back.
+
+This command removes
+* flows with neighsteer's cookie and their two meters, attached programs and their pins
+* no-flood flags and static FDB entries that the state file records as set by the agent
+* northbound Static_MAC_Binding rows that neighsteer wrote. Others stay: each is named with the command that deletes it
+* scan limits: northbound Copp and Meter rows of routers that scan, which get their former policy back
+
+Southbound MAC_Binding rows stay and age. Where OVN-Kubernetes steers a bridge by now, flags, entries and rows stay: it needs them.
+
+Examples:
+  neighsteer cleanup --dry-run
+  neighsteer cleanup
+  neighsteer cleanup --keep-rows")]
+pub(crate) struct CleanupArgs {
+    /// Only say what would go. An agent may run meanwhile
+    #[arg(long)]
+    dry_run: bool,
+    /// Keep the static bindings of node IPs. They never age. Before OVN 25.03 a row for a deleted router port
+    /// stops northd
+    #[arg(long)]
+    keep_rows: bool,
+    /// A masquerade subnet besides those of the node's routes and OVN-Kubernetes' defaults, such as a former
+    /// one. Its static bindings are not reported. Repeatable
+    #[arg(long, value_name = "CIDR")]
+    masquerade_subnet: Vec<Prefix>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    state: StateArgs,
+    #[command(flatten)]
+    bpffs: BpffsArgs,
+}
+
+/// What was taken off, and what was not.
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    /// Nothing was: it would be.
+    dry_run: bool,
+    bridges: Vec<BridgeReport>,
+    detached: Vec<String>,
+    static_bindings_deleted: usize,
+    /// Left by `--keep-rows`, or to another program that steers.
+    static_bindings_kept: usize,
+    /// Left because nothing shows that neighsteer wrote them; OVN-Kubernetes' are not listed.
+    static_bindings_not_ours: Vec<static_rows::NotOurs>,
+    /// Whether there is a sign of static bindings of ours.
+    #[serde(skip)]
+    may_have_rows: bool,
+    /// Why static bindings and limits were not looked for.
+    static_bindings_unknown: Option<String>,
+    /// Limits of routers that scan.
+    limits_deleted: usize,
+    errors: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct BridgeReport {
+    bridge: String,
+    flows_deleted: usize,
+    meters_deleted: usize,
+    no_flood_flags_restored: usize,
+    static_fdb_entries_deleted: usize,
+}
+
+impl Report {
+    /// A part that is done; `None` where it is not, which is noted.
+    fn take<T>(&mut self, part: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
+        part.map_err(|error| self.errors.push(chain(error.into().as_ref())))
+            .ok()
+    }
+
+    fn add(&mut self, bridge: &str, [flows, meters, flags, entries]: [usize; 4]) {
+        if flows + meters + flags + entries > 0 {
+            self.bridges.push(BridgeReport {
+                bridge: bridge.to_owned(),
+                flows_deleted: flows,
+                meters_deleted: meters,
+                no_flood_flags_restored: flags,
+                static_fdb_entries_deleted: entries,
+            });
+        }
+    }
+}
+
+/// Cleans up: each part whatever becomes of the others.
+///
+/// # Errors
+/// Where an agent runs, or something could not be taken off; what could be is off by then.
+pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    // The host of a DPU has nothing but what is attached.
+    let has_switch = args.connection.host.mode != NodeMode::DpuHost;
+    let switch = has_switch.then_some(&*args.connection.ovs_rundir);
+    let lock = || NodeLock::acquire(&args.state.state_dir, switch);
+    let _lock = (!args.dry_run).then(lock).transpose()?;
+    let mut report = Report {
+        dry_run: args.dry_run,
+        ..Report::default()
+    };
+    if has_switch {
+        let cleaned = clean_bridges(args, &mut report).await;
+        report.take(cleaned);
+    }
+    let bpffs = &args.bpffs.bpffs;
+    let interfaces = datapath::pins::interfaces_of_every_version(bpffs)
+        .with_context(|| format!("cannot list the pins below {}", bpffs.display()));
+    for interface in report.take(interfaces).unwrap_or_default() {
+        let detached = args.dry_run || report.take(datapath::detach(&interface, bpffs)).is_some();
+        report.detached.extend(detached.then_some(interface));
+    }
+    if has_switch {
+        static_rows::clean(args, &mut report).await;
+        let deleted = clean_limits(args).await;
+        let deleted = deleted.context("could not delete scan limits");
+        // The report says already that the database was not read.
+        if deleted.is_ok() || report.static_bindings_unknown.is_none() {
+            report.limits_deleted = report.take(deleted).unwrap_or_default();
+        }
+    }
+    output.report(&report, |output| print(&report, output))?;
+    let hint = match has_switch && !args.connection.ovs_rundir.exists() {
+        true => "; if this is the host of a DPU, which has no Open vSwitch, use --mode dpu-host",
+        false => "",
+    };
+    anyhow::ensure!(
+        report.errors.is_empty(),
+        "{} of the parts could not be {}: {}{hint}",
+        report.errors.len(),
+        if args.dry_run { "looked at" } else { "cleaned" },
+        report.errors.join("; ")
+    );
+    Ok(Finding::Clean)
+}
+
+async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Result<()> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let switch = Switch::new(&connection.ovs_run_directory);
+    let left = "no-flood flags and static FDB entries were left as they are";
+    let state = report.take(StateFile::open(&args.state.state_dir).context(left));
+    // OVN's rows tell which flags a manager wants, too. Without them the rest goes on.
+    let model = match live::model_up_to(Database::Northbound, &connection).await {
+        Ok(model) => Ok(model),
+        Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
+    };
+    let model = report.take(model.context(left));
+    let damage = match args.dry_run {
+        true => StateFile::damage,
+        false => StateFile::put_aside,
+    };
+    let damage = state.as_ref().and_then(damage);
+    report.errors.extend(damage);
+    let Some((state, model)) = state.zip(model) else {
+        return clean_flows(&switch, report).await;
+    };
+    let bridges = model.unsteered();
+    for gone in state.state().bridges.keys() {
+        // A later bridge of the same name has nothing of ours.
+        if !args.dry_run && !bridges.contains_key(gone.as_str()) {
+            state.record(gone, BridgeState::default())?;
+        }
+    }
+    for (name, desired) in &bridges {
+        // Without a daemon there is neither a flow nor a flag left.
+        UnixCtl::of_vswitchd(&connection.ovs_run_directory)
+            .context("flows, flags and static FDB entries were not looked at")?;
+        let bridge = Bridge {
+            name,
+            desired,
+            switch: &switch,
+            state: &state,
+        };
+        let difference = match args.dry_run {
+            true => bridge.compare().await,
+            false => bridge.converge().await,
+        };
+        if let Some(it) = report.take(difference) {
+            let flows = it.flows.delete.len();
+            report.add(
+                name,
+                [flows, it.meters.len(), it.no_flood.len(), it.fdb().count()],
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Gives routers that scan their former policy back. Returns how many.
+async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
+    let chassis = live::id(&model, "system-id")?;
+    scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await
+}
+
+/// Deletes our flows on every bridge that has a management socket. Steering without a mirror must not stay,
+/// and the cookie alone tells which flows are ours.
+async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
+    let directory = switch.rundir();
+    let entries = std::fs::read_dir(directory)
+        .with_context(|| format!("cannot list {}", directory.display()))?;
+    for entry in entries.flatten() {
+        let name = entry.file_name();
+        let Some(bridge) = name.to_str().and_then(|name| name.strip_suffix(".mgmt")) else {
+            continue;
+        };
+        if let Some(ours) = report.take(switch.dump_flows(bridge, Some(COOKIE)).await) {
+            let ours: Vec<Flow> = ours.into_iter().map(|installed| installed.flow).collect();
+            let deleted = match report.dry_run {
+                true => Some(()),
+                false => report.take(switch.delete_flows(bridge, &ours).await),
+            };
+            let meters = report.take(switch.packet_in_meters(bridge, &METERS).await);
+            let mut meters = meters.filter(|_| deleted.is_some()).unwrap_or_default();
+            if !report.dry_run
+                && report
+                    .take(switch.delete_meters(bridge, &meters).await)
+                    .is_none()
+            {
+                meters.clear();
+            }
+            report.add(
+                bridge,
+                [deleted.map_or(0, |()| ours.len()), meters.len(), 0, 0],
+            );
+        }
+    }
+    Ok(())
+}
+
+fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
+    let (deleted, kept) = (report.static_bindings_deleted, report.static_bindings_kept);
+    let limits = report.limits_deleted;
+    let changes = report.bridges.len() + report.detached.len() + deleted + kept + limits;
+    if report.dry_run && changes > 0 {
+        writeln!(
+            output,
+            "--dry-run has changed nothing; without it, this would be done:"
+        )?;
+    }
+    for it in &report.bridges {
+        writeln!(
+            output,
+            "bridge {}: {} flows deleted, {} no-flood flags restored, {} static FDB entries deleted, {} meters deleted",
+            it.bridge,
+            it.flows_deleted,
+            it.no_flood_flags_restored,
+            it.static_fdb_entries_deleted,
+            it.meters_deleted
+        )?;
+    }
+    for interface in &report.detached {
+        writeln!(output, "interface {interface}: detached, pins removed")?;
+    }
+    if deleted > 0 {
+        writeln!(output, "{deleted} static bindings deleted")?;
+    }
+    if kept > 0 {
+        writeln!(
+            output,
+            "{kept} static bindings kept. Before OVN 25.03 northd stops when a router port that has some is \
+             deleted: run `neighsteer cleanup` then"
+        )?;
+    }
+    let not_ours = &report.static_bindings_not_ours;
+    if !not_ours.is_empty() {
+        writeln!(
+            output,
+            "{} static bindings stay: nothing shows that neighsteer wrote them. If no program needs them:",
+            not_ours.len()
+        )?;
+    }
+    for row in not_ours.iter().take(NAMED) {
+        let ip = row.ip.map_or("no address".to_owned(), |ip| ip.to_string());
+        writeln!(output, "  {}  # {ip} at {:?}", row.command, row.port)?;
+    }
+    if not_ours.len() > NAMED {
+        writeln!(output, "  for all commands: {LIST_NOT_OURS}")?;
+    }
+    if limits > 0 {
+        writeln!(output, "scan limits deleted: {limits}")?;
+    }
+    let unknown = "scan limits and static bindings were not looked for: ";
+    output.lines(unknown, &report.static_bindings_unknown)?;
+    if changes == 0 && report.errors.is_empty() {
+        writeln!(output, "nothing of ours was found on this node")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Takes our static bindings of node IPs away, and names those that cannot be shown to be ours.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use anyhow::Context as _;
+use serde::Serialize;
+
+use super::{CleanupArgs, Report};
+use crate::{
+    agent::{
+        bindings::static_rows::survey::{Gate, Survey, gates},
+        chain,
+        db::oneshot,
+        state::StateFile,
+    },
+    cli::client::live,
+    ovsdb::Operation,
+    rows::Database,
+    statics::{Masquerade, Mode, RowOperation, StaticRow, Target, recompute, targets},
+};
+
+/// Rows deleted in one transaction.
+const CHUNK: usize = 5_000;
+
+/// A row that stays, because nothing shows that neighsteer wrote it.
+#[derive(Debug, Serialize)]
+pub(super) struct NotOurs {
+    pub(super) port: Arc<str>,
+    pub(super) ip: Option<IpAddr>,
+    /// The command that deletes it.
+    pub(super) command: String,
+}
+
+impl From<&StaticRow> for NotOurs {
+    fn from(row: &StaticRow) -> Self {
+        Self {
+            port: Arc::clone(&row.port),
+            ip: row.ip,
+            command: row.removal_command(),
+        }
+    }
+}
+
+/// Deletes ours. A failure is an error only if there is a sign of such rows: most nodes never had any.
+pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
+    let state = StateFile::open(&args.state.state_dir).ok();
+    report.may_have_rows = report.bridges.iter().any(|it| it.flows_deleted > 0);
+    let recorded = state.as_ref().map(StateFile::static_ports);
+    match delete(args, &recorded.clone().unwrap_or_default(), report).await {
+        Ok(ends_record) => {
+            if let Some(state) = state.filter(|_| ends_record && !args.dry_run) {
+                report.take(state.set_static_ports([].into()));
+            }
+        }
+        Err(error) if recorded.is_some_and(|ports| ports.is_empty()) && !report.may_have_rows => {
+            report.static_bindings_unknown = Some(chain(error.as_ref()));
+        }
+        Err(error) => report.errors.push(chain(error.as_ref())),
+    }
+}
+
+/// Returns whether the record of an earlier release is of no further use.
+async fn delete(
+    args: &CleanupArgs,
+    recorded: &BTreeSet<Arc<str>>,
+    report: &mut Report,
+) -> anyhow::Result<bool> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let model = live::model_up_to(Database::Northbound, &connection).await?;
+    let mut gates = gates(&connection, &model).await;
+    for cleaned in report.bridges.iter().filter(|it| it.flows_deleted > 0) {
+        // Its only flows were ours.
+        if let Some(gate @ Gate::NoFlows) = gates.get_mut(&*cleaned.bridge) {
+            *gate = Gate::Off;
+        }
+    }
+    let masquerade = Masquerade::new(args.masquerade_subnet.iter().copied());
+    let survey = Survey::read(&connection, model.places(), gates, recorded, &masquerade).await?;
+    report.static_bindings_not_ours = survey.unexplained().map(NotOurs::from).collect();
+    let ports = survey.ports();
+    report.may_have_rows = !ports.is_empty();
+    let mut targets = targets(model.places(), model.rows(), model.topology(), &ports);
+    let deletions = |targets: &[Target]| -> Vec<Operation> {
+        let rows = recompute(&survey.rows, targets, None, Mode::Withdraw, &masquerade);
+        rows.iter().map(RowOperation::operation).collect()
+    };
+    let all = deletions(&targets).len();
+    for target in &mut targets {
+        match target.bridge.as_ref().and_then(|it| survey.gates.get(it)) {
+            // OVN-Kubernetes relies on the rows too, and may not write them again.
+            Some(Gate::On) => target.leave_alone(),
+            Some(Gate::Unknown(error)) => {
+                anyhow::bail!("static bindings of node IPs stay: {}", chain(error));
+            }
+            _ if args.keep_rows => target.leave_alone(),
+            _ => {}
+        }
+    }
+    let deletions = deletions(&targets);
+    if !args.dry_run {
+        let written = oneshot::write(&connection, deletions.chunks(CHUNK)).await;
+        written.context("static bindings of node IPs could not be deleted")?;
+    }
+    report.static_bindings_deleted = deletions.len();
+    report.static_bindings_kept = all - deletions.len();
+    Ok(all == deletions.len() && survey.is_conclusive())
+}

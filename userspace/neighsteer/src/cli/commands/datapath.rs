@@ -1,0 +1,418 @@
+//! `neighsteer attach`, `detach` and `stats`: the datapath alone, without OVN.
+
+use std::{io, path::Path, time::Duration};
+
+use neighsteer_common::Validate;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        args::policy::{self, BpffsArgs, PolicyArgs},
+        output::{Finding, Output},
+    },
+    datapath::{
+        self, AttachOptions, Attachment, Checks, Counter, Direction, Hook, State, pins, read,
+    },
+};
+
+/// The flags of `neighsteer attach`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+For an interface in another network namespace use nsenter. `ip netns exec` gives the command a /sys of its
+own, and the pins vanish with it.
+
+Examples:
+  neighsteer attach ens3
+      count ARP and NDP by kind
+  neighsteer attach ens3 --bridge-mac 02:42:ac:12:00:03 --vlan 100
+      count them by the decision of the steering flows, too
+  neighsteer attach ens3 --validate drop
+      drop invalid NDP
+  nsenter --net=/run/netns/blue neighsteer attach eth0")]
+pub(crate) struct AttachArgs {
+    /// The interface, such as the bridge's uplink
+    interface: String,
+    /// Where the program runs. A userspace datapath takes frames before tc: use xdp there
+    #[arg(long, value_enum, default_value = "tc")]
+    hook: Hook,
+    #[command(flatten)]
+    policy: PolicyArgs,
+    /// Set skb->mark of ARP and NDP to this number plus the decision's number (tc only)
+    #[arg(long, value_name = "MARK", value_parser = policy::parse_tag)]
+    tag: Option<u32>,
+    /// What happens to invalid NDP, which every receiver must discard (RFC 4861, RFC 6980)
+    #[arg(long, value_name = "ACTION", default_value_t, value_parser = policy::validate())]
+    validate: Validate,
+    #[command(flatten)]
+    bpffs: BpffsArgs,
+    /// Use the clsact qdisc although the kernel has TCX
+    #[arg(long, hide = true)]
+    clsact: bool,
+}
+
+/// The flags of `neighsteer detach`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  neighsteer detach ens3")]
+pub(crate) struct DetachArgs {
+    /// The interface. It may be gone already
+    interface: String,
+    #[command(flatten)]
+    bpffs: BpffsArgs,
+}
+
+/// The flags of `neighsteer stats`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Interfaces are looked up in the network namespace of this command.
+
+Examples:
+  neighsteer stats
+  neighsteer stats ens3 --output json")]
+pub struct StatsArgs {
+    /// Only this interface [default: every interface that has pins]
+    pub interface: Option<String>,
+    /// Where the pins are
+    #[command(flatten)]
+    pub bpffs: BpffsArgs,
+}
+
+/// Attaches the datapath. Warnings go to the log.
+pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    anyhow::ensure!(
+        args.tag.is_none() || args.hook == Hook::Tc,
+        "--tag needs --hook tc: a frame has no mark before tc"
+    );
+    let attached = datapath::attach(&AttachOptions {
+        interface: args.interface.clone(),
+        hook: args.hook,
+        direction: Direction::Ingress,
+        policy: args.policy.policy(),
+        tag: args.tag,
+        validate: args.validate,
+        bpffs: args.bpffs.bpffs.clone(),
+        clsact: args.clsact,
+    })?;
+    for warning in &attached.warnings {
+        tracing::warn!(interface = %attached.interface, "{warning}");
+    }
+    output.report(&attached, |output| {
+        let earlier = match (attached.replaced, attached.counters_kept) {
+            (true, true) => "; replaced an earlier program and kept its counters",
+            (true, false) => "; replaced an earlier program",
+            (false, true) => "; kept the counters of an earlier program",
+            (false, false) => "",
+        };
+        let (name, mode, id) = (&attached.interface, attached.mode, attached.program_id);
+        writeln!(output, "attached to {name}: {mode}, program {id}{earlier}")
+    })?;
+    Ok(Finding::Clean)
+}
+
+/// Takes the datapath off an interface.
+pub(crate) fn detach(args: &DetachArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let interface = &args.interface;
+    let detached = datapath::detach(interface, &args.bpffs.bpffs)?;
+    let report = serde_json::json!({ "interface": interface, "detached": detached });
+    output.report(&report, |output| match detached {
+        true => writeln!(output, "detached from {interface}"),
+        false => writeln!(output, "nothing was attached to {interface}"),
+    })?;
+    Ok(Finding::Clean)
+}
+
+/// An attachment with what it counted.
+#[derive(Serialize)]
+struct Stats {
+    #[serde(flatten)]
+    attachment: Attachment,
+    counters: Vec<Counter>,
+    checks: Checks,
+}
+
+/// Prints the counters: a table, or a JSON array with an object for each interface.
+///
+/// # Errors
+/// Where nothing is attached to the named interface, the counters of an interface cannot be read (those of
+/// the others are printed before), or the output cannot be written.
+pub fn stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let bpffs = &args.bpffs.bpffs;
+    let mut attachments = datapath::attachments(bpffs)?;
+    for (interface, pins) in of_other_versions(bpffs)? {
+        tracing::warn!(
+            %interface,
+            %pins,
+            "another version of neighsteer attached this program; the next `attach` or agent takes it over"
+        );
+    }
+    if let Some(interface) = &args.interface {
+        attachments.retain(|attachment| attachment.interface == *interface);
+        anyhow::ensure!(
+            !attachments.is_empty(),
+            "nothing is attached to {interface}"
+        );
+    }
+    let (mut readable, mut failed) = (Vec::new(), None);
+    for attachment in attachments {
+        match read_stats(attachment, bpffs) {
+            Ok(stats) => readable.push(stats),
+            Err(error) if failed.is_none() => failed = Some(error),
+            Err(error) => tracing::warn!(error = %crate::agent::chain(&error), "not shown either"),
+        }
+    }
+    output.report(&readable, |output| {
+        if readable.is_empty() && failed.is_none() {
+            writeln!(
+                output,
+                "nothing is attached: the agent does that, or `neighsteer attach INTERFACE`"
+            )?;
+        }
+        let mut readable = readable.iter();
+        readable.try_for_each(|stats| print_stats(stats, read::now_ns(), output))
+    })?;
+    output.writer.flush()?;
+    failed.map_or(Ok(Finding::Clean), |error| Err(error.into()))
+}
+
+fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, datapath::DatapathError> {
+    Ok(Stats {
+        counters: datapath::counters(&attachment.interface, bpffs)?,
+        checks: datapath::checks(&attachment.interface, bpffs)?,
+        attachment,
+    })
+}
+
+/// The interfaces that have a program of another version, and where its pins are. Its maps cannot be read.
+pub(crate) fn of_other_versions(bpffs: &Path) -> anyhow::Result<Vec<(String, String)>> {
+    let mut found = Vec::new();
+    for interface in pins::interfaces_of_every_version(bpffs)? {
+        if let Some(pins) = pins::other_version(bpffs, &interface)? {
+            found.push((interface, pins.display().to_string()));
+        }
+    }
+    Ok(found)
+}
+
+fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Result<()> {
+    let attachment = &stats.attachment;
+    let interface = &attachment.interface;
+    match (attachment.state, attachment.mode, &attachment.renamed) {
+        (State::Attached, Some(mode), _) => writeln!(output, "{interface}: {mode}")?,
+        (_, _, Some(renamed)) => writeln!(
+            output,
+            "{interface}: the interface is called {renamed} now; `neighsteer detach {renamed}` detaches the program"
+        )?,
+        _ => writeln!(
+            output,
+            "{interface}: not attached in this network namespace; `neighsteer detach {interface}` removes the pins"
+        )?,
+    }
+    if stats.counters.is_empty() {
+        writeln!(output, "no ARP or NDP frame yet")?;
+    } else {
+        let rows = stats.counters.iter().map(|counter| {
+            [
+                counter.direction.to_string(),
+                counter.kind.to_string(),
+                counter.decision.to_string(),
+                counter.packets.to_string(),
+                counter.bytes.to_string(),
+                age(now_ns, counter.last_seen_ns),
+            ]
+        });
+        let header = "direction|kind|decision|packets|bytes|last seen";
+        output.table(header, rows, 3..6)?;
+    }
+    let Checks { failed, dropped } = &stats.checks;
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let rows = failed.iter().map(|counter| {
+        let verdict = match counter.invalid {
+            true => "invalid",
+            false => "suspicious",
+        };
+        let check = counter.check.to_string();
+        [check, verdict.to_owned(), counter.packets.to_string()]
+    });
+    output.table("failed check|verdict|packets", rows, [2])?;
+    writeln!(output, "dropped: {dropped}")
+}
+
+/// How long ago, of two instants in ms.
+pub(crate) fn age_ms(now_ms: i64, then_ms: i64) -> String {
+    let ms = u64::try_from(now_ms.saturating_sub(then_ms)).unwrap_or(0);
+    age(ms.saturating_mul(1_000_000), 0)
+}
+
+/// How long ago, in the largest unit that gives two or more.
+fn age(now_ns: u64, then_ns: u64) -> String {
+    let seconds = Duration::from_nanos(now_ns.saturating_sub(then_ns)).as_secs();
+    match seconds {
+        0..120 => format!("{seconds} s ago"),
+        120..7200 => format!("{} min ago", seconds / 60),
+        7200..172_800 => format!("{} h ago", seconds / 3600),
+        _ => format!("{} d ago", seconds / 86400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use clap::Parser;
+    use neighsteer_common::{Check, Decision, Kind, NodeAddresses, Policy, Validate};
+
+    use super::*;
+    use crate::{
+        cli::output::{
+            Format,
+            tests::{printed, printed_as},
+        },
+        datapath::{CheckCounter, Mode},
+    };
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        attach: AttachArgs,
+    }
+
+    fn parse(arguments: &[&str]) -> Result<AttachArgs, clap::Error> {
+        let arguments = ["attach", "eth0"].iter().chain(arguments);
+        Command::try_parse_from(arguments).map(|command| command.attach)
+    }
+
+    #[test]
+    fn a_policy_is_made_of_a_unicast_mac_and_a_vlan_in_range() {
+        let policy = |arguments| parse(arguments).unwrap().policy.policy();
+        assert_eq!(policy(&[]), None);
+        let bridge_mac = [2, 0, 0, 0, 0, 1];
+        assert_eq!(
+            policy(&["--bridge-mac", "02:00:00:00:00:01", "--vlan", "5"]),
+            Some(Policy {
+                bridge_mac,
+                gateway_vlan: Some(5),
+                node_addresses: NodeAddresses::NONE,
+            })
+        );
+        for refused in [
+            &["--bridge-mac", "01:00:00:00:00:01"][..],
+            &["--bridge-mac", "00:00:00:00:00:00"],
+            &["--bridge-mac", "eth0"],
+            &["--bridge-mac", "02:00:00:00:00:01", "--vlan", "0"],
+            &["--bridge-mac", "02:00:00:00:00:01", "--vlan", "4095"],
+            &["--vlan", "5"],
+        ] {
+            assert!(parse(refused).is_err(), "{refused:?}");
+        }
+    }
+
+    #[test]
+    fn own_addresses_are_as_many_as_there_is_room_for() {
+        let arguments = parse(&[
+            "--bridge-mac=02:00:00:00:00:01",
+            "--own-address=fe80::1",
+            "--own-address=172.18.0.3",
+            "--own-address=fd00::3",
+            "--own-address=fd00::3",
+            "--own-address=172.18.0.4",
+            "--own-address=fd00::4",
+            "--own-address=fd00::5",
+        ]);
+        let policy = arguments.unwrap().policy.policy().unwrap();
+        let expected = NodeAddresses::new(
+            Ipv4Addr::new(172, 18, 0, 3),
+            ["fd00::3", "fd00::4"].map(|address| address.parse().unwrap()),
+        );
+        assert_eq!(policy.node_addresses, expected);
+        assert!(parse(&["--own-address=172.18.0.3"]).is_err(), "whose?");
+    }
+
+    #[test]
+    fn invalid_frames_are_counted_unless_something_else_is_said() {
+        let validate = |arguments: &[&str]| parse(arguments).unwrap().validate;
+        assert_eq!(validate(&[]), Validate::Count);
+        for wanted in Validate::ALL {
+            assert_eq!(validate(&["--validate", wanted.name()]), wanted);
+        }
+        assert!(parse(&["--validate", "all"]).is_err());
+    }
+
+    #[test]
+    fn a_tag_is_decimal_or_hexadecimal() {
+        assert_eq!(parse(&["--tag", "0x5200"]).unwrap().tag, Some(0x5200));
+        assert_eq!(parse(&["--tag", "82"]).unwrap().tag, Some(82));
+        assert!(parse(&["--tag", "0x"]).is_err());
+    }
+
+    #[test]
+    fn a_tag_on_xdp_is_refused_before_anything_is_attached() {
+        let arguments = parse(&["--hook", "xdp", "--tag", "1"]).unwrap();
+        let attach = |output: &mut Output<'_>| Ok::<_, ()>(attach(&arguments, output));
+        let error = printed_as(Format::Text, attach).0.unwrap_err();
+        assert!(error.to_string().contains("--hook tc"), "{error}");
+    }
+
+    #[test]
+    fn the_table_shows_what_was_counted_and_when() {
+        let stats = Stats {
+            attachment: Attachment {
+                interface: "eth0".to_owned(),
+                state: State::Attached,
+                mode: Some(Mode::Tcx),
+                program_id: Some(7),
+                renamed: None,
+            },
+            counters: vec![Counter {
+                interface_index: 2,
+                direction: Direction::Ingress,
+                kind: Kind::ArpReply,
+                decision: Decision::SteerArp,
+                packets: 12,
+                bytes: 720,
+                last_seen_ns: 1_000_000_000,
+            }],
+            checks: Checks {
+                failed: vec![CheckCounter {
+                    interface_index: 2,
+                    direction: Direction::Ingress,
+                    check: Check::HopLimit,
+                    invalid: true,
+                    packets: 5,
+                }],
+                dropped: 4,
+            },
+        };
+        let text = printed(|output| print_stats(&stats, 4_500_000_000, output));
+        let lines: Vec<_> = text
+            .lines()
+            .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
+            .collect();
+        assert_eq!(
+            lines,
+            [
+                "eth0: tc (TCX)",
+                "direction kind decision packets bytes last seen",
+                "ingress arp-reply steer-arp 12 720 3 s ago",
+                "failed check verdict packets",
+                "hop-limit-not-255 invalid 5",
+                "dropped: 4",
+            ]
+        );
+    }
+
+    #[test]
+    fn ages_have_a_readable_unit() {
+        for (seconds, text) in [
+            (0, "0 s ago"),
+            (119, "119 s ago"),
+            (120, "2 min ago"),
+            (7200, "2 h ago"),
+            (172_800, "2 d ago"),
+        ] {
+            assert_eq!(age(seconds * 1_000_000_000, 0), text);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The bridges that gateway routers share: their ports, and which program steers.
+
+use super::report::Report;
+use crate::{
+    agent::{
+        AgentConfig, Connection, NodeMode, chain, ebpf::drop_support::drops_in_vain, model::Model,
+    },
+    audit,
+    openflow::{InstalledFlow, Switch},
+    plan::{COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
+    topology::{BridgeGroup, HostEndpoint},
+};
+
+/// What bridges should be like.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Asked {
+    /// Whether they are to be steered now.
+    pub(super) steering: bool,
+    /// Whether an agent runs, be it one that does not answer.
+    pub(super) is_running: bool,
+    /// Which flows there are.
+    pub(super) install: Install,
+}
+
+pub(super) async fn check(
+    report: &mut Report,
+    model: &Model,
+    connection: &Connection,
+    config: Option<&AgentConfig>,
+    asked: Asked,
+) {
+    let topology = model.topology();
+    for left_out in audit::left_out(topology, model.rows()) {
+        let check = format!("bridge {}", left_out.bridge);
+        for finding in &left_out.findings {
+            let advice = "remove the reason; `neighsteer topology` shows all that was left out";
+            report.error(&check, finding, advice);
+        }
+    }
+    if topology.groups.is_empty() && !report.has_errors() {
+        let found = "no gateway routers of this node share a bridge";
+        let advice = "`neighsteer topology` says what was left out";
+        report.error("bridges", found, advice);
+    }
+    for bridge in model.unknown_bridges() {
+        let check = format!("bridge {bridge}");
+        let found = "--host-representor names it, and it does not exist";
+        report.error(check, found, "correct --host-representor");
+    }
+    let switch = Switch::new(&connection.ovs_run_directory);
+    for group in &topology.groups {
+        describe(report, group, connection.host.mode);
+        if let Some(reason) = config.and_then(|config| drops_in_vain(group, config)) {
+            let check = format!("dropping on {}", group.bridge);
+            report.error(check, reason, "use --datapath xdp, or --validate count");
+        }
+        let check = format!("steering on {}", group.bridge);
+        let advice = "check ovs-vswitchd and the bridge's management socket";
+        match switch.dump_flows(&group.bridge, None).await {
+            Ok(flows) => owner(report, &check, group, &flows, asked),
+            Err(error) => report.error(&check, chain(&error), advice),
+        }
+    }
+}
+
+fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
+    let host = match &group.host {
+        HostEndpoint::Local => "its own port".to_owned(),
+        HostEndpoint::Representor { name, ofport } => format!("representor {name} (port {ofport})"),
+    };
+    let check = &format!("bridge {}", group.bridge);
+    let (uplink, mac, source) = (&group.uplink.name, group.bridge_mac, &group.source.name);
+    let found = format!(
+        "uplink {uplink}, host behind {host}, address {mac}, source {source}, {} followers",
+        group.followers.len()
+    );
+    report.ok(check, found);
+    if let Some((found, advice)) = group.mac_trouble() {
+        report.error(check, found, advice);
+    }
+    for interface in std::iter::once(uplink).chain(group.host.representor()) {
+        if nix::net::if_::if_nametoindex(&**interface).is_err() {
+            report.warn(
+                check,
+                format!("interface {interface} is not in this network namespace: no program can be attached to it"),
+                "bring it back, or run this in the network namespace of Open vSwitch",
+            );
+        }
+    }
+    if !group.ipv4 && mode == NodeMode::Dpu {
+        let found = "its gateway has no IPv4 address: nothing is steered on it in mode dpu";
+        report.error(check, found, "give the node an IPv4 address on its network");
+    }
+}
+
+/// Which program steers on the bridge, by its flows.
+pub(super) fn owner(
+    report: &mut Report,
+    check: &str,
+    group: &BridgeGroup,
+    flows: &[InstalledFlow],
+    asked: Asked,
+) {
+    let steering = asked.steering;
+    let Ok(gates) = Gates::new(true, true) else {
+        return;
+    };
+    let wanted = plan(group, gates, Install::Overlay);
+    let foreign = foreign_gate(&wanted, flows).len();
+    let ours = flows.iter().filter(|it| it.flow.cookie == COOKIE).count();
+    let manager = match manager_flows(flows) {
+        Some(flows) => format!("; OVN-Kubernetes manages the bridge ({flows})"),
+        None => String::new(),
+    };
+    // With the complete set and the gate off, our flows do not steer.
+    let may_steer = steering || asked.install == Install::Overlay;
+    if ours > 0 && may_steer && !asked.is_running {
+        let found = format!(
+            "{ours} flows of ours steer and no agent runs: followers keep the old MAC of a neighbour that gets another one{manager}"
+        );
+        let advice = "start the agent, or run `neighsteer cleanup`";
+        return report.error(check, found, advice);
+    }
+    let (found, advice) = if foreign > 0 && steering {
+        (
+            format!("{foreign} flows of another program have the place of ours"),
+            "turn the gate off here or there: the agent stands down beside them",
+        )
+    } else if ours == 0 && foreign == 0 && steering {
+        let advice = match asked.is_running {
+            true => "see `neighsteer status` and the agent's log",
+            false => "start the agent, then see `neighsteer status`",
+        };
+        ("no flow of ours".to_owned(), advice)
+    } else if ours > 0 && foreign == 0 && !steering && asked.install == Install::Overlay {
+        (
+            format!("{ours} flows of ours, and the gate is off or paused"),
+            "if the agent has `--flows complete`, use it here, too; otherwise see `neighsteer status`",
+        )
+    } else if foreign > 0 {
+        let found = format!("{foreign} flows of another program steer{manager}");
+        return report.ok(check, found);
+    } else {
+        return report.ok(check, format!("{ours} flows of ours{manager}"));
+    };
+    report.warn(check, format!("{found}{manager}"), advice);
+}

@@ -1,0 +1,31 @@
+//! Which followers an agent with these settings would give rows, and what that costs on this OVN.
+
+use std::sync::Arc;
+
+use super::report::Report;
+use crate::{
+    agent::{AgentConfig, chain, clock::Clock, model::Model},
+    cli::{client::live, commands::agent::dry_run},
+    mirror::{GroupMembers, MirrorTo},
+};
+
+pub(super) async fn check(report: &mut Report, config: &AgentConfig, model: &Model) {
+    for group in &model.topology().groups {
+        let check = format!("mirror on {}", group.bridge);
+        let members = GroupMembers::of(group, Arc::new(config.node_addresses.clone()));
+        let rows = match live::binding_rows(&config.connection, model, [&members]).await {
+            Ok(rows) => rows,
+            Err(error) => {
+                return report.warn(check, chain(&*error), "check the southbound database");
+            }
+        };
+        let (mode, now) = (dry_run::mode(config, model), Clock::start().now());
+        let (_, status) = dry_run::mirrored(members, Some(mode), rows, config.mirror, now);
+        let Some(mode) = status.mode else { continue };
+        match (mode.warning, mode.in_use) {
+            (Some(warning), _) => report.warn(check, warning, "use --mirror auto"),
+            (None, MirrorTo::Asked) => report.ok(check, format!("asked: {}", mode.why)),
+            (None, _) => report.ok(check, format!("all: {}", mode.why)),
+        }
+    }
+}

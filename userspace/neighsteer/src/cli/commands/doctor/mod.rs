@@ -1,0 +1,178 @@
+//! `neighsteer doctor`: whether the agent would find what it needs here.
+
+mod bridges;
+mod mirror;
+mod nodes;
+mod northd;
+mod report;
+mod running;
+mod static_rows;
+mod system;
+#[cfg(test)]
+mod tests;
+
+use self::{bridges::Asked, report::Report};
+use super::agent::AgentSettings;
+use crate::{
+    agent::{
+        AgentConfig, Connection, HostConfig, NodeMode,
+        api::socket::{Command, ControlError, request},
+        chain,
+        model::Model,
+        observed_interfaces,
+    },
+    cli::{
+        client::live,
+        output::{Finding, Output},
+    },
+    openflow::unixctl::UnixCtl,
+    plan::Gates,
+    rows::Database,
+};
+
+/// The flags of `neighsteer doctor`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Use the flags that the agent gets. Exit code 1 where there is an error.
+
+Examples:
+  neighsteer doctor
+  neighsteer doctor --mode dpu
+  neighsteer doctor --nodes kubernetes --kubeconfig /etc/neighsteer/kubeconfig
+  neighsteer doctor --output json | jq '.[] | select(.verdict != \"ok\")'")]
+pub(crate) struct DoctorArgs {
+    #[command(flatten)]
+    settings: AgentSettings,
+}
+
+/// Checks everything, whatever the one before came to; [`Finding::Found`] where there is an error.
+pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let settings = &args.settings;
+    let connection = settings.connection.parse(live::PATIENCE)?;
+    let mut report = Report::default();
+    let config = flags(&mut report, settings);
+    system::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
+    let directory = &settings.state.state_dir;
+    let agent = request(directory, Command::Status).await;
+    if connection.host.mode == NodeMode::DpuHost {
+        interfaces(&mut report, &connection.host);
+    } else {
+        let gate = settings.gates().is_ok_and(Gates::steering);
+        let asked = Asked {
+            steering: running::steers(&agent, directory, gate),
+            is_running: !matches!(agent, Err(ControlError::Connect { .. })),
+            install: settings.flows,
+        };
+        let model = node(&mut report, config.as_ref(), &connection, asked).await;
+        let nodes = settings.nodes.config();
+        let annotated = nodes::check(&mut report, &nodes, model.as_ref()).await;
+        if let Some(model) = &model {
+            let masquerade = nodes
+                .settings
+                .masquerade
+                .with(annotated.unwrap_or_default());
+            static_rows::check(&mut report, settings, &connection, model, &masquerade).await;
+        }
+    }
+    running::check(&mut report, &agent, settings);
+    report.print(output)?;
+    Ok(Finding::if_any(report.has_errors()))
+}
+
+/// Whether the agent starts with these flags, and what its mode does not do.
+fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
+    let config = settings.config();
+    match config.as_ref().map(|config| config.gates.steering()) {
+        Ok(true) => report.ok("gates", "on: the agent steers and mirrors"),
+        Ok(false) => report.ok("gates", "off: with these settings the agent observes"),
+        Err(error) => {
+            let advice = "change the flags: the agent does not start with them";
+            report.error("flags", format!("{error:#}"), advice);
+        }
+    }
+    match settings.connection.host.mode {
+        NodeMode::Full => report.ok("mode", "full: the host is behind the bridge's own port"),
+        NodeMode::Dpu => report.warn(
+            "mode",
+            "dpu: IPv4 and ARP only. OVN-Kubernetes' gateway on a DPU has no IPv6 address: the agent installs \
+             no flows for NDP and mirrors no IPv6 bindings",
+            "nothing, unless followers must reach IPv6 neighbours",
+        ),
+        NodeMode::DpuHost => report.ok(
+            "mode",
+            "dpu-host: the agent attaches and counts; it opens no database and installs no flow",
+        ),
+    }
+    config.ok()
+}
+
+fn interfaces(report: &mut Report, host: &HostConfig) {
+    let names = match observed_interfaces(host) {
+        Ok(names) => names,
+        Err(error) => return report.error("interface", chain(&*error), "use --host-interface"),
+    };
+    for name in names {
+        match nix::net::if_::if_nametoindex(&*name) {
+            Ok(index) => report.ok("interface", format!("{name}, index {index}")),
+            Err(_) => report.warn(
+                "interface",
+                format!("{name} does not exist yet"),
+                "nothing if it comes later: the agent attaches then; otherwise correct --host-interface",
+            ),
+        }
+    }
+}
+
+/// Databases, the switch, and what they say.
+async fn node(
+    report: &mut Report,
+    config: Option<&AgentConfig>,
+    connection: &Connection,
+    asked: Asked,
+) -> Option<Model> {
+    // To take a connection is not to answer.
+    let control = match UnixCtl::of_vswitchd(&connection.ovs_run_directory) {
+        Ok(control) => control.call("version", &[]).await,
+        Err(error) => Err(error),
+    };
+    let advice = "start Open vSwitch, or correct --ovs-rundir";
+    match control {
+        Ok(version) => report.ok("ovs-vswitchd", format!("answers: {}", version.trim())),
+        Err(error) => report.unreached("ovs-vswitchd", &chain(&error), advice),
+    }
+    let model = databases(report, connection).await?;
+    northd::check(report, connection, &model).await;
+    bridges::check(report, &model, connection, config, asked).await;
+    if let Some(config) = config.filter(|config| config.gates.steering()) {
+        mirror::check(report, config, &model).await;
+    }
+    Some(model)
+}
+
+/// Each database by itself, so that the one at fault is named.
+async fn databases(report: &mut Report, connection: &Connection) -> Option<Model> {
+    let mut model = None;
+    for database in live::DATABASES {
+        let name = database.name();
+        match live::model_up_to(database, connection).await {
+            Ok(read) => {
+                report.ok(name, "answers");
+                model = Some(read);
+            }
+            Err(error) => {
+                let advice = match database {
+                    Database::OpenVSwitch => "start ovsdb-server, or correct --ovs-db",
+                    Database::Northbound => "use --ovn-nb with this zone's northbound database",
+                    Database::Southbound => "use --ovn-sb with this zone's southbound database",
+                };
+                report.unreached(name, &chain(error.as_ref()), advice);
+                for other in live::DATABASES.into_iter().filter(|it| *it > database) {
+                    let found = format!("not checked, since {name} does not answer");
+                    report.warn(other.name(), found, format!("repair {name} first"));
+                }
+                return None;
+            }
+        }
+    }
+    model
+}

@@ -1,0 +1,56 @@
+//! Whether the other nodes can be known, and what is wrong with some of them.
+
+use super::report::Report;
+use crate::{
+    agent::{NodeConfig, chain, model::Model},
+    cli::args::nodes::inventory,
+    sources::SourceConfig,
+    statics::{OwnNode, Warning, own_node, wanted},
+    topology::Prefix,
+};
+
+/// Returns the masquerade subnets of this node's Node object. Reports nothing if no source is named.
+pub(super) async fn check(
+    report: &mut Report,
+    config: &NodeConfig,
+    model: Option<&Model>,
+) -> Option<Vec<Prefix>> {
+    let source = config.source.clone()?;
+    let advice = match &source {
+        SourceConfig::Files(_) => {
+            "correct --nodes: the agent must be able to read every manifest there"
+        }
+        SourceConfig::Kubernetes { .. } => {
+            "check --kubeconfig, and that the account may list nodes and uplinkstates"
+        }
+    };
+    let inventory = match inventory(source).await {
+        Ok(inventory) => inventory,
+        Err(error) => {
+            report.error("nodes", chain(error.as_ref()), advice);
+            return None;
+        }
+    };
+    let (nodes, uplinks) = (inventory.nodes.len(), inventory.uplinks.len());
+    report.ok("nodes", format!("{nodes} nodes, {uplinks} UplinkStates"));
+    let model = model?;
+    let own = OwnNode {
+        name: config.name.as_deref(),
+        masquerade: &config.settings.masquerade,
+    };
+    let bindings = wanted(Some(&inventory), model.places(), model.topology(), own);
+    for warning in bindings.into_iter().flat_map(|it| it.warnings) {
+        let advice = match &warning {
+            Warning::OwnNodeUnknown => {
+                let chassis = model.topology().chassis.as_deref().unwrap_or_default();
+                format!(
+                    "add this node's Node with {chassis} in k8s.ovn.org/node-chassis-id, or use --node-name"
+                )
+            }
+            _ => "correct the object that it names".to_owned(),
+        };
+        report.warn("nodes", warning, advice);
+    }
+    let name = own_node(&inventory, model.topology(), config.name.as_deref())?;
+    Some(inventory.nodes.get(name)?.masquerade.clone())
+}

@@ -1,0 +1,151 @@
+//! Whether ovn-northd is at work: without it no row of the northbound database gets to a router.
+
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use tokio::time::sleep;
+
+use super::report::Report;
+use crate::{
+    agent::{Connection, chain, model::Model},
+    cli::client::live,
+    openflow::unixctl::{UnixCtl, UnixCtlError},
+    ovsdb::Remote,
+    rows::StringMap,
+};
+
+const DAEMON: &str = "ovn-northd";
+/// Its monitor starts it again within a second, and a change is on its way for a moment.
+const TRIES: usize = 3;
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time in `NB_Global.options` that ovnkube renews every half minute, and how old it may be, seconds.
+const HEARTBEAT: &str = "e2e_timestamp";
+const LATEST_HEARTBEAT: u64 = 120;
+
+/// What is known of it.
+#[derive(Debug, PartialEq, Eq)]
+enum Northd {
+    Works(String),
+    Fails(String),
+    Unknown,
+}
+
+pub(super) async fn check(report: &mut Report, connection: &Connection, model: &Model) {
+    let directories = directories(connection);
+    let mut found = look(&directories, connection, model).await;
+    for _ in 1..TRIES {
+        if !matches!(found, Northd::Fails(_)) {
+            break;
+        }
+        sleep(PAUSE).await;
+        found = look(&directories, connection, model).await;
+    }
+    match found {
+        Northd::Works(how) => report.ok(DAEMON, how),
+        Northd::Fails(why) => report.error(
+            DAEMON,
+            format!("{why}: static bindings and new networks do not reach the routers"),
+            "look at its log, and start it again",
+        ),
+        Northd::Unknown => {
+            let names = directories.iter().map(|it| it.display().to_string());
+            let found = format!(
+                "its state is not known: it has no pid file in {}, and no change shows whether it copies \
+                 the northbound options",
+                names.collect::<Vec<_>>().join(" or ")
+            );
+            let advice = "run `ovn-appctl -t ovn-northd status` where it runs";
+            report.warn(DAEMON, found, advice);
+        }
+    }
+}
+
+/// Where its control socket may be: beside those of the databases, or of Open vSwitch.
+fn directories(connection: &Connection) -> BTreeSet<PathBuf> {
+    let southbound = connection.southbound.iter().flatten();
+    let sockets = connection.northbound.iter().chain(southbound);
+    let beside = sockets.filter_map(|remote| match remote {
+        Remote::Unix(path) => path.parent().map(PathBuf::from),
+        Remote::Tcp { .. } | Remote::Ssl { .. } => None,
+    });
+    let directories = beside.chain([connection.ovs_run_directory.clone()]);
+    // Two names of one folder, as pods have them, are looked at once.
+    BTreeSet::from_iter(directories.map(|it| it.canonicalize().unwrap_or(it)))
+}
+
+async fn look(directories: &BTreeSet<PathBuf>, connection: &Connection, model: &Model) -> Northd {
+    let mut sockets = directories.iter().map(|it| UnixCtl::of_daemon(it, DAEMON));
+    if let Some(control) = sockets.find_map(Result::ok) {
+        return answered(control.call("status", &[]).await);
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    match live::zone_options(connection, model).await {
+        Ok([wanted, copied]) => copied_to(&wanted, &copied, now.unwrap_or_default().as_secs()),
+        Err(_) => Northd::Unknown,
+    }
+}
+
+/// What its answer to `status` means.
+fn answered(status: Result<String, UnixCtlError>) -> Northd {
+    match status {
+        Ok(status) if status.contains("paused") => Northd::Fails("it is paused".to_owned()),
+        Ok(status) => Northd::Works(format!("answers: {}", status.trim())),
+        Err(error) => Northd::Fails(chain(&error)),
+    }
+}
+
+/// The state of northd, from the options that it copies from one database to the other. `now` is in seconds.
+fn copied_to(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
+    if let Some((key, _)) = wanted.iter().find(|(key, it)| copied.get(*key) != Some(it)) {
+        return Northd::Fails(format!(
+            "it has not copied NB_Global.options:{key} to the southbound database"
+        ));
+    }
+    let heartbeat = copied.get(HEARTBEAT).and_then(|it| it.parse::<u64>().ok());
+    match heartbeat.map(|time| now.saturating_sub(time)) {
+        Some(age) if age <= LATEST_HEARTBEAT => {
+            Northd::Works(format!("copied what ovnkube wrote {age} s ago"))
+        }
+        _ => Northd::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(time: &str) -> StringMap {
+        [
+            ("name".into(), "node".into()),
+            (HEARTBEAT.into(), time.into()),
+        ]
+        .into()
+    }
+
+    #[test]
+    fn without_its_socket_northd_is_judged_by_what_it_copied() {
+        let copied = |wanted, copied| copied_to(&options(wanted), &options(copied), 1_000);
+        assert!(matches!(copied("990", "990"), Northd::Works(_)));
+        assert!(matches!(copied("990", "960"), Northd::Fails(_)));
+        // ovnkube is away, too: nothing was there to be copied.
+        assert_eq!(copied("500", "500"), Northd::Unknown);
+        assert_eq!(
+            copied_to(&StringMap::new(), &options("990"), 5_000),
+            Northd::Unknown
+        );
+    }
+
+    #[test]
+    fn a_paused_northd_does_not_work_and_a_standby_does() {
+        let of = |status: &str| answered(Ok(format!("Status: {status}\n")));
+        assert_eq!(
+            of("active"),
+            Northd::Works("answers: Status: active".to_owned())
+        );
+        assert!(matches!(of("standby"), Northd::Works(_)));
+        assert!(matches!(of("paused"), Northd::Fails(_)));
+    }
+}

@@ -1,0 +1,76 @@
+//! Static rows that stop an older northd, and those that nothing shows to be ours.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::report::Report;
+use crate::{
+    agent::{
+        Connection,
+        bindings::static_rows::survey::{Survey, gates},
+        chain,
+        model::Model,
+        state::StateFile,
+    },
+    cli::commands::{agent::AgentSettings, cleanup::LIST_NOT_OURS},
+    statics::{Masquerade, Owner, StaticRow},
+};
+
+const CHECK: &str = "static bindings";
+
+pub(super) async fn check(
+    report: &mut Report,
+    settings: &AgentSettings,
+    connection: &Connection,
+    model: &Model,
+    masquerade: &Masquerade,
+) {
+    let state = StateFile::open(&settings.state.state_dir);
+    let recorded = state.map(|it| it.static_ports()).unwrap_or_default();
+    let gates = gates(connection, model).await;
+    let survey = match Survey::read(connection, model.places(), gates, &recorded, masquerade).await
+    {
+        Ok(survey) => survey,
+        Err(error) => return report.warn(CHECK, chain(&error), "check the northbound database"),
+    };
+    let is_orphan = |row: &&StaticRow| survey.gone.contains(&row.port);
+    let ours = survey.rows.iter().filter(|it| it.owner != Owner::Foreign);
+    let ours: Vec<_> = ours.filter(is_orphan).collect();
+    if let Some(found) = orphans(&ours) {
+        let advice = "run `neighsteer cleanup` while no agent runs, then start the agent again";
+        report.error(CHECK, found, advice);
+    }
+    let (orphaned, others): (Vec<_>, Vec<_>) = survey.unexplained().partition(is_orphan);
+    if let Some((found, first)) = orphans(&orphaned).zip(orphaned.first()) {
+        let found = format!("{found}; nothing shows that neighsteer wrote them");
+        report.error(CHECK, found, removal(first));
+    }
+    if let Some(first) = others.first() {
+        let found = format!(
+            "{} at this node's gateway routers do not have neighsteer's mark, such as one at {}: the agent \
+             neither corrects nor deletes them",
+            others.len(),
+            first.port
+        );
+        let advice = format!(
+            "nothing if a program needs them; otherwise {}",
+            removal(first)
+        );
+        report.warn(CHECK, found, advice);
+    }
+}
+
+/// What is wrong with these rows of deleted ports.
+fn orphans(rows: &[&StaticRow]) -> Option<String> {
+    let ports: BTreeSet<&Arc<str>> = rows.iter().map(|row| &row.port).collect();
+    Some(format!(
+        "{} deleted router ports still have some, such as {}: northd before OVN 25.03 does nothing more \
+         until these rows are deleted",
+        ports.len(),
+        ports.first()?
+    ))
+}
+
+fn removal(first: &StaticRow) -> String {
+    let command = first.removal_command();
+    format!("run `{command}` for that one; `{LIST_NOT_OURS}` prints the commands for all")
+}

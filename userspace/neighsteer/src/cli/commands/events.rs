@@ -1,0 +1,143 @@
+//! `neighsteer events`: frames of note, as they come.
+
+use std::{fs::File, io::BufWriter, net::Ipv6Addr, path::PathBuf, pin::pin, time::Duration};
+
+use anyhow::Context as _;
+use jiff::Timestamp;
+use neighsteer_common::{Act, Bytes, Recognised};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::bindings::follow::dismissed;
+use crate::{
+    agent::api::socket::{Command, request},
+    cli::{
+        args::connection::StateArgs,
+        capture::write::Pcapng,
+        client::answer::items,
+        output::{Finding, Output, terminal::say},
+    },
+    ids::Mac,
+};
+
+/// How often the agent is asked. It takes the frames every two seconds.
+const POLL: Duration = Duration::from_secs(1);
+
+/// The flags of `neighsteer events`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+A frame is of note if it is the first one of a host under its address and MAC, or if something is odd about it. The
+agent keeps the last 2,000.
+
+Examples:
+  neighsteer events
+  neighsteer events --recent
+  neighsteer events --write segment.pcapng          for Wireshark and tcpdump")]
+pub(crate) struct EventsArgs {
+    /// Only those that the agent has kept; do not wait for more
+    #[arg(long)]
+    recent: bool,
+    /// Also write the frames to this pcapng file, each with its verdict as a comment
+    #[arg(long, value_name = "FILE")]
+    write: Option<PathBuf>,
+    #[command(flatten)]
+    state: StateArgs,
+}
+
+/// Prints frames until SIGTERM, SIGINT or the end of the reader.
+pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let create = |path: &PathBuf| {
+        let file = File::create(path).and_then(|file| Pcapng::new(BufWriter::new(file)));
+        file.with_context(|| format!("cannot write {}", path.display()))
+    };
+    let mut file = args.write.as_ref().map(create).transpose()?;
+    let mut dismissed = pin!(dismissed()?);
+    let mut last = 0;
+    loop {
+        let answer = request(&args.state.state_dir, Command::Events(last)).await?;
+        for event in items(&answer) {
+            last = event["number"].as_u64().unwrap_or(last);
+            let (bytes, text) = describe(event);
+            output.record(event, |output| writeln!(output, "{text}"))?;
+            if let Some(file) = &mut file {
+                let at_ms = event["at_ms"].as_u64().unwrap_or_default();
+                let length = event["length"].as_u64().unwrap_or_default();
+                let is_leaving = event["direction"] == "egress";
+                file.frame(at_ms, &bytes, length, is_leaving, &text)
+                    .context("cannot write the frames")?;
+            }
+        }
+        output.writer.flush()?;
+        if let Some(file) = &mut file {
+            file.flush().context("cannot write the frames")?;
+        }
+        if args.recent && last == 0 {
+            say("the agent has seen no frame of note yet");
+        }
+        if args.recent || timeout(POLL, &mut dismissed).await.is_ok() {
+            return Ok(Finding::Clean);
+        }
+    }
+}
+
+/// The frame's bytes, and a line about it.
+fn describe(event: &Value) -> (Vec<u8>, String) {
+    let text = |key: &str| event[key].as_str().unwrap_or_default();
+    let digits = text("frame").as_bytes().chunks_exact(2);
+    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    let bytes: Vec<u8> = digits.map_while(byte).collect();
+    let at = Timestamp::from_millisecond(event["at_ms"].as_i64().unwrap_or_default());
+    let at = at.map(|at| at.strftime("%H:%M:%S%.3f").to_string());
+    let at = at.unwrap_or_default();
+    let (interface, kind, decision) = (text("interface"), text("kind"), text("decision"));
+    let way = match text("direction") {
+        "egress" => "out by",
+        _ => "in by",
+    };
+    let mut line = format!("{at} {way} {interface} {kind}");
+    let frame = Bytes::from(&*bytes);
+    let recognised = Recognised::in_frame(&frame);
+    if let Some(sender) = recognised.sender(&frame) {
+        let mac = Mac(sender.mac);
+        let address = Ipv6Addr::from(sender.address).to_canonical();
+        line += &match (sender.act, recognised.asks_for(&frame)) {
+            (_, Some(wanted)) if address.is_unspecified() => format!(": {mac} asks for {wanted}"),
+            (_, Some(wanted)) => format!(": {address} ({mac}) asks for {wanted}"),
+            (Act::Announces, None) => format!(": {address} is at {mac}, to all"),
+            (_, None) => format!(": {address} is at {mac}"),
+        };
+    }
+    // Flows are for what comes in.
+    if decision != "undecided" {
+        line += &format!("; {decision}");
+    }
+    let notes = items(&event["notes"]).iter();
+    let notes: Vec<&str> = notes.filter_map(Value::as_str).collect();
+    if !notes.is_empty() {
+        line += &format!(" ({})", notes.join(", "));
+    }
+    if let Some(lost @ 1..) = event["lost"].as_u64() {
+        line += &format!("; {lost} frames before it were lost");
+    }
+    (bytes, line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_says_who_says_what() {
+        let event = serde_json::json!({
+            "at_ms": 3_723_004, "interface": "eth1", "kind": "arp-reply", "decision": "steer-arp", "lost": 2,
+            "notes": ["odd-sender"], "frame": "0242ac12000f5254001234560806000108000604000252540012345\
+                6ac1200010242ac12000fac120003",
+        });
+        let (bytes, line) = describe(&event);
+        assert_eq!(bytes.len(), 42);
+        assert_eq!(
+            line,
+            "01:02:03.004 in by eth1 arp-reply: 172.18.0.1 is at 52:54:00:12:34:56; steer-arp (odd-sender); 2 frames before it were lost"
+        );
+    }
+}

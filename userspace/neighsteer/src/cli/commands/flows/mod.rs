@@ -1,0 +1,126 @@
+//! `neighsteer flows`: which flows a bridge should have, and whether it has them.
+
+#[cfg(test)]
+mod tests;
+
+use std::{io, sync::Arc};
+
+use serde::Serialize;
+
+use super::audit::chosen;
+use crate::{
+    cli::{
+        args::connection::ConnectionArgs,
+        client::live,
+        output::{Finding, Output},
+    },
+    openflow::{Flow, FlowChanges, InstalledFlow, Switch, SwitchError},
+    plan::{COOKIE, Gates, Install, diff, plan},
+    topology::BridgeGroup,
+};
+
+/// The flags of `neighsteer flows`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  neighsteer flows --bridge br-ex
+      in the syntax of ovs-ofctl(8)
+  neighsteer flows --diff
+      exit code 1 where the installed flows differ")]
+pub(crate) struct FlowsArgs {
+    /// Only this bridge [default: every bridge that gateway routers share]
+    #[arg(long, value_name = "NAME")]
+    bridge: Option<String>,
+    /// overlay: the steering flows above those of ovnkube-node. complete: all ARP and NDP flows, for bridges
+    /// without a manager
+    #[arg(long, value_name = "SET", default_value_t)]
+    flows: Install,
+    /// Compare with the installed flows: + is missing, - is not wanted, ! belongs to another program and has
+    /// the place of a desired flow
+    #[arg(long)]
+    diff: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// One bridge.
+#[derive(Serialize)]
+struct BridgeFlows {
+    bridge: Arc<str>,
+    /// The desired flows.
+    flows: Vec<Flow>,
+    #[serde(skip)]
+    installed: Vec<InstalledFlow>,
+    /// With `--diff`: what makes the installed flows the desired ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changes: Option<FlowChanges>,
+}
+
+/// Prints the flows; with `--diff`, [`Finding::Found`] where the installed ones differ.
+pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let model = live::model(&connection).await?;
+    let groups = chosen(model.topology(), args.bridge.as_deref())?;
+    let switch = Switch::new(&connection.ovs_run_directory);
+    let installed = async |bridge: &str| switch.dump_flows(bridge, None).await;
+    show(&groups, args.flows, args.diff, installed, output).await
+}
+
+async fn show(
+    groups: &[&BridgeGroup],
+    install: Install,
+    compare: bool,
+    installed: impl AsyncFn(&str) -> Result<Vec<InstalledFlow>, SwitchError>,
+    output: &mut Output<'_>,
+) -> anyhow::Result<Finding> {
+    let mut bridges = Vec::new();
+    for group in groups {
+        let plan = plan(group, Gates::new(true, true)?, install);
+        let installed = match compare {
+            true => installed(&plan.bridge).await?,
+            false => Vec::new(),
+        };
+        bridges.push(BridgeFlows {
+            changes: compare.then(|| diff(&plan.flows, &installed)),
+            bridge: plan.bridge,
+            flows: plan.flows,
+            installed,
+        });
+    }
+    output.report(&bridges, |output| {
+        let mut bridges = bridges.iter();
+        bridges.try_for_each(|bridge| print(bridge, output))
+    })?;
+    let mut changes = bridges.iter().filter_map(|bridge| bridge.changes.as_ref());
+    let differs = changes.any(|it| !it.is_empty() || !it.foreign.is_empty());
+    Ok(Finding::if_any(differs))
+}
+
+/// The flows of one bridge, or how they differ. Comments begin with `#`, so that the output without
+/// `--diff` is a file for `ovs-ofctl add-flows`.
+fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
+    let BridgeFlows { bridge, flows, .. } = shown;
+    let Some(changes) = &shown.changes else {
+        writeln!(output, "# bridge {bridge}, {} flows", flows.len())?;
+        return output.lines("", flows);
+    };
+    writeln!(output, "--- {bridge}, installed")?;
+    writeln!(output, "+++ {bridge}, desired")?;
+    output.lines("-", &changes.delete)?;
+    for flow in flows {
+        let key = flow.key();
+        let there = shown.installed.iter().find(|it| it.flow.key() == key);
+        match there.map(|it| &it.flow) {
+            None => writeln!(output, "+{flow}")?,
+            Some(there) if changes.foreign.contains(there) => writeln!(output, "!{there}")?,
+            // Another program's, where the owner does not matter.
+            Some(there) if there.cookie != COOKIE => writeln!(output, " {there}")?,
+            Some(there) if there == flow => writeln!(output, " {flow}")?,
+            Some(there) => {
+                writeln!(output, "-{there}")?;
+                writeln!(output, "+{flow}")?;
+            }
+        }
+    }
+    Ok(())
+}

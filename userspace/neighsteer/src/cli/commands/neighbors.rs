@@ -1,0 +1,268 @@
+//! `neighsteer neighbors`: who is who on the external network.
+
+use std::{collections::BTreeMap, net::IpAddr, pin::pin, time::Duration};
+
+use clap::builder::TypedValueParser as _;
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::{bindings::follow::dismissed, datapath::age_ms};
+use crate::{
+    agent::{
+        api::socket::{Command, request},
+        clock::Clock,
+    },
+    cli::{
+        args::connection::StateArgs,
+        client::answer::{items, last_claim, shown},
+        output::{Finding, Output},
+    },
+    ids::Mac,
+};
+
+/// How often a watcher looks.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// The flags of `neighsteer neighbors`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+An address that several MACs claim has a line for each of them, the last one first. `port` is where its frames
+come in. `routers` counts the gateway routers that have this MAC, `other` those that have another one. JSON also has
+what the host's kernel, the Node object and the bridge's forwarding table say.
+
+Examples:
+  neighsteer neighbors
+  neighsteer neighbors 172.18.0.9
+  neighsteer neighbors 52:54:00:12:34:56
+  neighsteer neighbors --watch
+  neighsteer neighbors --output json | jq '.[] | select(.is_disputed)'")]
+pub(crate) struct NeighborsArgs {
+    /// Only this address, or the addresses of this MAC
+    #[arg(value_name = "ADDRESS|MAC", value_parser = clap::builder::StringValueParser::new().try_map(Wanted::parse))]
+    only: Option<Wanted>,
+    /// Only this bridge
+    #[arg(long, value_name = "NAME")]
+    bridge: Option<String>,
+    /// Print neighbours as they come, move or are in dispute, until the command is ended
+    #[arg(long)]
+    watch: bool,
+    #[command(flatten)]
+    state: StateArgs,
+}
+
+/// What a neighbour must have.
+#[derive(Clone, Copy, Debug)]
+enum Wanted {
+    Address(IpAddr),
+    Mac(Mac),
+}
+
+impl Wanted {
+    fn parse(text: String) -> Result<Self, &'static str> {
+        let address = text.parse().map(Self::Address);
+        let wanted = address.or_else(|_| text.parse().map(Self::Mac));
+        wanted.map_err(|_| "neither an IP address nor a MAC address")
+    }
+
+    fn is(self, neighbour: &Value) -> bool {
+        match self {
+            Self::Address(address) => neighbour["address"] == address.to_string(),
+            Self::Mac(mac) => {
+                let mac = mac.to_string();
+                let mut claims = items(&neighbour["claims"]).iter();
+                neighbour["source"] == mac || claims.any(|claim| claim["mac"] == mac)
+            }
+        }
+    }
+}
+
+/// Prints what the agent knows.
+pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    if args.watch {
+        return watch(args, output).await;
+    }
+    let neighbours = fetch(args).await?;
+    let now_ms = Clock::start().now().wall_ms;
+    output.report(&neighbours, |output| {
+        let rows: Vec<_> = neighbours.iter().flat_map(|it| rows(it, now_ms)).collect();
+        if rows.is_empty() {
+            let is_filtered = args.only.is_some() || args.bridge.is_some();
+            let such = if is_filtered { "such " } else { "" };
+            return writeln!(output, "no {such}neighbour was seen");
+        }
+        let header =
+            "bridge|vlan|address|mac|port|asked|answered|announced|last seen|routers|other|";
+        output.table(header, rows, [1, 5, 6, 7, 9, 10])
+    })?;
+    Ok(Finding::Clean)
+}
+
+async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Value>> {
+    let neighbours = request(&args.state.state_dir, Command::Neighbours).await?;
+    let neighbours = items(&neighbours).iter();
+    let is_wanted = |it: &&Value| {
+        let bridge = args.bridge.as_ref();
+        args.only.is_none_or(|only| only.is(it))
+            && bridge.is_none_or(|bridge| it["bridge"] == **bridge)
+    };
+    Ok(neighbours.filter(is_wanted).cloned().collect())
+}
+
+/// Prints neighbours that are new, that get another MAC, and that begin or cease to be in dispute.
+async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let mut dismissed = pin!(dismissed()?);
+    let mut known: Option<BTreeMap<[String; 3], Seen>> = None;
+    loop {
+        let neighbours = fetch(args).await?;
+        if let Some(known) = &known {
+            for neighbour in &neighbours {
+                let (place, seen) = Seen::of(neighbour);
+                if let Some(text) = seen.news(known.get(&place)) {
+                    let [bridge, _, address] = place;
+                    output.record(neighbour, |output| {
+                        writeln!(output, "{bridge} {address} {text}")
+                    })?;
+                }
+            }
+            output.writer.flush()?;
+        }
+        known = Some(neighbours.iter().map(Seen::of).collect());
+        if timeout(PERIOD, &mut dismissed).await.is_ok() {
+            return Ok(Finding::Clean);
+        }
+    }
+}
+
+/// What a watcher remembers of a neighbour.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Seen {
+    mac: Option<String>,
+    is_disputed: bool,
+}
+
+impl Seen {
+    /// The neighbour's bridge, VLAN and address, and what is to be remembered.
+    fn of(neighbour: &Value) -> ([String; 3], Self) {
+        let seen = Self {
+            mac: last_claim(neighbour)["mac"].as_str().map(str::to_owned),
+            is_disputed: neighbour["is_disputed"] == true,
+        };
+        let place = ["bridge", "vlan", "address"].map(|key| shown(&neighbour[key]));
+        (place, seen)
+    }
+
+    /// What is worth a line after what was known before.
+    fn news(&self, before: Option<&Self>) -> Option<String> {
+        let mac = self.mac.as_deref()?;
+        let former = before.and_then(|before| before.mac.as_deref());
+        match (former, before.is_some_and(|before| before.is_disputed)) {
+            (_, false) if self.is_disputed => Some("is in dispute".to_owned()),
+            (_, true) if !self.is_disputed => Some(format!("is at {mac}, and in dispute no more")),
+            (None, _) => Some(format!("is new, at {mac}")),
+            (Some(former), false) if former != mac => {
+                Some(format!("is at {mac} now, and was at {former}"))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A line for each MAC that claims the address; one without a claim where only routers know it.
+fn rows(neighbour: &Value, now_ms: i64) -> Vec<[String; 12]> {
+    let role = neighbour["role"].as_str().map(|it| it.replace('-', " "));
+    let disputed = (neighbour["is_disputed"] == true).then(|| "disputed".to_owned());
+    let askers = items(&neighbour["asked_by"]).len();
+    let asked = (askers > 0).then(|| format!("asked by {askers}"));
+    let notes: Vec<_> = role.into_iter().chain(disputed).chain(asked).collect();
+    let row = |(position, claim): (usize, &Value)| {
+        let once = |text| if position == 0 { text } else { String::new() };
+        let (mac, port) = match claim.is_null() {
+            true => (&neighbour["source"], "-"),
+            false => (&claim["mac"], claim["port"].as_str().unwrap_or("this node")),
+        };
+        [
+            once(shown(&neighbour["bridge"])),
+            once(shown(&neighbour["vlan"])),
+            once(shown(&neighbour["address"])),
+            shown(mac),
+            port.to_owned(),
+            shown(&claim["asked"]),
+            shown(&claim["answered"]),
+            shown(&claim["announced"]),
+            last_seen(claim, now_ms),
+            once(shown(&neighbour["routers"])),
+            once(shown(&neighbour["others"])),
+            once(notes.join(", ")),
+        ]
+    };
+    match items(&neighbour["claims"]) {
+        [] => vec![row((0, &Value::Null))],
+        claims => claims.iter().enumerate().map(row).collect(),
+    }
+}
+
+/// How long ago the last frame of a claim came.
+pub(crate) fn last_seen(claim: &Value, now_ms: i64) -> String {
+    let last = claim["last_ms"].as_i64();
+    last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_mac_of_an_address_has_a_line() {
+        let claim = |mac: &str| serde_json::json!({ "mac": mac, "port": "eth1", "asked": 1, "answered": 2, "announced": 0, "last_ms": 1_000 });
+        let neighbour = serde_json::json!({
+            "bridge": "br-ex", "vlan": 0, "address": "172.18.0.9", "role": "next-hop", "is_disputed": true,
+            "claims": [claim("52:00:00:00:00:0a"), claim("52:00:00:00:00:0b")], "routers": 3, "others": 1,
+            "source": "52:00:00:00:00:0a", "asked_by": ["network blue"],
+        });
+        let lines: Vec<String> = rows(&neighbour, 5_000)
+            .iter()
+            .map(|row| row.join("|"))
+            .collect();
+        assert_eq!(
+            lines,
+            [
+                "br-ex|0|172.18.0.9|52:00:00:00:00:0a|eth1|1|2|0|4 s ago|3|1|next hop, disputed, asked by 1",
+                "|||52:00:00:00:00:0b|eth1|1|2|0|4 s ago|||",
+            ]
+        );
+        assert!(
+            Wanted::parse("52:00:00:00:00:0B".to_owned())
+                .unwrap()
+                .is(&neighbour)
+        );
+        assert!(
+            !Wanted::parse("172.18.0.8".to_owned())
+                .unwrap()
+                .is(&neighbour)
+        );
+        assert!(Wanted::parse("blue".to_owned()).is_err());
+    }
+
+    #[test]
+    fn a_watcher_is_told_of_new_moved_and_disputed_neighbours() {
+        let seen = |mac: &str, is_disputed| Seen {
+            mac: Some(mac.to_owned()),
+            is_disputed,
+        };
+        let (a, b) = (seen("a", false), seen("b", false));
+        for (before, now, expected) in [
+            (None, &a, Some("is new, at a")),
+            (Some(&a), &a, None),
+            (Some(&a), &b, Some("is at b now, and was at a")),
+            (Some(&a), &seen("b", true), Some("is in dispute")),
+            (Some(&seen("a", true)), &seen("b", true), None),
+            (
+                Some(&seen("a", true)),
+                &b,
+                Some("is at b, and in dispute no more"),
+            ),
+        ] {
+            assert_eq!(now.news(before).as_deref(), expected);
+        }
+    }
+}

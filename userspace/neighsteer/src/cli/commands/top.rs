@@ -1,0 +1,231 @@
+//! `neighsteer top`: the external network at a glance, as long as it is looked at.
+
+use std::{
+    cmp::Reverse,
+    io::IsTerminal as _,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::ensure;
+use ratatui::{
+    Frame,
+    crossterm::event::{self, Event, KeyCode, KeyModifiers},
+    layout::{Constraint, Layout},
+    style::Style,
+    text::Line,
+    widgets::{Block, Paragraph, Row, Sparkline, Table, TableState, Wrap},
+};
+use serde_json::Value;
+
+use super::neighbors::last_seen;
+use crate::{
+    agent::{
+        api::socket::{Command, request},
+        clock::Clock,
+    },
+    cli::{
+        args::connection::StateArgs,
+        client::answer::{items, last_claim, shown},
+        output::{Finding, Output},
+    },
+    one_line::on_one_line,
+};
+
+/// How often the agent is asked.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// The flags of `neighsteer top`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Keys: up and down scroll the neighbours, q ends. 80 columns and 24 lines are enough; colours are not needed.
+
+Example:
+  neighsteer top")]
+pub(crate) struct TopArgs {
+    #[command(flatten)]
+    state: StateArgs,
+}
+
+/// What is shown.
+#[derive(Debug, Default)]
+struct View {
+    status: Value,
+    neighbours: Vec<Value>,
+    incidents: Vec<Value>,
+    rates: Value,
+    now_ms: i64,
+    table: TableState,
+}
+
+/// Shows it until `q`, Ctrl-C or a lost agent.
+pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<Finding> {
+    ensure!(
+        std::io::stdout().is_terminal() && !output.is_json(),
+        "`top` needs a terminal; `status`, `neighbors` and `incidents` print the same"
+    );
+    let mut view = View::default();
+    view.update(&args.state.state_dir).await?;
+    let mut terminal = ratatui::init();
+    let result = async {
+        let mut due = Instant::now() + PERIOD;
+        loop {
+            terminal.draw(|frame| view.draw(frame))?;
+            // Nothing else runs in this process: it may wait for keys.
+            if !event::poll(due.saturating_duration_since(Instant::now()))? {
+                view.update(&args.state.state_dir).await?;
+                due = Instant::now() + PERIOD;
+            } else if let Event::Key(key) = event::read()? {
+                match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
+                    (KeyCode::Char('q'), _) | (KeyCode::Char('c'), true) => {
+                        return Ok(Finding::Clean);
+                    }
+                    (KeyCode::Down, _) => view.table.select_next(),
+                    (KeyCode::Up, _) => view.table.select_previous(),
+                    _ => {}
+                }
+            }
+        }
+    };
+    let result = result.await;
+    ratatui::restore();
+    result
+}
+
+fn frames(neighbour: &Value) -> u64 {
+    let claims = items(&neighbour["claims"]).iter();
+    let counts =
+        claims.flat_map(|claim| ["asked", "answered", "announced"].map(|key| claim[key].as_u64()));
+    counts.flatten().sum()
+}
+
+impl View {
+    async fn update(&mut self, directory: &Path) -> anyhow::Result<()> {
+        self.status = request(directory, Command::Status).await?;
+        self.rates = request(directory, Command::Rates).await?;
+        let status = &self.status;
+        self.incidents = items(&status["incidents"]).to_vec();
+        self.neighbours = items(&request(directory, Command::Neighbours).await?).to_vec();
+        let order = |it: &Value| Reverse((it["is_disputed"] == true, frames(it)));
+        self.neighbours.sort_by_key(order);
+        self.now_ms = Clock::start().now().wall_ms;
+        Ok(())
+    }
+
+    fn draw(&mut self, frame: &mut Frame<'_>) {
+        let incidents = u16::try_from(self.incidents.len() * 2).map_or(8, |it| it.clamp(1, 8));
+        let [head, rates, wrong, who] = Layout::vertical([
+            Constraint::Length(1),
+            Constraint::Length(4),
+            Constraint::Length(incidents + 2),
+            Constraint::Min(4),
+        ])
+        .areas(frame.area());
+        frame.render_widget(Paragraph::new(self.head()), head);
+
+        let bridges: Vec<_> = self.rates.as_object().into_iter().flatten().collect();
+        let areas = Layout::horizontal(bridges.iter().map(|_| Constraint::Fill(1))).split(rates);
+        for ((bridge, points), area) in bridges.into_iter().zip(areas.iter()) {
+            let points = items(points).iter();
+            let points: Vec<u64> = points.filter_map(|point| point[1].as_u64()).collect();
+            let width = usize::from(area.width.saturating_sub(2));
+            let (_, last) = points.split_at(points.len().saturating_sub(width));
+            let now = points.last().copied().unwrap_or_default();
+            let title = format!("{}: {now} ARP and NDP frames a second", on_one_line(bridge));
+            let block = Block::bordered().title(title);
+            frame.render_widget(Sparkline::default().data(last).block(block), *area);
+        }
+
+        let line = |it: &Value| format!("! {}", on_one_line(&shown(&it["what"]))).into();
+        let lines: Vec<Line<'_>> = match self.incidents.as_slice() {
+            [] => vec!["none".into()],
+            incidents => incidents.iter().map(line).collect(),
+        };
+        let block = Block::bordered().title(format!("Incidents: {}", self.incidents.len()));
+        let paragraph = Paragraph::new(lines).wrap(Wrap { trim: true });
+        frame.render_widget(paragraph.block(block), wrong);
+
+        let rows = self.neighbours.iter().map(|it| self.row(it));
+        let widths = [
+            Constraint::Min(15),
+            Constraint::Length(17),
+            Constraint::Length(9),
+            Constraint::Length(11),
+            Constraint::Length(7),
+            Constraint::Length(12),
+        ];
+        let bold = Style::new().bold();
+        let table = Table::new(rows, widths)
+            .header(Row::new(["address", "mac", "frames", "last seen", "routers", ""]).style(bold))
+            .row_highlight_style(Style::new().reversed())
+            .block(Block::bordered().title(format!("Neighbours: {}", self.neighbours.len())));
+        frame.render_stateful_widget(table, who, &mut self.table);
+    }
+
+    fn head(&self) -> String {
+        let status = &self.status;
+        let doing = match (status["steering_gate"] == false, status["paused"] == true) {
+            (true, _) => "observing",
+            (false, true) => "paused",
+            (false, false) => "steering and mirroring",
+        };
+        let lags = status["mirror"].as_object().into_iter().flatten();
+        let lag = lags.filter_map(|(_, it)| it["lag_ms"].as_u64()).max();
+        let lag = lag.map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
+        format!("neighsteer: {doing}{lag}; q ends")
+    }
+
+    fn row(&self, neighbour: &Value) -> Row<'static> {
+        let claim = last_claim(neighbour);
+        let mac = claim.get("mac").unwrap_or(&neighbour["source"]);
+        let note = match (neighbour["is_disputed"] == true, neighbour["role"].as_str()) {
+            (true, _) => "disputed".to_owned(),
+            (false, role) => role.unwrap_or_default().replace('-', " "),
+        };
+        Row::new([
+            shown(&neighbour["address"]),
+            shown(mac),
+            frames(neighbour).to_string(),
+            last_seen(claim, self.now_ms),
+            neighbour["routers"].to_string(),
+            note,
+        ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratatui::{Terminal, backend::TestBackend};
+
+    use super::*;
+
+    #[test]
+    fn everything_has_room_on_a_small_terminal_without_colour() {
+        let claim = serde_json::json!({ "mac": "52:00:00:00:00:0a", "asked": 1, "answered": 2, "announced": 0, "last_ms": 1_000 });
+        let mut view = View {
+            status: serde_json::json!({ "steering_gate": true, "mirror": { "br-ex": { "lag_ms": 12 } } }),
+            neighbours: vec![serde_json::json!({
+                "address": "172.18.0.9", "claims": [claim], "is_disputed": true, "routers": 4, "role": null,
+            })],
+            incidents: vec![
+                serde_json::json!({ "what": "172.18.0.9 is claimed in turn by \u{1b}[31m two hosts" }),
+            ],
+            rates: serde_json::json!({ "br-ex": [[0, 1], [1, 8], [2, 3]] }),
+            now_ms: 5_000,
+            table: TableState::default(),
+        };
+        let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
+        terminal.draw(|frame| view.draw(frame)).unwrap();
+        let text = terminal.backend().to_string();
+        for part in [
+            "steering and mirroring, mirror 12 ms behind",
+            "br-ex: 3 ARP and NDP frames a second",
+            "! 172.18.0.9 is claimed in turn by \\u001b[31m two hosts",
+            "172.18.0.9",
+            "4 s ago",
+            "disputed",
+        ] {
+            assert!(text.contains(part), "{part}\n{text}");
+        }
+    }
+}

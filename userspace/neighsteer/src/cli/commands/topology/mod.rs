@@ -1,0 +1,161 @@
+//! `neighsteer topology`: which gateway routers share which bridge, and what was left out.
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, io};
+
+use serde::Serialize;
+
+use super::status::nodes::sentence;
+use crate::{
+    agent::api::socket::{Command, request},
+    cli::{
+        args::connection::{ConnectionArgs, StateArgs},
+        client::live,
+        output::{Finding, Output},
+    },
+    ids::OfPort,
+    topology::{
+        BridgeGroup, GatewayRouter, HostEndpoint, IngressPort, SkipReason, Skipped, Topology,
+    },
+};
+
+/// The flags of `neighsteer topology`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  neighsteer topology
+  neighsteer topology --output json | jq '.skipped[]'")]
+pub(crate) struct TopologyArgs {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    state: StateArgs,
+}
+
+/// The groups, and what the running agent says.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    topology: &'a Topology,
+    /// How followers know node IPs; `None` = no agent answers, or it knows nothing of nodes.
+    node_ips: Option<NodeIps>,
+}
+
+/// How followers know node IPs.
+#[derive(Serialize)]
+struct NodeIps {
+    strategy: String,
+    why: String,
+}
+
+/// Prints the groups of this node.
+pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    let model = live::model_of_every_chassis(&connection).await?;
+    let status = request(&args.state.state_dir, Command::Status).await;
+    let status = status.unwrap_or_default();
+    let text = |key: &str| Some(status.get("nodes")?.get(key)?.as_str()?.to_owned());
+    let node_ips = text("strategy").zip(text("why"));
+    let report = Report {
+        topology: model.topology(),
+        node_ips: node_ips.map(|(strategy, why)| NodeIps { strategy, why }),
+    };
+    output.report(&report, |output| {
+        print(report.topology, output)?;
+        if let Some(NodeIps { strategy, why }) = &report.node_ips {
+            writeln!(output)?;
+            writeln!(output, "{}", sentence(strategy, why))?;
+        }
+        Ok(())
+    })?;
+    Ok(Finding::Clean)
+}
+
+fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
+    let chassis = topology.chassis.as_deref().unwrap_or("unknown");
+    let bridges = topology.groups.len();
+    let offload = match topology.hardware_offload {
+        true => ", hardware offload",
+        false => "",
+    };
+    writeln!(output, "chassis {chassis}, bridges: {bridges}{offload}")?;
+    for group in &topology.groups {
+        writeln!(output)?;
+        writeln!(output, "{}", heading(group))?;
+        output.table("role|ofport|port or router|network", members(group), [1])?;
+    }
+    if !topology.skipped.is_empty() {
+        writeln!(output)?;
+        output.table("left out|why", left_out(&topology.skipped), [])?;
+    }
+    Ok(())
+}
+
+/// One line for each object, but one for all routers of another chassis: in a zone of many nodes
+/// they are many.
+fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
+    let mut lines = Vec::new();
+    let mut elsewhere: BTreeMap<&str, usize> = BTreeMap::new();
+    for it in skipped {
+        match &it.reason {
+            SkipReason::OtherChassis(chassis) => *elsewhere.entry(chassis).or_default() += 1,
+            reason => lines.push([it.object.to_string(), reason.to_string()]),
+        }
+    }
+    lines.extend(elsewhere.into_iter().map(|(chassis, routers)| {
+        let plural = if routers == 1 { "" } else { "s" };
+        let why = format!("pinned to chassis {chassis}");
+        [format!("{routers} router{plural}"), why]
+    }));
+    lines
+}
+
+fn heading(group: &BridgeGroup) -> String {
+    let datapath = match &*group.datapath_type {
+        "" => "system",
+        other => other,
+    };
+    let vlan = match group.gateway_vlan {
+        Some(vlan) => format!("gateway VLAN {vlan}"),
+        None => "no gateway VLAN".to_owned(),
+    };
+    let families = match (group.ipv4, group.ipv6) {
+        (true, true) => "IPv4 and IPv6",
+        (true, false) => "IPv4",
+        (false, true) => "IPv6",
+        (false, false) => "no address",
+    };
+    let addresses = group.node_addresses.iter().map(ToString::to_string);
+    let other = match group.other_mac {
+        Some(mac) => format!(" (its own port: {mac})"),
+        None => String::new(),
+    };
+    format!(
+        "bridge {} ({datapath}): address {}{other}, {vlan}, {families}, node {}",
+        group.bridge,
+        group.bridge_mac,
+        addresses.collect::<Vec<_>>().join(" ")
+    )
+}
+
+/// Patch ports are only in `--output json`: their names repeat those of the routers.
+fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
+    let row = |role: &str, ofport: OfPort, name: &str, network: &str| {
+        [role, &ofport.to_string(), name, network].map(str::to_owned)
+    };
+    let port = |role, port: &IngressPort| row(role, port.ofport, &port.name, "-");
+    let router = |role, router: &GatewayRouter| {
+        let network = router.network.as_deref().unwrap_or("default");
+        row(role, router.ofport, &router.name, network)
+    };
+    let mut rows = vec![port("uplink", &group.uplink)];
+    rows.extend(group.secondary.iter().map(|it| port("secondary", it)));
+    if let HostEndpoint::Representor { name, ofport } = &group.host {
+        rows.push(row("host", *ofport, name, "-"));
+    }
+    rows.push(router("source", &group.source));
+    rows.extend(group.followers.iter().map(|it| router("follower", it)));
+    rows
+}

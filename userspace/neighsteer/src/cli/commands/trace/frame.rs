@@ -1,0 +1,163 @@
+//! Which frame to trace.
+
+use std::{
+    io::{self, Read},
+    net::IpAddr,
+    path::PathBuf,
+    str::FromStr,
+};
+
+use anyhow::{Context as _, ensure};
+
+use crate::{
+    audit::{Message, Neighbour},
+    cli::capture::read::{self, Capture},
+    ids::Mac,
+    topology::BridgeGroup,
+};
+
+/// The length of an Ethernet header (bytes). A shorter frame has no fields.
+const ETHERNET_HEADER: usize = 14;
+
+/// The flags that give the frame.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "The frame [default: hex on the standard input]")]
+pub(super) struct FrameArgs {
+    /// The frame in hex, from the destination MAC on
+    #[arg(long, value_name = "HEX", group = "frame")]
+    pub(super) hex: Option<String>,
+    /// The first frame of a pcap, a pcapng or lines of hex. `-` is the standard input
+    #[arg(long, value_name = "FILE", group = "frame")]
+    pub(super) pcap: Option<PathBuf>,
+    /// Trace every frame of the input, not only the first
+    #[arg(long)]
+    pub(super) each: bool,
+    /// An ARP reply to the node
+    #[arg(long, group = "frame", requires = "from")]
+    pub(super) arp_reply: bool,
+    /// A broadcast ARP request for the node's address, or for --to
+    #[arg(long, group = "frame", requires = "from")]
+    pub(super) arp_request: bool,
+    /// A Neighbor Advertisement to the node, or to --to
+    #[arg(long, group = "frame", requires = "from")]
+    pub(super) na: bool,
+    /// A Neighbor Solicitation for the node's address, or for --to
+    #[arg(long, group = "frame", requires = "from")]
+    pub(super) ns: bool,
+    /// A Router Advertisement to all nodes, or to --to
+    #[arg(long, group = "frame", requires = "from")]
+    pub(super) ra: bool,
+    /// The sender of the message
+    #[arg(long, value_name = "IP/MAC")]
+    pub(super) from: Option<Sender>,
+    /// The receiver of the message, or the address that it asks for
+    #[arg(long, value_name = "IP", requires = "from")]
+    pub(super) to: Option<IpAddr>,
+    /// The VLAN of the message [default: the gateway VLAN, if the bridge has one]
+    #[arg(
+        long,
+        value_name = "ID",
+        requires = "from",
+        value_parser = clap::value_parser!(u16).range(1..=4094)
+    )]
+    pub(super) vlan: Option<u16>,
+}
+
+/// The sender of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sender {
+    ip: IpAddr,
+    mac: Mac,
+}
+
+impl FromStr for Sender {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (ip, mac) = text
+            .split_once('/')
+            .ok_or("expected IP/MAC, such as 172.18.0.1/02:42:ac:12:00:01")?;
+        Ok(Self {
+            ip: ip
+                .parse()
+                .map_err(|_| format!("{ip:?} is not an IP address"))?,
+            mac: mac.parse().map_err(|error| format!("{error}"))?,
+        })
+    }
+}
+
+impl FrameArgs {
+    fn message(&self) -> Option<Message> {
+        let messages = [
+            (self.arp_reply, Message::ArpReply),
+            (self.arp_request, Message::ArpRequest),
+            (self.na, Message::NeighborAdvertisement),
+            (self.ns, Message::NeighborSolicitation),
+            (self.ra, Message::RouterAdvertisement),
+        ];
+        let mut messages = messages.into_iter();
+        messages.find_map(|(is_asked, message)| is_asked.then_some(message))
+    }
+
+    /// Reads the first frame of the input, or with `--each` every frame; `None` where a message is asked for.
+    pub(super) fn read(&self) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
+        if self.message().is_some() {
+            return Ok(None);
+        }
+        let input: Box<dyn Read> = match &self.hex {
+            Some(hex) => {
+                let first = hex.trim_start().chars().next();
+                let other = first.filter(|it| !it.is_ascii_hexdigit());
+                ensure!(other.is_none(), "--hex is not a frame in hex");
+                Box::new(io::Cursor::new(hex.clone()))
+            }
+            None => read::open(self.pcap.as_deref())?,
+        };
+        let mut capture = Capture::new(input).context("cannot read the frame")?;
+        let mut frames = Vec::new();
+        while let Some(frame) = capture.next_frame().context("cannot read the frame")? {
+            let (index, length) = (frames.len() + 1, frame.bytes.len());
+            ensure!(
+                length >= ETHERNET_HEADER,
+                "frame {index} has {length} bytes, fewer than the {ETHERNET_HEADER} of an Ethernet header"
+            );
+            frames.push(frame.bytes.to_vec());
+            if !self.each {
+                break;
+            }
+        }
+        ensure!(
+            !frames.is_empty(),
+            "there is no frame: use --hex, --pcap, a message such as --arp-reply, or hex on the standard input"
+        );
+        Ok(Some(frames))
+    }
+
+    /// The message that is asked for. What the flags do not say comes from the bridge's group.
+    pub(super) fn message_to(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
+        let message = self.message().zip(self.from);
+        let (message, from) = message.context("there is no message")?;
+        let is_ipv4 = matches!(message, Message::ArpReply | Message::ArpRequest);
+        let mut addresses = group.node_addresses.iter().copied();
+        let to = match self.to {
+            None if message == Message::RouterAdvertisement => {
+                Some(IpAddr::from([0xff02, 0, 0, 0, 0, 0, 0, 1]))
+            }
+            None => addresses.find(|address| address.is_ipv4() == is_ipv4),
+            to => to,
+        };
+        let frame = Neighbour {
+            message,
+            mac: from.mac,
+            ip: from.ip,
+            node_mac: group.bridge_mac,
+            to: to.with_context(|| {
+                let family = if is_ipv4 { "IPv4" } else { "IPv6" };
+                let bridge = &group.bridge;
+                format!("bridge {bridge} has no {family} address of the node: use --to")
+            })?,
+            vlan: self.vlan.or(group.gateway_vlan),
+        };
+        Ok(frame.to_frame()?)
+    }
+}

@@ -1,0 +1,128 @@
+//! `neighsteer trace`: what the classifier says of a frame, and what the flow table does with it.
+
+mod frame;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use anyhow::Context as _;
+use neighsteer_common::{Bytes, classify};
+
+use self::{frame::FrameArgs, report::Report};
+use super::audit::chosen;
+use crate::{
+    agent::monitor::resubmits::{observe, translate},
+    audit::{DatapathPorts, Fields, Observed, Question, disagreements, is_steered},
+    cli::{
+        args::connection::ConnectionArgs,
+        capture::read::hex,
+        client::live,
+        output::{Finding, Output},
+    },
+    openflow::{Port, Switch, unixctl::UnixCtlSession},
+    topology::BridgeGroup,
+};
+
+/// The flags of `neighsteer trace`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  neighsteer trace --arp-reply --from 172.18.0.1/02:42:ac:12:00:01
+  neighsteer trace --na --from fd00::1/02:42:ac:12:00:01 --to ff02::1 --output json
+  neighsteer trace --pcap node.pcapng --each --in-port eth0
+  echo 0242ac120003 0242ac120001 0806 0001 0800 0604 0002 | neighsteer trace")]
+pub(crate) struct TraceArgs {
+    #[command(flatten)]
+    frame: FrameArgs,
+    /// The bridge [default: the only one that gateway routers share, else the default network's]
+    #[arg(long, value_name = "NAME")]
+    bridge: Option<String>,
+    /// The port that the frame comes in by: a name or a number [default: the uplink]
+    #[arg(long, value_name = "PORT")]
+    in_port: Option<String>,
+    /// Show the flows of the other bridges, too
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// Whether a frame is in a VLAN; a priority tag (VLAN 0) is none.
+fn is_tagged(frame: &[u8]) -> bool {
+    matches!(
+        frame.get(12..16),
+        Some([0x81, 0x00, high, low] | [0x88, 0xa8, high, low]) if high & 0x0f != 0 || *low != 0
+    )
+}
+
+/// Traces the frames; [`Finding::Found`] where a decision and the flows disagree.
+pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+    let connection = args.connection.parse(live::PATIENCE)?;
+    // A bad frame is told before anything on the node is asked.
+    let frames = args.frame.read()?;
+    let model = live::model(&connection).await?;
+    let groups = chosen(model.topology(), args.bridge.as_deref())?;
+    let default = || groups.iter().find(|it| it.source.network.is_none());
+    let group = match groups.as_slice() {
+        [group] => group,
+        _ => default().context("gateway routers share several bridges: use --bridge")?,
+    };
+    let frames = match frames {
+        Some(frames) => frames,
+        None => vec![args.frame.message_to(group)?],
+    };
+    let switch = Switch::new(&connection.ovs_run_directory);
+    let mut control = live::control(&connection).await?;
+    let observed = observe(group, model.rows(), &switch, &mut control).await?;
+    let in_port = match &args.in_port {
+        None => Port::Number(group.uplink.ofport),
+        Some(text) => observed.names.port(text).with_context(|| {
+            format!("--in-port {text}: bridge {} has no such port", group.bridge)
+        })?,
+    };
+    let datapath = DatapathPorts::parse(&control.call("dpif/show", &[]).await?);
+    let mut agrees = true;
+    for (position, frame) in frames.iter().enumerate() {
+        let report = trace(group, &observed, in_port, frame, &datapath, &mut control).await?;
+        agrees &= report.disagreements.is_empty();
+        output.record(&report, |output| {
+            if position > 0 {
+                writeln!(output)?;
+            }
+            report.print(args.all, output)
+        })?;
+    }
+    Ok(Finding::if_any(!agrees))
+}
+
+async fn trace(
+    group: &BridgeGroup,
+    observed: &Observed,
+    in_port: Port,
+    frame: &[u8],
+    datapath: &DatapathPorts,
+    control: &mut UnixCtlSession,
+) -> anyhow::Result<Report> {
+    let verdict = classify(&Bytes::from(frame), Some(&group.policy()));
+    let fields = Fields::of(frame);
+    let names = &observed.names;
+    let translated = translate(group, names, in_port, &fields, datapath, control).await;
+    let (translation, sights) = translated?;
+    let question = Question {
+        group,
+        in_port,
+        decision: verdict.decision,
+        is_tagged: is_tagged(frame),
+        is_steered: is_steered(observed),
+    };
+    Ok(Report {
+        bridge: group.bridge.clone(),
+        in_port: names.name(in_port),
+        unsaid: fields.unsaid.iter().map(ToString::to_string).collect(),
+        frame: hex(frame),
+        classifier: verdict.into(),
+        disagreements: disagreements(question, &translation, &sights),
+        translation,
+        seen_by: sights,
+    })
+}

@@ -1,0 +1,129 @@
+//! What is said of one frame.
+
+use std::{io, sync::Arc};
+
+use serde::Serialize;
+
+use crate::{
+    audit::{Disagreement, LOOKUP_LIMIT, Sight, Step, Translation, Visit},
+    cli::{commands::classify::Classified, output::Output},
+    openflow::Cookie,
+    plan::COOKIE,
+};
+
+/// One frame, as `--output json` prints it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Report {
+    pub(super) bridge: Arc<str>,
+    pub(super) in_port: Arc<str>,
+    /// The frame, in hex.
+    pub(super) frame: String,
+    /// What of it flows do not match on, so that it was not traced.
+    pub(super) unsaid: Vec<String>,
+    pub(super) classifier: Classified,
+    /// Where the flows say otherwise.
+    pub(super) disagreements: Vec<Disagreement>,
+    /// What Open vSwitch does.
+    pub(super) translation: Translation,
+    /// The routers and networks behind the patch ports that it leaves by.
+    pub(super) seen_by: Vec<Sight>,
+}
+
+impl Report {
+    pub(super) fn print(&self, all: bool, output: &mut Output<'_>) -> io::Result<()> {
+        let bytes = self.frame.len() / 2;
+        let (bridge, port) = (&self.bridge, &self.in_port);
+        let mut line = |title: &str, text: &str| writeln!(output, "{title:<12}{text}");
+        line("frame", &format!("{bytes} bytes into {bridge} by {port}"))?;
+        if !self.unsaid.is_empty() {
+            line("not traced", &self.unsaid.join("; "))?;
+        }
+        let Classified { kind, decision, .. } = self.classifier;
+        let notes = match self.classifier.notes.as_slice() {
+            [] => String::new(),
+            notes => format!(" ({})", notes.join(", ")),
+        };
+        line("classifier", &format!("{kind}: {decision}{notes}"))?;
+        let translation = &self.translation;
+        let first = translation.visits.first();
+        let first = first.and_then(|visit| visit.steps.first());
+        let decides = first.map_or_else(|| "no lookup was made".to_owned(), brief);
+        line("flow table", &decides)?;
+        for disagreement in &self.disagreements {
+            line("DISAGREE", &disagreement.to_string())?;
+        }
+        let (lookups, is_over) = (translation.lookups, translation.over_limit);
+        let over = if is_over { ": over the limit" } else { "" };
+        line("lookups", &format!("{lookups} of {LOOKUP_LIMIT}{over}"))?;
+        for failure in &translation.failures {
+            line("failed", failure)?;
+        }
+        for actions in &translation.datapath_actions {
+            line("datapath", actions)?;
+        }
+        let mut actions = translation.datapath_actions.iter();
+        if actions.any(|it| it.contains("ct(") && it.contains("recirc(")) {
+            line("conntrack", "taken for the first packet of its connection")?;
+        }
+        let routers = self.seen_by.iter().filter(|it| it.router.is_some());
+        line("seen by", &format!("gateway routers: {}", routers.count()))?;
+        for sight in &self.seen_by {
+            let router = match &sight.router {
+                Some(router) if sight.is_source => format!("{router}, the source"),
+                Some(router) => router.to_string(),
+                None => "no router of the group".to_owned(),
+            };
+            let learns = if sight.learns { ", learns" } else { "" };
+            let cut_off = if sight.cut_off { ", cut off" } else { "" };
+            let (port, lookups) = (&sight.port, sight.lookups);
+            writeln!(
+                output,
+                "  {router}: by {port}, {lookups} lookups{learns}{cut_off}"
+            )?;
+        }
+        writeln!(output, "flows")?;
+        let mut visits = translation.visits.iter().filter(|it| all || it.depth == 0);
+        visits.try_for_each(|visit| print_visit(visit, output))
+    }
+}
+
+/// Priority and owner of the flow that decides.
+fn brief(step: &Step) -> String {
+    let (cookie, actions) = (cookie(step.cookie), actions(step));
+    match step.priority {
+        Some(priority) => format!("priority {priority}, cookie {cookie}: {actions}"),
+        None => format!("no flow matches: {actions}"),
+    }
+}
+
+fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
+    let indent = "  ".repeat(visit.depth + 1);
+    let by = visit.in_port.as_deref();
+    let by = by.map_or_else(String::new, |port| format!(" by {port}"));
+    writeln!(output, "{indent}{}{by}", visit.bridge)?;
+    for step in &visit.steps {
+        let matched = match step.matched.as_str() {
+            "" => "any",
+            matched => matched,
+        };
+        let priority = step.priority.map_or("-".to_owned(), |it| it.to_string());
+        let (table, cookie, actions) = (step.table, cookie(step.cookie), actions(step));
+        writeln!(
+            output,
+            "{indent}  table {table}, priority {priority}, cookie {cookie}, {matched}: {actions}"
+        )?;
+    }
+    Ok(())
+}
+
+fn cookie(cookie: Cookie) -> String {
+    let ours = if cookie == COOKIE { " (ours)" } else { "" };
+    format!("{cookie}{ours}")
+}
+
+fn actions(step: &Step) -> String {
+    match step.actions.as_slice() {
+        [] => "-".to_owned(),
+        actions => actions.join(", "),
+    }
+}

@@ -1,0 +1,158 @@
+use std::net::IpAddr;
+
+use super::{report::Report, *};
+use crate::{
+    audit::{PortNames, Translation, sights},
+    cli::output::tests::printed,
+    fixtures::{Network, Node},
+};
+
+fn group() -> BridgeGroup {
+    let node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
+    node.topology().group("breth0").unwrap().clone()
+}
+
+fn report(decision_of: &[u8]) -> Report {
+    let group = group();
+    let verdict = classify(&Bytes::from(decision_of), Some(&group.policy()));
+    let translation = Translation::parse(include_str!(
+        "../../../../../ovn/src/audit/tests/two_routers.txt"
+    ));
+    let names = PortNames::default();
+    let mut seen_by = sights(&group, &names, &translation);
+    for (sight, router) in seen_by
+        .iter_mut()
+        .zip(std::iter::once(&group.source).chain(&group.followers))
+    {
+        sight.port = router.patch_port.clone();
+        sight.router = Some(router.name.clone());
+        sight.is_source = router.name == group.source.name;
+    }
+    let question = Question {
+        group: &group,
+        in_port: Port::Number(group.uplink.ofport),
+        decision: verdict.decision,
+        is_tagged: is_tagged(decision_of),
+        is_steered: false,
+    };
+    Report {
+        bridge: group.bridge.clone(),
+        in_port: group.uplink.name.clone(),
+        unsaid: (Fields::of(decision_of).unsaid.iter())
+            .map(ToString::to_string)
+            .collect(),
+        frame: hex(decision_of),
+        classifier: verdict.into(),
+        disagreements: disagreements(question, &translation, &seen_by),
+        translation,
+        seen_by,
+    }
+}
+
+fn reply() -> Vec<u8> {
+    let args = FrameArgs {
+        arp_reply: true,
+        from: "172.18.0.99/02:42:ac:12:00:63".parse().ok(),
+        ..FrameArgs::default()
+    };
+    args.message_to(&group()).unwrap()
+}
+
+#[test]
+fn the_decision_is_shown_beside_the_flows_and_who_sees_the_frame() {
+    let report = report(&reply());
+    insta::assert_snapshot!(printed(|output| report.print(false, output)));
+}
+
+#[test]
+fn what_was_not_traced_of_a_frame_is_named() {
+    let padded = [reply(), vec![0; 18]].concat();
+    let text = printed(|output| report(&padded).print(false, output));
+    let expected = "\nnot traced  18 bytes behind the headers\n";
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn the_flows_of_further_bridges_are_shown_on_demand() {
+    let report = report(&reply());
+    insta::assert_snapshot!(printed(|output| report.print(true, output)));
+}
+
+#[test]
+fn json_has_every_flow_of_every_bridge() {
+    insta::assert_snapshot!(serde_json::to_string_pretty(&report(&reply())).unwrap());
+}
+
+fn read(text: &str, each: bool) -> anyhow::Result<Vec<Vec<u8>>> {
+    let args = FrameArgs {
+        hex: Some(text.to_owned()),
+        each,
+        ..FrameArgs::default()
+    };
+    args.read()
+        .map(|frames| frames.expect("no message is asked for"))
+}
+
+#[test]
+fn hex_that_is_no_frame_is_refused_with_what_is_wrong() {
+    let message = |text: &str| format!("{:#}", read(text, false).unwrap_err());
+    assert_eq!(message("zz"), "--hex is not a frame in hex");
+    assert_eq!(
+        message("024200"),
+        "frame 1 has 3 bytes, fewer than the 14 of an Ethernet header"
+    );
+    assert!(message("").starts_with("there is no frame"));
+    assert_eq!(
+        message("0242ac12000g"),
+        "cannot read the frame: line 1 is not a frame in hex: column 12 holds 'g'"
+    );
+}
+
+#[test]
+fn the_first_frame_is_taken_or_each() {
+    let two = "0242ac1200030242ac120001080600\n0242ac1200030242ac1200010806";
+    assert_eq!(read(two, false).unwrap().len(), 1);
+    assert_eq!(read(two, true).unwrap().len(), 2);
+}
+
+#[test]
+fn a_message_is_for_the_node_unless_it_is_said_for_whom() {
+    let args = FrameArgs {
+        na: true,
+        from: "fd00::1/02:42:ac:12:00:01".parse().ok(),
+        vlan: Some(5),
+        ..FrameArgs::default()
+    };
+    let group = group();
+    let frame = |args: &FrameArgs| args.message_to(&group).unwrap();
+    assert_eq!(frame(&args)[..6], group.bridge_mac.0);
+    assert_eq!(frame(&args)[12..16], [0x81, 0, 0, 5]);
+    let to_all = FrameArgs {
+        to: "ff02::1".parse::<IpAddr>().ok(),
+        ..args
+    };
+    assert_eq!(frame(&to_all)[..6], [0x33, 0x33, 0, 0, 0, 1]);
+}
+
+#[test]
+fn a_message_without_an_address_of_its_family_is_refused() {
+    let mut group = group();
+    group.node_addresses.retain(IpAddr::is_ipv6);
+    let args = FrameArgs {
+        arp_request: true,
+        from: "172.18.0.1/02:42:ac:12:00:01".parse().ok(),
+        ..FrameArgs::default()
+    };
+    let error = args.message_to(&group).unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "bridge breth0 has no IPv4 address of the node: use --to"
+    );
+}
+
+#[test]
+fn a_sender_is_an_address_and_a_mac() {
+    for bad in ["172.18.0.1", "x/02:42:ac:12:00:01", "172.18.0.1/02:42", "/"] {
+        assert!(bad.parse::<frame::Sender>().is_err(), "{bad}");
+    }
+}

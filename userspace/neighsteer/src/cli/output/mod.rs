@@ -1,0 +1,152 @@
+//! How commands print: text for people, JSON for programs.
+
+pub(crate) mod log;
+pub(crate) mod terminal;
+
+use std::{
+    fmt,
+    io::{self, Write},
+};
+
+use comfy_table::{CellAlignment, Table, presets};
+use serde::Serialize;
+
+use crate::one_line::on_one_line;
+
+/// The form of what is printed on standard output.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// For people
+    #[default]
+    Text,
+    /// One document, or one line a record where records stream
+    Json,
+}
+
+/// Standard output, and the form that was asked for. `write!` and `writeln!` print text to it.
+pub struct Output<'a> {
+    /// The form.
+    pub format: Format,
+    /// Where it goes.
+    pub writer: &'a mut dyn Write,
+}
+
+impl Output<'_> {
+    /// Whether JSON was asked for.
+    pub(super) fn is_json(&self) -> bool {
+        self.format == Format::Json
+    }
+
+    /// Prints a report: one JSON document, or what `text` prints.
+    pub(super) fn report(
+        &mut self,
+        report: &impl Serialize,
+        text: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if !self.is_json() {
+            return text(self);
+        }
+        serde_json::to_writer_pretty(&mut *self.writer, report)?;
+        writeln!(self.writer)
+    }
+
+    /// Prints one record of many: a line of JSON, or what `text` prints.
+    pub(super) fn record(
+        &mut self,
+        record: &impl Serialize,
+        text: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if !self.is_json() {
+            return text(self);
+        }
+        serde_json::to_writer(&mut *self.writer, record)?;
+        writeln!(self.writer)
+    }
+
+    /// Prints a line of text. A line break inside it is escaped, since names out of databases may hold some.
+    pub(super) fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
+        let text = text.to_string();
+        match text.strip_suffix('\n') {
+            Some(line) => writeln!(self.writer, "{}", on_one_line(line)),
+            None => write!(self.writer, "{}", on_one_line(&text)),
+        }
+    }
+
+    /// Prints each item as a line, with `prefix` in front.
+    pub(super) fn lines(
+        &mut self,
+        prefix: &str,
+        items: impl IntoIterator<Item = impl fmt::Display>,
+    ) -> io::Result<()> {
+        let mut items = items.into_iter();
+        items.try_for_each(|item| writeln!(self, "{prefix}{item}"))
+    }
+
+    /// Prints rows below a header, whose titles `|` separates. The columns in `numbers` are aligned to the right.
+    pub(super) fn table<const N: usize>(
+        &mut self,
+        header: &str,
+        rows: impl IntoIterator<Item = [String; N]>,
+        numbers: impl IntoIterator<Item = usize>,
+    ) -> io::Result<()> {
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_header(header.split('|'));
+        for row in rows {
+            table.add_row(row.map(|cell| on_one_line(&cell).into_owned()));
+        }
+        for column in table.column_iter_mut() {
+            column.set_padding((0, 2));
+        }
+        for number in numbers {
+            if let Some(column) = table.column_mut(number) {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        writeln!(self.writer, "{}", table.trim_fmt())
+    }
+}
+
+/// What a command found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// Nothing: exit code 0.
+    Clean,
+    /// A difference, a missing binding, a bad frame: exit code 1.
+    Found,
+}
+
+impl Finding {
+    /// [`Finding::Found`] where something was found.
+    pub(super) const fn if_any(found: bool) -> Self {
+        if found { Self::Found } else { Self::Clean }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::fmt::Debug;
+
+    use super::*;
+
+    /// What a command prints in a form, and what it returns.
+    pub(in crate::cli) fn printed_as<T, E: Debug>(
+        format: Format,
+        print: impl FnOnce(&mut Output<'_>) -> Result<T, E>,
+    ) -> (T, String) {
+        let mut bytes = Vec::new();
+        let mut output = Output {
+            format,
+            writer: &mut bytes,
+        };
+        let returned = print(&mut output).unwrap();
+        (returned, String::from_utf8(bytes).unwrap())
+    }
+
+    /// What a command prints as text.
+    pub(in crate::cli) fn printed<E: Debug>(
+        print: impl FnOnce(&mut Output<'_>) -> Result<(), E>,
+    ) -> String {
+        printed_as(Format::Text, print).1
+    }
+}

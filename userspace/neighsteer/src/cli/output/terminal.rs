@@ -1,0 +1,148 @@
+//! Standard output and standard error, safe for a terminal: names out of databases and words of other
+//! programs may hold sequences that a terminal obeys.
+
+use std::io::{self, Write};
+
+use crate::one_line::{escape, is_obeyed, on_one_line};
+
+/// Prints one line on standard error.
+pub(crate) fn say(text: &str) {
+    // Nothing is left that could tell of a closed standard error.
+    let _ = writeln!(io::stderr(), "{}", on_one_line(text));
+}
+
+fn is_escaped(c: char) -> bool {
+    is_obeyed(c) && !matches!(c, '\n' | '\t')
+}
+
+/// The text without what a terminal might obey, sequences for colours aside.
+fn but_colours(text: &str) -> String {
+    let is_parameter = |c: char| c.is_ascii_digit() || c == ';';
+    let is_colour = |rest: &str| {
+        let rest = rest.strip_prefix('[');
+        rest.is_some_and(|rest| rest.trim_start_matches(is_parameter).starts_with('m'))
+    };
+    let mut parts = text.split('\x1b');
+    let mut kept = escape(parts.next().unwrap_or_default(), is_escaped).into_owned();
+    for part in parts {
+        kept += if is_colour(part) { "\x1b" } else { "\\u001b" };
+        kept += &escape(part, is_escaped);
+    }
+    kept
+}
+
+/// A writer that escapes what a terminal might obey, lines and tabs aside. JSON stays the same JSON.
+#[derive(Debug)]
+pub(crate) struct Terminal<W> {
+    inner: W,
+    reader_left: bool,
+    has_colours: bool,
+}
+
+impl<W: Write> Terminal<W> {
+    pub(crate) const fn new(inner: W) -> Self {
+        Self {
+            inner,
+            reader_left: false,
+            has_colours: false,
+        }
+    }
+
+    /// Lets colours through: the log has some of its own.
+    pub(crate) const fn with_colours(mut self, has_colours: bool) -> Self {
+        self.has_colours = has_colours;
+        self
+    }
+
+    /// Whether the reader of the output has gone.
+    pub(crate) const fn reader_left(&self) -> bool {
+        self.reader_left
+    }
+
+    fn note<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
+        let is_broken = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+        self.reader_left |= result.as_ref().is_err_and(is_broken);
+        result
+    }
+}
+
+impl<W: Write> Write for Terminal<W> {
+    /// Takes whole characters: every writer of ours passes texts on.
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(bytes);
+        let text = match self.has_colours {
+            true => but_colours(&text).into(),
+            false => escape(&text, is_escaped),
+        };
+        let result = self.inner.write_all(text.as_bytes());
+        self.note(result).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let result = self.inner.flush();
+        self.note(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(parts: &[&[u8]]) -> String {
+        let mut terminal = Terminal::new(Vec::new());
+        for part in parts {
+            terminal.write_all(part).unwrap();
+        }
+        String::from_utf8(terminal.inner).unwrap()
+    }
+
+    #[test]
+    fn what_a_terminal_obeys_is_escaped_and_the_rest_stays() {
+        let text = "GR_\x1b]0;evil\x07\x1b[31m\u{9b}1m \u{202e}net 😀 ü\tx\r\n";
+        assert_eq!(
+            written(&[text.as_bytes()]),
+            "GR_\\u001b]0;evil\\u0007\\u001b[31m\\u009b1m \\u202enet 😀 ü\tx\\u000d\n"
+        );
+    }
+
+    #[test]
+    fn a_log_keeps_its_colours_and_nothing_else_that_a_terminal_obeys() {
+        let mut terminal = Terminal::new(Vec::new()).with_colours(true);
+        let text = "\x1b[2mtime\x1b[0m \x1b[1;32mINFO\x1b[0m a\x1b]0;evil\x07 \x1b[2J\n";
+        terminal.write_all(text.as_bytes()).unwrap();
+        let written = String::from_utf8(terminal.inner).unwrap();
+        let expected =
+            "\x1b[2mtime\x1b[0m \x1b[1;32mINFO\x1b[0m a\\u001b]0;evil\\u0007 \\u001b[2J\n";
+        assert_eq!(written, expected);
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_are_replaced() {
+        assert_eq!(written(&[b"a\xffb"]), "a\u{fffd}b");
+    }
+
+    #[test]
+    fn json_is_the_same_json_after_it() {
+        let value = serde_json::json!({ "name": "\x1b[31m\u{7f}\u{9b}\n😀" });
+        let text = serde_json::to_vec_pretty(&value).unwrap();
+        let read: serde_json::Value = serde_json::from_str(&written(&[&text])).unwrap();
+        assert_eq!(read, value);
+    }
+
+    #[test]
+    fn only_a_reader_of_ours_that_left_counts_as_one() {
+        struct Closed;
+        impl Write for Closed {
+            fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+                Err(io::ErrorKind::BrokenPipe.into())
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let mut terminal = Terminal::new(Closed);
+        assert!(!terminal.reader_left());
+        terminal.write_all(b"x").unwrap_err();
+        assert!(terminal.reader_left());
+    }
+}

@@ -1,0 +1,159 @@
+//! The neighbours as each side knows them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use serde::Serialize;
+
+use super::{Evidence, Place};
+use crate::{ids::Mac, mirror::Now};
+
+/// A neighbour: what hosts say, and what the gateway routers believe.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Listed {
+    /// The bridge.
+    pub bridge: Arc<str>,
+    /// The VLAN ID, 0 for none.
+    pub vlan: u16,
+    /// The address.
+    pub address: IpAddr,
+    /// What it is beside a neighbour.
+    pub role: Option<Role>,
+    /// The MAC addresses that claim it, the last one first; empty where no frame of it was seen.
+    pub claims: Vec<ListedClaim>,
+    /// Whether several hosts claim it in turn.
+    pub is_disputed: bool,
+    /// The MAC that the source has for it.
+    pub source: Option<Mac>,
+    /// The MAC that the host's kernel has for it.
+    pub host: Option<Mac>,
+    /// The MAC that its Node object has for it.
+    pub node: Option<Mac>,
+    /// The port by which the bridge sends to it.
+    pub port: Option<Arc<str>>,
+    /// How many gateway routers have the MAC that claimed it last, or else the source's.
+    pub routers: usize,
+    /// How many have another one.
+    pub others: usize,
+    /// The networks whose routers ask for it now.
+    pub asked_by: Vec<Arc<str>>,
+}
+
+/// What an address is for this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// This node has it.
+    ThisNode,
+    /// Routes of gateway routers lead through it.
+    NextHop,
+    /// Another node has it, as its Node object says.
+    Node,
+}
+
+impl Role {
+    /// The name in text output.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ThisNode => "this node",
+            Self::NextHop => "next hop",
+            Self::Node => "another node",
+        }
+    }
+}
+
+/// A MAC address that claims a neighbour's address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ListedClaim {
+    /// The MAC address.
+    pub mac: Mac,
+    /// The port that its frames come in by; `None` where they come from this node.
+    pub port: Option<Arc<str>>,
+    /// Frames that asked for a neighbour.
+    pub asked: u64,
+    /// Frames that answered one host.
+    pub answered: u64,
+    /// Frames that announced the address to all.
+    pub announced: u64,
+    /// When the first one came, ms since the epoch.
+    pub first_ms: i64,
+    /// When the last one came, ms since the epoch.
+    pub last_ms: i64,
+}
+
+/// The neighbours of a bridge, by VLAN and address. Of those that only routers know, no more than the book holds: a host can
+/// forge any number.
+#[must_use]
+pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
+    let (group, book, mirror) = (evidence.group, evidence.book, evidence.mirror);
+    let own_vlan = group.gateway_vlan.unwrap_or_default();
+    let mut asked = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
+    for (address, port, _) in mirror.iter().flat_map(|mirror| mirror.unanswered(now)) {
+        let network = evidence.network(&port);
+        asked.entry(address).or_default().push(network);
+    }
+    let own = |address| Place {
+        vlan: own_vlan,
+        address,
+    };
+    let known = mirror.iter().flat_map(|mirror| mirror.known());
+    let known = known.take(super::neighbor_table::MOST_NEIGHBOURS);
+    let places = known.chain(asked.keys().copied()).map(own);
+    let seen = book.neighbours().map(|(place, _)| *place);
+    let places: BTreeSet<Place> = seen.chain(places).collect();
+    let listed = places.into_iter().map(|place| {
+        let Place { vlan, address } = place;
+        let is_own = vlan == own_vlan;
+        let neighbour = book.get(place);
+        let mirror = mirror.filter(|_| is_own);
+        let beliefs = || mirror.iter().flat_map(|mirror| mirror.beliefs(address));
+        let source = beliefs().find(|(port, _)| **port == group.source.external_port);
+        let source = source.map(|(_, mac)| mac);
+        let mac = neighbour.and_then(|it| it.mac()).or(source);
+        let routers = beliefs().filter(|(_, it)| Some(*it) == mac).count();
+        let node = evidence.node_mac(address).filter(|_| is_own);
+        let claims = neighbour.iter().flat_map(|it| &it.claims);
+        Listed {
+            bridge: Arc::clone(&group.bridge),
+            vlan,
+            address,
+            role: if is_own && group.node_addresses.contains(&address) {
+                Some(Role::ThisNode)
+            } else if is_own && group.on_link.is_next_hop(address) {
+                Some(Role::NextHop)
+            } else {
+                node.map(|_| Role::Node)
+            },
+            node,
+            claims: claims
+                .map(|claim| {
+                    let [asked, answered, announced] = claim.frames;
+                    ListedClaim {
+                        mac: claim.mac,
+                        port: claim.port.clone(),
+                        asked,
+                        answered,
+                        announced,
+                        first_ms: now.wall_ms_of(claim.first),
+                        last_ms: now.wall_ms_of(claim.last),
+                    }
+                })
+                .collect(),
+            is_disputed: neighbour.is_some_and(|it| it.is_disputed(now.at)),
+            source,
+            host: evidence.host.get(&address).copied().filter(|_| is_own),
+            port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
+            routers,
+            others: beliefs().count() - routers,
+            asked_by: match is_own {
+                true => asked.get(&address).cloned().unwrap_or_default(),
+                false => Vec::new(),
+            },
+        }
+    });
+    listed.collect()
+}

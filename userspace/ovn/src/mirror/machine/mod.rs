@@ -1,0 +1,285 @@
+//! The mirror's state machine: rows and group members in, transactions out.
+
+#[cfg(test)]
+mod tests;
+
+mod asked;
+mod by_router;
+mod evaluate;
+mod events;
+#[cfg(test)]
+mod inspect;
+mod mode;
+mod neighbours;
+mod outcome;
+mod transact;
+mod used;
+
+pub use neighbours::NextHopMoved;
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use self::{asked::Pace, transact::Turns};
+use serde::Serialize;
+
+use super::{
+    admission::Places,
+    batch::{Reason, RowWrite},
+    clock::{ClockState, Millis, Now, ServerClock},
+    counters::Counters,
+    group::{Group, Recipients},
+    holds::Holds,
+    mode::{Mode, ModeStatus},
+    moves::{Moves, Moving},
+    queue::{Cause, Key, Lane, Queue, QueueDepth},
+    requests::Questions,
+    table::Table,
+};
+use crate::{
+    ids::Mac,
+    writer::{Retry, Wakes, Writer},
+};
+
+/// How the mirror behaves. All times in ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Rows of one transaction. ovsdb-server's time for a row grows with the transaction. With 500 followers, 25,000 rows
+    /// take a fifth longer by 100 a transaction than by 25 to 50, and twice as long by 1,000. Smaller ones gain nothing.
+    pub rows: usize,
+    /// Transactions under way at the same time.
+    pub in_flight: usize,
+    /// Between two corrections of a row that another client keeps changing.
+    pub correction_ms: u64,
+    /// The pauses after refusals.
+    pub retry: Retry,
+    /// The pauses for a neighbour that keeps moving between MACs.
+    pub moving: Retry,
+    /// A right row is not refreshed sooner than this after its timestamp; half of the follower's age
+    /// threshold where `None`, and never more than three quarters of it.
+    pub cooldown_ms: Option<u64>,
+    /// For how long refreshes of a source are gathered.
+    pub coalesce_ms: u64,
+    /// Between two comparisons of everything.
+    pub compare_ms: u64,
+    /// Over how long the refreshes that a start or a reconnection finds due are spread.
+    pub spread_ms: u64,
+    /// How many neighbours are mirrored at most, next hops aside. `None`: 4,000, or as many as
+    /// followers can have 250,000 rows for, but 100 at least.
+    pub neighbours: Option<usize>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            rows: 40,
+            in_flight: 2,
+            correction_ms: 5_000,
+            retry: Retry::new(100, 300_000),
+            moving: Retry::new(10_000, 60_000),
+            cooldown_ms: None,
+            coalesce_ms: 100,
+            compare_ms: 60_000,
+            spread_ms: 30_000,
+            neighbours: None,
+        }
+    }
+}
+
+/// Rows that do not age are put back this often at most, where nothing else is configured.
+const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
+
+/// An ovn-controller that knows so many bindings takes more than a gigabyte.
+const MOST_ROWS: usize = 250_000;
+
+impl Settings {
+    /// How many neighbours are mirrored to so many followers.
+    pub(super) fn neighbours(&self, followers: usize) -> usize {
+        let most = (MOST_ROWS / followers.max(1)).clamp(100, 4_000);
+        self.neighbours.unwrap_or(most)
+    }
+
+    /// The cooldown of rows with this age threshold.
+    pub(super) fn cooldown(&self, age: Option<u64>) -> u64 {
+        let configured = self.cooldown_ms;
+        match age {
+            Some(age) => configured.unwrap_or(age / 2).min(age / 4 * 3),
+            None => configured.unwrap_or(COOLDOWN_WITHOUT_AGING_MS),
+        }
+    }
+}
+
+/// Mirrors the bindings of a group's source to its followers.
+///
+/// ```text
+///                set_group, upsert, remove
+///                          │
+///             ┌────────────▼───────────┐  synced   ┌────────┐
+///   start ──▶ │ gathering a snapshot   │ ────────▶ │ synced │ ─▶ take_batch ─▶ in flight
+///             │ (nothing is planned)   │ ◀──────── │        │ ◀─ committed, failed
+///             └────────────────────────┘disconnected└────────┘
+/// ```
+///
+/// Every method takes the time, and none waits: call [`take_batch`](Self::take_batch) until it returns
+/// `None` after each event, and again at [`next_deadline`](Self::next_deadline). The outcome of a
+/// transaction is best told after the row changes that it made, which is the order in which an OVSDB
+/// server sends them; where it overtakes them, the rows are left alone for a moment.
+#[derive(Clone, Debug, Default)]
+pub struct Mirror {
+    settings: Settings,
+    group: Group,
+    table: Table,
+    clock: ServerClock,
+    places: Places,
+    moves: Moves,
+    news: Vec<NextHopMoved>,
+    questions: Questions,
+    /// `None`: the group's members name the recipients.
+    mode: Option<Mode>,
+    /// Neighbours that the source has just learnt and that followers wait for.
+    resolved: BTreeMap<IpAddr, Mac>,
+    pace: Pace,
+    queue: Queue,
+    /// Rows that failed before and are to be written again.
+    suspects: BTreeMap<Key, Cause>,
+    holds: Holds,
+    wakes: Wakes<IpAddr>,
+    /// Timestamps for rows of the source, about neighbours that followers use.
+    used: BTreeMap<IpAddr, i64>,
+    /// The new and changed source rows that some follower may not have yet: when each was seen, and
+    /// whether any row of a follower was written since.
+    unserved: BTreeMap<IpAddr, (Millis, bool)>,
+    writer: Writer<Key, RowWrite, Reason>,
+    /// What has happened to rows while they were being written.
+    parked: BTreeMap<Key, Cause>,
+    synced: bool,
+    ever_synced: bool,
+    compare_at: Millis,
+    last_was_suspect: bool,
+    turns: Turns,
+    counters: Counters,
+}
+
+/// The state of the mirror, for people and metrics.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Status {
+    /// Whether the rows known are the server's.
+    pub synced: bool,
+    /// The source's port.
+    pub source: Option<String>,
+    /// The number of followers.
+    pub followers: usize,
+    /// The source's bindings.
+    pub bindings: usize,
+    /// How many neighbours are mirrored at most, next hops aside.
+    pub most_neighbours: usize,
+    /// How many wait because there are more.
+    pub left_out: usize,
+    /// The first ten neighbours that move between MACs. Followers wait for these.
+    pub moving: Vec<Moving>,
+    /// Rows known, those of other bridges included.
+    pub rows: usize,
+    /// Which followers get rows.
+    pub recipients: Recipients,
+    /// Why.
+    pub mode: Option<ModeStatus>,
+    /// Questions of routers for neighbours that nobody knows yet.
+    pub unanswered: usize,
+    /// Routers that ask for more neighbours than are answered, with the number of their questions that were
+    /// ignored.
+    pub ask_too_much: BTreeMap<Arc<str>, u64>,
+    /// Neighbours that wait to be looked at.
+    pub queued: QueueDepth,
+    /// Transactions under way.
+    pub in_flight: usize,
+    /// How long the oldest new or changed source row has waited for the followers' rows, ms.
+    pub lag_ms: Option<u64>,
+    /// How the node's clock compares with the database's timestamps.
+    pub clock: ClockState,
+    /// From its start.
+    pub counters: Counters,
+}
+
+impl Mirror {
+    /// A mirror that knows nothing yet.
+    #[must_use]
+    pub fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            ..Self::default()
+        }
+    }
+
+    /// Another mirror with no group yet, which knows the same rows.
+    #[must_use]
+    pub fn beside(&self) -> Self {
+        Self {
+            group: self.group.without_members(),
+            table: self.table.clone(),
+            clock: self.clock.clone(),
+            ..Self::new(self.settings)
+        }
+    }
+
+    /// When [`take_batch`](Self::take_batch) is to be called again, if nothing happens before. An
+    /// instant that has passed means at once; `None`, that only an event can change anything.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        if !self.synced {
+            return None;
+        }
+        let mut ready = self.writer.pause_until;
+        if self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves() {
+            ready = ready.max(self.pace.until());
+        }
+        let ready = (self.waits() && self.has_room()).then_some(ready);
+        let timers = [self.wakes.next(), self.writer.next(), ready];
+        timers.into_iter().flatten().chain([self.compare_at]).min()
+    }
+
+    /// Whether nothing is left to write for now.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.synced && self.writer.under_way().next().is_none() && !self.waits()
+    }
+
+    fn waits(&self) -> bool {
+        let rows = !self.suspects.is_empty() || !self.used.is_empty();
+        rows || !self.queue.is_empty() || self.writer.has_halves()
+    }
+
+    fn has_room(&self) -> bool {
+        self.writer.under_way().count() < self.settings.in_flight
+    }
+
+    /// A summary of the state.
+    #[must_use]
+    pub fn status(&self, now: Now) -> Status {
+        let source = self.group.members.source.as_ref();
+        let unserved = self.unserved.values();
+        Status {
+            synced: self.synced,
+            source: source.map(|source| source.port.to_string()),
+            followers: self.group.followers.len(),
+            bindings: self.table.source_bindings(),
+            most_neighbours: self.places.most,
+            left_out: self.left_out().0,
+            moving: self.moving(now),
+            rows: self.table.len(),
+            recipients: self.group.members.recipients,
+            mode: self.mode_status(),
+            unanswered: self.questions.len(),
+            ask_too_much: self.ask_too_much(),
+            queued: QueueDepth {
+                urgent: self.queue.len(Lane::Urgent),
+                backfill: self.queue.len(Lane::Backfill),
+                repair: self.queue.len(Lane::Repair),
+                refresh: self.queue.len(Lane::Refresh),
+                suspect: self.suspects.len(),
+            },
+            in_flight: self.writer.under_way().count(),
+            lag_ms: unserved.map(|(seen, _)| now.at.since(*seen)).max(),
+            clock: self.clock.state(now),
+            counters: self.counters.clone(),
+        }
+    }
+}

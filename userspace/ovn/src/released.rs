@@ -1,0 +1,9 @@
+//! The paths under which earlier releases exported items that have moved since.
+
+pub(crate) mod root {
+    pub use crate::incidents as book;
+}
+
+pub(crate) mod audit {
+    pub use crate::frames::{FrameError, Message, Neighbour};
+}
