@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// How long members may take to agree, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A clustered database. Its members end with it.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl Cluster {
     /// Where it is not in time.
     pub fn until(&self, member: usize, wanted: impl Fn(&str) -> bool) -> Result<(), DatabaseError> {
         let what = format_args!("member {member} of the cluster");
-        let waited = wait_until(PATIENCE, what, || match self.status(member) {
+        let waited = wait_until(TIMEOUT, what, || match self.status(member) {
             Ok(status) if wanted(&status) => Ok(()),
             Ok(status) => Err(status),
             Err(error) => Err(error.to_string()),
@@ -69,7 +69,7 @@ impl Cluster {
     /// # Errors
     /// Where none does in time.
     pub fn leader(&self) -> Result<usize, DatabaseError> {
-        wait_until(PATIENCE, "a leader", || {
+        wait_until(TIMEOUT, "a leader", || {
             (0..self.members.len())
                 .find(|member| {
                     self.status(*member)

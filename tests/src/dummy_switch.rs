@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::{lab::wait_until, schema::Schema, vm};
 
 /// How long a daemon may take to start or to end.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Nothing of the system's, and dummies in its place.
 const DUMMIES: [&str; 2] = ["--enable-dummy=override", "--disable-system"];
 
@@ -50,7 +50,7 @@ pub enum DummySwitchError {
         message: String,
     },
     /// A daemon did not get ready.
-    #[error("nothing listens at {socket} after {PATIENCE:?}")]
+    #[error("nothing listens at {socket} after {TIMEOUT:?}")]
     NotReady {
         /// The socket.
         socket: PathBuf,
@@ -211,7 +211,7 @@ impl DummySwitch {
         let mut command = Command::new("ovs-vsctl");
         command
             .arg(format!("--db={}", self.remote()))
-            .arg(format!("--timeout={}", vm::patience(PATIENCE).as_secs()))
+            .arg(format!("--timeout={}", vm::patience(TIMEOUT).as_secs()))
             .args(arguments);
         run(&mut command)
     }
@@ -299,7 +299,7 @@ fn command_line(command: &Command) -> String {
 }
 
 fn listening(socket: &Path) -> Result<(), DummySwitchError> {
-    wait_until(PATIENCE, "a daemon to accept", || {
+    wait_until(TIMEOUT, "a daemon to accept", || {
         UnixStream::connect(socket).map(drop)
     })
     .map_err(|_| DummySwitchError::NotReady {

@@ -30,7 +30,7 @@ pub fn options(remote: Remote, condition: MonitorCondition) -> Options {
 }
 
 /// How long the first snapshot may take, whichever server gives it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits for the first snapshot; its number of rows.
 ///
@@ -38,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Where no server gives one.
 pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
     let mut last = None;
-    let first = timeout(PATIENCE, async {
+    let first = timeout(TIMEOUT, async {
         loop {
             match monitor.next().await.context("the client has ended")? {
                 Event::Synced(batch) => return anyhow::Ok(batch.changes.len()),
@@ -50,7 +50,7 @@ pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
     });
     match first.await {
         Ok(rows) => rows,
-        Err(_) => bail!("no snapshot within {PATIENCE:?}: {last:?}"),
+        Err(_) => bail!("no snapshot within {TIMEOUT:?}: {last:?}"),
     }
 }
 

@@ -15,7 +15,7 @@ const PACE: Duration = Duration::from_millis(1);
 /// How many frames come before something happens, and after it.
 const MORE: u64 = 500;
 /// How long they may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs `stream` until `middle` has ended, also where that panics: the test then fails, and does not hang.
 /// `stream` has to return once its flag is set.
@@ -50,7 +50,7 @@ pub fn beside<S: Send, T>(
 pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], middle: impl FnOnce() -> T) -> (u64, T) {
     let sent = AtomicU64::new(0);
     let after = |frames: u64| {
-        wait_until(PATIENCE, "the stream to go on", || {
+        wait_until(TIMEOUT, "the stream to go on", || {
             match sent.load(Ordering::Relaxed) {
                 now if now >= frames => Ok(now),
                 now => Err(format!("{now} frames")),

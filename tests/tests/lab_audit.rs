@@ -16,7 +16,7 @@ use neighsteer_tests::lab::{
 use serde_json::Value;
 
 const UDNS: u16 = 5;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The table, priority and match of the steering flow for ARP by the uplink.
 const FIND_ARP: &str = "priority=52,arp,in_port=";
 
@@ -100,7 +100,7 @@ impl Node {
             &bpffs,
         ];
         let mut agent = self.lab.agent(flags).unwrap();
-        wait_until(PATIENCE, "an audit without a finding", || {
+        wait_until(TIMEOUT, "an audit without a finding", || {
             let output = self.run(&["audit"]);
             match output.status.code() {
                 Some(0) => Ok(()),
@@ -108,7 +108,7 @@ impl Node {
             }
         })
         .unwrap();
-        assert!(agent.terminate(PATIENCE).unwrap().success());
+        assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
 
     fn arp_reply(&self, more: &[&str]) -> (Option<i32>, Value) {

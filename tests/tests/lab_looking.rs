@@ -25,7 +25,7 @@ use neighsteer_tests::{
 };
 use serde_json::Value;
 
-use crate::rig::{PATIENCE, Rig, STEER};
+use crate::rig::{Rig, STEER, TIMEOUT};
 
 const UDNS: u16 = 3;
 /// What traces say that the gateway's address is at.
@@ -205,7 +205,7 @@ fn speak(rig: &Rig, mac: Mac, ip: Ipv4Addr) {
 /// What is other than before `look`.
 fn written(rig: &Rig, look: impl FnOnce()) -> Vec<String> {
     speak(rig, GATEWAY_MAC, GATEWAY_IPV4);
-    wait_until(PATIENCE, "the four bindings to be flows", || {
+    wait_until(TIMEOUT, "the four bindings to be flows", || {
         let is_binding =
             |it: &&String| it.contains("table=66") && it.contains(&GATEWAY_MAC.to_string());
         let flows = rig.lab.flows("br-int").unwrap();

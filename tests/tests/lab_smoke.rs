@@ -16,7 +16,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 const TOOL: &str = env!("CARGO_BIN_EXE_neighsteer-lab");
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A unicast ARP reply that resolves the external host's first address.
 fn reply() -> Vec<u8> {
@@ -60,7 +60,7 @@ fn a_pod_of_the_default_network_reaches_the_outside_over_both_families() {
     let lab = Lab::builder().udns(3).pods([0, 3]).start().unwrap();
     for address in [IpAddr::from(GATEWAY_IPV4), IpAddr::from(GATEWAY_IPV6)] {
         for network in [Network::DEFAULT, Network(3)] {
-            let answer = lab.ping(network, address, PATIENCE).unwrap();
+            let answer = lab.ping(network, address, TIMEOUT).unwrap();
             assert!(
                 answer.is_some(),
                 "no answer from {address} to the pod of {network:?}"
@@ -101,7 +101,7 @@ fn the_manager_removes_the_flows_of_others() {
         "priority=7,actions=drop",
     ]);
     assert!(add.status().unwrap().success());
-    wait_until(PATIENCE * 3, "the next replacement", || {
+    wait_until(TIMEOUT * 3, "the next replacement", || {
         let now = lab.bridge_state().unwrap();
         (now == before).then_some(()).ok_or(format!("{now:?}"))
     })
@@ -137,11 +137,11 @@ fn two_labs_at_once_do_not_know_of_each_other_and_leave_nothing() {
     let first = Lab::builder().udns(1).pods([1]).start().unwrap();
     let second = Lab::builder().udns(2).pods([1]).start().unwrap();
     let learned = first
-        .ping(Network(1), GATEWAY_IPV4.into(), PATIENCE)
+        .ping(Network(1), GATEWAY_IPV4.into(), TIMEOUT)
         .unwrap();
     assert!(learned.is_some());
     // OVN may let the packet go before it has committed the rows.
-    wait_until(PATIENCE, "a binding on both routers", || {
+    wait_until(TIMEOUT, "a binding on both routers", || {
         let rows = first.mac_bindings(GATEWAY_IPV4.into()).unwrap().len();
         (rows == 2).then_some(()).ok_or(rows)
     })
@@ -165,7 +165,7 @@ fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let started = wait_until(PATIENCE, "the lab to start ovs-vswitchd", || {
+    let started = wait_until(TIMEOUT, "the lab to start ovs-vswitchd", || {
         let lab = labs()
             .into_iter()
             .find(|(state, ..)| state.owner.is_some_and(|(pid, _)| pid == owner.id()));
@@ -227,7 +227,7 @@ fn a_udn_comes_and_goes_while_the_lab_runs() {
     lab.add_pod(network).unwrap();
     lab.set_flows(FlowSet::Legacy).unwrap();
     assert!(
-        lab.ping(network, GATEWAY_IPV4.into(), PATIENCE)
+        lab.ping(network, GATEWAY_IPV4.into(), TIMEOUT)
             .unwrap()
             .is_some()
     );
@@ -266,7 +266,7 @@ fn a_restarted_switch_has_lost_flows_flags_and_static_entries() {
     assert_eq!(lab.flows("br-ex").unwrap().len(), 1);
     lab.set_flows(FlowSet::Legacy).unwrap();
     assert!(
-        lab.ping(Network(1), GATEWAY_IPV4.into(), PATIENCE)
+        lab.ping(Network(1), GATEWAY_IPV4.into(), TIMEOUT)
             .unwrap()
             .is_some()
     );
@@ -283,7 +283,7 @@ fn a_request_for_the_nodes_address_is_answered_by_the_default_router_and_the_hos
         let capture = lab.capture_outside().unwrap();
         let question = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
         lab.send_from_outside(&[question], Duration::ZERO).unwrap();
-        wait_until(PATIENCE, "an answer", || match capture.count(is_answer) {
+        wait_until(TIMEOUT, "an answer", || match capture.count(is_answer) {
             0 => Err("none"),
             _ => Ok(()),
         })
@@ -304,7 +304,7 @@ fn pods_reach_the_outside_again_after_each_daemon_was_restarted() {
     }
     lab.set_flows(FlowSet::Legacy).unwrap();
     lab.sync().unwrap();
-    wait_until(PATIENCE * 3, "the pod to reach the outside", || {
+    wait_until(TIMEOUT * 3, "the pod to reach the outside", || {
         match lab.ping(Network(1), GATEWAY_IPV4.into(), Duration::from_secs(1)) {
             Ok(Some(_)) => Ok(()),
             other => Err(format!("{other:?}")),

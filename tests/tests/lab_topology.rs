@@ -16,7 +16,7 @@ use neighsteer_tests::{
     },
 };
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn rows(lab: &Lab) -> Rows {
     let mut rows = Rows::default();
@@ -27,7 +27,7 @@ async fn rows(lab: &Lab) -> Rows {
     ] {
         let request = monitored(database, &lab.chassis());
         let remotes = Remote::parse_list(&remote).unwrap();
-        let snapshot = Snapshot::fetch(&remotes, database.name(), request, PATIENCE);
+        let snapshot = Snapshot::fetch(&remotes, database.name(), request, TIMEOUT);
         let snapshot = snapshot.await.unwrap();
         let is_there = |it: &Table| it.database() == database && *it != Table::DatapathBinding;
         for table in Table::ALL.into_iter().filter(is_there) {

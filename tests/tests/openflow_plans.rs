@@ -16,7 +16,7 @@ use neighsteer_tests::{
     frames::{arp_announcement, arp_reply},
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const BRIDGE: &str = "breth0";
 const BRIDGE_MAC: &str = "02:42:ac:12:00:03";
 const NEIGHBOUR: Mac = Mac([2, 0x42, 0xac, 0x12, 0, 1]);
@@ -217,7 +217,7 @@ async fn no_flood_is_set_and_cleared_by_number_and_holds_back_broadcasts() {
     switch.set_no_flood(BRIDGE, &flags).await.unwrap();
     // ovs-vswitchd heeds a flag from its next round on, which may come after a trace.
     let heeded = async { while receivers().await != 3 {} };
-    tokio::time::timeout(PATIENCE, heeded).await.unwrap();
+    tokio::time::timeout(TIMEOUT, heeded).await.unwrap();
     let no_flood = |ports: Vec<neighsteer::openflow::PortDescription>| {
         let set = ports.into_iter().filter(|port| port.no_flood);
         set.map(|port| port.ofport.get()).collect::<Vec<_>>()

@@ -19,7 +19,7 @@ pub use self::progress::{Progress, say};
 pub use self::report::{FirstPing, Mode, Report, Translation};
 
 /// How long the agent may take to end.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The steps that [`run`] announces.
 const STEPS: u64 = 9;
 
@@ -61,7 +61,7 @@ pub fn run(udns: u16, version: OvnVersion, progress: &mut Progress) -> Result<Re
     let agent_resident_bytes = agent.resident_bytes()?;
 
     progress.step("taking the lab down");
-    agent.terminate(PATIENCE)?;
+    agent.terminate(TIMEOUT)?;
     drop(lab);
     progress.end();
     Ok(Report {

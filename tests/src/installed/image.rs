@@ -5,7 +5,7 @@ use std::{fmt::Write as _, future, io, path::Path, sync::mpsc, thread};
 use serde_json::json;
 use tokio::runtime::Builder;
 
-use super::{Machine, PATIENCE, write};
+use super::{Machine, TIMEOUT, write};
 use crate::{
     apiserver::{ApiServer, NODES},
     chart,
@@ -64,7 +64,7 @@ impl<'a> Pod<'a> {
 
     /// Waits until it follows the cluster's nodes.
     pub(super) fn follows_nodes(&self) -> Result<()> {
-        wait_until(PATIENCE, "the agent to watch nodes", || {
+        wait_until(TIMEOUT, "the agent to watch nodes", || {
             match self.api.watches() {
                 0 => Err(format!("{:?}", self.api.recorded())),
                 _ => Ok(()),

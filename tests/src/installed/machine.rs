@@ -10,7 +10,7 @@ use std::{
 use crate::lab::{Lab, LabError, Result, run, wait_until};
 
 const BOOT: &str = include_str!("boot.sh");
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The machine; dropping it ends all that runs in it.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Machine {
             .spawn()
             .map_err(LabError::io("boot", root.display()))?;
         let machine = Self { init, group };
-        wait_until(PATIENCE, "systemd to be up", || {
+        wait_until(TIMEOUT, "systemd to be up", || {
             // Degraded is one whose kernel has no modules to load.
             let said = machine.run("systemctl is-system-running | grep -E 'running|degraded'");
             said.map_err(|error| error.to_string())
@@ -69,7 +69,7 @@ impl Drop for Machine {
             run(remove.args(["-exec", "rmdir", "{}", "+"]))
         };
         // The kernel takes a moment to empty it.
-        if let Err(error) = wait_until(PATIENCE, "an empty cgroup", || {
+        if let Err(error) = wait_until(TIMEOUT, "an empty cgroup", || {
             remove().map_err(|error| error.to_string())
         }) {
             eprintln!("warning: {error}");

@@ -22,7 +22,7 @@ use crate::{
     stream::in_a_stream,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The host has got all that will come.
 const QUIET: Duration = Duration::from_secs(1);
 /// The operator's `WatchdogSec`: shorter than the unit's, so that a frozen agent is soon replaced.
@@ -159,7 +159,7 @@ impl Service<'_> {
     }
 
     fn wait(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Result<()> {
-        wait_until(PATIENCE, what, || match self.ask("status") {
+        wait_until(TIMEOUT, what, || match self.ask("status") {
             Ok(status) if wanted(&status) => Ok(()),
             Ok(status) => Err(status.to_string()),
             Err(error) => Err(error.to_string()),
@@ -201,7 +201,7 @@ impl Service<'_> {
         self.0.run(&format!(
             "systemctl kill --kill-whom main --signal {signal} neighsteer"
         ))?;
-        wait_until(PATIENCE, "another agent", || match process() {
+        wait_until(TIMEOUT, "another agent", || match process() {
             Ok(now) if now != former && !now.contains("=0") => Ok(()),
             now => Err(format!("{now:?}")),
         })?;
@@ -211,7 +211,7 @@ impl Service<'_> {
 
     fn wait_until_all_are_counted(&self, lab: &Lab, sent: u64) -> Result<()> {
         let ours = format!("cookie={COOKIE}");
-        wait_until(PATIENCE, "every frame to be steered and counted", || {
+        wait_until(TIMEOUT, "every frame to be steered and counted", || {
             let seen = (lab.steered(&["priority=52,arp", &ours]), self.counted());
             match &seen {
                 (Ok(steered), Ok(counted)) if (*steered, *counted) == ((sent, 1), sent) => Ok(()),

@@ -16,7 +16,7 @@ use super::error::{LabError, Result, wait_until, wait_until_clean};
 use crate::schema::Schema;
 
 /// How long a daemon may take to start or to end.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Clock ticks a second in /proc/PID/stat: fixed in the kernel's interface to user space.
 const TICKS_PER_SECOND: u64 = 100;
 
@@ -215,7 +215,7 @@ impl Process {
     /// Ends it: SIGTERM, and SIGKILL when that does not do.
     pub(crate) fn terminate(&mut self, name: &str) -> Result<()> {
         self.signal(Signal::SIGTERM);
-        if self.wait(PATIENCE, name).is_err() {
+        if self.wait(TIMEOUT, name).is_err() {
             self.kill(name)?;
         }
         Ok(())
@@ -224,14 +224,14 @@ impl Process {
     /// Kills it and waits for its end.
     pub(crate) fn kill(&mut self, name: &str) -> Result<()> {
         self.signal(Signal::SIGKILL);
-        self.wait(PATIENCE, name).map(drop)
+        self.wait(TIMEOUT, name).map(drop)
     }
 
     /// Waits until the daemon answers on its socket, or has ended.
     pub(crate) fn wait_ready(&mut self, daemon: Daemon, directory: &Path) -> Result<()> {
         let socket = daemon.ready_socket(directory, self.pid);
         let what = format!("{} to open {}", daemon.name(), socket.display());
-        wait_until(PATIENCE, what, || {
+        wait_until(TIMEOUT, what, || {
             if UnixStream::connect(&socket).is_ok() {
                 return Ok(Ok(()));
             }
@@ -272,7 +272,7 @@ pub(crate) fn last_lines(text: &str) -> String {
 /// the number of one that is gone.
 pub(crate) fn kill_members(directory: &Path) -> Result<()> {
     let ours = this_process_and_those_above();
-    wait_until_clean(PATIENCE, "the lab's processes to end", || {
+    wait_until_clean(TIMEOUT, "the lab's processes to end", || {
         let mut members = pids_of_members(directory);
         // A process that ends the lab from a shell inside it is a member too.
         members.retain(|member| !ours.contains(member));

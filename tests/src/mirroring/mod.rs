@@ -33,7 +33,7 @@ pub const SOURCE: &str = "rtoe-GR_node";
 /// The bridge of the group.
 pub const BRIDGE: &str = "br-ex";
 /// For how long nothing may come of anything.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A follower's external port; the first one's number is 1.
 #[must_use]
@@ -166,7 +166,7 @@ impl Mirroring {
         what: &str,
         mut content: impl FnMut(&Turn, &Mirrors) -> bool,
     ) -> anyhow::Result<()> {
-        let turns = timeout(PATIENCE, async {
+        let turns = timeout(TIMEOUT, async {
             loop {
                 let turn = self.turn().await?;
                 if content(&turn, &self.mirrors) {
@@ -176,7 +176,7 @@ impl Mirroring {
         });
         match turns.await {
             Ok(result) => result,
-            Err(_) => bail!("no {what} within {PATIENCE:?}: {:?}", self.status()),
+            Err(_) => bail!("no {what} within {TIMEOUT:?}: {:?}", self.status()),
         }
     }
 

@@ -4,7 +4,7 @@ use std::process::{Command, Output, Stdio};
 
 use neighsteer_tests::lab::binary;
 
-use crate::rig::{PATIENCE, Rig, STEER};
+use crate::rig::{Rig, STEER, TIMEOUT};
 
 fn refused(output: &Output, says: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -75,7 +75,7 @@ fn a_bridge_without_an_uplink_is_named() {
     // The agent itself waits for one: its end would be a crash loop.
     let mut agent = rig.agent(&STEER);
     agent
-        .wait_for_log("bridge br-ex: it has no uplink", PATIENCE)
+        .wait_for_log("bridge br-ex: it has no uplink", TIMEOUT)
         .unwrap();
     rig.wait_for_status("its start", |status| {
         (status["settled"] == true).then_some(())
@@ -116,5 +116,5 @@ fn a_second_agent_is_refused_and_told_who_the_first_is() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
     refused(&rig.run(&["agent"]), &[&format!("pid {}", agent.pid())]);
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
 }

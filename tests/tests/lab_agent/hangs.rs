@@ -19,7 +19,7 @@ use neighsteer_tests::lab::{Daemon, wait_until};
 use nix::sys::signal::Signal;
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{Rig, STEER, TIMEOUT},
     starts::steers_and_mirrors,
 };
 
@@ -39,7 +39,7 @@ fn agent_command(rig: &Rig) -> Command {
 /// An agent that steers, and its log.
 fn with_log(rig: &Rig, mut command: Command) -> (Child, [UnixStream; 2]) {
     let (log, stderr) = UnixStream::pair().unwrap();
-    log.set_read_timeout(Some(PATIENCE)).unwrap();
+    log.set_read_timeout(Some(TIMEOUT)).unwrap();
     command.stderr(OwnedFd::from(stderr.try_clone().unwrap()));
     let agent = command.spawn().unwrap();
     wait_until_steered(rig);
@@ -50,7 +50,7 @@ fn with_log(rig: &Rig, mut command: Command) -> (Child, [UnixStream; 2]) {
 fn under_systemd(rig: &Rig) -> (UnixDatagram, PathBuf, Command) {
     let path = rig.lab.directory().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut command = agent_command(rig);
     command.env("NOTIFY_SOCKET", &path);
     command.env("WATCHDOG_USEC", "2000000");
@@ -100,7 +100,7 @@ fn an_agent_whose_main_loop_is_blocked_for_thirty_seconds_logs_where_and_aborts(
         sender.send_to(b"\n", &path).is_ok()
     };
     while fills() {}
-    let ended = wait_until(MAX_SILENCE + PATIENCE, "the agent's end", || {
+    let ended = wait_until(MAX_SILENCE + TIMEOUT, "the agent's end", || {
         agent.try_wait().unwrap().ok_or("it runs")
     });
     agent.kill().unwrap();
@@ -124,7 +124,7 @@ fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
     };
     let mut first = (0..10).map(|_| next()).filter(|it| it != "WATCHDOG=1");
     assert_eq!(first.next().unwrap(), "READY=1");
-    wait_until(PATIENCE, "a steered bridge", || {
+    wait_until(TIMEOUT, "a steered bridge", || {
         assert_eq!(next(), "WATCHDOG=1");
         let converged = rig.status()["steering"][0]["converged"].clone();
         (converged == true).then_some(()).ok_or(converged)

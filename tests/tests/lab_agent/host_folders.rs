@@ -13,7 +13,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{Rig, STEER, TIMEOUT},
     starts::{goes_on_without, steers_and_mirrors},
 };
 
@@ -85,12 +85,12 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
         if folder == "/sys/fs/bpf" {
             let mut agent = agent_without(&rig, folder, &[]);
             goes_on_without(&rig, "172.18.7.1", "mount bpffs on /sys/fs/bpf");
-            assert!(agent.terminate(PATIENCE).unwrap().success());
+            assert!(agent.terminate(TIMEOUT).unwrap().success());
             assert!(rig.run(&["cleanup"]).status.success());
             continue;
         }
         let mut agent = agent_without(&rig, folder, &["--startup-timeout", "1"]);
-        assert!(!agent.wait(PATIENCE).unwrap().success());
+        assert!(!agent.wait(TIMEOUT).unwrap().success());
         let log = agent.log();
         let last = log.lines().last().unwrap_or_default();
         assert!(last.contains(folder), "{log}");
@@ -104,7 +104,7 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
     });
     // A pod keeps what the host has removed. What takes its place is seen by another container only.
     fs::remove_dir_all(run_directory(&rig)).unwrap();
-    assert!(!agent.wait(PATIENCE).unwrap().success());
+    assert!(!agent.wait(TIMEOUT).unwrap().success());
     let log = agent.log();
     assert!(log.contains("has removed /var/run/openvswitch"), "{log}");
     assert_eq!(rig.our_flows().len(), rig.flows());
@@ -119,7 +119,7 @@ fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
         entries.unwrap().contains("static")
     };
     assert!(has_entry());
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
     let pod = Pod::that_removes();
     let file = rig.lab.directory().join("config.toml");
     fs::write(&file, pod.settings()).unwrap();
@@ -132,7 +132,7 @@ fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
     };
     let mut cleanup = start(pod.first_arguments());
     assert!(
-        cleanup.wait(PATIENCE).unwrap().success(),
+        cleanup.wait(TIMEOUT).unwrap().success(),
         "{}",
         cleanup.log()
     );

@@ -3,13 +3,13 @@
 use neighsteer_tests::lab::{Daemon, Network};
 use serde_json::Value;
 
-use crate::rig::{PATIENCE, Rig, STEER};
+use crate::rig::{Rig, STEER, TIMEOUT};
 
 #[test]
 fn sigterm_ends_the_agent_with_0_and_a_restart_writes_nothing_again() {
     let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent();
-    let status = agent.terminate(PATIENCE).unwrap();
+    let status = agent.terminate(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(0), "{}", agent.log());
     let _agent = rig.steering_agent();
     let bridge = &rig.status()["steering"][0];
@@ -46,7 +46,7 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
     };
     let mut foretold = cleanup(&["--dry-run"]);
     assert_eq!(rig.our_flows().len(), rig.flows());
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     assert_eq!(cleanup(&["--dry-run"]), foretold);
     foretold["dry_run"] = false.into();
     assert_eq!(cleanup(&[]), foretold);
@@ -77,7 +77,7 @@ fn cleanup_puts_somebody_elses_static_entry_back_where_ours_took_its_place() {
     let mut agent = rig.steering_agent();
     let ours = rig.lab.static_fdb_entry().unwrap();
     assert_eq!(ours.as_deref(), Some("LOCAL"));
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     for _ in 0..2 {
         let cleaned = rig.run(&["cleanup"]);
         assert!(cleaned.status.success(), "{cleaned:?}");
@@ -108,7 +108,7 @@ fn cleanup_forgets_what_was_changed_on_a_bridge_that_is_gone() {
 fn cleanup_takes_our_flows_off_although_the_state_file_is_damaged() {
     let rig = Rig::unmanaged(1, &[]);
     let mut agent = rig.steering_agent();
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     let file = rig.lab.state_directory().join("state.json");
     std::fs::write(&file, "{").unwrap();
     let cleaned = rig.run(&["cleanup"]);

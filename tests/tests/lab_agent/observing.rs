@@ -8,7 +8,7 @@ use neighsteer_tests::{
     monitoring::http_get,
 };
 
-use crate::rig::{PATIENCE, Rig, packets};
+use crate::rig::{Rig, TIMEOUT, packets};
 
 fn frames() -> [Vec<u8>; 3] {
     [
@@ -30,7 +30,7 @@ fn send_and_wait(rig: &Rig, times: usize) {
     let before = counted(rig);
     let sent: Vec<_> = std::iter::repeat_n(frames(), times).flatten().collect();
     rig.lab.send_from_outside(&sent, Duration::ZERO).unwrap();
-    wait_until(PATIENCE, format_args!("{times} more of each kind"), || {
+    wait_until(TIMEOUT, format_args!("{times} more of each kind"), || {
         let now = counted(rig);
         let more: Vec<u64> = now
             .iter()
@@ -99,7 +99,7 @@ fn a_datapath_that_somebody_detached_is_attached_again() {
     });
     let detached = rig.datapath(&["detach", &rig.lab.uplink()]);
     assert!(detached.status.success(), "{detached:?}");
-    wait_until(PATIENCE, "frames to be counted again", || {
+    wait_until(TIMEOUT, "frames to be counted again", || {
         rig.lab
             .send_from_outside(&frames(), Duration::ZERO)
             .unwrap();
@@ -119,17 +119,15 @@ fn only_the_networks_that_were_named_get_the_metrics() {
     let from = GATEWAY_IPV4.to_string();
     let mut agent = rig.agent(&["--metrics", "0.0.0.0:9478", "--metrics-from", &from]);
     let port = format!("{NODE_IPV4}:9478");
-    wait_until(PATIENCE, "metrics for the host outside", || match http_get(
-        rig.lab.external_netns(),
-        &port,
-        "/metrics",
-    ) {
-        Ok(metrics) if metrics.contains("200 OK") => Ok(()),
-        other => Err(format!("{other:?}")),
+    wait_until(TIMEOUT, "metrics for the host outside", || {
+        match http_get(rig.lab.external_netns(), &port, "/metrics") {
+            Ok(metrics) if metrics.contains("200 OK") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     })
     .unwrap();
     let other = http_get(rig.lab.node_netns(), &port, "/metrics");
     assert_eq!(other.unwrap_or_default(), "");
     let log = format!("turned away from the metrics: not in --metrics-from client={NODE_IPV4}");
-    agent.wait_for_log(&log, PATIENCE).unwrap();
+    agent.wait_for_log(&log, TIMEOUT).unwrap();
 }

@@ -11,14 +11,14 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{Rig, STEER, TIMEOUT},
     starts::steers_and_mirrors,
 };
 
 const HTTP: &str = "127.0.0.1:9477";
 
 fn wait_for_answer(rig: &Rig, path: &str, code: &str) {
-    wait_until(PATIENCE, format_args!("{code} of {path}"), || {
+    wait_until(TIMEOUT, format_args!("{code} of {path}"), || {
         let answer = http_get(rig.lab.node_netns(), HTTP, path).unwrap_or_default();
         (answer.split(' ').nth(1) == Some(code))
             .then_some(())
@@ -34,14 +34,14 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
     vsctl("set open . external_ids:system-id=\"\"");
     vsctl("set bridge br-ex external_ids:bridge-uplink=none");
     let mut agent = rig.agent(&[&STEER[..], &["--http", HTTP]].concat());
-    agent.wait_for_log("for a chassis", PATIENCE).unwrap();
+    agent.wait_for_log("for a chassis", TIMEOUT).unwrap();
     wait_for_answer(&rig, "/healthz", "200");
     wait_for_answer(&rig, "/readyz", "503");
 
     let (chassis, uplink) = (rig.lab.chassis(), rig.lab.uplink());
     vsctl(&format!("set open . external_ids:system-id={chassis}"));
     agent
-        .wait_for_log("until a bridge has an uplink", PATIENCE)
+        .wait_for_log("until a bridge has an uplink", TIMEOUT)
         .unwrap();
     wait_for_answer(&rig, "/status", "200");
     wait_for_answer(&rig, "/readyz", "503");
@@ -53,7 +53,7 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
 
     // Its service manager starts one for the new chassis.
     vsctl("set open . external_ids:system-id=another");
-    assert!(!agent.wait(PATIENCE).unwrap().success());
+    assert!(!agent.wait(TIMEOUT).unwrap().success());
     assert!(agent.log().contains("is another now"), "{}", agent.log());
 }
 
@@ -63,7 +63,7 @@ fn an_agent_waits_for_a_database_that_its_server_does_not_have_yet() {
     let server = |command: &[&str]| rig.lab.appctl(Daemon::Northbound, command).unwrap();
     server(&["ovsdb-server/remove-db", "OVN_Northbound"]);
     let mut agent = rig.agent(&STEER);
-    agent.wait_for_log("for a database", PATIENCE).unwrap();
+    agent.wait_for_log("for a database", TIMEOUT).unwrap();
     let file = rig.lab.directory().join("nb.db").display().to_string();
     server(&["ovsdb-server/add-db", &file]);
     steers_and_mirrors(&rig, "172.18.7.7");
@@ -85,23 +85,19 @@ fn a_probe_does_not_wait_for_connections_that_ask_nothing() {
         peeked.is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
     };
     // The agent keeps 128, the probe's among them. A machine that stalls may end more by their time.
-    wait_until(
-        PATIENCE,
-        "an answer, and the end of the oldest only",
-        || {
-            let idle = rig
-                .lab
-                .node_netns()
-                .enter(|| (0..150).map(connect).collect());
-            let idle: Vec<TcpStream> = idle.unwrap();
-            let answer = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
-            assert!(answer.contains("200 OK"), "{answer}");
-            let ended = idle.iter().take_while(|it| !is_open(it)).count();
-            let open = idle.iter().filter(|it| is_open(it)).count();
-            ((ended, open) == (23, 127))
-                .then_some(())
-                .ok_or(format!("{ended} ended, {open} open"))
-        },
-    )
+    wait_until(TIMEOUT, "an answer, and the end of the oldest only", || {
+        let idle = rig
+            .lab
+            .node_netns()
+            .enter(|| (0..150).map(connect).collect());
+        let idle: Vec<TcpStream> = idle.unwrap();
+        let answer = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
+        assert!(answer.contains("200 OK"), "{answer}");
+        let ended = idle.iter().take_while(|it| !is_open(it)).count();
+        let open = idle.iter().filter(|it| is_open(it)).count();
+        ((ended, open) == (23, 127))
+            .then_some(())
+            .ok_or(format!("{ended} ended, {open} open"))
+    })
     .unwrap();
 }

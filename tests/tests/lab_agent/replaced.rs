@@ -9,7 +9,7 @@ use neighsteer_tests::{
     stream::in_a_stream,
 };
 
-use crate::rig::{COOKIE, PATIENCE, Rig, packets};
+use crate::rig::{COOKIE, Rig, TIMEOUT, packets};
 
 /// A neighbour that only the stream knows.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
@@ -38,16 +38,16 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
 
     let mut first = rig.steering_agent();
     let (sent, mut last) = in_a_stream(lab, &reply, || {
-        first.terminate(PATIENCE).unwrap();
+        first.terminate(TIMEOUT).unwrap();
         hand_to(&rig, "v4", &["neighbours", "events"]);
         let mut upgraded = rig.steering_agent();
         upgraded.kill().unwrap();
         let mut restarted = rig.steering_agent();
-        restarted.terminate(PATIENCE).unwrap();
+        restarted.terminate(TIMEOUT).unwrap();
         hand_to(&rig, "v99", &[]);
         rig.steering_agent()
     });
-    wait_until(PATIENCE, "every frame to be steered and counted", || {
+    wait_until(TIMEOUT, "every frame to be steered and counted", || {
         let steered = lab.steered(&[COOKIE, "priority=52,arp"]).unwrap();
         match (steered, packets(&rig, "arp-reply", "steer-arp")) {
             seen if seen == ((sent, 1), sent) => Ok(()),
@@ -57,7 +57,7 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
     .unwrap();
 
     let (more, removed) = in_a_stream(lab, &reply, || {
-        last.terminate(PATIENCE).unwrap();
+        last.terminate(TIMEOUT).unwrap();
         rig.run(&["cleanup"])
     });
     assert!(removed.status.success(), "{removed:?}");

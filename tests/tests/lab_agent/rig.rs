@@ -16,7 +16,7 @@ use neighsteer_tests::lab::{AgentProcess, Builder, FlowSet, Lab, Network, OvnVer
 use serde_json::Value;
 
 /// How long anything may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// OVN's buffer holds a packet for up to 10 s.
 pub const PING: Duration = Duration::from_secs(10);
 /// Both gates.
@@ -153,7 +153,7 @@ impl Rig {
 
     /// Waits until the status says something.
     pub fn wait_for_status<T>(&self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
-        wait_until(PATIENCE, what, || {
+        wait_until(TIMEOUT, what, || {
             let status = self.status();
             wanted(&status).ok_or_else(|| status.to_string())
         })
@@ -175,7 +175,7 @@ impl Rig {
             .collect();
         wanted.sort();
         wait_until(
-            PATIENCE,
+            TIMEOUT,
             format_args!("bindings of {address} on {wanted:?}"),
             || {
                 let rows = self.lab.mac_bindings(address).unwrap();

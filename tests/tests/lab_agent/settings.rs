@@ -9,7 +9,7 @@ use nix::{
 };
 use serde_json::Value;
 
-use crate::rig::{PATIENCE, Rig};
+use crate::rig::{Rig, TIMEOUT};
 
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
@@ -40,7 +40,7 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     hang_up(&agent);
     let fault =
         "colour is no setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
-    agent.wait_for_log(fault, PATIENCE).unwrap();
+    agent.wait_for_log(fault, TIMEOUT).unwrap();
     rig.wait_for_status("the same agent", steers(true));
 
     // These can be read, but no agent would start with them.
@@ -55,7 +55,7 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     ] {
         fs::write(&file, format!("{GATES}{setting}\n")).unwrap();
         hang_up(&agent);
-        agent.wait_for_log(fault, PATIENCE).unwrap();
+        agent.wait_for_log(fault, TIMEOUT).unwrap();
         rig.wait_for_status("the same agent", steers(true));
     }
     assert_eq!(agent.log().matches("beginning anew").count(), 1);
@@ -97,12 +97,12 @@ fn config_show_says_where_each_setting_comes_from() {
 fn signals_during_a_reload_are_neither_lost_nor_deadly() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
-    wait_until(PATIENCE, "three reloads", || {
+    wait_until(TIMEOUT, "three reloads", || {
         hang_up(&agent);
         assert_eq!(agent.try_wait().unwrap(), None);
         let reloads = agent.log().matches("beginning anew").count();
         (reloads >= 3).then_some(()).ok_or(reloads)
     })
     .unwrap();
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
 }

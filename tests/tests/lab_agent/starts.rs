@@ -17,7 +17,7 @@ use neighsteer_tests::{
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-use crate::rig::{COOKIE, PATIENCE, Rig, STEER, packets};
+use crate::rig::{COOKIE, Rig, STEER, TIMEOUT, packets};
 
 /// Waits until bridges are steered, and a binding is mirrored.
 pub fn steers_and_mirrors(rig: &Rig, neighbour: &str) {
@@ -47,7 +47,7 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
         0 => Err("none".to_owned()),
         counted => Ok(counted),
     };
-    let mut before = wait_until(PATIENCE, "frames to be counted", counted).unwrap();
+    let mut before = wait_until(TIMEOUT, "frames to be counted", counted).unwrap();
     let versions = rig.bpffs().join("neighsteer");
     let ours = versions.join(format!("v{}", abi::VERSION));
     // Version 2 had the same counters and no checks; a later one may have more than this one knows.
@@ -70,7 +70,7 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
         let now = packets(&rig, "arp-reply", "steer-arp");
         assert!(now >= before, "{now}, {before} before");
         before = now;
-        assert!(agent.terminate(PATIENCE).unwrap().success());
+        assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
 }
 
@@ -114,13 +114,13 @@ fn where_no_program_can_be_attached_steering_and_mirroring_go_on() {
     let flags = [&STEER[..], &["--mirror=all", "--bpffs", &file]].concat();
     let mut agent = rig.lab.agent(&flags).unwrap();
     goes_on_without(&rig, "172.18.7.1", "bpffs");
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
 
     let mut agent = rig.lab.agent_with_capabilities(&[], &flags).unwrap();
     goes_on_without(&rig, "172.18.7.2", "CAP_BPF");
     let said = agent.log().matches("datapath not attached").count();
     assert_eq!(said, 1, "{}", agent.log());
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
 #[test]
@@ -133,14 +133,14 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
         let others: Vec<String> = all.iter().filter(|it| *it != missing).cloned().collect();
         let mut agent = rig.lab.agent_with_capabilities(&others, &flags).unwrap();
         goes_on_without(&rig, &format!("172.18.7.{nth}"), "CAP_BPF");
-        assert!(agent.terminate(PATIENCE).unwrap().success());
+        assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
     let mut agent = rig.lab.agent_with_capabilities(&all, &flags).unwrap();
     steers_and_mirrors(&rig, "172.18.7.8");
     rig.wait_for_status("the datapath", |status| {
         status["datapath"][0]["mode"].is_string().then_some(())
     });
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
 
     // Open vSwitch runs as a user of its own.
     let remote = rig.lab.ovs_remote();
@@ -148,7 +148,7 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     chown(socket, Some(65_534), Some(65_534)).unwrap();
     let impatient = [&flags[..], &["--startup-timeout", "1"]].concat();
     let mut agent = rig.lab.agent_with_capabilities(&all, &impatient).unwrap();
-    assert!(!agent.wait(PATIENCE).unwrap().success());
+    assert!(!agent.wait(TIMEOUT).unwrap().success());
     assert!(agent.log().contains("CAP_DAC_OVERRIDE"), "{}", agent.log());
     all.push("dac_override".to_owned());
     let _agent = rig.lab.agent_with_capabilities(&all, &flags).unwrap();
@@ -220,7 +220,7 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
     fs::remove_file(filler).unwrap();
     steers_and_mirrors(&rig, "172.18.7.8");
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn an_agent_without_room_for_its_lock_waits_and_says_so_once() {
     // One for the root.
     let small = Small::mount(&rig, "nr_inodes=1");
     let mut agent = rig.agent(&STEER);
-    agent.wait_for_log("waiting for room", PATIENCE).unwrap();
+    agent.wait_for_log("waiting for room", TIMEOUT).unwrap();
     let make_room = |inodes: &str| {
         let kind = Some("tmpfs");
         mount(kind, &small.0, kind, MsFlags::MS_REMOUNT, Some(inodes)).unwrap();
@@ -237,12 +237,12 @@ fn an_agent_without_room_for_its_lock_waits_and_says_so_once() {
     // One for its lock, and none for its socket.
     make_room("nr_inodes=2");
     let word = "have to wait for room";
-    agent.wait_for_log(word, PATIENCE).unwrap();
+    agent.wait_for_log(word, TIMEOUT).unwrap();
     make_room("nr_inodes=100");
     steers_and_mirrors(&rig, "172.18.7.7");
     assert_eq!(agent.log().matches(word).count(), 1);
     assert_eq!(agent.log().matches("waiting for room").count(), 1);
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_damaged_state_file_is_put_aside_and_keeps_no_agent_from_starting() {
     let state = rig.lab.state_directory().join("state.json");
     let aside = state.with_extension("json.damaged");
     let mut agent = rig.steering_agent();
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
     let text = fs::read(&state).unwrap();
     for damaged in [&text[..text.len() / 2], b"[\"other\"]", &[0, 159, 146, 150]] {
         fs::write(&state, damaged).unwrap();
@@ -260,7 +260,7 @@ fn a_damaged_state_file_is_put_aside_and_keeps_no_agent_from_starting() {
         assert_eq!(said, 1, "{}", agent.log());
         assert!(agent.log().contains("taken for others'"), "{}", agent.log());
         assert_eq!(fs::read(&aside).unwrap(), damaged);
-        assert!(agent.terminate(PATIENCE).unwrap().success());
+        assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
     drop(fs::remove_file(&state));
     fs::create_dir(&state).unwrap();
@@ -295,7 +295,7 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
         again.status.success() && again.stderr.is_empty(),
         "{again:?}"
     );
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
     let _agent = rig.agent(&STEER);
     let paused = |status: &serde_json::Value| status["paused"].as_bool();
     assert!(rig.wait_for_status("an answer", paused));
@@ -314,7 +314,7 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
         drop(fs::remove_file(socket));
         assert!(!Path::new(socket).exists());
         let mut agent = rig.agent(&STEER);
-        agent.wait_for_log("for a database", PATIENCE).unwrap();
+        agent.wait_for_log("for a database", TIMEOUT).unwrap();
         let status = rig.status_command().output().unwrap();
         assert_eq!(status.status.code(), Some(2));
         let said = String::from_utf8_lossy(&status.stderr);
@@ -324,7 +324,7 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
             (status["mirror"]["br-ex"]["synced"] == true).then_some(())
         });
         assert_eq!(agent.log().matches("for a database").count(), 1);
-        assert!(agent.terminate(PATIENCE).unwrap().success());
+        assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
 }
 
@@ -344,7 +344,7 @@ fn an_agent_that_waits_for_a_database_ends_when_it_is_told_to() {
         text if text.contains("for a database") => Ok(()),
         text => Err(text),
     };
-    let waited = wait_until(PATIENCE, "the agent to wait", waits);
+    let waited = wait_until(TIMEOUT, "the agent to wait", waits);
     let pid = nix::unistd::Pid::from_raw(agent.id().try_into().unwrap());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
     assert!(agent.wait().unwrap().success());

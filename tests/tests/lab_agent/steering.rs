@@ -10,7 +10,7 @@ use neighsteer_tests::{
     },
 };
 
-use crate::rig::{COOKIE, PATIENCE, Rig, STEER};
+use crate::rig::{COOKIE, Rig, STEER, TIMEOUT};
 
 fn reply() -> Vec<u8> {
     arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4)
@@ -77,11 +77,11 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
         (status["steering"][0]["flows_added"] == rig.flows()).then_some(())
     });
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
-    wait_until(PATIENCE, "the flows of ovnkube-node", || {
+    wait_until(TIMEOUT, "the flows of ovnkube-node", || {
         rig.lab.set_flows(FlowSet::Base)
     })
     .unwrap();
-    wait_until(PATIENCE, "flows, flags and entry", || {
+    wait_until(TIMEOUT, "flows, flags and entry", || {
         // The bridge is not there at first.
         let Ok(flows) = rig.lab.flows("br-ex") else {
             return Err("no bridge".to_owned());
@@ -123,7 +123,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
     };
     let checks = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
     // What the routers announce at their start is news, and is mirrored; after that there is none.
-    wait_until(PATIENCE, "two checks that write nothing", || {
+    wait_until(TIMEOUT, "two checks that write nothing", || {
         let (before, first) = (written(), checks());
         rig.wait_for_status("two more checks", |status| {
             (status["steering"][0]["checks"].as_u64()? >= first + 2).then_some(())
@@ -177,7 +177,7 @@ fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirro
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
     let mut agent = rig.steering_agent();
     assert_eq!(rig.our_flows().len(), rig.flows());
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
     assert_eq!(
         rig.our_flows().len(),
         rig.flows(),

@@ -15,7 +15,7 @@ use nix::{
 };
 use serde_json::Value;
 
-use crate::rig::{PATIENCE, Rig};
+use crate::rig::{Rig, TIMEOUT};
 
 const HOST: &str = "172.18.7.7";
 const WATCH: [&str; 4] = ["bindings", "--watch", "--output", "json"];
@@ -57,7 +57,7 @@ impl Watching {
     }
 
     fn wait(&self, what: &str, wanted: impl Fn(&[Value]) -> bool) {
-        wait_until(PATIENCE, what, || {
+        wait_until(TIMEOUT, what, || {
             let records = self.records();
             if wanted(&records) {
                 Ok(())
@@ -69,7 +69,7 @@ impl Watching {
     }
 
     fn wait_to_hear(&self, what: &str) {
-        wait_until(PATIENCE, what, || {
+        wait_until(TIMEOUT, what, || {
             let said = self.said();
             said.contains(what).then_some(()).ok_or(said)
         })
@@ -90,7 +90,7 @@ impl Drop for Watching {
 
 /// The exit code of a process that is about to end.
 fn ended(child: &mut Child) -> Option<i32> {
-    let status = wait_until(PATIENCE, "its end", || {
+    let status = wait_until(TIMEOUT, "its end", || {
         child.try_wait().unwrap().ok_or("it runs".to_owned())
     });
     status.unwrap().code()

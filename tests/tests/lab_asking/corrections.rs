@@ -12,7 +12,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER, now_ms},
+    rig::{Rig, STEER, TIMEOUT, now_ms},
     scenarios::{ASKED, HOSTS},
 };
 
@@ -51,9 +51,9 @@ pub fn a_failover_reaches_followers_if_the_source_has_no_row(version: OvnVersion
     insert(&rig, &[1, 3], IP.into());
     let _agent = rig.steering_agent_with(&STEER);
     send(&rig, arp_announcement(MACS[1], IP));
-    wait_for_mac(&rig, IP.into(), MACS[1], PATIENCE);
+    wait_for_mac(&rig, IP.into(), MACS[1], TIMEOUT);
     send(&rig, who_has(MACS[2], IP, Ipv4Addr::new(172, 18, 7, 8)));
-    wait_for_mac(&rig, IP.into(), MACS[2], PATIENCE);
+    wait_for_mac(&rig, IP.into(), MACS[2], TIMEOUT);
     // As without steering, no other router has learnt it.
     rig.wait_for_bindings(HOSTS[0], &[1, 3]);
 }
@@ -67,7 +67,7 @@ pub fn a_multicast_mac_reaches_followers(version: OvnVersion) {
     let mut frame = Arp::announcement(CLUSTER, IP).frame(BROADCAST).to_bytes();
     frame[6..12].copy_from_slice(&MACS[0].0);
     send(&rig, frame);
-    wait_for_mac(&rig, IP.into(), CLUSTER, PATIENCE);
+    wait_for_mac(&rig, IP.into(), CLUSTER, TIMEOUT);
 }
 
 pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(version: OvnVersion) {
@@ -75,7 +75,7 @@ pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(versi
     insert(&rig, &[0, 1], IP.into());
     let _agent = rig.steering_agent_with(&ASKED);
     let mut macs = [MACS[1], MACS[0]].into_iter().cycle();
-    wait_until(PATIENCE, "a neighbour that moves", || {
+    wait_until(TIMEOUT, "a neighbour that moves", || {
         send(&rig, arp_announcement(macs.next().unwrap(), IP));
         let moving = rig.status()["mirror"]["br-ex"]["moving"].clone();
         moving.get(0).map(drop).ok_or(moving)
@@ -99,5 +99,5 @@ pub fn a_failover_while_no_agent_runs_reaches_followers_at_the_next_start(versio
     agent.kill().unwrap();
     send(&rig, arp_announcement(MACS[1], IP));
     let _agent = rig.steering_agent_with(&ASKED);
-    wait_for_mac(&rig, IP.into(), MACS[1], PATIENCE);
+    wait_for_mac(&rig, IP.into(), MACS[1], TIMEOUT);
 }

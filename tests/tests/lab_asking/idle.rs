@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{PATIENCE, Rig, STEER};
+use crate::rig::{Rig, STEER, TIMEOUT};
 
 const AGE: u32 = 16;
 /// Rows live for one threshold of probes, and one or two more.
@@ -66,7 +66,7 @@ fn with_default_settings_the_node_sends_no_more_requests_than_without_the_agent(
     .unwrap();
     let sent = requests(&captures[0]);
     wait_until(
-        PATIENCE,
+        TIMEOUT,
         format_args!("{sent} requests without the agent"),
         || {
             let legacy = requests(&captures[1]);

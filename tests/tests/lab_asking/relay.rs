@@ -16,7 +16,7 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER, now_ms},
+    rig::{Rig, STEER, TIMEOUT, now_ms},
     scenarios::{ASKED, HOSTS, ping},
 };
 
@@ -64,7 +64,7 @@ fn all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
             });
         }
         let all_sent = || (requests() >= UDNS.len()).then_some(()).ok_or(requests());
-        wait_until(PATIENCE, "five requests", all_sent).unwrap();
+        wait_until(TIMEOUT, "five requests", all_sent).unwrap();
     });
     assert_eq!(
         rig.lab.mac_bindings(ip).unwrap().len(),
@@ -176,13 +176,13 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
     let (is_over, start) = (AtomicBool::new(false), Instant::now());
     thread::scope(|scope| {
         scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) && start.elapsed() < PATIENCE * 2 {
+            while !is_over.load(Ordering::Relaxed) && start.elapsed() < TIMEOUT * 2 {
                 rig.lab
                     .send_from_outside(&flood, Duration::from_micros(400))
                     .unwrap();
             }
         });
-        wait_until(PATIENCE, "packet-ins that the meter drops", || {
+        wait_until(TIMEOUT, "packet-ins that the meter drops", || {
             let meter = format!("meter={}", METERS[0]);
             let stats = rig
                 .lab
@@ -248,7 +248,7 @@ pub fn meters_that_are_deleted_come_back(version: OvnVersion) {
             .unwrap()
     };
     ofctl("del-meters");
-    wait_until(PATIENCE, "both meters", || {
+    wait_until(TIMEOUT, "both meters", || {
         let meters = ofctl("dump-meters");
         (meters.matches("meter=").count() == 2)
             .then_some(())

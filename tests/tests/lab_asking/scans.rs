@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{PATIENCE, PING, Rig, STEER};
+use crate::rig::{PING, Rig, STEER, TIMEOUT};
 
 fn transact(lab: &Lab, operation: Value) -> Value {
     let results = lab.with_database(Daemon::Northbound, |it| it.transact(vec![operation]));
@@ -73,7 +73,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
         json!({"op": "delete", "table": "Meter", "where": ours}),
     ] {
         transact(lab, disturbance);
-        let made_anew = wait_until(PATIENCE, "the limit again", || {
+        let made_anew = wait_until(TIMEOUT, "the limit again", || {
             let [_, now, ..] = policies(lab);
             let is_new = now.len() == 2 && now != limited[1];
             is_new.then(|| policies(lab)).ok_or(format!("{now:?}"))
@@ -118,7 +118,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         for _ in 0..2 {
             // As when they have aged: the source's rows go too.
             lab.clear_mac_bindings().unwrap();
-            wait_until(PATIENCE, "the limited router's row of its gateway", || {
+            wait_until(TIMEOUT, "the limited router's row of its gateway", || {
                 let rows = lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
                 let has_it = (rows.iter()).any(|it| it.logical_port == Network(1).external_port());
                 has_it.then_some(()).ok_or(format!("{rows:?}"))
@@ -144,7 +144,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     // An observer removes the limit that was left; the next one finds none, and opens no transaction.
     drop(agent);
     let observer = rig.agent(&[]);
-    wait_until(PATIENCE, "the former policies", || {
+    wait_until(TIMEOUT, "the former policies", || {
         let now = policies(lab);
         (now == before).then_some(()).ok_or(format!("{now:?}"))
     })
@@ -158,6 +158,6 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     rig.wait_for_status("a search for limits", |status| {
         (status["settled"] == true && log().contains(r#""Meter":[{"#)).then_some(())
     });
-    observer.terminate(PATIENCE).unwrap();
+    observer.terminate(TIMEOUT).unwrap();
     assert!(!log().contains(r#"method="transact""#), "{}", log());
 }

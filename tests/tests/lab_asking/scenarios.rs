@@ -15,7 +15,7 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::rig::{PATIENCE, PING, Rig, STEER};
+use crate::rig::{PING, Rig, STEER, TIMEOUT};
 pub use crate::{corrections::*, relay::*, scans::*};
 
 pub const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
@@ -67,7 +67,7 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
     rig.lab
         .send_from_outside(&[arp_announcement(OTHER, GATEWAY_IPV4)], Duration::ZERO)
         .unwrap();
-    wait_until(PATIENCE, "the new MAC on all routers", || {
+    wait_until(TIMEOUT, "the new MAC on all routers", || {
         let macs = rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
         let is_new = macs.iter().all(|mac| *mac == OTHER.to_string());
         is_new.then_some(()).ok_or(macs.join(", "))
@@ -95,7 +95,7 @@ pub fn a_question_that_the_switch_forgot_is_healed(version: OvnVersion) {
         assert_eq!(first.unwrap(), None, "nothing hands the reply on");
         signal(Signal::SIGCONT);
         // Each packet asks again.
-        wait_until(PATIENCE, "an answer", || {
+        wait_until(TIMEOUT, "an answer", || {
             let answer = rig.lab.ping(Network(2), host, Duration::from_secs(1));
             answer.unwrap().map(drop).ok_or("none")
         })

@@ -3,7 +3,7 @@
 use neighsteer_tests::lab::{BRIDGE_MAC, wait_until};
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{Rig, STEER, TIMEOUT},
     support::{attached, wait_for_attachments},
 };
 
@@ -11,7 +11,7 @@ use crate::{
 fn the_gate_is_refused_on_the_host_with_the_reason() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.agent(&[&STEER[..], &["--mode", "dpu-host"]].concat());
-    let status = agent.wait(PATIENCE).unwrap();
+    let status = agent.wait(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(2));
     let log = agent.log();
     assert!(
@@ -46,7 +46,7 @@ fn an_interface_of_the_host_is_followed_when_it_comes_and_gets_another_name() {
     wait_for_attachments(&rig, &["later"]);
     ip("link del later");
     wait_until(
-        PATIENCE,
+        TIMEOUT,
         "the program to go with its interface",
         || match attached(&rig) {
             none if none.is_empty() => Ok(()),

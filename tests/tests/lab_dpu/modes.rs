@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use neighsteer_tests::lab::{AgentProcess, wait_until};
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{Rig, STEER, TIMEOUT},
     support::{attached, dpu, wait_for_attachments},
 };
 
@@ -110,7 +110,7 @@ fn check(cell: Cell) {
         .map(|it| if *it == UPLINK { &*uplink } else { *it })
         .collect();
     wait_for_attachments(&rig, &datapath);
-    wait_until(PATIENCE, format_args!("{} flows", cell.flows), || {
+    wait_until(TIMEOUT, format_args!("{} flows", cell.flows), || {
         let flows = rig.our_flows();
         if flows.len() == cell.flows {
             Ok(())
@@ -126,7 +126,7 @@ fn check(cell: Cell) {
         rig.wait_for_bindings(neighbour, &[0, 1, 2]);
     }
     if cell.static_rows {
-        wait_until(PATIENCE, "static rows of the peer", || {
+        wait_until(TIMEOUT, "static rows of the peer", || {
             let rows = rig.lab.static_bindings().unwrap();
             let ours: BTreeSet<IpAddr> = rows
                 .iter()
@@ -183,7 +183,7 @@ fn start(rig: &Rig, cell: Cell, nodes: &str) -> AgentProcess {
 /// The databases among the servers that the agent is connected to: these, and no others.
 fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
     let wanted: BTreeSet<&str> = wanted.iter().copied().collect();
-    wait_until(PATIENCE, format_args!("connections to {wanted:?}"), || {
+    wait_until(TIMEOUT, format_args!("connections to {wanted:?}"), || {
         let connections = rig.lab.connections(agent.pid()).unwrap();
         let servers = connections
             .iter()

@@ -11,7 +11,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER, now_ms},
+    rig::{Rig, STEER, TIMEOUT, now_ms},
     support::{
         agent, attached, counted, dpu, wait_for_attachments, wait_for_entry, wait_until_left_out,
         wait_until_steered,
@@ -34,7 +34,7 @@ fn host_is_answered(rig: &Rig) {
         frame.get(..14) == Some(&[&BRIDGE_MAC.0[..], &GATEWAY_MAC.0, &[8, 6]].concat())
             && frame.get(20..22) == Some(&[0, 2])
     };
-    wait_until(PATIENCE, "the gateway's answer to the host", || {
+    wait_until(TIMEOUT, "the gateway's answer to the host", || {
         let request = [who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4)];
         send(rig, &host, &request);
         match capture.count(is_answer) {
@@ -180,7 +180,7 @@ fn cleanup_takes_the_entry_to_the_representor_and_both_programs_off() {
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     let cleaned = rig.run(&["cleanup", "--mode", "dpu"]);
     assert!(cleaned.status.success(), "{cleaned:?}");
     assert_eq!(rig.lab.static_fdb_entry().unwrap(), None);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use neighsteer_tests::lab::{AgentProcess, Lab, wait_until};
 use serde_json::Value;
 
-use crate::rig::{PATIENCE, Rig};
+use crate::rig::{Rig, TIMEOUT};
 
 /// A lab that is a DPU, where there is a representor to begin with.
 pub fn dpu(udns: u16, representor: &str) -> Rig {
@@ -57,7 +57,7 @@ pub fn wait_until_left_out(rig: &Rig) -> String {
 /// Waits until the shared address leads to the interface.
 pub fn wait_for_entry(rig: &Rig, interface: &str) {
     wait_until(
-        PATIENCE,
+        TIMEOUT,
         format_args!("a static entry to {interface}"),
         || {
             let number = rig
@@ -78,7 +78,7 @@ pub fn wait_for_entry(rig: &Rig, interface: &str) {
 /// Waits until exactly these interfaces have a program that is attached.
 pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
     let wanted: BTreeSet<String> = wanted.iter().map(|it| (*it).to_owned()).collect();
-    wait_until(PATIENCE, format_args!("programs on {wanted:?}"), || {
+    wait_until(TIMEOUT, format_args!("programs on {wanted:?}"), || {
         let attached = attached(rig);
         if attached == wanted {
             Ok(())

@@ -25,7 +25,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{PATIENCE, PING, Rig, STEER};
+use crate::rig::{PING, Rig, STEER, TIMEOUT};
 
 const ONE: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
@@ -63,7 +63,7 @@ fn open(rig: &Rig) -> Vec<String> {
 /// Says how long it took.
 fn wait_for(rig: &Rig, expected: &[String], cause: impl Fn()) {
     let start = Instant::now();
-    wait_until(PATIENCE, format!("{expected:?}"), || {
+    wait_until(TIMEOUT, format!("{expected:?}"), || {
         cause();
         let open = open(rig);
         (open == expected).then_some(()).ok_or(format!("{open:?}"))
@@ -269,7 +269,7 @@ fn a_real_prometheus_scrapes_the_agent_and_answers_every_query_of_the_dashboard_
         let body = body.trim_start_matches(|c| c != '{');
         Ok::<Value, std::io::Error>(serde_json::from_str(body).unwrap_or_else(|_| body.into()))
     };
-    wait_until(PATIENCE, "a first scrape", || {
+    wait_until(TIMEOUT, "a first scrape", || {
         match query("neighsteer_build_info") {
             Ok(answer) if answer["data"]["result"][0]["value"][1] == "1" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -459,7 +459,7 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
     let line = format!(
         "interface=\"{uplink}\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"}} {expected}.0\n"
     );
-    wait_until(PATIENCE, "the same in the metrics", || {
+    wait_until(TIMEOUT, "the same in the metrics", || {
         let metrics = get(&rig, "/metrics");
         metrics.contains(&line).then_some(()).ok_or(metrics)
     })

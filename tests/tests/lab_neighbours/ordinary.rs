@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::{
     Ended, ONE, SHARED, add_port, ask,
-    rig::{PATIENCE, PING, Rig},
+    rig::{PING, Rig, TIMEOUT},
     wrong,
 };
 
@@ -68,14 +68,14 @@ fn keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> Ended {
 
 /// Waits until a host says that it has the address, and has a pod reach it.
 fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
-    wait_until(PATIENCE, format!("{address} at {mac}"), || {
+    wait_until(TIMEOUT, format!("{address} at {mac}"), || {
         let (listed, _) = ask(rig, &["neighbors", &address.to_string()]);
         let is_there = listed[0]["claims"][0]["mac"] == mac.to_string();
         is_there.then_some(()).ok_or(listed)
     })
     .unwrap();
     // OVN hears of it by another way than the book.
-    wait_until(PATIENCE, "no router with another MAC", || {
+    wait_until(TIMEOUT, "no router with another MAC", || {
         let rows = rig.lab.mac_bindings(address).unwrap();
         let is_current = rows.iter().all(|row| row.mac == mac.to_string());
         is_current.then_some(()).ok_or(format!("{rows:?}"))
@@ -149,7 +149,7 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
     let last = Ipv4Addr::new(172, 18, 7, 200);
     let frame = arp_reply(ONE, last, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-    wait_until(PATIENCE, "all frames to be read", || {
+    wait_until(TIMEOUT, "all frames to be read", || {
         let (listed, _) = ask(&rig, &["neighbors", &last.to_string()]);
         listed[0].is_object().then_some(()).ok_or(listed)
     })
@@ -169,7 +169,7 @@ fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
             && frame.get(20..22) == Some(&[0, 1])
     };
     let start = Instant::now();
-    wait_until(PATIENCE * 2, "probes for longer than the threshold", || {
+    wait_until(TIMEOUT * 2, "probes for longer than the threshold", || {
         for network in [Network::DEFAULT, Network(1)] {
             for gateway in [IpAddr::from(GATEWAY_IPV4), GATEWAY_IPV6.into()] {
                 assert!(rig.lab.ping(network, gateway, PING).unwrap().is_some());

@@ -5,7 +5,7 @@ use std::{process::Command, time::Duration};
 use neighsteer_tests::lab::{Lab, OvnVersion, wait_until};
 
 use crate::{
-    rig::{PATIENCE, Rig},
+    rig::{Rig, TIMEOUT},
     support::{Nodes, PAST_THE_BOUND},
 };
 
@@ -16,7 +16,7 @@ fn start() -> Nodes {
 }
 
 fn wait_until_none_is_left(nodes: &Nodes) {
-    wait_until(PATIENCE, "our static rows to go", || {
+    wait_until(TIMEOUT, "our static rows to go", || {
         let left = nodes.written();
         if left.is_empty() {
             Ok(())

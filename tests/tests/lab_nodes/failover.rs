@@ -14,7 +14,7 @@ use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network, wait_until};
 use serde_json::Value;
 
 use crate::{
-    rig::{PATIENCE, PING, Rig},
+    rig::{PING, Rig, TIMEOUT},
     support::Nodes,
 };
 
@@ -53,7 +53,7 @@ fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
 
 fn wait_for_pings(nodes: &Nodes) {
     for ip in nodes.addresses() {
-        wait_until(PATIENCE, format_args!("a ping to {ip}"), || {
+        wait_until(TIMEOUT, format_args!("a ping to {ip}"), || {
             let answer = nodes.rig.lab.ping(POD, ip, Duration::from_secs(1));
             answer
                 .unwrap()
@@ -98,7 +98,7 @@ fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_s
     nodes.rig.wait_for_status("incidents", has_incidents);
 
     // The next agent finds the same.
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     let _agent = nodes.agent(&[]);
     nodes.rig.wait_for_status("incidents", has_incidents);
     nodes.wait_for_static_rows();
@@ -124,7 +124,7 @@ fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
     (nodes.rig.lab.send_from_outside(&frames, Duration::ZERO)).unwrap();
     // One probe sends the claimant three requests.
     let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
-    wait_until(PATIENCE, "a second probe", || {
+    wait_until(TIMEOUT, "a second probe", || {
         let requests = capture.count(|frame: &[u8]| frame.starts_with(&header));
         (requests > 3).then_some(()).ok_or(format!("{requests}"))
     })
@@ -140,7 +140,7 @@ fn an_agent_with_an_empty_neighbour_map_keeps_the_rows_that_have_followed_a_fail
     nodes.wait_for_static_rows();
     fail_over(&mut nodes, NEW_MAC);
     nodes.wait_for_static_rows();
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     let cleanup = nodes.rig.run(&["cleanup", "--keep-rows"]);
     assert!(cleanup.status.success(), "{cleanup:?}");
     let rows = nodes.rig.lab.static_bindings().unwrap();
@@ -176,7 +176,7 @@ fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
         frame.starts_with(&header) && frame.get(20..22) == Some(&[0, 1])
     };
     let started = Instant::now();
-    wait_until(PATIENCE, "three probes", || {
+    wait_until(TIMEOUT, "three probes", || {
         lab.send_from_outside(&forged, Duration::ZERO).unwrap();
         let probes = capture.count(is_probe);
         (probes >= 3).then_some(()).ok_or(format!("{probes}"))

@@ -13,7 +13,7 @@ use neighsteer_tests::{
 use serde_json::Value;
 
 use crate::{
-    rig::{PATIENCE, PING, Rig, now_ms},
+    rig::{PING, Rig, TIMEOUT, now_ms},
     support::Nodes,
 };
 
@@ -34,7 +34,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
     let wanted: Vec<_> = wanted
         .map(|(id, kind)| (Network(*id).gateway_router(), (*kind).to_owned()))
         .collect();
-    wait_until(PATIENCE, "findings", || {
+    wait_until(TIMEOUT, "findings", || {
         let output = rig.run(&["audit", "--output", "json"]);
         let audits: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let findings = audits[0]["findings"].as_array().cloned();
@@ -80,7 +80,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         assert_eq!(nodes.written(), nodes.wanted());
 
         // An agent that is to observe from now on leaves what it needs; so does `cleanup`.
-        agent.terminate(PATIENCE).unwrap();
+        agent.terminate(TIMEOUT).unwrap();
         let nodes_source = nodes.manifests.directory().to_str().unwrap();
         agent = rig.agent(&["--nodes", nodes_source]);
         wait_for_standing_down(rig, true);
@@ -88,7 +88,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
             (status["nodes"]["static_rows"]["synced"] == true).then_some(())
         });
 
-        agent.terminate(PATIENCE).unwrap();
+        agent.terminate(TIMEOUT).unwrap();
         let cleaned = rig.run(&["cleanup"]);
         assert!(cleaned.status.success(), "{cleaned:?}");
         wait_for_audit(rig, &[]);

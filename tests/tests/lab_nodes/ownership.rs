@@ -9,7 +9,7 @@ use neighsteer_tests::lab::{
 use serde_json::{Value, json};
 
 use crate::{
-    rig::{PATIENCE, Rig},
+    rig::{Rig, TIMEOUT},
     support::Nodes,
 };
 
@@ -64,7 +64,7 @@ fn observer(nodes: &Nodes) -> AgentProcess {
 
 /// Waits until the agent knows all rows, and has written what follows from them.
 fn wait_until_idle(nodes: &Nodes) {
-    wait_until(PATIENCE, "an agent with nothing to write", || {
+    wait_until(TIMEOUT, "an agent with nothing to write", || {
         let status = nodes.rig.status();
         let known = &status["nodes"]["static_rows"];
         let is_idle = status["settled"] == true
@@ -167,7 +167,7 @@ fn an_observer_notices_the_gate_of_ovn_kubernetes_and_leaves_its_rows() {
     assert_eq!(rows(&nodes), theirs);
 
     // One that starts on such a node.
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     let _agent = observer(&nodes);
     wait_for_their_gate(&nodes, true);
     let status = nodes.rig.status_command().output().unwrap();
@@ -186,7 +186,7 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
     let lab = &nodes.rig.lab;
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     for row in rows(&nodes) {
         let mac = format!("mac=\"{}\"", row.mac.to_lowercase());
         nbctl(&nodes, &["set", "Static_MAC_Binding", &row.uuid, &mac]);
@@ -194,7 +194,7 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
     let theirs = rows(&nodes);
     // As after a restart of ovs-vswitchd.
     lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
-    observer(&nodes).terminate(PATIENCE).unwrap();
+    observer(&nodes).terminate(TIMEOUT).unwrap();
     assert_eq!(rows(&nodes), theirs);
 
     // The bridge is left out.
@@ -204,7 +204,7 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
     agent = observer(&nodes);
     assert_eq!(nodes.rig.status()["groups"], json!([]));
     wait_for_their_gate(&nodes, true);
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 0);
     assert_eq!(rows(&nodes), theirs);
 }
@@ -252,7 +252,7 @@ fn a_foreign_row_that_is_in_the_way_is_reported_and_stays() {
 
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_rows(&expected);
-    agent.wait_for_log("is in the way", PATIENCE).unwrap();
+    agent.wait_for_log("is in the way", TIMEOUT).unwrap();
     let warnings = &nodes.rig.status()["nodes"]["warnings"];
     assert_eq!(*warnings, dry_run["nodes"]["warnings"]);
     let status = nodes.rig.status_command().output().unwrap();
@@ -268,14 +268,14 @@ fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
     record_ports(&nodes);
     let mut agent = nodes.agent(&[]);
     let state = nodes.rig.lab.state_directory().join("state.json");
-    wait_until(PATIENCE, "the record to end", || {
+    wait_until(TIMEOUT, "the record to end", || {
         let text = fs::read_to_string(&state).unwrap();
         (!text.contains("rtoe-")).then_some(()).ok_or(text)
     })
     .unwrap();
     assert_eq!(nodes.written(), nodes.wanted());
     nodes.rig.lab.sync().unwrap();
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 12);
     nodes.masquerade_rows_are_untouched();
 }
@@ -292,7 +292,7 @@ fn rows_of_an_earlier_release_go_once_a_bridge_without_flows_has_them_again() {
 
     lab.set_flows(FlowSet::Legacy).unwrap();
     nodes.wait_for_rows(&BTreeSet::new());
-    wait_until(PATIENCE, "the record to end", || {
+    wait_until(TIMEOUT, "the record to end", || {
         let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
         (!text.contains("rtoe-")).then_some(()).ok_or(text)
     })

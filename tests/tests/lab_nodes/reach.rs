@@ -9,7 +9,7 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{BRIDGE, BRIDGE_MAC, Lab, Network, OvnVersion, wait_until};
 
 use crate::{
-    rig::{PATIENCE, PING, Rig},
+    rig::{PING, Rig, TIMEOUT},
     support::{Nodes, PAST_THE_BOUND, claiming},
 };
 
@@ -202,7 +202,7 @@ fn what_the_source_knows_of_nodes_by_itself_is_missing_at_no_follower() {
         } else {
             "172.18.7.8"
         });
-        wait_until(PATIENCE, "followers that lack nothing", || {
+        wait_until(TIMEOUT, "followers that lack nothing", || {
             let output = bindings();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             let mut lines = text.lines();

@@ -6,7 +6,7 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, Manifests, PeerNode, StaticBinding, wait_until};
 use serde_json::{Value, json};
 
-use crate::rig::{PATIENCE, Rig, STEER};
+use crate::rig::{Rig, STEER, TIMEOUT};
 
 /// Flags with which an OVN before 25.03 gets no static rows.
 pub const PAST_THE_BOUND: [&str; 2] = ["--node-static-rows", "0"];
@@ -100,7 +100,7 @@ impl Nodes {
 
     /// Waits until the northbound rows are these, those of the masquerade addresses apart.
     pub fn wait_for_rows(&self, wanted: &BTreeSet<Said>) {
-        wait_until(PATIENCE, "the static bindings of all node IPs", || {
+        wait_until(TIMEOUT, "the static bindings of all node IPs", || {
             let written = self.written();
             if written == *wanted {
                 return Ok(());

@@ -10,7 +10,7 @@ use neighsteer_tests::lab::{
 use serde_json::Value;
 
 use crate::{
-    rig::{PATIENCE, Rig},
+    rig::{Rig, TIMEOUT},
     support::{Nodes, Said},
 };
 
@@ -28,7 +28,7 @@ fn said(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<Said> {
 }
 
 fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Said>) {
-    wait_until(PATIENCE, "the static bindings at the uplink", || {
+    wait_until(TIMEOUT, "the static bindings at the uplink", || {
         let written = nodes.written();
         if written == *wanted {
             Ok(())

@@ -8,7 +8,7 @@ use nix::{
 };
 
 use crate::{
-    rig::{PATIENCE, Rig},
+    rig::{Rig, TIMEOUT},
     support::{Nodes, Said},
 };
 
@@ -118,7 +118,7 @@ fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
             let port = Network(id).external_port();
             let mut others = nodes.wanted();
             others.retain(|(at, ..)| *at != port);
-            wait_until(PATIENCE, "all rows but those of the new router", || {
+            wait_until(TIMEOUT, "all rows but those of the new router", || {
                 let written = nodes.written();
                 (written == others)
                     .then_some(())

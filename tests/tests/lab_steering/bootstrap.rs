@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PATIENCE, PING, Rig, STEER},
+    rig::{PING, Rig, STEER, TIMEOUT},
     seen::{bare_rig, bridge, wait_bare, wait_complete, watching_agent},
 };
 
@@ -77,7 +77,7 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     wait_complete(&rig, 1, &[1, 2]);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     wait_complete(&rig, 1, &[1, 2]);
-    wait_until(PATIENCE, "readiness", || {
+    wait_until(TIMEOUT, "readiness", || {
         let answer = ready();
         answer.contains(" 200 ").then_some(()).ok_or(answer)
     })

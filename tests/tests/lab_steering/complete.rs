@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{Rig, STEER, TIMEOUT},
     seen::{bare_rig, bridge},
 };
 
@@ -69,7 +69,7 @@ fn a_manager_that_comes_to_a_bridge_with_the_complete_set_finds_it_left_to_him()
         let error = bridge(status, "br-ex")?["last_error"].as_str()?.to_owned();
         error.contains("managed by OVN-Kubernetes").then_some(())
     });
-    wait_until(PATIENCE, "a bridge without anything of ours", || {
+    wait_until(TIMEOUT, "a bridge without anything of ours", || {
         let entry = rig
             .lab
             .has_static_fdb_entry()

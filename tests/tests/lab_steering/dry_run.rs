@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER},
+    rig::{Rig, STEER, TIMEOUT},
     seen::{bare_rig, bridge, wait_bare, wait_complete, watching_agent},
 };
 
@@ -28,7 +28,7 @@ fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
     assert_eq!(writes(&dry_run(&rig, &STEER)), [10, 0, 2, 1]);
     let mut agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2]);
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     assert_eq!(writes(&dry_run(&rig, &STEER)), [0; 4]);
     let off = dry_run(&rig, &[]);
     assert_eq!(writes(&off), [0, 10, 2, 1], "{off}");

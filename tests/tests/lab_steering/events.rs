@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PATIENCE, STEER, packets},
+    rig::{STEER, TIMEOUT, packets},
     seen::{bare_rig, bridge, complete, number, wait_complete, watching_agent},
 };
 
@@ -20,7 +20,7 @@ fn what_a_killed_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent()
     rig.lab.kill_daemon(Daemon::Vswitchd).unwrap();
     let started = Instant::now();
     rig.lab.start_daemon(Daemon::Vswitchd).unwrap();
-    wait_until(PATIENCE, "the flows of ovnkube-node", || {
+    wait_until(TIMEOUT, "the flows of ovnkube-node", || {
         rig.lab.set_flows(FlowSet::Base)
     })
     .unwrap();
@@ -59,7 +59,7 @@ fn ports_that_come_back_with_another_number_are_followed() {
         );
     }
     wait_complete(&rig, 1, &[1, 2]);
-    wait_until(PATIENCE, "flows to the source's new number", || {
+    wait_until(TIMEOUT, "flows to the source's new number", || {
         let ours = rig.our_flows();
         let to_source = ours.iter().filter(|flow| flow.contains("output:72"));
         if to_source.count() >= 4 && ours.len() == flows {
@@ -101,7 +101,7 @@ fn a_secondary_localnet_is_an_ingress_port_while_it_is_there() {
             })])
         })
         .unwrap();
-    wait_until(PATIENCE, "flows for the uplink alone", || {
+    wait_until(TIMEOUT, "flows for the uplink alone", || {
         rig.lab.sync().map_err(|error| error.to_string())?;
         complete(&rig, 1, &[1])
     })
@@ -153,7 +153,7 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         .send_from_outside(&[reply(&BRIDGE_MAC.to_string())], Duration::ZERO)
         .unwrap();
     let steered = || packets(&rig, "arp-reply", "steer-arp");
-    let before = wait_until(PATIENCE, "a frame that counts", || match steered() {
+    let before = wait_until(TIMEOUT, "a frame that counts", || match steered() {
         0 => Err(0),
         counted => Ok(counted),
     })
@@ -168,7 +168,7 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         let set = command.arg(format!("mac=\"{mac}\"")).status();
         assert!(set.unwrap().success());
     }
-    wait_until(PATIENCE, "flows and entry for the new address", || {
+    wait_until(TIMEOUT, "flows and entry for the new address", || {
         let ours = rig.our_flows();
         let to_new = ours.iter().filter(|flow| flow.contains(mac)).count();
         let to_old = ours
@@ -187,7 +187,7 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         Err(format!("{ours:?} {entries}"))
     })
     .unwrap();
-    wait_until(PATIENCE, "a program in the former one's place", || {
+    wait_until(TIMEOUT, "a program in the former one's place", || {
         let log = agent.log();
         let attached = log.matches("datapath attached").count();
         if attached == 2 && !log.contains("not attached") {
@@ -200,17 +200,13 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
     rig.lab
         .send_from_outside(&[reply(mac)], Duration::ZERO)
         .unwrap();
-    wait_until(
-        PATIENCE,
-        "a frame to the new address that counts on",
-        || {
-            let counted = steered();
-            if counted > before {
-                Ok(())
-            } else {
-                Err(counted)
-            }
-        },
-    )
+    wait_until(TIMEOUT, "a frame to the new address that counts on", || {
+        let counted = steered();
+        if counted > before {
+            Ok(())
+        } else {
+            Err(counted)
+        }
+    })
     .unwrap();
 }

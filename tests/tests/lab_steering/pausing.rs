@@ -1,7 +1,7 @@
 //! `neighsteer pause` and `neighsteer resume`.
 
 use crate::{
-    rig::{PATIENCE, Rig, STEER, packets},
+    rig::{Rig, STEER, TIMEOUT, packets},
     seen::{bare_rig, bridge, wait_bare, wait_complete, watching_agent},
 };
 use neighsteer_tests::{
@@ -43,7 +43,7 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
     let counted = packets(&rig, "arp-reply", "steer-arp");
     let reply = arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
-    neighsteer_tests::lab::wait_until(PATIENCE, "one more frame", || {
+    neighsteer_tests::lab::wait_until(TIMEOUT, "one more frame", || {
         let now = packets(&rig, "arp-reply", "steer-arp");
         if now > counted { Ok(()) } else { Err(now) }
     })
@@ -51,7 +51,7 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
     rig.source_learns("172.18.7.7");
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
 
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     let dry = rig.run(&[&["agent", "--dry-run", "--output", "json"], &STEER[..]].concat());
     let dry: Value = serde_json::from_slice(&dry.stdout).unwrap();
     assert_eq!(dry["paused"], true);
@@ -89,7 +89,7 @@ fn flags_that_the_manager_sets_too_stay_after_a_pause_and_after_cleanup() {
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(rig.lab.no_flood_ports().unwrap(), flags);
     carried_out(&rig, "resume");
-    agent.terminate(PATIENCE).unwrap();
+    agent.terminate(TIMEOUT).unwrap();
     // Earlier versions recorded them, and so does an agent that is killed in between.
     let file = rig.lab.state_directory().join("state.json");
     let mut state: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use neighsteer_tests::lab::{AgentProcess, Network, wait_until};
 
-use crate::rig::{COOKIE, PATIENCE, Rig, STEER};
+use crate::rig::{COOKIE, Rig, STEER, TIMEOUT};
 
 /// An agent that finds out by events alone: its periodic check comes after the test.
 pub fn watching_agent(rig: &Rig) -> AgentProcess {
@@ -52,7 +52,7 @@ pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), Stri
 }
 
 pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
-    wait_until(PATIENCE, "flows, flags and entry", || {
+    wait_until(TIMEOUT, "flows, flags and entry", || {
         complete(rig, ingress, followers)
     })
     .unwrap();
@@ -60,7 +60,7 @@ pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
 
 /// Nothing of ours on br-ex.
 pub fn wait_bare(rig: &Rig) {
-    wait_until(PATIENCE, "a bridge without anything of ours", || {
+    wait_until(TIMEOUT, "a bridge without anything of ours", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
         let ours = all.iter().filter(|flow| flow.contains(COOKIE)).count();
         let no_flood = rig

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    rig::{PATIENCE, Rig, packets},
+    rig::{Rig, TIMEOUT, packets},
     seen::{bare_rig, number, watching_agent},
 };
 
@@ -49,7 +49,7 @@ fn reply(tag: Option<Tag>) -> Vec<u8> {
 
 /// Waits until every unicast steering flow asks for the VLAN, or none does.
 fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
-    wait_until(PATIENCE, format_args!("flows for {vlan:?}"), || {
+    wait_until(TIMEOUT, format_args!("flows for {vlan:?}"), || {
         let ours = rig.our_flows();
         let wanted = vlan.map(|vlan| format!("dl_vlan={vlan}"));
         let steering = ours.iter().filter(|flow| flow.contains("priority=52"));
@@ -80,7 +80,7 @@ fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
     rig.lab
         .send_from_outside(&[reply(tag)], Duration::ZERO)
         .unwrap();
-    let counted = wait_until(PATIENCE, "a frame that counts", || {
+    let counted = wait_until(TIMEOUT, "a frame that counts", || {
         let now = counters();
         (0..DECISIONS.len())
             .find(|index| now[*index] > before[*index])
@@ -98,7 +98,7 @@ fn a_gateway_vlan_that_comes_changes_and_goes_swaps_flows_and_policy() {
         let former = swaps(&agent);
         set_gateway_vlan(&rig, vlan);
         wait_for_vlan(&rig, flows, vlan);
-        wait_until(PATIENCE, "another program", || match swaps(&agent) {
+        wait_until(TIMEOUT, "another program", || match swaps(&agent) {
             now if now > former => Ok(()),
             _ => Err(agent.log()),
         })
@@ -140,7 +140,7 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
             let earlier = swaps(&agent);
             set_gateway_vlan(rig, Some(vlan));
             vlan += 1;
-            wait_until(PATIENCE, "another policy", || match swaps(&agent) {
+            wait_until(TIMEOUT, "another policy", || match swaps(&agent) {
                 now if now > earlier => Ok(()),
                 now => Err(now),
             })
@@ -151,7 +151,7 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
     });
     println!("{FRAMES} frames, the policy swapped {swapped} times meanwhile");
     assert!(swapped >= 2, "{swapped}");
-    wait_until(PATIENCE, "every frame to be counted", || {
+    wait_until(TIMEOUT, "every frame to be counted", || {
         match counted() - before {
             FRAMES => Ok(()),
             other => Err(other),

@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{COOKIE, PATIENCE, Rig, STEER},
+    rig::{COOKIE, Rig, STEER, TIMEOUT},
     seen::{bare_rig, bridge},
 };
 
@@ -57,7 +57,7 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
     let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
     let removed = Instant::now();
     rig.lab.remove_udn(2).unwrap();
-    wait_until(PATIENCE, "flows to the next source", || {
+    wait_until(TIMEOUT, "flows to the next source", || {
         steered_to(&rig, Network(3))
     })
     .unwrap();
@@ -98,7 +98,7 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
             &Network(3).patch_port(),
         ])
         .unwrap();
-    wait_until(PATIENCE, "flows to the next source", || {
+    wait_until(TIMEOUT, "flows to the next source", || {
         steered_to(&rig, Network(1))
     })
     .unwrap();

@@ -8,7 +8,7 @@ use neighsteer_tests::{
     },
 };
 
-use crate::{rig, rig::PATIENCE};
+use crate::{rig, rig::TIMEOUT};
 
 pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     let rig = rig(version, 3);
@@ -42,7 +42,7 @@ pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     assert_eq!(audit.status.code(), Some(0), "{audit:?}");
     assert_eq!(rig.status()["bad_bindings"], 0, "{}", rig.status());
 
-    assert!(agent.terminate(PATIENCE).unwrap().success());
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
     let cleaned = rig.run(&["cleanup"]);
     assert!(cleaned.status.success(), "{cleaned:?}");
     assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);

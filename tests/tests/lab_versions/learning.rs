@@ -14,7 +14,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig,
-    rig::{PATIENCE, Rig},
+    rig::{Rig, TIMEOUT},
 };
 
 /// Addresses on the external network that no host has.
@@ -71,7 +71,7 @@ fn known(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
 
 /// OVN delays what a broadcast teaches by up to 50 ms, so later frames may overtake it.
 fn wait_until_known(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>; 2]) {
-    wait_until(PATIENCE, format!("{expected:?} of {neighbour:?}"), || {
+    wait_until(TIMEOUT, format!("{expected:?} of {neighbour:?}"), || {
         let known = known(rig, neighbour);
         (known == *expected)
             .then_some(())

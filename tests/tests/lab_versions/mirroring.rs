@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{
     rig,
-    rig::{PATIENCE, PING, Rig},
+    rig::{PING, Rig, TIMEOUT},
 };
 
 const HOSTS: [IpAddr; 2] = [
@@ -57,7 +57,7 @@ fn delete_followers_rows(rig: &Rig, address: IpAddr) {
 fn wait_for_mac(rig: &Rig, address: IpAddr, mac: Mac) {
     let routers = rig.lab.networks().count();
     wait_until(
-        PATIENCE,
+        TIMEOUT,
         format_args!("{address} at {mac} on {routers} routers"),
         || {
             let rows = rig.lab.mac_bindings(address).unwrap();

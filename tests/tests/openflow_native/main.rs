@@ -11,15 +11,15 @@ use std::time::Duration;
 use neighsteer::openflow::{Switch, SwitchError};
 use ovs::{BRIDGE, Ovs};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn native(ovs: &Ovs) -> Switch {
-    Switch::new(ovs.rundir()).with_timeout(PATIENCE)
+    Switch::new(ovs.rundir()).with_timeout(TIMEOUT)
 }
 
 /// What happens before the deadline, which no healthy run comes near.
 async fn soon<T>(future: impl Future<Output = Result<T, SwitchError>>) -> T {
-    tokio::time::timeout(PATIENCE, future)
+    tokio::time::timeout(TIMEOUT, future)
         .await
         .expect("nothing came in time")
         .unwrap()

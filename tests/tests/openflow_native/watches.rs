@@ -8,7 +8,7 @@ use neighsteer::{
     },
 };
 
-use crate::{BRIDGE, Ovs, PATIENCE, native, soon};
+use crate::{BRIDGE, Ovs, TIMEOUT, native, soon};
 
 const OURS: &str =
     "cookie=0x6e656967, priority=52, table=0, in_port=1, arp, actions=output:2,NORMAL";
@@ -330,7 +330,7 @@ async fn watches_end_with_the_bridge_and_with_the_daemon() {
 /// The last events may still come, then the connection's end does.
 async fn ends(mut next: impl AsyncFnMut() -> Result<(), SwitchError>) {
     let error = loop {
-        match tokio::time::timeout(PATIENCE, next()).await.unwrap() {
+        match tokio::time::timeout(TIMEOUT, next()).await.unwrap() {
             Ok(()) => {}
             Err(error) => break error,
         }

@@ -16,7 +16,7 @@ use neighsteer_tests::frames::{
 use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, every_kind, ours};
 
 /// How long the switch may take over a frame.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The frame as it is on a bridge: with the gateway's tag, if it has one.
 fn on(bridge: &Bridge, frame: &EthernetFrame) -> Vec<u8> {
@@ -285,7 +285,7 @@ async fn the_sender_of_a_steered_frame_is_learned_at_the_port_that_it_came_in_by
                 sender.0[4] += 1;
                 let frame = on(&bridge, &unicast(sender)[index]);
                 lab.receive(&name, &frame).await;
-                let deadline = Instant::now() + PATIENCE;
+                let deadline = Instant::now() + TIMEOUT;
                 loop {
                     let entries = lab.fdb(&bridge).await;
                     let learned = entries.iter().find(|it| it.mac == sender);

@@ -5,7 +5,7 @@ use std::{net::Ipv4Addr, process::Command, time::Duration};
 use neighsteer_tests::lab::{GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until};
 use serde_json::json;
 
-use super::{PATIENCE, agent, start, tell};
+use super::{TIMEOUT, agent, start, tell};
 
 const PING: Duration = Duration::from_secs(5);
 /// How often a bond asks for this node.
@@ -46,7 +46,7 @@ fn ip(namespace: &str, lines: &str) {
 fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
     let mut routers: Vec<String> = lab.networks().map(|it| it.external_port()).collect();
     routers.sort();
-    wait_until(PATIENCE, "a binding on every router", || {
+    wait_until(TIMEOUT, "a binding on every router", || {
         let time = lab.ping(Network(1), bond.into(), PING).unwrap();
         let rows = lab.mac_bindings(bond.into()).unwrap();
         let known: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
@@ -105,7 +105,7 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
             ip("bond", "neigh flush all");
             wait_for_bond(&lab, bond, &[FIRST, SECOND]);
         }
-        wait_until(PATIENCE, "its last question to be read", || {
+        wait_until(TIMEOUT, "its last question to be read", || {
             let listed = tell(&lab, &["neighbors", &bond.to_string()]);
             let claims = listed[0]["claims"].as_array().into_iter().flatten();
             let asked: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();

@@ -17,7 +17,7 @@ use neighsteer_tests::{
 };
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// With both, the agent steers.
 const GATES: [&str; 2] = [
     "--enable-network-segmentation",
@@ -55,7 +55,7 @@ fn agent(lab: &Lab) -> AgentProcess {
 fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
     let flags = GATES.iter().chain(further).map(|flag| (*flag).to_owned());
     let agent = lab.agent(flags.chain(pins(lab))).unwrap();
-    wait_until(PATIENCE, "steering flows and a program", || {
+    wait_until(TIMEOUT, "steering flows and a program", || {
         let status = lab.status().unwrap_or_default();
         let bridge = &status["steering"][0];
         // Four that steer, two shadows, and two for each follower's questions.
@@ -73,7 +73,7 @@ fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
 
 /// The agent hangs up on a client that stands still, as all of a virtual machine may: so it is asked until it answers.
 fn status(lab: &Lab) -> Value {
-    wait_until(PATIENCE, "the agent's status", || lab.status()).unwrap()
+    wait_until(TIMEOUT, "the agent's status", || lab.status()).unwrap()
 }
 
 /// What a command that asks the agent prints, once it has an answer.
@@ -81,7 +81,7 @@ fn tell(lab: &Lab, command: &[&str]) -> Value {
     let directory = lab.state_directory().display().to_string();
     let flags = ["--output", "json", "--state-dir", &directory];
     let mut command = lab.neighsteer(&[command, &flags].concat()).unwrap();
-    wait_until(PATIENCE, "the agent's answer", || {
+    wait_until(TIMEOUT, "the agent's answer", || {
         let output = command.output().unwrap();
         serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))
     })
@@ -116,7 +116,7 @@ fn counted(lab: &Lab) -> u64 {
 
 /// Waits until our one flow of Router Advertisements has taken as many frames, and no more.
 fn wait_until_steered(lab: &Lab, frames: u64) {
-    wait_until(PATIENCE, "every frame to take the flow", || {
+    wait_until(TIMEOUT, "every frame to take the flow", || {
         match lab.steered(&[COOKIE, "icmp_type=134"]).unwrap() {
             (packets, 1) if packets == frames => Ok(()),
             seen => Err(format!("{seen:?}, not {frames}")),
@@ -152,7 +152,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     assert_eq!(status["steering"][0]["flows_added"], 0, "{status}");
 
     // Without the program frames are not counted, and steered all the same.
-    second.terminate(vm::patience(PATIENCE)).unwrap();
+    second.terminate(vm::patience(TIMEOUT)).unwrap();
     let mut detach = lab.neighsteer(&["detach", &lab.uplink()]).unwrap();
     detach.args(pins(&lab));
     let (more, output) = in_a_stream(&lab, &advertisement(), || detach.output().unwrap());
@@ -174,11 +174,11 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
     lab.restart_daemon(Daemon::Vswitchd).unwrap();
     if vm::kernel().as_deref() == Some("6.1") {
         agent
-            .wait_for_log("datapath is not attached any more", PATIENCE)
+            .wait_for_log("datapath is not attached any more", TIMEOUT)
             .unwrap();
     }
     let before = counted(&lab);
-    wait_until(PATIENCE, "a frame to be counted", || {
+    wait_until(TIMEOUT, "a frame to be counted", || {
         lab.send_from_outside(&[advertisement()], Duration::ZERO)
             .unwrap();
         match counted(&lab) {
@@ -211,7 +211,7 @@ fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
     let mut agent = agent.unwrap();
     let state = ["--state-dir", &lab.state_directory().display().to_string()].map(str::to_owned);
     let wait_for = |command: &[&str], flags: &[String], expected: &str| {
-        wait_until(PATIENCE, expected, || {
+        wait_until(TIMEOUT, expected, || {
             let mut command = lab.neighsteer(command).unwrap();
             let output = command.args(flags).output().unwrap();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();

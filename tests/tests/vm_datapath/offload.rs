@@ -17,7 +17,7 @@ const SHAPE: Shape = Shape {
     mac: BRIDGE_MAC,
     gateway_vlan: None,
 };
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const OFFLOAD: [&str; 1] = ["other_config:hw-offload=true"];
 
 fn reply() -> Vec<u8> {
@@ -65,7 +65,7 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_starts_anew()
     let again = rig.attach(Hook::Tc);
     assert!(again.counters_kept, "{again:?}");
     rig.send(&reply());
-    wait_until(PATIENCE, "the sixth frame", || match counted(&rig) {
+    wait_until(TIMEOUT, "the sixth frame", || match counted(&rig) {
         6 => Ok(()),
         counted => Err(counted),
     })

@@ -40,7 +40,7 @@ pub const SOURCE: &str = "default";
 /// A frame to this address comes after those under test.
 const LAST: Mac = Mac([0x02, 0, 0, 0, 0, 0xfe]);
 const LAST_PRIORITY: u16 = 60;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a bridge is to be.
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +95,7 @@ impl Rig {
         for interface in [BRIDGE, SINK] {
             ip(&["link", "set", interface, "up"]);
         }
-        let native = Switch::new(daemons.run_directory()).with_timeout(vm::patience(PATIENCE));
+        let native = Switch::new(daemons.run_directory()).with_timeout(vm::patience(TIMEOUT));
         let mut ports = BTreeMap::new();
         let columns = ["--bare", "--columns=name,ofport", "list", "interface"];
         let listed = daemons.vsctl(&columns).unwrap();
@@ -106,7 +106,7 @@ impl Rig {
             }
         }
         let control = UnixCtl::of_vswitchd(daemons.run_directory()).unwrap();
-        let control = control.with_timeout(vm::patience(PATIENCE));
+        let control = control.with_timeout(vm::patience(TIMEOUT));
         let mut rig = Self {
             control: control.connect().await.unwrap(),
             outside: PacketSocket::open(OUTSIDE).unwrap(),
@@ -137,7 +137,7 @@ impl Rig {
         fs::write(&file, flows).unwrap();
         let daemons = self.switch.daemons();
         // A bridge that was just made may take its socket away once more.
-        wait_until(PATIENCE, "the bridge to take flows", || {
+        wait_until(TIMEOUT, "the bridge to take flows", || {
             daemons.ofctl(&["del-flows"], INTEGRATION, &[])
         })
         .unwrap();
@@ -224,7 +224,7 @@ impl Rig {
     /// alike, is read by ovs-vswitchd.
     pub async fn receive(&mut self, frames: &[Vec<u8>]) {
         self.receive_and_keep_flows(frames).await;
-        let deadline = Instant::now() + vm::patience(PATIENCE);
+        let deadline = Instant::now() + vm::patience(TIMEOUT);
         // Their counters go into the bridge's flows. A purge skips a flow that another thread holds.
         loop {
             self.control.call("revalidator/purge", &[]).await.unwrap();
@@ -251,7 +251,7 @@ impl Rig {
         for frame in frames.iter().chain([&last]) {
             self.outside.send(frame).unwrap();
         }
-        let deadline = Instant::now() + vm::patience(PATIENCE);
+        let deadline = Instant::now() + vm::patience(TIMEOUT);
         // Its flow gets into the kernel after the frames before it were counted and sent on.
         while !self.kernel_flows().await.contains(&format!("src={source}")) {
             assert!(Instant::now() < deadline, "no flow for the last frame");
@@ -264,7 +264,7 @@ impl Rig {
     /// ovs-vswitchd may forward a frame and install no flow for it: it does so while a revalidator
     /// holds its record of the former one.
     pub async fn fill_the_cache(&mut self, frame: Vec<u8>, kind: &str) {
-        let deadline = Instant::now() + vm::patience(PATIENCE);
+        let deadline = Instant::now() + vm::patience(TIMEOUT);
         while !self.kernel_flows().await.contains(kind) {
             assert!(Instant::now() < deadline, "no flow of {kind}");
             self.receive_and_keep_flows(std::slice::from_ref(&frame))

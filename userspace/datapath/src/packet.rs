@@ -18,7 +18,7 @@ use nix::{
 };
 
 /// The longest frame.
-const MOST_BYTES: usize = 65_536;
+const MAX_BYTES: usize = 65_536;
 
 /// A socket on one interface, in the network namespace that the thread which opened it was in.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl PacketSocket {
     /// # Errors
     /// Where the interface is gone.
     pub fn next_until(&self, deadline: Instant) -> io::Result<Option<Vec<u8>>> {
-        let mut frame = vec![0; MOST_BYTES];
+        let mut frame = vec![0; MAX_BYTES];
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left < Duration::from_millis(1) {

@@ -21,3 +21,7 @@ pub(crate) mod cli {
         commands::{bindings, datapath},
     };
 }
+
+pub(crate) mod monitor {
+    pub use crate::agent::monitor::PollResult as Brought;
+}

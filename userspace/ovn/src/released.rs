@@ -7,3 +7,7 @@ pub(crate) mod root {
 pub(crate) mod audit {
     pub use crate::frames::{FrameError, Message, Neighbour};
 }
+
+pub(crate) mod incidents {
+    pub use crate::incidents::NeighborTable as Book;
+}

@@ -30,7 +30,7 @@ use tokio::{sync::mpsc, task::JoinHandle};
 
 const PORT_BINDING: &str = "Port_Binding";
 /// How long the followers' rows may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Mirrors until its standard input ends
 #[derive(clap::Args)]
@@ -115,7 +115,7 @@ impl<'a> Usual<'a> {
     /// When that takes too long.
     pub(crate) fn settle(&mut self) -> anyhow::Result<()> {
         wait_until(
-            PATIENCE,
+            TIMEOUT,
             "the usual way to have written all rows",
             || match self.status().map_err(|error| format!("{error:#}"))? {
                 status if status.is_idle => Ok(()),

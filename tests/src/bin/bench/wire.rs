@@ -22,7 +22,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 const HTTP: &str = "127.0.0.1:9477";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// So many neighbours a book has room for.
 const NEIGHBOURS: u32 = 10_000;
 const SCRAPES: usize = 20;
@@ -99,7 +99,7 @@ fn measure(lab: &Lab, bpffs: &str, args: &Args) -> anyhow::Result<Report> {
         "--bpffs",
         bpffs,
     ])?;
-    wait_until(PATIENCE, "an agent that answers", || {
+    wait_until(TIMEOUT, "an agent that answers", || {
         http_get(lab.node_netns(), HTTP, "/readyz")
             .map_err(|error| error.to_string())
             .and_then(|answer| answer.contains("200 OK").then_some(()).ok_or(answer))
@@ -189,7 +189,7 @@ fn send(lab: &Lab, frames: &[Vec<u8>], rate: u32, total: u64) -> anyhow::Result<
 
 fn scrapes(lab: &Lab) -> anyhow::Result<Times> {
     let scrape = || http_get(lab.node_netns(), HTTP, "/metrics");
-    wait_until(PATIENCE, "a full book", || {
+    wait_until(TIMEOUT, "a full book", || {
         let text = scrape().map_err(|error| error.to_string())?;
         let mut lines = text.lines();
         let line = lines.find(|line| line.starts_with("neighsteer_neighbours{"));

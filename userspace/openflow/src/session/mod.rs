@@ -22,7 +22,7 @@ use crate::{
 const READ_SIZE: usize = 64 << 10;
 
 /// Entries of one answer in parts: many times the flows of the largest node, and some hundred MB.
-const MOST_ENTRIES: usize = 500_000;
+const MAX_ENTRIES: usize = 500_000;
 
 /// Silence after which the other side is asked whether it is there.
 const PROBE_AFTER: Duration = Duration::from_secs(5);
@@ -200,11 +200,11 @@ impl Session {
                 Message::FlowEvents(events) => events.len().max(1),
                 _ => 1,
             };
-            if entries > MOST_ENTRIES {
+            if entries > MAX_ENTRIES {
                 return Err(SwitchError::Endless {
                     bridge: self.bridge.clone(),
                     operation: self.operation,
-                    limit: MOST_ENTRIES,
+                    limit: MAX_ENTRIES,
                 });
             }
             messages.push(next.message);

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Book, Cause, Forwarding, Issue, Neighbour, Place};
+use super::{Cause, Forwarding, Issue, NeighborTable, Neighbour, Place};
 use crate::{
     ids::Mac,
     mirror::{Mirror, Moving, Now, Skip},
@@ -36,7 +36,7 @@ pub struct Evidence<'a> {
     /// Its gateway routers.
     pub group: &'a BridgeGroup,
     /// What hosts say.
-    pub book: &'a Book,
+    pub book: &'a NeighborTable,
     /// What the routers believe, and ask for; `None` where nothing is mirrored.
     pub mirror: Option<&'a Mirror>,
     /// The external ports of the gateway routers that a frame for all of them misses, since Open vSwitch gives up

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::Book;
+use super::NeighborTable;
 use crate::{ids::Mac, mirror::Millis};
 
 /// An address goes back and forth where it is at two ports in so many looks. After one move, it is in two at most.
@@ -52,7 +52,7 @@ struct Moves {
 
 impl Forwarding {
     /// Takes the next look at the table, and what hosts have said meanwhile.
-    pub fn take(&mut self, mut look: Look, book: &Book, now: Millis) {
+    pub fn take(&mut self, mut look: Look, book: &NeighborTable, now: Millis) {
         self.moving
             .retain(|_, moves| now.since(moves.last) <= LATELY_MS);
         // Open vSwitch follows a host that talks at two ports seldom or never: its flows are cached.
@@ -152,7 +152,11 @@ mod tests {
     fn an_address_that_moves_once_is_at_home_and_one_that_goes_on_moving_is_named() {
         let mut table = Forwarding::default();
         let moving = |table: &mut Forwarding, port, second: u64| {
-            table.take(look(Some(port)), &Book::default(), Millis(second * 1_000));
+            table.take(
+                look(Some(port)),
+                &NeighborTable::default(),
+                Millis(second * 1_000),
+            );
             let moving = table
                 .moving()
                 .map(|(station, ports)| (station, ports.len()));
@@ -170,8 +174,8 @@ mod tests {
     }
 
     /// A book in which hosts were last heard at ports at these seconds.
-    fn book_of(hosts: &[(Station, &str, u64)]) -> Book {
-        let mut book = Book::default();
+    fn book_of(hosts: &[(Station, &str, u64)]) -> NeighborTable {
+        let mut book = NeighborTable::default();
         let claimed = hosts.iter().map(|((vlan, mac), port, second)| Claimed {
             place: Place {
                 vlan: *vlan,

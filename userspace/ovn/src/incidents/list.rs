@@ -101,7 +101,7 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
         address,
     };
     let known = mirror.iter().flat_map(|mirror| mirror.known());
-    let known = known.take(super::neighbor_table::MOST_NEIGHBOURS);
+    let known = known.take(super::neighbor_table::MAX_NEIGHBOURS);
     let places = known.chain(asked.keys().copied()).map(own);
     let seen = book.neighbours().map(|(place, _)| *place);
     let places: BTreeSet<Place> = seen.chain(places).collect();

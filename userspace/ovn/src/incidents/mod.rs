@@ -1,6 +1,6 @@
 //! The neighbour book: who claims which address on a bridge's external network, and what is wrong there.
 //!
-//! Pure: [`Book::read`] takes what the eBPF program has counted, [`examine()`] compares it with what routers
+//! Pure: [`NeighborTable::read`] takes what the eBPF program has counted, [`examine()`] compares it with what routers
 //! believe, and [`Incidents`] follows each finding from its start to its end.
 
 mod examine;
@@ -18,5 +18,7 @@ pub use examine::{Evidence, examine};
 pub use forwarding::{Forwarding, Look, Station};
 pub use limits::{KernelTable, MeterDrops};
 pub use list::{Listed, ListedClaim, Role, list};
-pub use neighbor_table::{Book, Claim, Claimed, Neighbour, Place, Rate};
+pub use neighbor_table::{Claim, Claimed, NeighborTable, Neighbour, Place, Rate};
 pub use tracker::{Cause, Incident, Incidents, Issue};
+
+pub use crate::released::incidents::*;

@@ -13,9 +13,9 @@ use super::Station;
 use crate::{ids::Mac, mirror::Millis};
 
 /// How many neighbours a book has room for. Of more, those that were here for the shortest time go.
-pub(super) const MOST_NEIGHBOURS: usize = 10_000;
+pub(super) const MAX_NEIGHBOURS: usize = 10_000;
 /// How many MAC addresses of one neighbour are kept.
-const MOST_CLAIMS: usize = 4;
+const MAX_CLAIMS: usize = 4;
 /// Two hosts have one address where it changes hands so often within [`DISPUTE_MS`].
 const TURNS: usize = 5;
 const DISPUTE_MS: u64 = 60_000;
@@ -98,7 +98,7 @@ pub struct Rate {
 
 /// The neighbours on one bridge's external network. Its size is bounded, whatever hosts send.
 #[derive(Clone, Debug, Default)]
-pub struct Book {
+pub struct NeighborTable {
     neighbours: BTreeMap<Place, Neighbour>,
     read_at: Option<Millis>,
     rate: Rate,
@@ -218,7 +218,7 @@ impl Neighbour {
     }
 }
 
-impl Book {
+impl NeighborTable {
     /// Takes everything that the program had counted at an instant. `frames` are the ARP and NDP frames since the
     /// last reading.
     pub fn read(&mut self, claimed: impl IntoIterator<Item = Claimed>, frames: u64, now: Millis) {
@@ -281,7 +281,7 @@ impl Book {
         if let Some(claim) = claims.find(is_same) {
             return claim.update(claimed);
         }
-        if neighbour.claims.len() < MOST_CLAIMS {
+        if neighbour.claims.len() < MAX_CLAIMS {
             neighbour.claims.push(Claim::of(claimed));
         } else if let Some(oldest) = neighbour.claims.iter_mut().min_by_key(|it| it.last)
             && oldest.last <= claimed.last
@@ -293,14 +293,14 @@ impl Book {
 
     /// Forgets neighbours beyond the bound: a flood of forged ones goes before those that have been here long.
     fn make_room(&mut self) {
-        if self.neighbours.len() <= MOST_NEIGHBOURS {
+        if self.neighbours.len() <= MAX_NEIGHBOURS {
             return;
         }
         let places = self.neighbours.iter();
         let mut places = Vec::from_iter(places.map(|(at, it)| (it.lifetime(), it.last(), *at)));
         places.sort_unstable();
         // A tenth more, so that not every reading sorts.
-        let excess = places.len() - MOST_NEIGHBOURS * 9 / 10;
+        let excess = places.len() - MAX_NEIGHBOURS * 9 / 10;
         for (_, _, place) in places.iter().take(excess) {
             self.neighbours.remove(place);
         }

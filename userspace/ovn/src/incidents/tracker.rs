@@ -12,9 +12,9 @@ use serde::Serialize;
 use crate::mirror::{Millis, Now};
 
 /// How many incidents are followed at a time.
-const MOST_OPEN: usize = 200;
+const MAX_OPEN: usize = 200;
 /// How many of each cause are remembered when they are over.
-const MOST_OVER: usize = 20;
+const MAX_OVER: usize = 20;
 /// An incident is over when nothing was found of it for so long.
 const QUIET_MS: u64 = 10_000;
 
@@ -120,7 +120,7 @@ impl Incidents {
                     incident.changed_ms = Some(now.wall_ms);
                 }
                 (incident.issue, incident.last_ms, incident.seen) = (issue, now.wall_ms, now.at);
-            } else if self.open.len() < MOST_OPEN {
+            } else if self.open.len() < MAX_OPEN {
                 *self.opened.entry(issue.cause).or_default() += 1;
                 let incident = Incident {
                     issue,
@@ -143,7 +143,7 @@ impl Incidents {
             let over = self.over.iter().enumerate();
             let mut same = over.filter(|(_, it)| it.issue.cause == incident.issue.cause);
             if let Some((oldest, _)) = same.next()
-                && same.count() + 1 >= MOST_OVER
+                && same.count() + 1 >= MAX_OVER
             {
                 self.over.remove(oldest);
             }

@@ -21,7 +21,7 @@ struct Place {
 
 /// The neighbours that have a place, and those that wait.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Places {
+pub(super) struct Admission {
     /// How many places there are.
     pub(super) most: usize,
     held: BTreeMap<IpAddr, Place>,
@@ -29,7 +29,7 @@ pub(super) struct Places {
     waiting: BTreeMap<IpAddr, Mac>,
 }
 
-impl Places {
+impl Admission {
     /// Whether a neighbour has a place.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         self.held.contains_key(&ip)
@@ -139,16 +139,16 @@ mod tests {
 
     /// 100 places, and a minute between two looks at them.
     struct Bench {
-        places: Places,
+        places: Admission,
         now: Millis,
         next_hop: Option<IpAddr>,
     }
 
     impl Bench {
         fn new() -> Self {
-            let places = Places {
+            let places = Admission {
                 most: 100,
-                ..Places::default()
+                ..Admission::default()
             };
             Self {
                 places,

@@ -4,7 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-use super::{decide::Need, group::Member, rows::TABLE, table::Truth};
+use super::{decide::Need, group::Member, rows::TABLE, table::SourceBinding};
 use crate::{
     ids::Mac,
     ovsdb::{Operation, Uuid},
@@ -101,7 +101,12 @@ pub type Batch = writer::Batch<RowWrite, Reason>;
 
 impl RowWrite {
     /// What a follower's row needs, with this timestamp.
-    pub(super) fn of(need: Need, follower: &Member, truth: &Truth, timestamp: i64) -> Option<Self> {
+    pub(super) fn of(
+        need: Need,
+        follower: &Member,
+        truth: &SourceBinding,
+        timestamp: i64,
+    ) -> Option<Self> {
         let (uuid, mac) = match need {
             Need::Nothing(..) => return None,
             Need::Correct(uuid) => (uuid, Some(truth.mac)),

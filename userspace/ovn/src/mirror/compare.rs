@@ -16,7 +16,7 @@ use super::{
     group::{GroupMembers, Member},
     machine::Settings,
     rows::BindingRow,
-    table::{StoredRow, Truth},
+    table::{SourceBinding, StoredRow},
 };
 use crate::ids::Mac;
 
@@ -54,7 +54,7 @@ pub struct Compared<'a> {
     /// How it stands.
     pub state: RowState,
     pub(super) need: Need,
-    pub(super) truth: Truth,
+    pub(super) truth: SourceBinding,
 }
 
 /// Compares all followers' rows with the source's, ordered by neighbour and then as the followers are.
@@ -166,7 +166,7 @@ impl ServerClock {
 }
 
 /// The bindings that followers should have, from the source's newest readable rows.
-fn truths(rows: &[&BindingRow], members: &GroupMembers) -> BTreeMap<IpAddr, Truth> {
+fn truths(rows: &[&BindingRow], members: &GroupMembers) -> BTreeMap<IpAddr, SourceBinding> {
     let mut learnt: BTreeMap<IpAddr, (&BindingRow, Mac)> = BTreeMap::new();
     if let Some(source) = &members.source {
         for row in rows.iter().filter(|row| row.belongs_to(source)) {
@@ -179,7 +179,7 @@ fn truths(rows: &[&BindingRow], members: &GroupMembers) -> BTreeMap<IpAddr, Trut
     }
     learnt.retain(|ip, (_, mac)| members.refuse(*ip, *mac).is_none());
     let truths = learnt.into_iter().map(|(ip, (row, mac))| {
-        let truth = Truth {
+        let truth = SourceBinding {
             row: row.uuid,
             mac,
             timestamp: row.timestamp,

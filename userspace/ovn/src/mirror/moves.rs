@@ -14,7 +14,7 @@ const FREE: u32 = 3;
 /// A dispute is over if the MAC has not changed for so long, ms: followers get the last one.
 const SETTLED_MS: u64 = 500;
 /// How many MACs of a neighbour are kept, with the time that the source had them. A forger uses more.
-const MOST_MACS: usize = 4;
+const MAX_MACS: usize = 4;
 
 #[derive(Clone, Debug)]
 struct Mover {
@@ -127,7 +127,7 @@ impl Mover {
     fn note(&mut self, mac: Mac, ms: u64) {
         if let Some((_, sum)) = self.had.iter_mut().find(|(had, _)| *had == mac) {
             *sum = sum.saturating_add(ms);
-        } else if self.had.len() < MOST_MACS {
+        } else if self.had.len() < MAX_MACS {
             self.had.push((mac, ms));
         } else if let Some(least) = self.had.iter_mut().min_by_key(|(_, ms)| *ms)
             && least.1 < ms

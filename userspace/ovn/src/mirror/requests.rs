@@ -12,7 +12,7 @@ use super::{
 };
 
 /// For how long OVN keeps a packet that waits for a binding, ms.
-const PATIENCE_MS: u64 = 10_000;
+const TIMEOUT_MS: u64 = 10_000;
 /// How long OVN may take to make a row of a reply, ms.
 const LEARNING_MS: u64 = 2_000;
 /// How many neighbours a router can ask for at once, and after that each second.
@@ -48,7 +48,7 @@ impl Questions {
     /// row; `None` where the router asks too much.
     pub(super) fn ask(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(question) = self.waiting.get_mut(&key)
-            && now.since(question.last) < PATIENCE_MS
+            && now.since(question.last) < TIMEOUT_MS
         {
             question.last = now;
             return Some(question.learns_until);
@@ -87,27 +87,27 @@ impl Questions {
     /// cost ovn-controller its transaction, and all it has computed.
     pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
         let question = self.waiting.get(&key)?;
-        let is_waiting = now.since(question.last) < PATIENCE_MS;
+        let is_waiting = now.since(question.last) < TIMEOUT_MS;
         is_waiting.then_some(question.learns_until)
     }
 
     /// Whether any router waits for a neighbour.
     pub(super) fn wait_for(&self, ip: IpAddr, now: Millis) -> bool {
         let mut waiting = self.waiting.range(all(ip));
-        waiting.any(|(_, question)| now.since(question.last) < PATIENCE_MS)
+        waiting.any(|(_, question)| now.since(question.last) < TIMEOUT_MS)
     }
 
     /// A router has its row: how long that took, ms.
     pub(super) fn answered(&mut self, key: Key, now: Millis) -> Option<u64> {
         let question = self.waiting.remove(&key)?;
-        let is_waiting = now.since(question.last) < PATIENCE_MS;
+        let is_waiting = now.since(question.last) < TIMEOUT_MS;
         is_waiting.then(|| now.since(question.first))
     }
 
     /// What routers wait for, and for how long, ms.
     pub(super) fn waiting(&self, now: Millis) -> impl Iterator<Item = (Key, u64)> {
         let waiting = self.waiting.iter();
-        let waiting = waiting.filter(move |(_, question)| now.since(question.last) < PATIENCE_MS);
+        let waiting = waiting.filter(move |(_, question)| now.since(question.last) < TIMEOUT_MS);
         waiting.map(move |(key, question)| (*key, now.since(question.first)))
     }
 
@@ -132,7 +132,7 @@ impl Questions {
     /// Forgets what no packet waits for any more, and routers that have ceased to ask.
     pub(super) fn purge(&mut self, now: Millis) {
         self.waiting
-            .retain(|_, question| now.since(question.last) < PATIENCE_MS);
+            .retain(|_, question| now.since(question.last) < TIMEOUT_MS);
         self.budgets
             .retain(|_, budget| now.since(budget.at) < BURST * 1_000 / A_SECOND);
     }
@@ -165,7 +165,7 @@ mod tests {
             [(scanner, 100_000 - taken as u64)]
         );
         assert!(questions.ask(key(7, other), now).is_some());
-        questions.purge(now.after(PATIENCE_MS));
+        questions.purge(now.after(TIMEOUT_MS));
         assert_eq!((questions.len(), questions.excess().count()), (0, 0));
     }
 

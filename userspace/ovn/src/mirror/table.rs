@@ -44,7 +44,7 @@ impl writer::Identified for StoredRow {
 
 /// What followers should know about a neighbour.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Truth {
+pub(super) struct SourceBinding {
     /// The source's row.
     pub(super) row: Uuid,
     pub(super) mac: Mac,
@@ -66,7 +66,7 @@ pub(super) struct Table {
 
 impl Table {
     /// What the source says: its newest row that says anything.
-    pub(super) fn truth(&self, ip: IpAddr) -> Option<Truth> {
+    pub(super) fn truth(&self, ip: IpAddr) -> Option<SourceBinding> {
         let (slot, datapath) = self.source?;
         let rows = self.rows.rows_at(slot, ip);
         let rows = rows.filter(|row| !is_elsewhere(row.datapath, datapath));
@@ -74,7 +74,7 @@ impl Table {
             .filter_map(|row| Some((row, row.mac?)))
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))?;
         let text = self.texts.get(&row.uuid).cloned();
-        Some(Truth {
+        Some(SourceBinding {
             row: row.uuid,
             mac,
             timestamp: row.timestamp,

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// How many ports beside the uplink are looked at.
-const MOST_OTHERS: usize = 16;
+const MAX_OTHERS: usize = 16;
 
 /// A bridge with the interfaces of its ports, in order of the ports' names.
 pub(super) struct BridgeView<'a> {
@@ -104,7 +104,7 @@ impl<'a> BridgeView<'a> {
                 && is_single(name)
                 && !self.tagged.contains(name)
         });
-        others.take(MOST_OTHERS).map(Arc::from).collect()
+        others.take(MAX_OTHERS).map(Arc::from).collect()
     }
 
     /// The uplink: the port that `external_ids:bridge-uplink` names, else the only port of type

@@ -11,7 +11,7 @@ use super::{
 use crate::{mirror::Millis, ovsdb::Uuid};
 
 /// The longest pause after refusals for which no row is at fault, ms.
-const LONGEST_PAUSE_MS: u64 = 30_000;
+const MAX_PAUSE_MS: u64 = 30_000;
 
 /// An operation with the row that the machine knows by `K`. All operations on one row stand together.
 type Row<K, W, R> = (K, RowOperation<W, R>);
@@ -313,7 +313,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             FailureKind::Unavailable | FailureKind::Refused => {
                 self.refusals = self.refusals.saturating_add(1);
                 let pause = retry.pause(self.refusals, id.0);
-                self.pause_until = now.after(pause.min(LONGEST_PAUSE_MS));
+                self.pause_until = now.after(pause.min(MAX_PAUSE_MS));
                 refused.others = rows;
             }
             FailureKind::GuardFailed if guards == 1 || !failure.at_fault.is_empty() => {

@@ -31,7 +31,7 @@ const LIST_ANEW: u32 = 5;
 /// The server must say so many times in a row that known objects are gone.
 const BELIEVED: u32 = 3;
 /// The server cannot make us wait longer than this.
-const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(60);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Follows the objects of type `T`.
 pub(super) struct Follower<'a, T> {
@@ -304,7 +304,7 @@ impl<'a, T: Object> Follower<'a, T> {
             Failure::Refused {
                 retry_after: Some(wanted),
                 ..
-            } => wait.max(LONGEST_RETRY_AFTER.min(*wanted)),
+            } => wait.max(MAX_RETRY_AFTER.min(*wanted)),
             _ => wait,
         }
     }

@@ -11,7 +11,7 @@ const WAITING: usize = 64;
 /// Where events about nodes are, which belong to no namespace.
 const EVENTS: &str = "/api/v1/namespaces/default/events";
 /// The longest message that the API takes, bytes.
-const LONGEST_MESSAGE: usize = 1024;
+const MAX_MESSAGE_LEN: usize = 1024;
 
 /// An event about a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
 /// The event as an object (`Event`, v1).
 fn object(event: &NodeEvent, now: Timestamp) -> serde_json::Value {
     let NodeEvent { node, reason, .. } = event;
-    let end = event.message.floor_char_boundary(LONGEST_MESSAGE);
+    let end = event.message.floor_char_boundary(MAX_MESSAGE_LEN);
     let at = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     json!({
         "apiVersion": "v1",
@@ -113,7 +113,7 @@ mod tests {
             is_warning: true,
         };
         let object = object(&event, Timestamp::UNIX_EPOCH);
-        assert_eq!(object["message"].as_str().unwrap().len(), LONGEST_MESSAGE);
+        assert_eq!(object["message"].as_str().unwrap().len(), MAX_MESSAGE_LEN);
         assert_eq!(object["involvedObject"]["name"], "worker1");
         assert_eq!(object["lastTimestamp"], "1970-01-01T00:00:00Z");
     }

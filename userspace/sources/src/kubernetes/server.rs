@@ -16,11 +16,11 @@ use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 use super::{Patience, access::Access, error::Failure};
 
 /// No list may be longer, in bytes: some 10,000 nodes as large as nodes get.
-const LONGEST_LIST: usize = 128 << 20;
+const MAX_LIST_LEN: usize = 128 << 20;
 /// No event may be longer: etcd takes no object of more than 1.5 MiB.
-const LONGEST_EVENT: usize = 16 << 20;
+const MAX_EVENT_LEN: usize = 16 << 20;
 /// No more is read of a refusal.
-const LONGEST_STATUS: usize = 64 << 10;
+const MAX_STATUS_LEN: usize = 64 << 10;
 
 /// Threads that make clients. Where a credential plugin hangs, each attempt leaves one behind.
 static MAKERS: Semaphore = Semaphore::const_new(32);
@@ -69,13 +69,13 @@ impl Server {
         let request = http::Request::post(path).header("content-type", "application/json");
         let request = request.body(object.to_string().into_bytes());
         let answer = self.send(request.map_err(Failure::unusable)?).await?;
-        answer.whole(LONGEST_EVENT).await.map(drop)
+        answer.whole(MAX_EVENT_LEN).await.map(drop)
     }
 
     /// Takes a list, or one page of it.
     pub(super) async fn list(&self, path: &str, list: &ListParams) -> Result<Bytes, Failure> {
         let request = Request::new(path).list(list).map_err(Failure::unusable)?;
-        self.send(request).await?.whole(LONGEST_LIST).await
+        self.send(request).await?.whole(MAX_LIST_LEN).await
     }
 
     /// Begins to watch the changes since a version.
@@ -112,7 +112,7 @@ impl Server {
             return Ok(answer);
         }
         // The answer's words are good to have, and no more.
-        let said = answer.whole(LONGEST_STATUS).await.unwrap_or_default();
+        let said = answer.whole(MAX_STATUS_LEN).await.unwrap_or_default();
         let said = serde_json::from_slice(&said).map(|said: Status| said.message);
         let reason = || status.canonical_reason().unwrap_or_default().to_owned();
         Err(Failure::Refused {
@@ -135,7 +135,7 @@ impl Answer {
                 return Ok(Some(line));
             }
             self.searched = self.buffer.len();
-            if !self.read(LONGEST_EVENT).await? {
+            if !self.read(MAX_EVENT_LEN).await? {
                 return match self.buffer.is_empty() {
                     true => Ok(None),
                     false => Err(Failure::Lost(BROKE_OFF.to_owned())),

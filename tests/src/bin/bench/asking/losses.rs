@@ -33,7 +33,7 @@ const HOSTS: [Ipv4Addr; 3] = [
 ];
 /// Where packets go that nobody answers.
 const PORT: u16 = 4_242;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// With one way to mirror.
 #[derive(Serialize)]
@@ -71,7 +71,7 @@ fn run(lab: &Lab, pod: Network, way: Way, flag: &str) -> anyhow::Result<Run> {
         lab.add_external_host(host.into())?;
     }
     let [steady, one_way, idle] = HOSTS;
-    let ping = || lab.ping(pod, idle.into(), PATIENCE);
+    let ping = || lab.ping(pod, idle.into(), TIMEOUT);
     let mut idle_lost = u32::from(ping()?.is_none());
     let gateway = pings(lab, pod, GATEWAY_IPV4)?;
     let steady_pings = pings(lab, pod, steady)?;

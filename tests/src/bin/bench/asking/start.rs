@@ -17,7 +17,7 @@ use crate::mirror::node;
 const NEIGHBOURS: u16 = 50;
 /// Until all followers have their rows, at 500 of them, seconds.
 pub(crate) const TARGET_S: f64 = 4.0;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Serialize)]
 pub(crate) struct Report {
@@ -39,16 +39,16 @@ pub(crate) fn measure(lab: &Lab, udns: u16) -> anyhow::Result<Report> {
     ));
     lab.clear_mac_bindings()?;
     let pod = Network(udns);
-    lab.ping(pod, GATEWAY_IPV4.into(), PATIENCE)?;
+    lab.ping(pod, GATEWAY_IPV4.into(), TIMEOUT)?;
     let numbers: Vec<u16> = (0..NEIGHBOURS).collect();
     node::learn(lab, &numbers)?;
     let host = Ipv4Addr::new(172, 18, 19, 1).into();
     lab.add_external_host(host)?;
     wait_until_idle(lab)?;
     let mut agent = lab.agent(STEERING)?;
-    agent.wait_for_log("group", PATIENCE)?;
+    agent.wait_for_log("group", TIMEOUT)?;
     let start = Instant::now();
-    let ping = lab.ping(pod, host, PATIENCE)?;
+    let ping = lab.ping(pod, host, TIMEOUT)?;
     let wanted = usize::from(NEIGHBOURS) * usize::from(udns + 1);
     let mirror = node::settled(lab, |mirror| mirror.rows >= wanted)?;
     let written_s = start.elapsed().as_secs_f64();

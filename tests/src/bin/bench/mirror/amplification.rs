@@ -20,7 +20,7 @@ const COOLDOWN_S: u32 = AGE_S / 2;
 /// An agent with nothing to write compares everything this often, seconds.
 const COMPARE_S: &str = "15";
 /// For the last refreshes to be mirrored.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What is measured.
 #[derive(clap::Args)]
@@ -152,18 +152,14 @@ pub(crate) fn measure(args: &Args) -> anyhow::Result<Report> {
         load.context("the load has failed")?;
         runs
     })?;
-    wait_until(
-        PATIENCE,
-        "the last refreshes to reach all followers",
-        || {
-            let stale = bench.stale_rows().map_err(|error| format!("{error:#}"))?;
-            if stale == 0 {
-                Ok(())
-            } else {
-                Err(format!("{stale} rows are older"))
-            }
-        },
-    )?;
+    wait_until(TIMEOUT, "the last refreshes to reach all followers", || {
+        let stale = bench.stale_rows().map_err(|error| format!("{error:#}"))?;
+        if stale == 0 {
+            Ok(())
+        } else {
+            Err(format!("{stale} rows are older"))
+        }
+    })?;
     drop(agent);
     let rows = f64::from(args.sources) * f64::from(args.amplification_followers);
     Ok(Report {

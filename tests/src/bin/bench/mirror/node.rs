@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// How long the agent may take for everything that is to be done.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// As upstream ages bindings, seconds.
 pub(crate) const AGE_S: u32 = 300;
 /// How often a neighbour's binding is refreshed: 3/16 of that, as OVN does.
@@ -63,7 +63,7 @@ pub(crate) fn agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     let has_mode = flags.iter().any(|flag| flag.starts_with("--mirror="));
     let mode = (!has_mode).then_some(&"--mirror=all");
     let mut agent = lab.agent(STEERING.iter().chain(flags).chain(mode))?;
-    agent.wait_for_log("group", PATIENCE)?;
+    agent.wait_for_log("group", TIMEOUT)?;
     settled(lab, |mirror| mirror.followers == lab.udns().count())?;
     Ok(agent)
 }
@@ -143,7 +143,7 @@ pub(crate) fn mirror(lab: &Lab) -> anyhow::Result<Mirror> {
 /// # Errors
 /// When that takes too long.
 pub(crate) fn settled(lab: &Lab, wanted: impl Fn(&Mirror) -> bool) -> anyhow::Result<Mirror> {
-    let mirror = wait_until(PATIENCE, "the agent to have done everything", || {
+    let mirror = wait_until(TIMEOUT, "the agent to have done everything", || {
         let mut status = status(lab).map_err(|error| format!("{error:#}"))?;
         let ready = status.settled && status.mirror_lock.as_deref() == Some("held");
         match status.mirror.remove(BRIDGE) {

@@ -18,7 +18,7 @@ use crate::nodes::{
 /// A node whose northd takes longer for any change is of no use.
 const USABLE: Duration = Duration::from_secs(10);
 /// How long northd may take for one row more.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// One of the gateway's own addresses, whose rows the agent leaves alone.
 const SPARED: &str = "169.254.0.99";
 
@@ -89,7 +89,7 @@ fn one_more(bench: &Bench) -> anyhow::Result<()> {
         let rows = northbound.select("NB_Global", json!([]), &["nb_cfg"])?;
         Ok(configuration(&rows, "nb_cfg"))
     })?;
-    wait_until(PATIENCE, "OVN to follow one row more", || {
+    wait_until(TIMEOUT, "OVN to follow one row more", || {
         let rows = bench.lab.with_database(Daemon::Northbound, |northbound| {
             northbound.select("NB_Global", json!([]), &["hv_cfg"])
         });

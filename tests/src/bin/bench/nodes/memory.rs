@@ -39,7 +39,7 @@ pub(crate) const RESIDENT_TARGET_MB: f64 = 200.0;
 /// Rows of a transaction by hand.
 const RAW_ROWS: usize = 5_000;
 /// How long the rows may take to be read.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Serialize)]
 pub(crate) struct Report {
@@ -186,7 +186,7 @@ pub(crate) async fn read(size: Size, remote: Remote) -> anyhow::Result<impl Seri
     let empty = Memory::of(std::process::id())?;
     let start = Instant::now();
     let mut planned = false;
-    let read = timeout(PATIENCE, async {
+    let read = timeout(TIMEOUT, async {
         loop {
             let due = rows.next_deadline();
             tokio::select! {

@@ -21,7 +21,7 @@ use crate::nodes::{
 };
 
 /// How long anything may take; OVN's own share of that is minutes on the largest node.
-const PATIENCE: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 /// How long OVN is waited for; in pieces of the lab's own patience.
 const FOLLOWING: Duration = Duration::from_secs(300);
 /// How often the agent is asked: that costs it something.
@@ -145,7 +145,7 @@ impl Bench {
         wanted: impl Fn(&State) -> bool,
     ) -> anyhow::Result<State> {
         let mut ended = None;
-        let state = wait_until(PATIENCE, what, || {
+        let state = wait_until(TIMEOUT, what, || {
             if let Some(agent) = &mut self.agent
                 && let Ok(Some(status)) = agent.try_wait()
             {

@@ -25,7 +25,7 @@ const TABLE: &str = "table=66";
 /// Between two looks, each of which starts a program.
 const PAUSE: Duration = Duration::from_millis(2);
 /// Routers that have not followed by then will not.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long all routers may take to know the gateway at first.
 const KNOWN: Duration = Duration::from_secs(60);
 
@@ -66,7 +66,7 @@ fn rounds(lab: &Lab, plan: &Plan, way: &str, mirror: &mut Mirror<'_>) -> anyhow:
         }
     }
     let note = late.iter().min().map(|least| {
-        let seconds = PATIENCE.as_secs();
+        let seconds = TIMEOUT.as_secs();
         format!("{least} of {routers} routers had the new MAC after {seconds} s, in {} of {rounds} rounds", late.len())
     });
     let figure = Figure::new("gateway", way, lab.state().udns, "ms", times);
@@ -86,7 +86,7 @@ fn announced(lab: &Lab, mac: Mac) -> anyhow::Result<Result<Duration, usize>> {
         if forward >= routers {
             return Ok(Ok(start.elapsed()));
         }
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > TIMEOUT {
             return Ok(Err(forward));
         }
         // Until the deadline above; `wait_until` looks too seldom to measure with.

@@ -21,7 +21,7 @@ use crate::mirror::node;
 
 /// Rows that a start may find.
 const ROWS: u16 = 50_000;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// For how long rows live, seconds: much longer than it takes.
 const LONG_S: u32 = 36_000;
 /// Between two frames of the gateway.
@@ -116,7 +116,7 @@ fn times(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     let pins_flag = ["--bpffs".to_owned(), pins.display().to_string()];
     let mut agent = lab.agent(FLAGS.map(str::to_owned).into_iter().chain(pins_flag))?;
     let uplink = lab.uplink();
-    wait_until(PATIENCE, "a frame that is counted", || {
+    wait_until(TIMEOUT, "a frame that is counted", || {
         let counters = counters(&uplink, pins).map_err(|error| error.to_string())?;
         let is_counted = counters.iter().any(|counter| counter.packets > 0);
         is_counted.then_some(()).ok_or_else(|| "none".to_owned())

@@ -10,7 +10,7 @@ use neighsteer_tests::lab::{BRIDGE, Lab, STEERING, wait_until};
 use serde::Serialize;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Times in ms.
 #[derive(Serialize)]
@@ -74,7 +74,7 @@ pub(crate) async fn measure(flows: usize, time: Duration) -> anyhow::Result<Repo
 pub(crate) fn wait_for_flows(lab: &Lab) -> anyhow::Result<usize> {
     let cookie = COOKIE.to_string();
     let mut before = 0;
-    let found = wait_until(PATIENCE, "the agent's flows", || {
+    let found = wait_until(TIMEOUT, "the agent's flows", || {
         let flows = lab.flows(BRIDGE).map_err(|error| error.to_string())?;
         let found = flows.iter().filter(|flow| flow.contains(&cookie)).count();
         let settled = found > 0 && found == before;

@@ -28,7 +28,7 @@ pub(crate) const FRAMES: [&str; 4] = [
     "multicast NA",
 ];
 const ROUNDS: u32 = 20;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Serialize)]
 pub(crate) struct Report {
@@ -115,7 +115,7 @@ async fn model(lab: &Lab) -> anyhow::Result<Model> {
     ] {
         let remotes = Remote::parse_list(&remote)?;
         let request = request(database, &lab.chassis());
-        let snapshot = Snapshot::fetch(&remotes, database.name(), request, PATIENCE).await?;
+        let snapshot = Snapshot::fetch(&remotes, database.name(), request, TIMEOUT).await?;
         for (table, rows) in snapshot.tables {
             let changes = rows.into_iter().map(|(uuid, row)| Change {
                 table: table.clone(),

@@ -23,7 +23,7 @@ use serde::Serialize;
 use crate::versions::{load, rows};
 
 const PING: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Serialize)]
 pub(crate) struct Report {
@@ -185,7 +185,7 @@ impl Bench<'_> {
     /// Waits until the agent knows that its rows are there.
     fn wait_until_put_back(&self, rows: usize) -> anyhow::Result<()> {
         let what = format!("{rows} rows put back");
-        wait_until(PATIENCE, what, || match self.put_back() {
+        wait_until(TIMEOUT, what, || match self.put_back() {
             Ok(seen) if seen >= rows => Ok(()),
             Ok(seen) => Err(format!("{seen}")),
             Err(error) => Err(format!("{error:#}")),

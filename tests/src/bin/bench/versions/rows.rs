@@ -12,7 +12,7 @@ use neighsteer_tests::lab::{Daemon, Lab, Network};
 use serde_json::{Value, json};
 
 /// How long rows may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A neighbour that has not been heard says it again after this.
 const AGAIN: Duration = Duration::from_secs(3);
 /// Between two looks: one takes the server some milliseconds itself.
@@ -52,7 +52,7 @@ pub(crate) fn say_until(
         if found == routers {
             return Ok(start.elapsed());
         }
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > TIMEOUT {
             bail!("{found} of {routers} routers have {address} at {mac}");
         }
         if found == 0 && said.elapsed() > AGAIN {

@@ -28,9 +28,9 @@ use crate::agent::process::{
 /// The longest request that is read.
 const REQUEST_BYTES: u64 = 4096;
 /// How long a client may take for its request: one that is idle must not hold up others.
-const REQUEST_PATIENCE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the agent may take for the answer, and the client to read it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Clients served at once; a further one waits in the listen queue.
 const CLIENTS: usize = 128;
 /// Commands that may wait for the agent.
@@ -100,7 +100,7 @@ pub(crate) struct Caller(mpsc::Sender<Call>);
 impl Caller {
     /// Has the driver carry out a command.
     pub(crate) async fn call(&self, command: Command) -> anyhow::Result<serde_json::Value> {
-        let value = timeout(PATIENCE, self.ask(command)).await;
+        let value = timeout(TIMEOUT, self.ask(command)).await;
         let value = value.context("the agent is busy")??;
         match value.get("error").and_then(serde_json::Value::as_str) {
             Some(error) => anyhow::bail!("{error}"),
@@ -110,7 +110,7 @@ impl Caller {
 
     /// Whether the driver answers at all. One that waits for a database does.
     pub(crate) async fn is_alive(&self) -> bool {
-        let answer = timeout(PATIENCE, self.ask(Command::Status)).await;
+        let answer = timeout(TIMEOUT, self.ask(Command::Status)).await;
         matches!(answer, Ok(Ok(_)))
     }
 
@@ -281,7 +281,7 @@ async fn serve(listener: UnixListener, caller: Caller) {
     while let Ok(place) = Arc::clone(&places).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let answered = timeout(REQUEST_PATIENCE + PATIENCE, answer(stream, caller.clone()));
+                let answered = timeout(REQUEST_TIMEOUT + TIMEOUT, answer(stream, caller.clone()));
                 tokio::spawn(async move {
                     let _place = place;
                     if let Err(error) = answered.await.unwrap_or_else(|late| Err(late.into())) {
@@ -301,7 +301,7 @@ async fn answer(stream: UnixStream, caller: Caller) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(REQUEST_BYTES));
-    timeout(REQUEST_PATIENCE, reader.read_line(&mut line)).await??;
+    timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await??;
     let value = match serde_json::from_str::<Request>(&line) {
         // To carry out later what was given up long ago would be a surprise.
         Ok(_) if has_gone(writer.as_ref())? => return Err(io::ErrorKind::BrokenPipe.into()),
@@ -348,7 +348,7 @@ pub async fn request(
         Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)
     };
     let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in 5 s"));
-    match timeout(PATIENCE, conversation).await.unwrap_or_else(late) {
+    match timeout(TIMEOUT, conversation).await.unwrap_or_else(late) {
         Ok(value) => match value.get("error").and_then(serde_json::Value::as_str) {
             Some(reason) => Err(ControlError::Refused {
                 path,

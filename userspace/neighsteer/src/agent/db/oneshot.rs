@@ -11,12 +11,12 @@ use crate::{
 };
 
 /// How long the database may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn options(connection: &Connection, request: MonitorRequest) -> Options {
     let remotes = connection.northbound.clone();
     Options {
-        connect_timeout: PATIENCE,
+        connect_timeout: TIMEOUT,
         tls: connection.tls.clone(),
         ..Options::new(remotes, Database::Northbound.name(), request)
     }
@@ -44,7 +44,7 @@ pub(crate) async fn write(
     // The driver ends with its client and monitor.
     let (client, _monitor, driver) = Client::connect(options(connection, MonitorRequest::new()));
     tokio::spawn(driver.run());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for operations in transactions {
         while let Err(error) = client.transact(operations).await {
             if !matches!(error, TransactError::NotConnected { .. }) || Instant::now() >= deadline {

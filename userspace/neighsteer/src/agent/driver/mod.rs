@@ -32,7 +32,7 @@ use super::{
     if_any,
     mode::NodeMode,
     model::Model,
-    monitor::{Brought, Known, Neighbours, event_of},
+    monitor::{Known, Neighbours, PollResult, event_of},
     process::{lock, systemd, watchdog::Activity},
     state::StateFile,
     steering::{Desired, Statuses, Steering, reconcile::refuse_managed},
@@ -459,11 +459,11 @@ impl Driver {
     }
 
     /// Looks at the neighbours on the wire.
-    fn neighbours_seen(&mut self, brought: Brought) {
+    fn neighbours_seen(&mut self, brought: PollResult) {
         let _activity = Activity::begin("looking for incidents");
         let topology = self.model.topology();
         match brought {
-            Brought::Due => {
+            PollResult::Due => {
                 let steering = self.config.gates.steering() && !self.state.paused();
                 let statuses = self.steering.borrow();
                 // At the start a bridge is about to be steered: it has no incident for what the first frames cost.
@@ -473,7 +473,7 @@ impl Driver {
                 self.neighbours
                     .start(topology, self.model.rows(), is_steered);
             }
-            Brought::Reading(reading) => {
+            PollResult::Reading(reading) => {
                 let known = Known {
                     topology,
                     mirrors: self.mirrors.as_ref(),
@@ -491,14 +491,14 @@ impl Driver {
                 self.check_node_macs();
                 self.forward_missed_claims();
             }
-            Brought::Tables(look) => {
+            PollResult::Tables(look) => {
                 let before = self.neighbours.drops_requests;
                 self.neighbours.looked(look, self.model.rows());
                 if self.neighbours.drops_requests != before {
                     self.carry_out();
                 }
             }
-            Brought::Missed(missed) => self.neighbours.measured(missed),
+            PollResult::Missed(missed) => self.neighbours.measured(missed),
         }
     }
 

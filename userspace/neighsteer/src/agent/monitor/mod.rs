@@ -39,18 +39,20 @@ use crate::{
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     ids::Mac,
     incidents::{
-        Book, Cause, Claimed, Evidence, Forwarding, Incident, Incidents, KernelTable, Listed,
-        MeterDrops, Place, examine, list,
+        Cause, Claimed, Evidence, Forwarding, Incident, Incidents, KernelTable, Listed, MeterDrops,
+        NeighborTable, Place, examine, list,
     },
     mirror::{Millis, RequestDrops},
     rows::Rows,
     topology::{BridgeGroup, Topology},
 };
 
+pub use crate::released::monitor::*;
+
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
 /// A reading that takes so many periods is worth a warning.
-const MOST_SKIPPED: u32 = 15;
+const MAX_SKIPPED: u32 = 15;
 /// How long Open vSwitch is left alone before it is asked again what a frame for all gateway routers costs: 20 times as
 /// long as its answer took, within these bounds. It does nothing else while it answers.
 const MEASURE_PAUSES: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(12)];
@@ -63,7 +65,7 @@ const FEW_ROUTERS: usize = 20;
 
 /// What the background brings.
 #[derive(Debug)]
-pub enum Brought {
+pub enum PollResult {
     /// It is time to read again.
     Due,
     /// The counters.
@@ -104,7 +106,7 @@ struct Counted {
 /// What is known of a bridge's external network.
 #[derive(Debug, Default)]
 struct Network {
-    book: Book,
+    book: NeighborTable,
     /// By interface.
     counted: BTreeMap<Arc<str>, Counted>,
     host: BTreeMap<IpAddr, Mac>,
@@ -130,12 +132,12 @@ pub struct Neighbours {
     has_datapath: bool,
     clock: Clock,
     tick: Interval,
-    reading: JoinSet<Brought>,
+    reading: JoinSet<PollResult>,
     /// How many readings were due while this one goes on.
     skipped: u32,
     /// Open vSwitch may take long to answer: counters do not wait for it.
-    measuring: JoinSet<Brought>,
-    looking: JoinSet<Brought>,
+    measuring: JoinSet<PollResult>,
+    looking: JoinSet<PollResult>,
     /// What each limit of ovn-controller has dropped.
     dropped: BTreeMap<u32, u64>,
     drops: Vec<MeterDrops>,
@@ -188,13 +190,13 @@ impl Neighbours {
     }
 
     /// What the background brings next. Cancel-safe.
-    pub async fn next(&mut self) -> Brought {
+    pub async fn next(&mut self) -> PollResult {
         loop {
             let done = tokio::select! {
                 Some(done) = self.reading.join_next() => done,
                 Some(done) = self.measuring.join_next() => done,
                 Some(done) = self.looking.join_next() => done,
-                _ = self.tick.tick() => return Brought::Due,
+                _ = self.tick.tick() => return PollResult::Due,
             };
             match done {
                 Ok(brought) => return brought,
@@ -211,7 +213,7 @@ impl Neighbours {
         self.networks.retain(|bridge, _| bridges.contains(bridge));
         self.rates.retain(|bridge, _| bridges.contains(bridge));
         self.skipped += 1;
-        if self.skipped == MOST_SKIPPED {
+        if self.skipped == MAX_SKIPPED {
             tracing::warn!(
                 "counters and incidents are not up to date: the kernel does not answer; see `dmesg`"
             );
@@ -226,7 +228,7 @@ impl Neighbours {
             let (interfaces, bpffs): (BTreeMap<_, Vec<_>>, _) =
                 (interfaces.collect(), self.bpffs.clone());
             self.reading
-                .spawn_blocking(move || Brought::Reading(read_all(interfaces, &bpffs)));
+                .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));
         }
         if self.looking.is_empty() {
             self.look(rows);
@@ -248,7 +250,7 @@ impl Neighbours {
             let known = self.missed.clone();
             self.measuring.spawn(async move {
                 let missed = missed(&wanted, &run_directory).await;
-                Brought::Missed(missed.unwrap_or_else(|error| {
+                PollResult::Missed(missed.unwrap_or_else(|error| {
                     tracing::debug!(error = %chain(&*error), "lookups not measured");
                     known
                 }))
@@ -264,7 +266,7 @@ impl Neighbours {
         self.looking.spawn(async move {
             // Between two readings: the last one is in the book, and the next one finds what came of both.
             sleep(PERIOD / 2).await;
-            Brought::Tables(look(&run_directory, &bridges, &integration, &dropped).await)
+            PollResult::Tables(look(&run_directory, &bridges, &integration, &dropped).await)
         });
     }
 
@@ -297,7 +299,7 @@ impl Neighbours {
             network.host = reading_of.host;
             // Where nothing can be read, nothing is known.
             if reading_of.interfaces.is_empty() {
-                network.book = Book::default();
+                network.book = NeighborTable::default();
             }
             let mut counted = BTreeMap::new();
             let (mut incoming, mut leaving, mut frames) = (Vec::new(), Vec::new(), 0);

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Tables with more entries are not listed.
-const MOST_LISTED: u64 = 20_000;
+const MAX_LISTED: u64 = 20_000;
 
 /// The answers.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ async fn tables(
         let Some(look) = size(&control.call("fdb/stats-show", &[bridge]).await?) else {
             continue;
         };
-        let entries = match look.entries <= MOST_LISTED {
+        let entries = match look.entries <= MAX_LISTED {
             true => Some(control.fdb_show(bridge).await?),
             false => None,
         };

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// How long a bridge may take to accept a watch.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// A switch that restarts is there again within a second or so.
 const BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(20),
@@ -53,7 +53,7 @@ impl Watches {
     #[must_use]
     pub(super) fn new(switch: &Switch, bridge: &str) -> Self {
         Self {
-            switch: switch.clone().with_timeout(PATIENCE),
+            switch: switch.clone().with_timeout(TIMEOUT),
             bridge: bridge.to_owned(),
             cover: Vec::new(),
             state: State::Off,

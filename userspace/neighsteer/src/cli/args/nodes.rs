@@ -90,7 +90,7 @@ impl NodeArgs {
 /// The nodes that a source knows, looked at once.
 pub(crate) async fn inventory(source: SourceConfig) -> anyhow::Result<Arc<Inventory>> {
     let mut feed = sources::start(source)?;
-    if let Ok(inventory) = timeout(live::PATIENCE, feed.changed()).await {
+    if let Ok(inventory) = timeout(live::TIMEOUT, feed.changed()).await {
         return Ok(inventory?);
     }
     let status = feed.status();

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// How long one database may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// In front of what is wrong with a database.
 const WHERE: &str = "--ovs-db, --ovn-nb and --ovn-sb say where this node's databases are";
@@ -121,7 +121,7 @@ async fn fetch(
         }
     };
     let snapshot = Snapshot::fetch_with(Options {
-        connect_timeout: PATIENCE,
+        connect_timeout: TIMEOUT,
         tls: connection.tls.clone(),
         ..Options::new(remotes, database.name(), request)
     })

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long the bridges may take to follow.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the agent is asked meanwhile.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -66,7 +66,7 @@ pub(crate) async fn run(
     if let Some(warning) = answer.get("warning").and_then(Value::as_str) {
         tracing::warn!("{warning}");
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let report = loop {
         let report = report(&answer, &request(directory, Command::Status).await?);
         if report.is_final() || Instant::now() > deadline {

@@ -19,7 +19,7 @@ use super::{Format, terminal::Terminal};
 use crate::cli::{Cli, Command};
 
 /// How long the agent waits for a slow reader, ms.
-const PATIENCE_MS: u8 = 100;
+const TIMEOUT_MS: u8 = 100;
 /// How often lost lines are told of.
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -97,7 +97,7 @@ impl<W: Write + AsFd> Write for Line<W> {
 /// Whether `PIPE_BUF` bytes would be taken at once. Only the first line of those that are lost is waited for.
 fn has_room(log: impl AsFd) -> bool {
     let patience = match LOST.load(Ordering::Relaxed) {
-        0 => PATIENCE_MS,
+        0 => TIMEOUT_MS,
         _ => 0,
     };
     let mut polled = [PollFd::new(log.as_fd(), PollFlags::POLLOUT)];

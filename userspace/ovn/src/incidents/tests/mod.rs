@@ -22,7 +22,7 @@ const PERIOD: u64 = 2_000;
 struct Segment {
     group: BridgeGroup,
     mirror: Mirror,
-    book: Book,
+    book: NeighborTable,
     incidents: Incidents,
     forwarding: Forwarding,
     host: BTreeMap<IpAddr, Mac>,
@@ -58,7 +58,7 @@ impl Segment {
         let mut segment = Self {
             group,
             mirror,
-            book: Book::default(),
+            book: NeighborTable::default(),
             incidents: Incidents::default(),
             forwarding: Forwarding::default(),
             host: BTreeMap::new(),
@@ -312,7 +312,7 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
 
 #[test]
 fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
-    let mut book = Book::default();
+    let mut book = NeighborTable::default();
     let mut claimed = Claimed {
         place: Place {
             vlan: 5,
@@ -331,7 +331,7 @@ fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
     claimed.last = Millis(1_000);
     book.read([claimed.clone()], 3, Millis(1_010));
     let place = claimed.place;
-    let claim = |book: &Book| {
+    let claim = |book: &NeighborTable| {
         let claim = &book.get(place).unwrap().claims[0];
         <(u64, u64, u64)>::from(claim.frames)
     };
@@ -397,7 +397,7 @@ fn incidents_are_bounded() {
 
 #[test]
 fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
-    let mut book = Book::default();
+    let mut book = NeighborTable::default();
     let place = Place {
         vlan: 0,
         address: ip("172.18.0.9"),

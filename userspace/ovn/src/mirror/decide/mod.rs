@@ -8,7 +8,7 @@ use super::{
     batch::Skip,
     clock::{Now, ServerClock, believable},
     rows::is_elsewhere,
-    table::{StoredRow, Truth},
+    table::{SourceBinding, StoredRow},
 };
 use crate::ovsdb::Uuid;
 
@@ -56,7 +56,7 @@ pub(super) enum Need {
 
 /// Decides what the row of the follower with this datapath needs.
 pub(super) fn decide(
-    truth: &Truth,
+    truth: &SourceBinding,
     row: Option<&StoredRow>,
     datapath: Uuid,
     ages: Ages,

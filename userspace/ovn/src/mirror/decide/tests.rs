@@ -12,7 +12,7 @@ const DATAPATH: Uuid = Uuid(uuid::Uuid::from_u128(8));
 
 /// Ages of the source's and the follower's row, in ms before now.
 fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
-    let truth = Truth {
+    let truth = SourceBinding {
         row: ROW,
         mac: RIGHT,
         timestamp: NOW - source_age,
@@ -107,7 +107,7 @@ fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
 
 #[test]
 fn a_row_of_another_datapath_is_left_alone() {
-    let truth = Truth {
+    let truth = SourceBinding {
         row: ROW,
         mac: RIGHT,
         timestamp: NOW,
@@ -129,7 +129,7 @@ fn a_row_of_another_datapath_is_left_alone() {
 #[test]
 fn a_row_that_is_always_due_is_not_written_again_at_once() {
     const HOUR: i64 = 3_600_000;
-    let truth = Truth {
+    let truth = SourceBinding {
         row: ROW,
         mac: RIGHT,
         timestamp: 0,

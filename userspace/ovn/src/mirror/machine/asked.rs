@@ -16,7 +16,7 @@ const PROBE_AFTER_MS: i64 = 1_000;
 /// After a question of a router, rows that no packet waits for are held back so long, ms.
 const QUIET_MS: u64 = 100;
 /// Rows that nobody has asked for wait this long at most, ms, while routers ask. Then they are written for as long.
-const LONGEST_PAUSE_MS: u64 = 1_000;
+const MAX_PAUSE_MS: u64 = 1_000;
 
 /// When rows are written that no packet waits for. ovn-controller takes changes in their order: a router that
 /// asks would wait for hundreds of rows that were written just before.
@@ -34,7 +34,7 @@ impl Pace {
     /// When to ask again whether rows have to wait.
     pub(super) fn until(self) -> Millis {
         self.held_since.map_or_else(Millis::default, |since| {
-            self.quiet_from.min(since.after(LONGEST_PAUSE_MS))
+            self.quiet_from.min(since.after(MAX_PAUSE_MS))
         })
     }
 
@@ -42,10 +42,10 @@ impl Pace {
     pub(super) fn holds_back(&mut self, now: Millis) -> bool {
         if now < self.quiet_from && now >= self.free_until {
             let since = *self.held_since.get_or_insert(now);
-            if now.since(since) < LONGEST_PAUSE_MS {
+            if now.since(since) < MAX_PAUSE_MS {
                 return true;
             }
-            self.free_until = now.after(LONGEST_PAUSE_MS);
+            self.free_until = now.after(MAX_PAUSE_MS);
         }
         self.held_since = None;
         false

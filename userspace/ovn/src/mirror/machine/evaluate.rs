@@ -8,13 +8,13 @@ use crate::mirror::{
     clock::{Millis, Now},
     decide::{Ages, Need, Times, decide},
     queue::{Cause, Key},
-    table::Truth,
+    table::SourceBinding,
 };
 
 /// What decides about all followers' rows for one neighbour.
 #[derive(Clone, Debug)]
 pub(super) struct View {
-    pub(super) truth: Truth,
+    pub(super) truth: SourceBinding,
     pub(super) source_age: Option<u64>,
     pub(super) times: Times,
 }

@@ -9,7 +9,7 @@ use crate::{
         group::{GroupMembers, Slot},
         queue::{Cause, Key},
         rows::BindingRow,
-        table::Truth,
+        table::SourceBinding,
     },
     ovsdb::Uuid,
     writer,
@@ -167,7 +167,7 @@ impl Mirror {
     }
 
     /// What the source says about a neighbour may have changed.
-    fn source_changed(&mut self, ip: IpAddr, before: Option<Truth>, now: Now) {
+    fn source_changed(&mut self, ip: IpAddr, before: Option<SourceBinding>, now: Now) {
         if !self.ever_synced {
             return;
         }

@@ -23,7 +23,7 @@ use self::{asked::Pace, transact::Turns};
 use serde::Serialize;
 
 use super::{
-    admission::Places,
+    admission::Admission,
     batch::{Reason, RowWrite},
     clock::{ClockState, Millis, Now, ServerClock},
     counters::Counters,
@@ -89,12 +89,12 @@ impl Default for Settings {
 const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
 
 /// An ovn-controller that knows so many bindings takes more than a gigabyte.
-const MOST_ROWS: usize = 250_000;
+const MAX_ROWS: usize = 250_000;
 
 impl Settings {
     /// How many neighbours are mirrored to so many followers.
     pub(super) fn neighbours(&self, followers: usize) -> usize {
-        let most = (MOST_ROWS / followers.max(1)).clamp(100, 4_000);
+        let most = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
         self.neighbours.unwrap_or(most)
     }
 
@@ -129,7 +129,7 @@ pub struct Mirror {
     group: Group,
     table: Table,
     clock: ServerClock,
-    places: Places,
+    places: Admission,
     moves: Moves,
     news: Vec<NextHopMoved>,
     questions: Questions,

@@ -19,7 +19,7 @@ const LIFE_WITHOUT_AGING_MS: u64 = 300_000;
 /// How many moving neighbours are named.
 const TOLD: usize = 10;
 /// How many news can wait to be taken.
-const MOST_NEWS: usize = 64;
+const MAX_NEWS: usize = 64;
 
 /// Routes lead through a neighbour that has another MAC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl Mirror {
         if !is_held_back
             && is_next_hop
             && self.moves.until(ip, now.at).is_none()
-            && self.news.len() < MOST_NEWS
+            && self.news.len() < MAX_NEWS
         {
             self.news.push(NextHopMoved { ip, macs });
         }

@@ -22,7 +22,7 @@ use crate::{
 
 /// More contested rows than these are not remembered: a client that changes so many makes no difference
 /// between them.
-const MOST_CONTESTS: usize = 10_000;
+const MAX_CONTESTS: usize = 10_000;
 
 impl StaticBindings {
     /// Takes the ports that matter. The rows of new ports have to be known by then, or they would be inserted
@@ -227,7 +227,7 @@ impl StaticBindings {
             return;
         }
         self.counters.contested += 1;
-        if self.contests.len() < MOST_CONTESTS || self.contests.has(&key) {
+        if self.contests.len() < MAX_CONTESTS || self.contests.has(&key) {
             // It is corrected at once the first time.
             let pause = |times: u32| match times {
                 1 => 0,

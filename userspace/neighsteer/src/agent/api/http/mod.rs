@@ -35,9 +35,9 @@ const ANSWERS: usize = 16;
 /// The longest head of a request.
 const REQUEST_BYTES: usize = 32 << 10;
 /// How long a client may take for its request: one that is idle must not hold up others.
-const REQUEST_PATIENCE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection may last.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a client that is turned away is logged, at most.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// The media type of OpenMetrics.
@@ -86,7 +86,7 @@ async fn listen(address: SocketAddr, audience: Audience, from: Vec<Prefix>, call
             }
             Err(_) => {}
         }
-        sleep(PATIENCE).await;
+        sleep(TIMEOUT).await;
     }
 }
 
@@ -159,9 +159,9 @@ impl Port {
             .keep_alive(false)
             .max_buf_size(REQUEST_BYTES)
             .timer(TokioTimer::new())
-            .header_read_timeout(REQUEST_PATIENCE)
+            .header_read_timeout(REQUEST_TIMEOUT)
             .serve_connection(TokioIo::new(stream), service);
-        if let Ok(Err(error)) = timeout(PATIENCE, connection).await {
+        if let Ok(Err(error)) = timeout(TIMEOUT, connection).await {
             tracing::debug!(%error, "HTTP client left without an answer");
         }
     }

@@ -37,7 +37,7 @@ const RETRY: Backoff = Backoff {
 const FIRST_ATTEMPTS: Duration = Duration::from_secs(5);
 
 /// At most this many renames wait. A survey finds the others by their links.
-const MOST_RENAMES: usize = 256;
+const MAX_RENAMES: usize = 256;
 
 /// What is behind an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +168,7 @@ impl Attachments {
         // A running job may add this name.
         let is_ours = self.attempts.contains_key(from) || !self.tasks.is_empty();
         let is_ours = is_ours || self.renames.iter().any(|(_, name)| name == from);
-        if is_ours && self.renames.len() < MOST_RENAMES {
+        if is_ours && self.renames.len() < MAX_RENAMES {
             self.renames.push((from.to_owned(), to.to_owned()));
         }
     }

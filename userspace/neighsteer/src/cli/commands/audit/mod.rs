@@ -40,7 +40,7 @@ pub(crate) struct AuditArgs {
 
 /// Audits the bridges; [`Finding::Found`] where one differs from the design.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
     let named = args.bridge.as_deref();
     let mut left_out = audit::left_out(model.topology(), model.rows());

@@ -46,7 +46,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
 
 /// Follows the databases for ever.
 async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     if connection.host.mode == NodeMode::DpuHost {
         return Err(ModeError::NoDatabase.into());
     }

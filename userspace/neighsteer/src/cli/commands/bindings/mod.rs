@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     if args.watch {
         return self::follow::run(args, output).await;
     }
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
     let agent = NotMirrored::ask(&args.state).await;

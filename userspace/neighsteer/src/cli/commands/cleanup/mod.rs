@@ -175,7 +175,7 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
 }
 
 async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Result<()> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let switch = Switch::new(&connection.ovs_run_directory);
     let left = "no-flood flags and static FDB entries were left as they are";
     let state = report.take(StateFile::open(&args.state.state_dir).context(left));
@@ -228,7 +228,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
 
 /// Gives routers that scan their former policy back. Returns how many.
 async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
     let chassis = live::id(&model, "system-id")?;
     scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await

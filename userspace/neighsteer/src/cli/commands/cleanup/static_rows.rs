@@ -65,7 +65,7 @@ async fn delete(
     recorded: &BTreeSet<Arc<str>>,
     report: &mut Report,
 ) -> anyhow::Result<bool> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::Northbound, &connection).await?;
     let mut gates = gates(&connection, &model).await;
     for cleaned in report.bridges.iter().filter(|it| it.flows_deleted > 0) {

@@ -48,7 +48,7 @@ pub(crate) struct DoctorArgs {
 /// Checks everything, whatever the one before came to; [`Finding::Found`] where there is an error.
 pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let settings = &args.settings;
-    let connection = settings.connection.parse(live::PATIENCE)?;
+    let connection = settings.connection.parse(live::TIMEOUT)?;
     let mut report = Report::default();
     let config = flags(&mut report, settings);
     system::check(&mut report, &settings.bpffs.bpffs, settings.datapath);

@@ -58,7 +58,7 @@ struct BridgeFlows {
 
 /// Prints the flows; with `--diff`, [`Finding::Found`] where the installed ones differ.
 pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
     let switch = Switch::new(&connection.ovs_run_directory);

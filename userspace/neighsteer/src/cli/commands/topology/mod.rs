@@ -52,7 +52,7 @@ struct NodeIps {
 
 /// Prints the groups of this node.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_of_every_chassis(&connection).await?;
     let status = request(&args.state.state_dir, Command::Status).await;
     let status = status.unwrap_or_default();

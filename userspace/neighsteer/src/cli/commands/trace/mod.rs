@@ -57,7 +57,7 @@ fn is_tagged(frame: &[u8]) -> bool {
 
 /// Traces the frames; [`Finding::Found`] where a decision and the flows disagree.
 pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     // A bad frame is told before anything on the node is asked.
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;

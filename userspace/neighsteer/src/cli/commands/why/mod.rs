@@ -63,7 +63,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         !is_of_no_host && address != Ipv4Addr::BROADCAST,
         "{address} is no address of another host"
     );
-    let connection = args.connection.parse(live::PATIENCE)?;
+    let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
     let from = match args.from.split_once('/') {
         Some((namespace, pod)) => live::network_of_pod(&connection, &model, namespace, pod).await?,

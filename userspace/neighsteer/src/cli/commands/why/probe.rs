@@ -19,7 +19,7 @@ use crate::{
 /// How often it is asked.
 const TIMES: u32 = 3;
 /// How long each question waits for answers.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The MAC addresses that answer for a neighbour, asked from the node's address by the bridge's own port.
 ///
@@ -44,7 +44,7 @@ pub(super) fn ask(group: &BridgeGroup, neighbour: IpAddr) -> anyhow::Result<Vec<
         let mut macs = Vec::new();
         for _ in 0..TIMES {
             socket.send(&question)?;
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while let Some(frame) = socket.next_until(deadline)? {
                 let mac = answers(&frame, neighbour);
                 macs.extend(mac.filter(|mac| !macs.contains(mac)));
