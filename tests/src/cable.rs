@@ -68,7 +68,7 @@ impl Cable {
     /// Loses every packet from now on, without a word to either end.
     ///
     /// # Errors
-    /// Where a tool fails.
+    /// If a tool fails.
     pub fn cut(&self) -> Result<(), LabError> {
         // The ends keep their carrier: only the bridge forgets its ports.
         self.middle
@@ -78,7 +78,7 @@ impl Cable {
     /// Forwards again.
     ///
     /// # Errors
-    /// Where a tool fails.
+    /// If a tool fails.
     pub fn mend(&self) -> Result<(), LabError> {
         self.middle
             .ip("link set client master bridge\nlink set server master bridge")
@@ -87,7 +87,7 @@ impl Cable {
     /// Ends every TCP connection of the server by a reset.
     ///
     /// # Errors
-    /// Where a tool fails.
+    /// If a tool fails.
     pub fn reset(&self) -> Result<(), LabError> {
         let mut kill: Command = self.server.command("ss");
         kill.args(["--kill", "--tcp", "state", "established"]);

@@ -62,7 +62,7 @@ impl Authority {
     /// Makes an authority.
     ///
     /// # Errors
-    /// Where openssl is missing or fails.
+    /// If openssl is missing or fails.
     pub fn new(name: &str) -> Result<Self, DatabaseError> {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-ca-")
@@ -100,7 +100,7 @@ impl Authority {
     /// name only.
     ///
     /// # Errors
-    /// Where openssl fails.
+    /// If openssl fails.
     pub fn issue(
         &self,
         file: &str,

@@ -25,7 +25,7 @@ impl Cluster {
     /// have joined.
     ///
     /// # Errors
-    /// Where a tool is missing or fails.
+    /// If a tool is missing or fails.
     pub fn start(
         schema: impl AsRef<Path>,
         database: &str,
@@ -49,7 +49,7 @@ impl Cluster {
     /// Waits until a member's `cluster/status` is as wanted.
     ///
     /// # Errors
-    /// Where it is not in time.
+    /// If it is not in time.
     pub fn until(&self, member: usize, wanted: impl Fn(&str) -> bool) -> Result<(), DatabaseError> {
         let what = format_args!("member {member} of the cluster");
         let waited = wait_until(TIMEOUT, what, || match self.status(member) {
@@ -67,7 +67,7 @@ impl Cluster {
     /// Waits for a member that leads, and returns its place.
     ///
     /// # Errors
-    /// Where none does in time.
+    /// If none does in time.
     pub fn leader(&self) -> Result<usize, DatabaseError> {
         wait_until(TIMEOUT, "a leader", || {
             (0..self.members.len())
@@ -83,7 +83,7 @@ impl Cluster {
     /// A member that does not lead.
     ///
     /// # Errors
-    /// Where no leader is elected in time.
+    /// If no leader is elected in time.
     pub fn follower(&self) -> Result<usize, DatabaseError> {
         Ok(usize::from(self.leader()? == 0))
     }
@@ -92,7 +92,7 @@ impl Cluster {
     /// former and the next one.
     ///
     /// # Errors
-    /// Where the lead does not move in time.
+    /// If the lead does not move in time.
     pub fn transfer(&self) -> Result<(usize, usize), DatabaseError> {
         let former = self.leader()?;
         self.members[former].control(&["cluster/failure-test", "transfer-leadership"])?;
@@ -103,7 +103,7 @@ impl Cluster {
     /// Makes this member the leader.
     ///
     /// # Errors
-    /// Where a server does not do as it should.
+    /// If a server does not do as it should.
     pub fn lead(&mut self, member: usize) -> Result<(), DatabaseError> {
         loop {
             if self.leader()? == member || self.transfer()?.1 == member {

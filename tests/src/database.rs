@@ -99,7 +99,7 @@ impl ServerBuilder {
     /// Makes the database and starts the server.
     ///
     /// # Errors
-    /// Where a tool is missing or fails.
+    /// If a tool is missing or fails.
     pub fn start(self) -> Result<DatabaseServer, DatabaseError> {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-db-")
@@ -209,7 +209,7 @@ impl DatabaseServer {
     /// Starts a server with an empty standalone database of this schema.
     ///
     /// # Errors
-    /// Where a tool is missing or fails.
+    /// If a tool is missing or fails.
     pub fn start(schema: impl AsRef<Path>) -> Result<Self, DatabaseError> {
         Self::builder(schema).start()
     }
@@ -217,7 +217,7 @@ impl DatabaseServer {
     /// The same as the only member of a cluster, which remembers its last transactions.
     ///
     /// # Errors
-    /// Where a tool is missing or fails.
+    /// If a tool is missing or fails.
     pub fn start_clustered(schema: impl AsRef<Path>) -> Result<Self, DatabaseError> {
         Self::builder(schema).clustered().start()
     }
@@ -236,7 +236,7 @@ impl DatabaseServer {
     /// Starts the server again with the data that it had.
     ///
     /// # Errors
-    /// Where it does not listen in time.
+    /// If it does not listen in time.
     pub fn resurrect(&mut self) -> Result<(), DatabaseError> {
         let directory = self.directory.path();
         let log = fs::File::create(directory.join("log")).map_err(failed("make a log"))?;
@@ -297,7 +297,7 @@ impl DatabaseServer {
     /// Kills the server, as a crash would.
     ///
     /// # Errors
-    /// Where it cannot be waited for.
+    /// If it cannot be waited for.
     pub fn kill(&mut self) -> Result<(), DatabaseError> {
         if let Some(mut process) = self.process.take() {
             process.kill().map_err(failed("kill the process"))?;
@@ -309,7 +309,7 @@ impl DatabaseServer {
     /// Stops the server in its tracks; its connections stay open.
     ///
     /// # Errors
-    /// Where there is no such process.
+    /// If there is no such process.
     pub fn pause(&self) -> Result<(), DatabaseError> {
         self.signal(Signal::SIGSTOP)
     }
@@ -317,7 +317,7 @@ impl DatabaseServer {
     /// Lets it go on.
     ///
     /// # Errors
-    /// Where there is no such process.
+    /// If there is no such process.
     pub fn resume(&self) -> Result<(), DatabaseError> {
         self.signal(Signal::SIGCONT)
     }
@@ -359,7 +359,7 @@ impl DatabaseServer {
     /// Says something to the server's control socket (ovs-appctl(8)) and returns its answer.
     ///
     /// # Errors
-    /// Where it does not answer, or with an error.
+    /// If it does not answer, or with an error.
     pub fn control(&self, arguments: &[&str]) -> Result<String, DatabaseError> {
         let mut command = Command::new("ovs-appctl");
         command.arg("--timeout=20").arg("--target");
@@ -371,7 +371,7 @@ impl DatabaseServer {
     /// row, the columns that were set, `null` for a row that was deleted.
     ///
     /// # Errors
-    /// Where the file cannot be read.
+    /// If the file cannot be read.
     pub fn history(&self) -> Result<Vec<serde_json::Value>, DatabaseError> {
         let text = fs::read_to_string(&self.data).map_err(failed("read the file"))?;
         // Each record has a line that says its length. The first is the schema.

@@ -64,7 +64,7 @@ impl DummySwitch {
     /// Starts both daemons.
     ///
     /// # Errors
-    /// Where Open vSwitch is not installed or does not start.
+    /// If Open vSwitch is not installed or does not start.
     pub fn start() -> Result<Self, DummySwitchError> {
         Self::start_with(&DUMMIES, &[])
     }
@@ -112,7 +112,7 @@ impl DummySwitch {
     /// a skipped test says it, where Open vSwitch is not installed.
     ///
     /// # Errors
-    /// Where it is installed and does not start.
+    /// If it is installed and does not start.
     pub fn start_or_skip() -> Result<Option<Self>, DummySwitchError> {
         let switch = match Self::start() {
             Err(DummySwitchError::Program { program, source })
@@ -136,7 +136,7 @@ impl DummySwitch {
     /// Starts ovs-vswitchd and waits until its control socket accepts.
     ///
     /// # Errors
-    /// Where it does not start.
+    /// If it does not start.
     pub fn start_vswitchd(&mut self) -> Result<(), DummySwitchError> {
         let vswitchd = daemon(
             self.directory.path(),
@@ -160,7 +160,7 @@ impl DummySwitch {
     /// Makes a bridge with the given Ethernet address, which learns as a switch does.
     ///
     /// # Errors
-    /// Where ovs-vsctl fails.
+    /// If ovs-vsctl fails.
     pub fn add_bridge(&self, bridge: &str, mac: &str) -> Result<(), DummySwitchError> {
         let address = format!("other_config:hwaddr=\"{mac}\"");
         let fail_mode = "fail_mode=standalone";
@@ -181,7 +181,7 @@ impl DummySwitch {
     /// Adds dummy ports with the numbers that are given.
     ///
     /// # Errors
-    /// Where ovs-vsctl fails.
+    /// If ovs-vsctl fails.
     pub fn add_ports(&self, bridge: &str, ports: &[(&str, u16)]) -> Result<(), DummySwitchError> {
         let mut arguments: Vec<String> = Vec::new();
         for (name, ofport) in ports {
@@ -206,7 +206,7 @@ impl DummySwitch {
     /// Runs ovs-vsctl, which waits until ovs-vswitchd has followed.
     ///
     /// # Errors
-    /// Where it fails.
+    /// If it fails.
     pub fn vsctl(&self, arguments: &[&str]) -> Result<String, DummySwitchError> {
         let mut command = Command::new("ovs-vsctl");
         command
@@ -219,7 +219,7 @@ impl DummySwitch {
     /// Runs ovs-ofctl on a bridge: `options` and the subcommand before it, `arguments` after it.
     ///
     /// # Errors
-    /// Where it fails.
+    /// If it fails.
     pub fn ofctl(
         &self,
         options: &[&str],

@@ -99,7 +99,7 @@ impl Bench {
 /// other; ends when nothing is left to write.
 ///
 /// # Errors
-/// Where the server or the mirror does not do its part.
+/// If the server or the mirror does not do its part.
 pub async fn flood(
     followers: usize,
     forged: usize,

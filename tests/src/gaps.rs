@@ -95,7 +95,7 @@ impl Gaps {
     /// Watches a bridge of a lab from now on, in a thread of its own.
     ///
     /// # Errors
-    /// Where the bridge cannot be watched.
+    /// If the bridge cannot be watched.
     pub fn watch(lab: &Lab, bridge: &'static str) -> Result<Self, GapsError> {
         let directory = lab.directory().to_owned();
         let (stop, stopped) = oneshot::channel();
@@ -121,7 +121,7 @@ impl Gaps {
     /// Ends the watch.
     ///
     /// # Errors
-    /// Where it ended before.
+    /// If it ended before.
     pub fn finish(self) -> Result<Report, GapsError> {
         // It may have ended by itself: its result says why.
         let _ = self.stop.send(());

@@ -62,7 +62,7 @@ impl Programs {
     /// Reads an object and creates its maps.
     ///
     /// # Errors
-    /// Where the kernel or aya refuses it.
+    /// If the kernel or aya refuses it.
     pub fn open(name: &str, policy: Option<&Policy>, tag: Option<u32>) -> anyhow::Result<Self> {
         let validate = Validate::default();
         Self::open_with(
@@ -74,7 +74,7 @@ impl Programs {
     /// The same with settings as they are.
     ///
     /// # Errors
-    /// Where the kernel or aya refuses it.
+    /// If the kernel or aya refuses it.
     pub fn open_with(name: &str, settings: &Settings) -> anyhow::Result<Self> {
         let path = object(name);
         let ebpf = EbpfLoader::new()
@@ -87,7 +87,7 @@ impl Programs {
     /// As plain bpftool or tc load it: settings untouched.
     ///
     /// # Errors
-    /// Where the kernel or aya refuses it.
+    /// If the kernel or aya refuses it.
     pub fn open_plain(name: &str) -> anyhow::Result<Self> {
         Ok(Self(Ebpf::load_file(object(name))?))
     }
@@ -95,7 +95,7 @@ impl Programs {
     /// Loads a tc program.
     ///
     /// # Errors
-    /// Where there is none of the name, or the verifier refuses it.
+    /// If there is none of the name, or the verifier refuses it.
     pub fn load_tc(&mut self, name: &str) -> anyhow::Result<&mut SchedClassifier> {
         let program = self.0.program_mut(name).with_context(|| no_program(name))?;
         let program: &mut SchedClassifier = program.try_into()?;
@@ -108,7 +108,7 @@ impl Programs {
     /// Loads an XDP program.
     ///
     /// # Errors
-    /// Where there is none of the name, or the verifier refuses it.
+    /// If there is none of the name, or the verifier refuses it.
     pub fn load_xdp(&mut self, name: &str) -> anyhow::Result<&mut Xdp> {
         let program = self.0.program_mut(name).with_context(|| no_program(name))?;
         let program: &mut Xdp = program.try_into()?;
@@ -121,7 +121,7 @@ impl Programs {
     /// Runs a loaded tc program once and checks that it left the frame as it was.
     ///
     /// # Errors
-    /// Where it is not loaded, or the kernel refuses the run: see [`can_run`].
+    /// If it is not loaded, or the kernel refuses the run: see [`can_run`].
     pub fn run_tc(&self, name: &str, frame: &[u8]) -> anyhow::Result<Ran> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &SchedClassifier = program.try_into()?;
@@ -149,7 +149,7 @@ impl Programs {
     /// Runs a loaded XDP program once and checks that it left the frame as it was.
     ///
     /// # Errors
-    /// Where it is not loaded, or the kernel refuses the run: see [`can_run`].
+    /// If it is not loaded, or the kernel refuses the run: see [`can_run`].
     pub fn run_xdp(&self, name: &str, frame: &[u8]) -> anyhow::Result<Ran> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &Xdp = program.try_into()?;
@@ -171,7 +171,7 @@ impl Programs {
     /// What `COUNTERS` holds, summed over the CPUs; `last_seen_ns` is the latest.
     ///
     /// # Errors
-    /// Where there is no such map or it cannot be read.
+    /// If there is no such map or it cannot be read.
     pub fn counters(&self) -> anyhow::Result<Vec<(CounterKey, CounterValue)>> {
         let map = self
             .0
@@ -196,7 +196,7 @@ impl Programs {
     /// What `CHECKS` holds, summed over interfaces and CPUs.
     ///
     /// # Errors
-    /// Where there is no such map or it cannot be read.
+    /// If there is no such map or it cannot be read.
     pub fn checks(&self) -> anyhow::Result<CheckCounts> {
         let map = self
             .0
@@ -251,7 +251,7 @@ impl Veth {
     /// Makes a pair.
     ///
     /// # Errors
-    /// Where `ip` fails.
+    /// If `ip` fails.
     pub fn new() -> anyhow::Result<Self> {
         let id: String = std::iter::repeat_with(fastrand::alphanumeric)
             .take(6)
@@ -294,7 +294,7 @@ impl ObservedVeth {
     /// Makes the pair, quiet but for the frames of [`Self::verdict`].
     ///
     /// # Errors
-    /// Where an interface, a socket or the program cannot be had.
+    /// If an interface, a socket or the program cannot be had.
     pub fn new(policy: &Policy) -> anyhow::Result<Self> {
         let pair = Veth::new()?;
         let mut programs = Programs::open(BENCH, Some(policy), None)?;
@@ -314,7 +314,7 @@ impl ObservedVeth {
     /// counted.
     ///
     /// # Errors
-    /// Where the frame cannot be sent or does not arrive, alone, in time.
+    /// If the frame cannot be sent or does not arrive, alone, in time.
     pub fn verdict(&self, frame: &[u8]) -> anyhow::Result<(Verdict, u32)> {
         let before = self.programs.observed()?.frames;
         self.socket.send(frame)?;

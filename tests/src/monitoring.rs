@@ -21,7 +21,7 @@ pub fn folder() -> PathBuf {
 /// The queries of the dashboard and of the alert rules.
 ///
 /// # Errors
-/// Where a file is missing or has another shape.
+/// If a file is missing or has another shape.
 pub fn queries() -> anyhow::Result<Vec<String>> {
     let rules = fs::read_to_string(folder().join("rules.yaml"))?;
     let rules = rules
@@ -43,7 +43,7 @@ pub fn queries() -> anyhow::Result<Vec<String>> {
 /// What an HTTP server in a network namespace answers, with its head.
 ///
 /// # Errors
-/// Where it does not answer.
+/// If it does not answer.
 pub fn http_get(namespace: &Namespace, port: &str, path: &str) -> io::Result<String> {
     let answer = namespace.enter(|| {
         let mut stream = TcpStream::connect(port)?;

@@ -36,7 +36,7 @@ pub fn options(remotes: Vec<Remote>, condition: MonitorCondition) -> Options {
 /// A client that only writes.
 ///
 /// # Errors
-/// Where the server does not answer.
+/// If the server does not answer.
 pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
     let none = MonitorCondition::AnyOf(Vec::new());
     let (client, mut monitor, driver) = Client::connect(options(vec![remote], none));
@@ -48,7 +48,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
 /// As many gateway routers; the first one's number is 1.
 ///
 /// # Errors
-/// Where the server refuses them.
+/// If the server refuses them.
 pub async fn gateways(client: &Client, count: usize) -> anyhow::Result<Vec<Gateway>> {
     let gateways: Vec<Gateway> = (1..=count)
         .map(|number| Gateway {

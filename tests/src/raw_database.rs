@@ -17,7 +17,7 @@ impl RawClient {
     /// Connects to a server's socket.
     ///
     /// # Errors
-    /// Where no server listens.
+    /// If no server listens.
     pub fn connect(socket: &Path) -> io::Result<Self> {
         Ok(Self {
             stream: UnixStream::connect(socket)?,
@@ -28,7 +28,7 @@ impl RawClient {
     /// Sends a request and reads one whole message; returns its length in bytes and its last ones.
     ///
     /// # Errors
-    /// Where the connection ends.
+    /// If the connection ends.
     pub fn call(&mut self, request: &[u8]) -> io::Result<(usize, Vec<u8>)> {
         self.stream.write_all(request)?;
         let (mut length, mut depth, mut text, mut escaped) = (0, 0_u32, false, false);

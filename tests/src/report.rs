@@ -18,7 +18,7 @@ impl Output {
     /// whether anything did.
     ///
     /// # Errors
-    /// Where the report cannot be written as JSON.
+    /// If the report cannot be written as JSON.
     pub fn finish<R: Serialize, M: Display>(
         self,
         report: &R,

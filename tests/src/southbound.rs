@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Waits for the first snapshot; its number of rows.
 ///
 /// # Errors
-/// Where no server gives one.
+/// If no server gives one.
 pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
     let mut last = None;
     let first = timeout(TIMEOUT, async {
@@ -57,7 +57,7 @@ pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
 /// A client that only writes.
 ///
 /// # Errors
-/// Where the server does not answer.
+/// If the server does not answer.
 pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
     let none = MonitorCondition::AnyOf(Vec::new());
     let (client, mut monitor, driver) = Client::connect(options(remote, none));
@@ -69,7 +69,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
 /// As many datapaths.
 ///
 /// # Errors
-/// Where the server refuses them.
+/// If the server refuses them.
 pub async fn datapaths(client: &Client, count: usize) -> anyhow::Result<Vec<Uuid>> {
     let inserts: Vec<Operation> = (1..=count)
         .map(|key| {

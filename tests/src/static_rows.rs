@@ -26,7 +26,7 @@ impl StaticWriter {
     /// `state_directory`. A connection that is silent for two seconds is probed.
     ///
     /// # Errors
-    /// Where the server does not answer, the lock's name is none, or the state cannot be read.
+    /// If the server does not answer, the lock's name is none, or the state cannot be read.
     pub async fn start(
         lock: &str,
         remotes: Vec<Remote>,
@@ -61,7 +61,7 @@ impl StaticWriter {
     /// One turn of the agent's loop; the error of a connection that was lost in it. Cancel-safe.
     ///
     /// # Errors
-    /// Where the client has ended.
+    /// If the client has ended.
     pub async fn turn(&mut self) -> anyhow::Result<Option<Arc<SessionError>>> {
         let deadline = self.rows.next_deadline();
         let mut lost = None;

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// `stream` has to return once its flag is set.
 ///
 /// # Panics
-/// Where either does.
+/// If either does.
 pub fn beside<S: Send, T>(
     stream: impl FnOnce(&AtomicBool) -> S + Send,
     middle: impl FnOnce() -> T,
@@ -46,7 +46,7 @@ pub fn beside<S: Send, T>(
 /// frames that was, and what came of it.
 ///
 /// # Panics
-/// Where a frame cannot be sent, or `middle` does.
+/// If a frame cannot be sent, or `middle` does.
 pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], middle: impl FnOnce() -> T) -> (u64, T) {
     let sent = AtomicU64::new(0);
     let after = |frames: u64| {

@@ -48,7 +48,7 @@ pub const TARGETS: [Target; 6] = [
 /// Runs the target of this name.
 ///
 /// # Panics
-/// Where something does not hold, or there is no such target.
+/// If something does not hold, or there is no such target.
 pub fn run(name: &str, data: &[u8]) {
     let mut targets = TARGETS.iter();
     let target = targets.find(|target| target.name == name);

@@ -78,7 +78,7 @@ impl Mirroring {
     /// Connects, and mirrors this group once its rows are known; with a lock, only while it is held.
     ///
     /// # Errors
-    /// Where the server does not answer, or the lock's name is none.
+    /// If the server does not answer, or the lock's name is none.
     pub async fn start(
         lock: Option<&str>,
         remotes: Vec<Remote>,
@@ -117,7 +117,7 @@ impl Mirroring {
     /// One turn of the agent's loop. Cancel-safe.
     ///
     /// # Errors
-    /// Where the client has ended.
+    /// If the client has ended.
     pub async fn turn(&mut self) -> anyhow::Result<Turn> {
         let deadline = self.mirrors.next_deadline();
         let woken = tokio::select! {
@@ -160,7 +160,7 @@ impl Mirroring {
     /// Turns until the observer is content.
     ///
     /// # Errors
-    /// Where nothing happens any more, or the client has ended.
+    /// If nothing happens any more, or the client has ended.
     pub async fn until(
         &mut self,
         what: &str,
@@ -210,7 +210,7 @@ fn wanted(group: &BridgeGroup) -> BTreeMap<Arc<str>, GroupMembers> {
 /// `age` seconds.
 ///
 /// # Errors
-/// Where there is no datapath.
+/// If there is no datapath.
 pub fn group(datapaths: &[Uuid], age: &str) -> anyhow::Result<BridgeGroup> {
     let ofport = OfPort::from_column(Some(1)).context("1 is a port number")?;
     let router = |number: usize, datapath: &Uuid| GatewayRouter {

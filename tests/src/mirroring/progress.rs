@@ -60,7 +60,7 @@ impl Progress {
     /// Turns until something holds.
     ///
     /// # Errors
-    /// Where something failed, or nothing happens any more.
+    /// If something failed, or nothing happens any more.
     pub async fn until(
         &mut self,
         mirroring: &mut Mirroring,

@@ -15,7 +15,7 @@ impl KernelSwitch {
     /// some are read only when ovs-vswitchd starts.
     ///
     /// # Errors
-    /// Where a daemon does not start.
+    /// If a daemon does not start.
     pub fn start(settings: &[&str]) -> Result<Self, DummySwitchError> {
         let vlan_limit = ["other_config:vlan-limit=0"];
         let settings: Vec<&str> = vlan_limit.iter().chain(settings).copied().collect();
@@ -37,7 +37,7 @@ impl KernelSwitch {
     /// interfaces that exist.
     ///
     /// # Errors
-    /// Where ovs-vsctl fails.
+    /// If ovs-vsctl fails.
     pub fn add_bridge(
         &self,
         bridge: &str,
@@ -57,7 +57,7 @@ impl KernelSwitch {
     /// Connects two bridges by pairs of patch ports, named as they are given.
     ///
     /// # Errors
-    /// Where ovs-vsctl fails.
+    /// If ovs-vsctl fails.
     pub fn add_patches(
         &self,
         bridges: [&str; 2],

@@ -13,7 +13,7 @@ use super::error::DatapathError;
 /// Makes sure that `path` is in a bpffs. If it is not, mounts one there, as bpftool does.
 ///
 /// # Errors
-/// Where the directory cannot be made or the mount is refused.
+/// If the directory cannot be made or the mount is refused.
 pub fn ensure(path: &Path) -> Result<(), DatapathError> {
     if is_bpffs(path) {
         return Ok(());

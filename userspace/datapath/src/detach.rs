@@ -20,7 +20,7 @@ use super::{
 /// The clsact qdisc stays: others may use it.
 ///
 /// # Errors
-/// Where the process lacks a permission, or a pin or filter cannot be removed. The others are removed first;
+/// If the process lacks a permission, or a pin or filter cannot be removed. The others are removed first;
 /// the first error is returned.
 pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     load::check_capabilities()?;

@@ -58,7 +58,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 /// Takes the frames of note that came in since the last call, the first one first. Only one process gets each.
 ///
 /// # Errors
-/// Where nothing is attached, or the buffer cannot be read.
+/// If nothing is attached, or the buffer cannot be read.
 pub fn events(interface: &str, bpffs: &Path) -> Result<Vec<Event>, DatapathError> {
     let mut ring = read::open(interface, bpffs, abi::EVENTS, RingBuf::try_from)?;
     let mut events = Vec::new();

@@ -32,7 +32,7 @@ const CAP_BPF: u32 = 39;
 /// Says what is missing before anything is tried.
 ///
 /// # Errors
-/// Where the process lacks capabilities, or the kernel BTF.
+/// If the process lacks capabilities, or the kernel BTF.
 pub fn check_preconditions() -> Result<(), DatapathError> {
     check_capabilities()?;
     match aya::features().btf() {
@@ -65,7 +65,7 @@ fn effective_capabilities(status: &str) -> Option<u64> {
 /// `kept` has names of maps with their pins from an earlier load. The programs go on counting in these maps.
 ///
 /// # Errors
-/// Where the object is of another ABI, the pin of another shape, or a map cannot be created.
+/// If the object is of another ABI, the pin of another shape, or a map cannot be created.
 pub(crate) fn load(
     object: &[u8],
     settings: &Settings,

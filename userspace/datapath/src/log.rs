@@ -19,7 +19,7 @@ pub struct LogError {
 /// a subscriber is installed. Ends only with an error.
 ///
 /// # Errors
-/// Where the program has no log.
+/// If the program has no log.
 pub async fn drain(program_id: u32) -> Result<Infallible, LogError> {
     let mut logger =
         EbpfLogger::init_from_id(program_id).map_err(|source| LogError { program_id, source })?;

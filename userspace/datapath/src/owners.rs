@@ -83,7 +83,7 @@ fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
 /// The interfaces that have pins under any ABI version, as they are called now.
 ///
 /// # Errors
-/// Where they cannot be listed.
+/// If they cannot be listed.
 pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>> {
     let mut interfaces = BTreeSet::new();
     for version in pins::version_names(bpffs)? {
@@ -96,7 +96,7 @@ pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>>
 /// The directory of another ABI version that holds an attachment of `interface`.
 ///
 /// # Errors
-/// Where the versions cannot be listed.
+/// If the versions cannot be listed.
 pub fn other_version(bpffs: &Path, interface: &str) -> io::Result<Option<PathBuf>> {
     let mut others = of_interface(bpffs, interface, |it| it != pins::own_version())?.into_iter();
     let attached = others.find(|pins| pins.program().exists());

@@ -31,7 +31,7 @@ impl PacketSocket {
     /// A socket that sends by this interface, and gets every frame that comes in by it.
     ///
     /// # Errors
-    /// Where there is no such interface, or without CAP_NET_RAW.
+    /// If there is no such interface, or without CAP_NET_RAW.
     pub fn open(interface: &str) -> io::Result<Self> {
         let address = link_address(interface)?;
         let socket = socket(
@@ -47,7 +47,7 @@ impl PacketSocket {
     /// The next frame that comes in; `None` where none does until `deadline`.
     ///
     /// # Errors
-    /// Where the interface is gone.
+    /// If the interface is gone.
     pub fn next_until(&self, deadline: Instant) -> io::Result<Option<Vec<u8>>> {
         let mut frame = vec![0; MAX_BYTES];
         loop {
@@ -72,7 +72,7 @@ impl PacketSocket {
     /// Sends a frame; says whether it left: the queue of a veth pair may be full.
     ///
     /// # Errors
-    /// Where the interface takes no such frame.
+    /// If the interface takes no such frame.
     pub fn try_send(&self, frame: &[u8]) -> io::Result<bool> {
         let socket = self.socket.as_raw_fd();
         match sendto(socket, frame, &self.address, MsgFlags::empty()) {

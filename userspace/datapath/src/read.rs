@@ -89,7 +89,7 @@ fn as_text<S: Serializer>(value: &impl ToString, serializer: S) -> Result<S::Ok,
 /// The counters of an interface, sorted by direction, kind and decision.
 ///
 /// # Errors
-/// Where nothing is attached, or its map cannot be read.
+/// If nothing is attached, or its map cannot be read.
 pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathError> {
     let entries = entries(interface, bpffs, abi::COUNTERS)?;
     let counters = entries.iter().filter_map(|(key, values)| sum(*key, values));
@@ -114,7 +114,7 @@ fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
 /// How many frames of an interface failed which check.
 ///
 /// # Errors
-/// Where nothing is attached, or its map cannot be read.
+/// If nothing is attached, or its map cannot be read.
 pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
     let mut failed = Vec::new();
     let mut dropped = 0;
@@ -172,7 +172,7 @@ pub struct Sender {
 /// [`abi::NEIGHBOURS_MAX_ENTRIES`] those that were not seen for longest are forgotten.
 ///
 /// # Errors
-/// Where nothing is attached, or its map cannot be read.
+/// If nothing is attached, or its map cannot be read.
 pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathError> {
     let map: HashMap<_, NeighbourKey, NeighbourCounts> =
         open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
@@ -303,7 +303,7 @@ pub struct Attachment {
 /// is none.
 ///
 /// # Errors
-/// Where the pins cannot be listed.
+/// If the pins cannot be listed.
 pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
     let mut found = owners::survey(bpffs, &pins::own_version()).map_err(cannot_list(bpffs))?;
     found.retain(|it| !it.is_aside);

@@ -24,7 +24,7 @@ const MOVING_POLL: Duration = Duration::from_millis(5);
 /// were any pins. Pins under the new name are removed if their interface is gone.
 ///
 /// # Errors
-/// Where they cannot be moved, for example because the pins of an existing interface have the new name.
+/// If they cannot be moved, for example because the pins of an existing interface have the new name.
 pub fn rename(bpffs: &Path, from: &str, to: &str) -> Result<bool, DatapathError> {
     let _lock = lock(bpffs);
     put(&Pins::new(bpffs, from), &Pins::new(bpffs, to))
@@ -57,7 +57,7 @@ fn lock_file(bpffs: &Path) -> Option<File> {
 /// one, with other settings.
 ///
 /// # Errors
-/// Where pins cannot be listed, or those of `attaching` cannot be moved. For other interfaces there is only a
+/// If pins cannot be listed, or those of `attaching` cannot be moved. For other interfaces there is only a
 /// warning.
 pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError> {
     let _lock = lock(bpffs);

@@ -147,7 +147,7 @@ impl FrameWatch {
     /// awaited.
     ///
     /// # Errors
-    /// Where the frame is too long for a message.
+    /// If the frame is too long for a message.
     pub fn switch(&mut self, from: OfPort, frame: &[u8]) -> Result<(), SwitchError> {
         self.session.send(Request::Switch { from, frame }).map(drop)
     }
@@ -155,7 +155,7 @@ impl FrameWatch {
     /// Sends a frame by one port. It goes out while the next copy is awaited.
     ///
     /// # Errors
-    /// Where the frame is too long for a message.
+    /// If the frame is too long for a message.
     pub fn output(&mut self, to: OfPort, frame: &[u8]) -> Result<(), SwitchError> {
         self.session.send(Request::Output { to, frame }).map(drop)
     }
@@ -175,7 +175,7 @@ impl<E> Watch<E> {
     /// waits in the socket, and with it the bridge's echo requests: ask again within seconds.
     ///
     /// # Errors
-    /// Where the connection has ended: everything must be looked at anew.
+    /// If the connection has ended: everything must be looked at anew.
     pub async fn next(&mut self) -> Result<E, SwitchError> {
         loop {
             if let Some(event) = self.pending.pop_front() {

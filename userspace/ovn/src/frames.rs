@@ -73,7 +73,7 @@ impl Neighbour {
     /// The frame, without padding and checksum of the link.
     ///
     /// # Errors
-    /// Where an address is of the other family.
+    /// If an address is of the other family.
     pub fn to_frame(self) -> Result<Vec<u8>, FrameError> {
         let is_arp = matches!(self.message, Message::ArpReply | Message::ArpRequest);
         match (is_arp, self.ip, self.to) {

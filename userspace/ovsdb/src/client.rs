@@ -142,7 +142,7 @@ impl Client {
     /// [`Monitor`] before this returns.
     ///
     /// # Errors
-    /// Where it is not known to be committed; see [`TransactError::changed_nothing`].
+    /// If it is not known to be committed; see [`TransactError::changed_nothing`].
     pub async fn transact(
         &self,
         operations: &[Operation],
@@ -207,7 +207,7 @@ impl Client {
     /// dropped.
     ///
     /// # Errors
-    /// Where no lock can have the name.
+    /// If no lock can have the name.
     pub fn lock(&self, name: impl Into<Arc<str>>) -> Result<Lock, LockNameError> {
         Lock::new(Arc::clone(&self.shared), name.into())
     }
@@ -227,7 +227,7 @@ impl Client {
     /// follows in any case, without changes if need be.
     ///
     /// # Errors
-    /// Where the monitor does not cover the table.
+    /// If the monitor does not cover the table.
     pub fn set_condition(
         &self,
         table: &str,

@@ -121,7 +121,7 @@ impl Remote {
     /// Reads remotes separated by commas.
     ///
     /// # Errors
-    /// Where one cannot be read, or there is none.
+    /// If one cannot be read, or there is none.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, RemoteError> {
         let remotes: Vec<Self> = text
             .split(',')

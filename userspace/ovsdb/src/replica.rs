@@ -74,7 +74,7 @@ impl Replica {
     /// Applies an `update3`; `changes` receives what that changed, also where it fails half-way.
     ///
     /// # Errors
-    /// Where it cannot be read or does not fit; a snapshot is needed then.
+    /// If it cannot be read or does not fit; a snapshot is needed then.
     pub(crate) fn update(
         &mut self,
         params: &[u8],

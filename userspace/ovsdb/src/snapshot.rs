@@ -42,7 +42,7 @@ impl Snapshot {
     /// for all of it.
     ///
     /// # Errors
-    /// Where none answers.
+    /// If none answers.
     pub async fn fetch(
         remotes: &[Remote],
         database: &str,
@@ -60,7 +60,7 @@ impl Snapshot {
     /// all of it. A follower is as good as its leader here.
     ///
     /// # Errors
-    /// Where none answers.
+    /// If none answers.
     pub async fn fetch_with(options: Options) -> Result<Self, SnapshotError> {
         let timeout = options.connect_timeout;
         let mut last = SnapshotError::Remote(RemoteError::Empty);

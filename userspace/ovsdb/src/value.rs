@@ -244,7 +244,7 @@ impl Row {
     /// A row out of parallel lists of names and values.
     ///
     /// # Errors
-    /// Where the lists differ in length.
+    /// If the lists differ in length.
     pub fn new(columns: Arc<[Arc<str>]>, values: Vec<Datum>) -> Result<Self, RowError> {
         if columns.len() != values.len() {
             return Err(RowError::new(
@@ -318,7 +318,7 @@ impl Row {
     /// A text.
     ///
     /// # Errors
-    /// Where the column is missing, empty or of another type.
+    /// If the column is missing, empty or of another type.
     pub fn string(&self, column: &str) -> Result<Arc<str>, RowError> {
         self.required(column, "a string", Atom::string)
     }
@@ -326,7 +326,7 @@ impl Row {
     /// A text that may be absent.
     ///
     /// # Errors
-    /// Where the column is missing or of another type.
+    /// If the column is missing or of another type.
     pub fn optional_string(&self, column: &str) -> Result<Option<Arc<str>>, RowError> {
         self.optional(column, "an optional string", Atom::string)
     }
@@ -334,7 +334,7 @@ impl Row {
     /// A whole number.
     ///
     /// # Errors
-    /// Where the column is missing, empty or of another type.
+    /// If the column is missing, empty or of another type.
     pub fn integer(&self, column: &str) -> Result<i64, RowError> {
         self.required(column, "an integer", Atom::integer)
     }
@@ -342,7 +342,7 @@ impl Row {
     /// A whole number that may be absent.
     ///
     /// # Errors
-    /// Where the column is missing or of another type.
+    /// If the column is missing or of another type.
     pub fn optional_integer(&self, column: &str) -> Result<Option<i64>, RowError> {
         self.optional(column, "an optional integer", Atom::integer)
     }
@@ -350,7 +350,7 @@ impl Row {
     /// `true` or `false`.
     ///
     /// # Errors
-    /// Where the column is missing, empty or of another type.
+    /// If the column is missing, empty or of another type.
     pub fn boolean(&self, column: &str) -> Result<bool, RowError> {
         self.required(column, "a boolean", |atom| match atom {
             Atom::Boolean(value) => Some(*value),
@@ -361,7 +361,7 @@ impl Row {
     /// A reference to a row.
     ///
     /// # Errors
-    /// Where the column is missing, empty or of another type.
+    /// If the column is missing, empty or of another type.
     pub fn uuid(&self, column: &str) -> Result<Uuid, RowError> {
         self.required(column, "a uuid", Atom::uuid)
     }
@@ -369,7 +369,7 @@ impl Row {
     /// References to rows: a set, or one.
     ///
     /// # Errors
-    /// Where the column is missing or of another type.
+    /// If the column is missing or of another type.
     pub fn uuids(&self, column: &str) -> Result<Vec<Uuid>, RowError> {
         self.set(column, "a set of uuids", Atom::uuid)
     }
@@ -377,7 +377,7 @@ impl Row {
     /// Texts: a set, or one.
     ///
     /// # Errors
-    /// Where the column is missing or of another type.
+    /// If the column is missing or of another type.
     pub fn strings(&self, column: &str) -> Result<Vec<Arc<str>>, RowError> {
         self.set(column, "a set of strings", Atom::string)
     }
@@ -396,7 +396,7 @@ impl Row {
     /// A map from text to text, such as `external_ids`.
     ///
     /// # Errors
-    /// Where the column is missing or of another type.
+    /// If the column is missing or of another type.
     pub fn string_map(&self, column: &str) -> Result<BTreeMap<Arc<str>, Arc<str>>, RowError> {
         let texts = |(key, value): &(Atom, Atom)| key.string().zip(value.string());
         let map = match self.get(column) {

@@ -42,7 +42,7 @@ impl Suite {
     /// Fetches the list of a suite's packages, unless it is there and still the newest.
     ///
     /// # Errors
-    /// Where no archive that apt's sources name has the suite, signed by Debian.
+    /// If no archive that apt's sources name has the suite, signed by Debian.
     pub(super) fn open(workspace: &Workspace, name: &str) -> anyhow::Result<Self> {
         let mut reasons = String::new();
         for archive in archives(&known()?, false) {
@@ -193,7 +193,7 @@ fn first_dependency(said: &str) -> Option<&str> {
 /// What apt on a machine of that release would install from: the same archives as this one.
 ///
 /// # Errors
-/// Where this machine has no apt.
+/// If this machine has no apt.
 pub(super) fn sources(release: &str) -> anyhow::Result<String> {
     let known = known()?;
     let lines = |security, suite: String| {

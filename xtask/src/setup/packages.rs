@@ -21,7 +21,7 @@ static HAS_UPDATED: AtomicBool = AtomicBool::new(false);
 /// architecture.
 ///
 /// # Errors
-/// Where this process may not install packages, or the machine has no apt: names them. When apt fails.
+/// If this process may not install packages, or the machine has no apt: names them. When apt fails.
 pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let names = packages.join(" ");
     let is_root = fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0);

@@ -27,7 +27,7 @@ const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
 /// To which MAC address the host's kernel sends for each neighbour on an interface.
 ///
 /// # Errors
-/// Where there is no such interface, or the kernel gives no list.
+/// If there is no such interface, or the kernel gives no list.
 pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
     let interface_index = if_nametoindex(interface)?;
     let request = Request::new(GET_NEIGHBOUR)

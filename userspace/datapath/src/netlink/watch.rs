@@ -34,7 +34,7 @@ impl LinkWatch {
     /// Lists the interfaces and follows them from then on: nothing between the two is missed.
     ///
     /// # Errors
-    /// Where the kernel gives no socket, or no list.
+    /// If the kernel gives no socket, or no list.
     pub async fn start() -> io::Result<Self> {
         let socket = open(SockProtocol::NetlinkRoute, SockFlag::SOCK_NONBLOCK)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, LINK_GROUP))?;
@@ -54,7 +54,7 @@ impl LinkWatch {
     /// Waits until something about them is different from what [`Self::table`] returned. Cancel-safe.
     ///
     /// # Errors
-    /// Where nothing more will come.
+    /// If nothing more will come.
     pub async fn changed(&mut self) -> Result<(), LinkWatchEnded> {
         self.table.changed().await.map_err(|_| LinkWatchEnded)
     }

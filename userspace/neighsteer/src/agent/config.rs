@@ -81,7 +81,7 @@ impl NodeConfig {
     /// Tries the configuration of the source of nodes, and asks it nothing. Must be called on a tokio runtime.
     ///
     /// # Errors
-    /// Where it cannot work.
+    /// If it cannot work.
     pub fn check(&self) -> Result<(), SourceError> {
         let source = self.source.clone();
         source.map(sources::start).transpose().map(drop)

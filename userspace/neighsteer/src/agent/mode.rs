@@ -33,7 +33,7 @@ impl NodeMode {
     /// Refuses a gate that the mode has nothing to do with.
     ///
     /// # Errors
-    /// Where steering is asked for on the host of a DPU (OKEP-6691: on the DPU only).
+    /// If steering is asked for on the host of a DPU (OKEP-6691: on the DPU only).
     pub const fn check(self, gates: Gates) -> Result<(), ModeError> {
         if matches!(self, Self::DpuHost) && gates.steering() {
             return Err(ModeError::GateOnHost);

@@ -137,7 +137,7 @@ impl Model {
     /// on a DPU, no port that leads to the host. The agent goes on with the node's other bridges.
     ///
     /// # Errors
-    /// Where there is no group at all: names the first bridge without an uplink. A missing representor is no
+    /// If there is no group at all: names the first bridge without an uplink. A missing representor is no
     /// error, since it may still come.
     pub fn check_bridges(&self) -> anyhow::Result<()> {
         let lacks_uplink = |reason: &SkipReason| matches!(reason, SkipReason::NoUplink(_));

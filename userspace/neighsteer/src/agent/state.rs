@@ -100,7 +100,7 @@ impl StateFile {
     /// file, or one of another version: see [`StateFile::damage`].
     ///
     /// # Errors
-    /// Where this user may not read the file.
+    /// If this user may not read the file.
     pub fn open(directory: &Path) -> Result<Self, StateError> {
         let path = directory.join("state.json");
         let (state, damage) = match plain_file::read(&path, LIMIT).and_then(|text| parse(&text)) {
@@ -178,7 +178,7 @@ impl StateFile {
     /// never one too few.
     ///
     /// # Errors
-    /// Where the file cannot be written: then nothing is replaced.
+    /// If the file cannot be written: then nothing is replaced.
     pub fn record(&self, name: &str, bridge: BridgeState) -> Result<(), StateError> {
         self.shared().record(|state| state.set_bridge(name, bridge))
     }
@@ -201,7 +201,7 @@ impl StateFile {
     /// Pauses or resumes, for later runs too.
     ///
     /// # Errors
-    /// Where the file cannot be written: then this run alone knows it.
+    /// If the file cannot be written: then this run alone knows it.
     pub fn set_paused(&self, paused: bool) -> Result<(), StateError> {
         self.shared().change(|state| state.paused = paused)
     }
@@ -215,7 +215,7 @@ impl StateFile {
     /// Keeps the sources for later runs.
     ///
     /// # Errors
-    /// Where the file cannot be written: then this run alone knows them.
+    /// If the file cannot be written: then this run alone knows them.
     pub fn set_sources(&self, sources: Incumbents) -> Result<(), StateError> {
         self.shared().change(|state| state.sources = sources)
     }
@@ -229,7 +229,7 @@ impl StateFile {
     /// Replaces them.
     ///
     /// # Errors
-    /// Where the file cannot be written: then nothing is replaced.
+    /// If the file cannot be written: then nothing is replaced.
     pub fn set_static_ports(&self, ports: BTreeSet<Arc<str>>) -> Result<(), StateError> {
         self.shared().record(|state| state.static_ports = ports)
     }

@@ -154,7 +154,7 @@ impl UnixCtl {
     /// `<name>.pid`; or `<name>.ctl`, where the daemon was told to use that.
     ///
     /// # Errors
-    /// Where the pid file cannot be read or holds no number.
+    /// If the pid file cannot be read or holds no number.
     pub fn of_daemon(rundir: &Path, name: &str) -> Result<Self, UnixCtlError> {
         let path = rundir.join(format!("{name}.pid"));
         let pid = plain_file::read_text(&path, PID_LIMIT).and_then(|content| {
@@ -178,7 +178,7 @@ impl UnixCtl {
     /// Opens a connection for several commands.
     ///
     /// # Errors
-    /// Where the socket is missing, refuses, or takes too long.
+    /// If the socket is missing, refuses, or takes too long.
     pub async fn connect(&self) -> Result<UnixCtlSession, UnixCtlError> {
         let connected = timeout(self.timeout, UnixStream::connect(&self.socket)).await;
         let stream = match connected.map_err(|_| self.timed_out("connect"))? {
@@ -232,7 +232,7 @@ impl UnixCtlSession {
     /// [`UnixCtlError::Command`] the connection is of no further use.
     ///
     /// # Errors
-    /// Where the daemon refuses the command, does not reply in time, or the connection breaks.
+    /// If the daemon refuses the command, does not reply in time, or the connection breaks.
     pub async fn call(
         &mut self,
         command: &str,

@@ -75,7 +75,7 @@ impl Received {
     /// Takes the next whole message off the front of a stream; `None` until it is complete.
     ///
     /// # Errors
-    /// Where the bytes are no message; the stream is then of no further use.
+    /// If the bytes are no message; the stream is then of no further use.
     pub fn take(stream: &mut BytesMut) -> Result<Option<Self>, WireError> {
         let mut header = Reader::new("an OpenFlow message", stream);
         let malformed = header.error();

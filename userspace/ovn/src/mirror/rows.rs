@@ -55,7 +55,7 @@ impl BindingRow {
     /// Reads a row. A MAC that cannot be read is left to the caller, since only the source's matter.
     ///
     /// # Errors
-    /// Where the row has no port or its ip is empty or no address.
+    /// If the row has no port or its ip is empty or no address.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
         let port = logical_port(row)?;
         let ip_text = row.string("ip").map_err(|_| RowSkip::BadIp)?;

@@ -46,7 +46,7 @@ impl Gates {
     /// Reads `enable-network-segmentation` and `disable-udn-arp-ndp-flood`.
     ///
     /// # Errors
-    /// Where the second is on without the first.
+    /// If the second is on without the first.
     pub const fn new(
         network_segmentation: bool,
         disable_udn_arp_ndp_flood: bool,

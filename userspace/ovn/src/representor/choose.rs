@@ -21,7 +21,7 @@ impl SwitchPort {
     /// it is no port of one, unless its name is a simulator's.
     ///
     /// # Errors
-    /// Where it is a port of a switch, and which one cannot be told.
+    /// If it is a port of a switch, and which one cannot be told.
     pub fn of(interface: &str, switch: Option<&str>, port: Option<&str>) -> Reading {
         let Some(switch) = switch else {
             let simulated = PortName::simulated(interface);
@@ -119,7 +119,7 @@ impl Representors {
     /// by name; `is_default` says whether it is the default network's bridge.
     ///
     /// # Errors
-    /// Where none does, or several may: the candidates, and what to do.
+    /// If none does, or several may: the candidates, and what to do.
     pub fn host_of<'a>(
         &self,
         bridge: &str,

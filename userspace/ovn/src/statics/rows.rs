@@ -37,7 +37,7 @@ impl StaticRow {
     /// spellings.
     ///
     /// # Errors
-    /// Where the row has no port.
+    /// If the row has no port.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
         let mac = row.string("mac").ok();
         let overrides = row.boolean("override_dynamic_mac").unwrap_or(false);

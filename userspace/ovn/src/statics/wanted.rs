@@ -361,7 +361,7 @@ impl<'a> Planner<'a> {
     /// The nodes on the uplink that a bridge is.
     ///
     /// # Errors
-    /// Where this node's UplinkStates do not say which uplink that is.
+    /// If this node's UplinkStates do not say which uplink that is.
     fn states(&self, bridge: &Arc<str>) -> Result<Vec<Claimant<'a>>, Warning> {
         let states = self.inventory.uplinks.iter();
         let is_here = |state: &UplinkState| {

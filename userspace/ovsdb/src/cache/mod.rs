@@ -107,7 +107,7 @@ impl Cache {
     /// only what differs.
     ///
     /// # Errors
-    /// Where it is malformed or does not fit the rows: a snapshot is needed then. `changes` tells what
+    /// If it is malformed or does not fit the rows: a snapshot is needed then. `changes` tells what
     /// was done so far.
     pub fn monitor_reply(
         &mut self,

@@ -82,7 +82,7 @@ impl Served {
     /// followed, which changes with every transaction, and one that is behind is of no use.
     ///
     /// # Errors
-    /// Where it is not as any server has it.
+    /// If it is not as any server has it.
     pub(crate) fn new(
         schema: &[u8],
         remote: &Remote,
@@ -117,7 +117,7 @@ impl Served {
     /// Takes the answer to it.
     ///
     /// # Errors
-    /// Where it cannot be read, or the server is of no use.
+    /// If it cannot be read, or the server is of no use.
     pub(crate) fn reply(&mut self, result: &[u8]) -> Result<(), SessionError> {
         let reply = self.cache.monitor_reply(result, &mut Vec::new());
         reply.map_err(unreadable(DATABASE))?;
@@ -127,7 +127,7 @@ impl Served {
     /// Takes the params of an `update3` that [`concerns_server`].
     ///
     /// # Errors
-    /// Where it cannot be read, or the server has ceased to be of use.
+    /// If it cannot be read, or the server has ceased to be of use.
     pub(crate) fn update(&mut self, params: &[u8]) -> Result<(), SessionError> {
         let update = self.cache.update3(params, MONITOR, &mut Vec::new());
         update.map_err(unreadable(DATABASE))?;

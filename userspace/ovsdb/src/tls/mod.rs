@@ -37,7 +37,7 @@ pub struct TlsFiles {
 /// Shakes hands with the server at the other end of `stream`, which was reached as `host`.
 ///
 /// # Errors
-/// Where a file cannot be used, or one side refuses the other.
+/// If a file cannot be used, or one side refuses the other.
 pub(crate) async fn connect(
     files: &TlsFiles,
     host: &str,

@@ -54,7 +54,7 @@ impl Framer {
     /// returned starts with `{` and has balanced brackets; it need not be valid JSON.
     ///
     /// # Errors
-    /// Where no message can be found; the stream is then of no further use.
+    /// If no message can be found; the stream is then of no further use.
     pub fn take(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         if self.scanned == 0 {
             let blank = input

@@ -177,7 +177,7 @@ impl Control {
     /// then made later.
     ///
     /// # Errors
-    /// Where another agent runs, or the socket cannot be made.
+    /// If another agent runs, or the socket cannot be made.
     pub(crate) async fn start(
         state_directory: &Path,
         ovs_run_directory: Option<&Path>,
@@ -328,7 +328,7 @@ fn has_gone(stream: &UnixStream) -> io::Result<bool> {
 /// Has the agent carry out a command; returns its answer.
 ///
 /// # Errors
-/// Where no agent answers, or not as this version expects, or it could not do it.
+/// If no agent answers, or not as this version expects, or it could not do it.
 pub async fn request(
     state_directory: &Path,
     command: Command,

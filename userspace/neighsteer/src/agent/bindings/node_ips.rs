@@ -169,7 +169,7 @@ impl NodeBindings {
     /// the rows have to be planned again. Cancel-safe.
     ///
     /// # Errors
-    /// Where the source's task has ended.
+    /// If the source's task has ended.
     pub async fn next(&mut self) -> Result<bool, SourceEnded> {
         tokio::select! {
             biased;

@@ -65,7 +65,7 @@ impl Scans {
     /// Waits until [`tick`](Self::tick) is due. Cancel-safe.
     ///
     /// # Errors
-    /// Where the task has ended.
+    /// If the task has ended.
     pub(crate) async fn due(&mut self) -> anyhow::Result<()> {
         tokio::select! {
             _ = self.seconds.tick() => Ok(()),
@@ -155,7 +155,7 @@ async fn keep(
 /// Limits these routers of a chassis and no others. Returns how many limits go.
 ///
 /// # Errors
-/// Where the northbound database does not answer, or refuses.
+/// If the northbound database does not answer, or refuses.
 pub(crate) async fn converge(
     connection: &Connection,
     chassis: &str,

@@ -28,7 +28,7 @@ impl CoveredPorts {
     /// [`CoveredPorts::reached`] tells when they are.
     ///
     /// # Errors
-    /// Where the monitor does not cover the table.
+    /// If the monitor does not cover the table.
     pub fn cover(
         &mut self,
         client: &Client,

@@ -91,7 +91,7 @@ impl Followed {
     /// The next event. Cancel-safe.
     ///
     /// # Errors
-    /// Where the task behind it has ended.
+    /// If the task behind it has ended.
     pub async fn next(&mut self) -> anyhow::Result<Event> {
         let (database, event) = (self.database.name(), self.monitor.next().await);
         event.with_context(|| format!("the task that follows database {database} has ended"))
@@ -223,7 +223,7 @@ impl Databases {
     /// from the snapshots which of these it needs.
     ///
     /// # Errors
-    /// Where one of them does not answer, or this node is not an OVN chassis.
+    /// If one of them does not answer, or this node is not an OVN chassis.
     pub async fn connect(
         connection: &Connection,
         writes_static_rows: bool,
@@ -318,7 +318,7 @@ impl Databases {
     /// The next event of any of them. Cancel-safe.
     ///
     /// # Errors
-    /// Where a task behind one has ended, or the node has become another chassis.
+    /// If a task behind one has ended, or the node has become another chassis.
     pub async fn next(&mut self) -> anyhow::Result<(Database, Event)> {
         tokio::select! {
             // Bindings first: a packet may be waiting for one.

@@ -25,7 +25,7 @@ fn options(connection: &Connection, request: MonitorRequest) -> Options {
 /// Reads rows, all of the same moment.
 ///
 /// # Errors
-/// Where the database does not answer.
+/// If the database does not answer.
 pub(crate) async fn read(
     connection: &Connection,
     request: MonitorRequest,
@@ -36,7 +36,7 @@ pub(crate) async fn read(
 /// Carries out transactions, one after the other.
 ///
 /// # Errors
-/// Where the database does not answer, or refuses one: those before it are carried out.
+/// If the database does not answer, or refuses one: those before it are carried out.
 pub(crate) async fn write(
     connection: &Connection,
     transactions: impl IntoIterator<Item = &[Operation]>,

@@ -32,7 +32,7 @@ const UP: u32 = 1;
 /// The interfaces that lead to the DPU: those that were named, else that of the default route.
 ///
 /// # Errors
-/// Where none was named and there is no such route.
+/// If none was named and there is no such route.
 pub fn interfaces(config: &HostConfig) -> anyhow::Result<Vec<Arc<str>>> {
     if !config.interfaces.is_empty() {
         return Ok(config.interfaces.clone());
@@ -64,7 +64,7 @@ fn default_interface(routes: &str) -> Option<&str> {
 /// Runs the agent there until `shutdown` is ready. Pins stay.
 ///
 /// # Errors
-/// Where it cannot start, or a task behind it has ended.
+/// If it cannot start, or a task behind it has ended.
 pub(crate) async fn run(
     config: AgentConfig,
     shutdown: impl Future<Output = ()>,

@@ -155,7 +155,7 @@ impl HostSide {
     /// Waits until sysfs has been read: for ever where it is not being read. Cancel-safe.
     ///
     /// # Errors
-    /// Where the helper thread has panicked.
+    /// If the helper thread has panicked.
     pub async fn read(&mut self) -> Result<(), JoinError> {
         let Some(readings) = self.reader.join_next().await else {
             return std::future::pending().await;

@@ -57,7 +57,7 @@ const REASONS: usize = 5;
 /// Runs the agent until `shutdown` is ready. Flows, flags, rows and pins stay.
 ///
 /// # Errors
-/// Where it cannot start, or a task behind it has ended.
+/// If it cannot start, or a task behind it has ended.
 pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
     let node = &config.connection.host;
     node.mode.check(config.gates)?;

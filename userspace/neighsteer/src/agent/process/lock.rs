@@ -60,7 +60,7 @@ impl NodeLock {
     /// agents with different state directories could still write to one switch.
     ///
     /// # Errors
-    /// Where another process holds one of them or the file system refuses.
+    /// If another process holds one of them or the file system refuses.
     pub fn acquire(directory: &Path, ovs_run_directory: Option<&Path>) -> Result<Self, LockError> {
         Self::acquire_in(Path::new(SWITCH_LOCKS), directory, ovs_run_directory)
     }
@@ -103,7 +103,7 @@ pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {
 /// another container sees what takes its place.
 ///
 /// # Errors
-/// Where the node has removed it.
+/// If the node has removed it.
 pub(crate) fn still_there(ovs_run_directory: &Path) -> anyhow::Result<()> {
     let is_removed = fs::metadata(ovs_run_directory).is_ok_and(|it| it.nlink() == 0);
     anyhow::ensure!(

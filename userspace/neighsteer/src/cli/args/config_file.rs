@@ -198,7 +198,7 @@ struct Shown {
 /// Prints the settings of `neighsteer config show`.
 ///
 /// # Errors
-/// Where an agent with these settings would not start.
+/// If an agent with these settings would not start.
 pub(crate) fn show(
     args: &ConfigArgs,
     matches: &ArgMatches,

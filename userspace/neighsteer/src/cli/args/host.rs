@@ -50,7 +50,7 @@ impl HostArgs {
     /// The configuration.
     ///
     /// # Errors
-    /// Where a flag belongs to another mode: `--mode` may have been forgotten.
+    /// If a flag belongs to another mode: `--mode` may have been forgotten.
     pub(crate) fn config(&self) -> anyhow::Result<HostConfig> {
         let mode = self.mode;
         ensure!(

@@ -134,7 +134,7 @@ struct Stats {
 /// Prints the counters: a table, or a JSON array with an object for each interface.
 ///
 /// # Errors
-/// Where nothing is attached to the named interface, the counters of an interface cannot be read (those of
+/// If nothing is attached to the named interface, the counters of an interface cannot be read (those of
 /// the others are printed before), or the output cannot be written.
 pub fn stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let bpffs = &args.bpffs.bpffs;

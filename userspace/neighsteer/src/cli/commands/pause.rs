@@ -51,7 +51,7 @@ struct Report {
 /// [`Finding::Found`] where that is not so in time (`neighsteer status` says what).
 ///
 /// # Errors
-/// Where no agent answers.
+/// If no agent answers.
 pub(crate) async fn run(
     args: &PauseArgs,
     pause: bool,

@@ -31,7 +31,7 @@ static IS_CUT: AtomicBool = AtomicBool::new(false);
 /// Starts the log.
 ///
 /// # Errors
-/// Where `--log` is no filter.
+/// If `--log` is no filter.
 pub(in crate::cli) fn start(cli: &Cli) -> anyhow::Result<()> {
     let is_agent = matches!(cli.command, Command::Agent(_));
     let default = if is_agent { "info" } else { "warn" };

@@ -73,7 +73,7 @@ impl Incoming {
     /// Reads a message.
     ///
     /// # Errors
-    /// Where it is no JSON-RPC message.
+    /// If it is no JSON-RPC message.
     pub fn parse(frame: &Bytes) -> Result<Self, serde_json::Error> {
         let envelope: Envelope<'_> = serde_json::from_slice(frame)?;
         let part = |raw: Option<&RawValue>| {

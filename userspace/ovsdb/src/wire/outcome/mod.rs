@@ -144,7 +144,7 @@ impl Aborted {
 /// Reads the result of a transaction of `operations` operations.
 ///
 /// # Errors
-/// Where it is malformed; the transaction may have been committed.
+/// If it is malformed; the transaction may have been committed.
 pub fn parse_outcome(
     result: &[u8],
     operations: usize,

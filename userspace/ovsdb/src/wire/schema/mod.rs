@@ -253,7 +253,7 @@ impl From<WrittenType> for ColumnType {
 /// Reads, out of a `get_schema` reply, the layouts of the tables of `request`, in its order.
 ///
 /// # Errors
-/// Where the schema is malformed or lacks a table or a column that is not optional. Tables that
+/// If the schema is malformed or lacks a table or a column that is not optional. Tables that
 /// were not asked for may hold anything.
 pub fn layouts(
     schema: &[u8],

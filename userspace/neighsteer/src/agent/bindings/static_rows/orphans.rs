@@ -15,7 +15,7 @@ use crate::{
 /// of no use, and stops northd before OVN 25.03.
 ///
 /// # Errors
-/// Where the northbound database does not answer.
+/// If the northbound database does not answer.
 pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
     let request = MonitorRequest::new()
         .table(TableRequest::new(STATIC_MAC_BINDING, ["logical_port"]))

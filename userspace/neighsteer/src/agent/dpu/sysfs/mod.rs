@@ -19,7 +19,7 @@ const LONGEST: u64 = 128;
 /// serve, says nothing.
 ///
 /// # Errors
-/// Where an attribute is there and cannot be understood, or there is no sysfs.
+/// If an attribute is there and cannot be understood, or there is no sysfs.
 pub(crate) fn read(root: &Path, interface: &str) -> Reading {
     if !is_interface_name(interface) {
         return Ok(None);

@@ -135,7 +135,7 @@ impl Bridge<'_> {
     /// bridge, with a flow in the place of one of ours, only our flows go.
     ///
     /// # Errors
-    /// Where the switch or the state file refuses. Changes up to then stay, and the next pass goes on from
+    /// If the switch or the state file refuses. Changes up to then stay, and the next pass goes on from
     /// there. [`Managed`] where `--flows complete` is not for the bridge, and an error too while the bridge
     /// [awaits its manager](Difference::awaits_manager).
     pub async fn converge(&self) -> anyhow::Result<Difference> {
@@ -155,7 +155,7 @@ impl Bridge<'_> {
     /// Compares the bridge with its plan. Writes nothing.
     ///
     /// # Errors
-    /// Where the switch does not answer.
+    /// If the switch does not answer.
     pub async fn compare(&self) -> anyhow::Result<Difference> {
         let difference = self.difference().await;
         difference.with_context(|| format!("cannot look at bridge {}", self.name))

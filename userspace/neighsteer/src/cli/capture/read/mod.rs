@@ -139,7 +139,7 @@ impl<R: Read> Capture<R> {
     /// The next frame, `None` at the end.
     ///
     /// # Errors
-    /// Where it cannot be read. After any error but [`CaptureError::Frame`], another call is of no use.
+    /// If it cannot be read. After any error but [`CaptureError::Frame`], another call is of no use.
     pub(crate) fn next_frame(&mut self) -> Result<Option<CapturedFrame<'_>>, CaptureError> {
         let place = match self.format {
             Format::Pcap(header) => self.next_record(header)?,

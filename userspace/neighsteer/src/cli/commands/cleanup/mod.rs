@@ -128,7 +128,7 @@ impl Report {
 /// Cleans up: each part whatever becomes of the others.
 ///
 /// # Errors
-/// Where an agent runs, or something could not be taken off; what could be is off by then.
+/// If an agent runs, or something could not be taken off; what could be is off by then.
 pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     // The host of a DPU has nothing but what is attached.
     let has_switch = args.connection.host.mode != NodeMode::DpuHost;

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// The MAC addresses that answer for a neighbour, asked from the node's address by the bridge's own port.
 ///
 /// # Errors
-/// Where the node has no address of the neighbour's family, or the frame cannot be sent.
+/// If the node has no address of the neighbour's family, or the frame cannot be sent.
 pub(super) fn ask(group: &BridgeGroup, neighbour: IpAddr) -> anyhow::Result<Vec<Mac>> {
     let own = group.own_address(neighbour);
     let question = Neighbour {
