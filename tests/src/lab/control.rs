@@ -53,6 +53,17 @@ impl Lab {
         self.wait_for_configuration("hv_cfg", "ovn-controller to install everything")
     }
 
+    /// The same, and drops the datapath's cached flows. Until their revalidation they would still send packets to
+    /// a meter that a scan has used up.
+    ///
+    /// # Errors
+    /// As [`Lab::sync`].
+    pub fn sync_datapath(&self) -> Result<()> {
+        self.sync()?;
+        self.appctl(Daemon::Vswitchd, &["revalidator/purge"])
+            .map(drop)
+    }
+
     /// Waits until ovn-northd has translated all that the northbound database says now.
     ///
     /// # Errors

@@ -270,7 +270,7 @@ pub fn with_default_settings_known_neighbours_stay_reachable_beside_a_scan(versi
         scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
         let _ends_the_scan = stop;
         rig.wait_for_bindings(host, &[0, 1, 2]);
-        lab.sync().unwrap();
+        lab.sync_datapath().unwrap();
         ping(&rig, 2, host);
     });
 }

@@ -45,10 +45,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
         rig.wait_for_status("a limit", |status| {
             (status["limited_routers"] == json!([Network(1).gateway_router()])).then_some(())
         });
-        lab.sync().unwrap();
-        // Cached flows still have the shared meter.
-        lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])
-            .unwrap();
+        lab.sync_datapath().unwrap();
         for host in 1..=10 {
             // The scan goes on, and sets a pace that the shared meters allow.
             let asked =
@@ -111,10 +108,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         rig.wait_for_status("a limit", |status| {
             (status["limited_routers"] == json!([Network(1).gateway_router()])).then_some(())
         });
-        lab.sync().unwrap();
-        // Cached flows still have the shared meter.
-        lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])
-            .unwrap();
+        lab.sync_datapath().unwrap();
         for _ in 0..2 {
             // As when they have aged: the source's rows go too.
             lab.clear_mac_bindings().unwrap();
@@ -124,7 +118,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
                 has_it.then_some(()).ok_or(format!("{rows:?}"))
             })
             .unwrap();
-            lab.sync().unwrap();
+            lab.sync_datapath().unwrap();
             for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
                 let answer = lab.ping(Network(1), gateway, PING).unwrap();
                 assert!(answer.is_some(), "no answer of {gateway}");
