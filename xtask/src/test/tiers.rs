@@ -27,7 +27,7 @@ pub(crate) enum Tier {
 /// Prefixes of the files whose tests start real daemons.
 const LAB_PREFIXES: [&str; 4] = ["lab_", "ovs_", "ovsdb_", "openflow_"];
 
-/// The files that run on the newest OVN too. `lab_asking`, `lab_demo` and `lab_versions` choose it themselves.
+/// The files that run on the newest OVN too. `lab_resolving`, `lab_demo` and `lab_versions` choose it themselves.
 const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_neighbours", "lab_steering"];
 
 /// Files whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.

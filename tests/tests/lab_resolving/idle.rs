@@ -53,15 +53,15 @@ fn with_default_settings_the_node_sends_no_more_requests_than_without_the_agent(
     without.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = with.steering_agent();
     let captures = [come(&with), come(&without)];
-    let mut most_rows = 0;
+    let mut max_rows = 0;
     wait_until(LIFE, "the end of all rows", || {
         let rows = with.lab.all_mac_bindings().unwrap();
         let rows = rows
             .iter()
             .filter(|row| row.ip.starts_with("172.18.60."))
             .count();
-        most_rows = most_rows.max(rows);
-        (most_rows > 0 && rows == 0).then_some(()).ok_or(rows)
+        max_rows = max_rows.max(rows);
+        (max_rows > 0 && rows == 0).then_some(()).ok_or(rows)
     })
     .unwrap();
     let sent = requests(&captures[0]);

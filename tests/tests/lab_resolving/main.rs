@@ -1,4 +1,4 @@
-//! Gateway routers that ask for a neighbour learn it, on both pairs of versions.
+//! Gateway routers resolve neighbours, on both pairs of versions.
 
 mod corrections;
 mod idle;
@@ -36,7 +36,7 @@ on_both_versions! {
     a_multicast_mac_reaches_followers,
     the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends,
     a_gateway_reaches_all_routers_and_with_another_mac_again,
-    a_question_that_the_switch_forgot_is_healed,
+    a_router_resolves_again_once_the_learn_flows_are_back,
     a_limited_router_keeps_its_gateway_in_both_families,
-    a_tenant_that_scans_is_limited_so_that_others_can_ask,
+    a_tenant_that_scans_is_limited_so_that_others_can_resolve,
 }

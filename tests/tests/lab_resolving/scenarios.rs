@@ -76,7 +76,7 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
 }
 
 /// As in the moment in which a manager has replaced all flows.
-pub fn a_question_that_the_switch_forgot_is_healed(version: OvnVersion) {
+pub fn a_router_resolves_again_once_the_learn_flows_are_back(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
     let agent = rig.steering_agent_with(&ASKED);
     rig.lab.sync().unwrap();
@@ -85,8 +85,8 @@ pub fn a_question_that_the_switch_forgot_is_healed(version: OvnVersion) {
         rig.lab.add_external_host(host).unwrap();
         signal(Signal::SIGSTOP);
         let ours = format!("cookie={}/-1", crate::rig::COOKIE);
-        for question in ["arp_op=1,arp", "icmp6,icmp_type=135"] {
-            let flows = format!("{ours},{question}");
+        for request in ["arp_op=1,arp", "icmp6,icmp_type=135"] {
+            let flows = format!("{ours},{request}");
             rig.lab
                 .ofctl_on("br-ex", &["del-flows"], &[&flows])
                 .unwrap();
@@ -94,7 +94,7 @@ pub fn a_question_that_the_switch_forgot_is_healed(version: OvnVersion) {
         let first = rig.lab.ping(Network(2), host, Duration::from_secs(1));
         assert_eq!(first.unwrap(), None, "nothing hands the reply on");
         signal(Signal::SIGCONT);
-        // Each packet asks again.
+        // Each packet causes another request.
         wait_until(TIMEOUT, "an answer", || {
             let answer = rig.lab.ping(Network(2), host, Duration::from_secs(1));
             answer.unwrap().map(drop).ok_or("none")

@@ -1,4 +1,4 @@
-//! A tenant uses up the questions that all routers share.
+//! A tenant uses up the meter for ARP requests that all routers share.
 
 use std::{net::Ipv4Addr, sync::mpsc::channel, thread};
 
@@ -32,7 +32,7 @@ fn policies(lab: &Lab) -> [Vec<Value>; 4] {
     })
 }
 
-pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion) {
+pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version).meter(false), 2, &[1, 2]);
     let lab = &rig.lab;
     control_plane::set(lab, control_plane::RATE).unwrap();
@@ -51,7 +51,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_ask(version: OvnVersion
             let asked =
                 |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
             let so_far = asked(&rig.status());
-            rig.wait_for_status("a question", |it| (asked(it) > so_far).then_some(()));
+            rig.wait_for_status("a request", |it| (asked(it) > so_far).then_some(()));
             let host = Ipv4Addr::new(172, 18, 7, host).into();
             lab.add_external_host(host).unwrap();
             let answer = lab.ping(Network(2), host, PING).unwrap();
