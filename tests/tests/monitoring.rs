@@ -46,3 +46,20 @@ fn rules_and_dashboard_ask_only_for_metrics_that_exist() {
     }
     assert!(asked >= 15, "{asked}");
 }
+
+#[test]
+fn each_alert_links_to_a_section_of_the_troubleshooting_page() {
+    let page = include_str!("../../docs/troubleshooting.md");
+    let rules = std::fs::read_to_string(folder().join("rules.yaml")).unwrap();
+    let alerts: Vec<_> = rules.split("- alert: ").skip(1).collect();
+    assert!(alerts.len() >= 8);
+    for alert in alerts {
+        let name = alert.lines().next().unwrap();
+        let anchor = match page.contains(&format!("\n### {name}\n")) {
+            true => name.to_lowercase(),
+            false => "{{ $labels.cause }}".to_owned(),
+        };
+        let link = format!("/docs/troubleshooting.md#{anchor}\"\n");
+        assert!(alert.contains(&link), "{alert}");
+    }
+}

@@ -27,6 +27,7 @@ tests:
             exp_annotations:
               summary: "a: lookup-limit"
               description: Networks of this node lose neighbours. `neighsteer incidents` on the node says which, and what to do.
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#lookup-limit"
       - eval_time: 5m
         alertname: NeighsteerNodeAtRisk
         exp_alerts: []
@@ -40,6 +41,7 @@ tests:
             exp_annotations:
               summary: "a: no-answer"
               description: "`neighsteer incidents` on the node says what is wrong, and what to do."
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#no-answer"
       - eval_time: 8m
         alertname: NeighsteerDisconnected
         exp_alerts:
@@ -47,6 +49,7 @@ tests:
             exp_annotations:
               summary: "a: database OVN_Southbound is disconnected"
               description: New neighbours do not reach all networks of the node until the agent is connected again.
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerdisconnected"
       - eval_time: 25m
         alertname: NeighsteerContended
         exp_alerts:
@@ -54,6 +57,7 @@ tests:
             exp_annotations:
               summary: "a: another program removes flows from br-ex"
               description: Find that program; the agent restores the flows each time.
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteercontended"
       - eval_time: 25m
         alertname: NeighsteerMirrorLags
         exp_alerts: []
@@ -67,3 +71,4 @@ tests:
             exp_annotations:
               summary: "a: the agent does not answer"
               description: Without an agent, the fan-out of ARP and NDP is back within 15 s.
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent"

@@ -1,4 +1,4 @@
-# Alerts on the metrics of `neighsteer agent --http` (docs/operating.md). Prometheus reads this file by `rule_files`.
+# Alerts on the metrics of `neighsteer agent --http` (docs/troubleshooting.md). Prometheus reads this file by `rule_files`.
 groups:
   - name: neighsteer
     rules:
@@ -10,6 +10,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.cause }}"
           description: Networks of this node lose neighbours. `neighsteer incidents` on the node says which, and what to do.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerIncident
         expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"} > 0
         for: 15m
@@ -18,6 +19,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.cause }}"
           description: "`neighsteer incidents` on the node says what is wrong, and what to do."
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerNotConverged
         expr: neighsteer_converged == 0
         for: 5m
@@ -26,6 +28,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: bridge {{ $labels.bridge }} is not as the agent wants it"
           description: "`neighsteer status` on the node says why."
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotconverged"
       - alert: NeighsteerDisconnected
         expr: neighsteer_database_connected == 0
         for: 5m
@@ -34,6 +37,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: database {{ $labels.database }} is disconnected"
           description: New neighbours do not reach all networks of the node until the agent is connected again.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerdisconnected"
       - alert: NeighsteerNotAttached
         expr: neighsteer_datapath_attached == 0
         for: 15m
@@ -42,6 +46,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: no eBPF program on {{ $labels.interface }}"
           description: Steering goes on. Frames are not counted, and incidents on the wire are not found.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotattached"
       - alert: NeighsteerMirrorLags
         expr: neighsteer_mirror_lag_seconds > 10
         for: 5m
@@ -50,6 +55,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: new neighbours of {{ $labels.bridge }} wait {{ $value | humanizeDuration }}"
           description: The southbound database or ovn-controller is slow.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteermirrorlags"
       - alert: NeighsteerContended
         expr: neighsteer_contended == 1
         for: 5m
@@ -58,6 +64,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: another program removes flows from {{ $labels.bridge }}"
           description: Find that program; the agent restores the flows each time.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteercontended"
       - alert: NeighsteerSilent
         # Nodes that were removed have no target any more.
         expr: up == 0 and on (instance) last_over_time(neighsteer_build_info[1d])
@@ -67,3 +74,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the agent does not answer"
           description: Without an agent, the fan-out of ARP and NDP is back within 15 s.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent"

@@ -327,7 +327,7 @@ impl Evidence<'_> {
             effect:
                 "first packets of this network are delayed or lost; where `rate-limit` is open too, also those of other networks to new neighbours"
                     .to_owned(),
-            advice: "find the pod that scans the external network; an agent with --scan-limit gives its router a meter of its own: see docs/operating.md, \"A tenant that scans\"".to_owned(),
+            advice: "find the pod that scans the external network; an agent with --scan-limit gives its router a meter of its own".to_owned(),
             ..self.issue(Cause::Scan, port)
         }
     }

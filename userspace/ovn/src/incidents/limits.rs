@@ -91,7 +91,7 @@ impl Evidence<'_> {
                 "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 lookups: {networks}"
             ),
             effect: "these networks cannot reach new neighbours".to_owned(),
-            advice: "steer this bridge: see docs/operating.md, \"From observing to steering\""
+            advice: "steer this bridge"
                 .to_owned(),
             ..self.issue(Cause::LookupLimit, "uplink")
         })

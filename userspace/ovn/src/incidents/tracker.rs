@@ -52,6 +52,15 @@ pub enum Cause {
     KernelTableFull,
 }
 
+impl Cause {
+    /// The URL of its section in docs/troubleshooting.md.
+    #[must_use]
+    pub fn runbook(self) -> String {
+        let repository = env!("CARGO_PKG_REPOSITORY");
+        format!("{repository}/blob/main/docs/troubleshooting.md#{self}")
+    }
+}
+
 impl fmt::Display for Cause {
     /// The same name as in JSON.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -90,6 +99,8 @@ pub struct Incident {
     pub last_ms: i64,
     /// Whether it is over.
     pub is_over: bool,
+    /// The URL of the page that explains its cause.
+    pub runbook: String,
     #[serde(skip)]
     seen: Millis,
 }
@@ -123,6 +134,7 @@ impl Incidents {
             } else if self.open.len() < MAX_OPEN {
                 *self.opened.entry(issue.cause).or_default() += 1;
                 let incident = Incident {
+                    runbook: issue.cause.runbook(),
                     issue,
                     since_ms: now.wall_ms,
                     changed_ms: None,

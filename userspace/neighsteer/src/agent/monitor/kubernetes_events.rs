@@ -9,7 +9,8 @@ use crate::{
 /// An incident in one line.
 fn sentence(issue: &Issue) -> String {
     let (what, effect, advice) = (&issue.what, &issue.effect, &issue.advice);
-    on_one_line(&format!("{what}; {effect}; to do: {advice}")).into_owned()
+    let runbook = issue.cause.runbook();
+    on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
 }
 
 /// An incident that begins or ends, as an event of a node.

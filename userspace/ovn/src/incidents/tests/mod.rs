@@ -461,3 +461,12 @@ fn only_limits_of_arp_and_ndp_are_told() {
     assert!(told("arp-rate-limiter") && told("arp-resolve-rate-limiter") && told("nd-ns"));
     assert!(!told("acl-logging") && !told("reject-rate-limiter") && !told("standard"));
 }
+
+#[test]
+fn each_cause_has_its_section_in_the_troubleshooting_page() {
+    let page = include_str!("../../../../../docs/troubleshooting.md");
+    for cause in <Cause as clap::ValueEnum>::value_variants() {
+        assert!(page.contains(&format!("\n### {cause}\n")), "{cause}");
+        assert!(cause.runbook().starts_with("https://"));
+    }
+}
