@@ -24,4 +24,47 @@ pub(crate) mod cli {
 
 pub(crate) mod monitor {
     pub use crate::agent::monitor::PollResult as Brought;
+    use crate::{
+        agent::monitor::{Known, Neighbours, Reading, SwitchStats, resubmits::Missed},
+        incidents::Incident,
+        rows::Rows,
+        topology::Topology,
+    };
+
+    impl Neighbours {
+        /// The result of the next background read. Cancel-safe.
+        #[deprecated = "the agent drives the monitor itself"]
+        pub async fn next(&mut self) -> Brought {
+            self.poller.next().await
+        }
+
+        /// Starts the background reads.
+        #[deprecated = "the agent drives the monitor itself"]
+        pub fn start(
+            &mut self,
+            topology: &Topology,
+            rows: &Rows,
+            is_steered: impl Fn(&str) -> bool,
+        ) {
+            self.start_reads(topology, rows, is_steered);
+        }
+
+        /// Applies the FDBs and meters.
+        #[deprecated = "the agent drives the monitor itself"]
+        pub fn looked(&mut self, look: SwitchStats, rows: &Rows) {
+            self.apply_switch_stats(look, rows);
+        }
+
+        /// Applies a trace of the fan-out.
+        #[deprecated = "the agent drives the monitor itself"]
+        pub fn measured(&mut self, missed: Missed) {
+            self.apply_trace(missed);
+        }
+
+        /// Applies the counters, and returns the incidents that have started or ended.
+        #[deprecated = "the agent drives the monitor itself"]
+        pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
+            self.apply_counters(reading, known)
+        }
+    }
 }

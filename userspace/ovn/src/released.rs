@@ -9,5 +9,8 @@ pub(crate) mod audit {
 }
 
 pub(crate) mod incidents {
-    pub use crate::incidents::NeighborTable as Book;
+    pub use crate::incidents::{
+        Diagnosis as Issue, FdbKey as Station, FdbSnapshot as Look, NeighborTable as Book,
+        SenderCounts as Claimed, VlanAddress as Place,
+    };
 }

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Cause, Forwarding, Issue, NeighborTable, Neighbour, Place};
+use super::{Cause, Diagnosis, Forwarding, NeighborTable, Neighbour, VlanAddress};
 use crate::{
     ids::Mac,
     mirror::{Mirror, Moving, Now, Skip},
@@ -75,7 +75,7 @@ impl Evidence<'_> {
 
 /// Everything that is wrong on a bridge at this moment.
 #[must_use]
-pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
+pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Diagnosis> {
     let mut found = Vec::from_iter(evidence.flood());
     found.extend(evidence.fan_out());
     evidence.forwarding(&mut found);
@@ -84,7 +84,7 @@ pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
     found.extend(evidence.mirror_full());
     found.sort_by_key(|issue| issue.cause);
     // A next hop concerns all pods that leave by it: nothing hides it.
-    let is_vital = |issue: &Issue| {
+    let is_vital = |issue: &Diagnosis| {
         let address = issue.subject.parse();
         address.is_ok_and(|address| evidence.group.on_link.is_next_hop(address))
     };
@@ -95,7 +95,7 @@ pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
 }
 
 /// Many issues of one cause are one: hosts that forge addresses, or a switch that is down, would fill the log.
-fn merged(issues: &[Issue]) -> Vec<Issue> {
+fn merged(issues: &[Diagnosis]) -> Vec<Diagnosis> {
     let [first, ..] = issues else {
         return Vec::new();
     };
@@ -104,7 +104,7 @@ fn merged(issues: &[Issue]) -> Vec<Issue> {
     }
     let count = issues.len();
     let subjects = names(issues.iter().map(|issue| &issue.subject));
-    vec![Issue {
+    vec![Diagnosis {
         subject: "many".to_owned(),
         what: format!(
             "{count} at the same time: {subjects}. The first: {}",
@@ -115,8 +115,8 @@ fn merged(issues: &[Issue]) -> Vec<Issue> {
 }
 
 impl Evidence<'_> {
-    pub(super) fn issue(&self, cause: Cause, subject: impl ToString) -> Issue {
-        Issue {
+    pub(super) fn issue(&self, cause: Cause, subject: impl ToString) -> Diagnosis {
+        Diagnosis {
             cause,
             bridge: Some(Arc::clone(&self.group.bridge)),
             subject: subject.to_string(),
@@ -129,10 +129,10 @@ impl Evidence<'_> {
     /// What is known of an address on the group's own network.
     fn neighbour(&self, address: IpAddr) -> Option<&Neighbour> {
         let vlan = self.group.gateway_vlan.unwrap_or_default();
-        self.book.get(Place { vlan, address })
+        self.book.get(VlanAddress { vlan, address })
     }
 
-    fn addresses(&self, found: &mut Vec<Issue>, now: Now) {
+    fn addresses(&self, found: &mut Vec<Diagnosis>, now: Now) {
         let Evidence { group, book, .. } = self;
         let vlan = group.gateway_vlan.unwrap_or_default();
         for (place, neighbour) in book.neighbours().filter(|(place, _)| place.vlan == vlan) {
@@ -157,12 +157,12 @@ impl Evidence<'_> {
     }
 
     /// Another host claims an address of this node.
-    fn taken(&self, place: &Place, neighbour: &Neighbour, now: Now) -> Option<Issue> {
+    fn taken(&self, place: &VlanAddress, neighbour: &Neighbour, now: Now) -> Option<Diagnosis> {
         let own = self.group.bridge_mac;
         let mut claims = neighbour.claims.iter();
         let other = claims.find(|it| it.mac != own && now.at.since(it.last) < CLAIM_MS)?;
         let (address, mac) = (place.address, other.mac);
-        Some(Issue {
+        Some(Diagnosis {
             what: format!("{mac} claims {address}, which is this node's address ({own})"),
             effect:
                 "hosts that believe it lose this node and all pods that leave it by this address"
@@ -173,13 +173,13 @@ impl Evidence<'_> {
     }
 
     /// Several hosts have one address.
-    fn disputed(&self, address: IpAddr, macs: impl IntoIterator<Item = Mac>) -> Issue {
+    fn disputed(&self, address: IpAddr, macs: impl IntoIterator<Item = Mac>) -> Diagnosis {
         let macs = names(macs);
         let role = match self.group.on_link.is_next_hop(address) {
             true => ", the next hop of gateway routers",
             false => "",
         };
-        Issue {
+        Diagnosis {
             what: format!("{address}{role} is claimed in turn by {macs}"),
             effect: format!("traffic of pods to {address} goes now to one host, now to another"),
             advice: "give each host an address of its own; a host with several ports must answer by one of them (arp_ignore); a proxy that answers for another host counts as a host".to_owned(),
@@ -188,7 +188,7 @@ impl Evidence<'_> {
     }
 
     /// The neighbour moved, and routers have not followed.
-    fn old_mac(&self, place: &Place, neighbour: &Neighbour, now: Now) -> Option<Issue> {
+    fn old_mac(&self, place: &VlanAddress, neighbour: &Neighbour, now: Now) -> Option<Diagnosis> {
         let first = neighbour.claims.first().map(|it| it.first);
         let since = neighbour.changed.or(first)?;
         if now.at.since(since) < FOLLOW_MS {
@@ -241,7 +241,7 @@ impl Evidence<'_> {
         let macs: BTreeSet<Mac> = macs.chain(beside.iter().map(|(mac, _)| *mac)).collect();
         let believers = routers.iter().map(|(port, _)| self.network(port));
         let believers = believers.chain(beside.iter().map(|(_, name)| (*name).into()));
-        Some(Issue {
+        Some(Diagnosis {
             what: format!(
                 "{address} is at {mac}. Still with {}: {}",
                 names(macs),
@@ -254,7 +254,7 @@ impl Evidence<'_> {
     }
 
     /// What routers ask for and do not learn.
-    fn questions(&self, found: &mut Vec<Issue>, now: Now) {
+    fn questions(&self, found: &mut Vec<Diagnosis>, now: Now) {
         let Some(mirror) = self.mirror else {
             return;
         };
@@ -284,7 +284,7 @@ impl Evidence<'_> {
         }
     }
 
-    fn unanswered(&self, address: IpAddr, networks: &str, waited: u64, now: Now) -> Issue {
+    fn unanswered(&self, address: IpAddr, networks: &str, waited: u64, now: Now) -> Diagnosis {
         let known = self.neighbour(address);
         // Whether the neighbour has answered since the router asked.
         let cause = match known.and_then(|it| it.claims.first()?.last_answer) {
@@ -307,7 +307,7 @@ impl Evidence<'_> {
                     .to_owned(),
             ),
         };
-        Issue {
+        Diagnosis {
             what,
             effect: format!("their pods cannot reach {address}"),
             advice,
@@ -316,11 +316,11 @@ impl Evidence<'_> {
     }
 
     /// A router asks for many neighbours in vain.
-    fn scan(&self, port: &str, asked: &[IpAddr]) -> Issue {
+    fn scan(&self, port: &str, asked: &[IpAddr]) -> Diagnosis {
         let network = self.network(port);
         let count = asked.len();
         let addresses = names(asked);
-        Issue {
+        Diagnosis {
             what: format!(
                 "pods of {network} ask for {count} neighbours that do not answer: {addresses}"
             ),

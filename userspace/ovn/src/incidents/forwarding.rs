@@ -16,27 +16,27 @@ const LATELY_MS: u64 = 8_000;
 const MOST: usize = 64;
 
 /// A VLAN ID, 0 for none, and a MAC address.
-pub type Station = (u16, Mac);
+pub type FdbKey = (u16, Mac);
 
 /// What ovs-vswitchd says of the table (`fdb/stats-show` and `fdb/show`, ovs-vswitchd(8)).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Look {
+pub struct FdbSnapshot {
     /// Its entries.
     pub entries: u64,
     /// How many it has room for.
     pub most: u64,
     /// The port of each address; `None` where the table was not listed.
-    pub ports: Option<BTreeMap<Station, Arc<str>>>,
+    pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
 }
 
 /// The table over time.
 #[derive(Clone, Debug, Default)]
 pub struct Forwarding {
-    last: Look,
+    last: FdbSnapshot,
     /// Those that were heard and not learnt: since which list, and whether they have talked since then, at this list
     /// and at the one before.
-    missing: BTreeMap<Station, (Millis, [bool; 2])>,
-    moving: BTreeMap<Station, Moves>,
+    missing: BTreeMap<FdbKey, (Millis, [bool; 2])>,
+    moving: BTreeMap<FdbKey, Moves>,
 }
 
 /// What is known of an address that moved.
@@ -52,7 +52,7 @@ struct Moves {
 
 impl Forwarding {
     /// Takes the next look at the table, and what hosts have said meanwhile.
-    pub fn take(&mut self, mut look: Look, book: &NeighborTable, now: Millis) {
+    pub fn take(&mut self, mut look: FdbSnapshot, book: &NeighborTable, now: Millis) {
         self.moving
             .retain(|_, moves| now.since(moves.last) <= LATELY_MS);
         // Open vSwitch follows a host that talks at two ports seldom or never: its flows are cached.
@@ -94,7 +94,7 @@ impl Forwarding {
     }
 
     /// Notes that an address is at both ports.
-    fn moves(&mut self, station: Station, ports: [&Arc<str>; 2], now: Millis) {
+    fn moves(&mut self, station: FdbKey, ports: [&Arc<str>; 2], now: Millis) {
         if self.moving.len() < MOST || self.moving.contains_key(&station) {
             let moves = self.moving.entry(station).or_default();
             moves.ports.extend(ports.map(Arc::clone));
@@ -111,19 +111,19 @@ impl Forwarding {
 
     /// The port of an address.
     #[must_use]
-    pub fn port(&self, station: Station) -> Option<&Arc<str>> {
+    pub fn port(&self, station: FdbKey) -> Option<&Arc<str>> {
         self.last.ports.as_ref()?.get(&station)
     }
 
     /// The addresses that were missing, have talked since, and are missing still: also in the next list, since the
     /// book may be newer than a list.
-    pub fn not_learnt(&self) -> impl Iterator<Item = Station> {
+    pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
         let missing = (self.missing.iter()).filter(|(_, (_, [_, had_talked]))| *had_talked);
         missing.map(|(station, _)| *station)
     }
 
     /// The addresses that go back and forth between ports.
-    pub fn moving(&self) -> impl Iterator<Item = (Station, &BTreeSet<Arc<str>>)> {
+    pub fn moving(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
         let moving = self.moving.iter();
         let moving = moving.filter(|(_, moves)| moves.looks >= LOOKS);
         moving.map(|(station, moves)| (*station, &moves.ports))
@@ -134,14 +134,14 @@ impl Forwarding {
 mod tests {
     use super::*;
 
-    use crate::incidents::{Claimed, Place};
+    use crate::incidents::{SenderCounts, VlanAddress};
 
-    const ONE: Station = (0, Mac([2, 0, 0, 0, 0, 1]));
-    const OTHER: Station = (0, Mac([2, 0, 0, 0, 0, 2]));
+    const ONE: FdbKey = (0, Mac([2, 0, 0, 0, 0, 1]));
+    const OTHER: FdbKey = (0, Mac([2, 0, 0, 0, 0, 2]));
 
     /// A look, with a list where there is a port.
-    fn look(port: Option<&str>) -> Look {
-        Look {
+    fn look(port: Option<&str>) -> FdbSnapshot {
+        FdbSnapshot {
             entries: 1,
             most: 8192,
             ports: port.map(|port| [(ONE, port.into())].into()),
@@ -174,21 +174,23 @@ mod tests {
     }
 
     /// A book in which hosts were last heard at ports at these seconds.
-    fn book_of(hosts: &[(Station, &str, u64)]) -> NeighborTable {
+    fn book_of(hosts: &[(FdbKey, &str, u64)]) -> NeighborTable {
         let mut book = NeighborTable::default();
-        let claimed = hosts.iter().map(|((vlan, mac), port, second)| Claimed {
-            place: Place {
-                vlan: *vlan,
-                address: [172, 18, 0, mac.0[5]].into(),
-            },
-            mac: *mac,
-            is_proxied: false,
-            port: Some((*port).into()),
-            frames: [0, 1, 0],
-            first: Millis(second * 1_000),
-            last: Millis(second * 1_000),
-            last_answer: None,
-        });
+        let claimed = hosts
+            .iter()
+            .map(|((vlan, mac), port, second)| SenderCounts {
+                place: VlanAddress {
+                    vlan: *vlan,
+                    address: [172, 18, 0, mac.0[5]].into(),
+                },
+                mac: *mac,
+                is_proxied: false,
+                port: Some((*port).into()),
+                frames: [0, 1, 0],
+                first: Millis(second * 1_000),
+                last: Millis(second * 1_000),
+                last_answer: None,
+            });
         book.read(claimed, 1, Millis(0));
         book
     }

@@ -8,7 +8,7 @@ use std::{
 
 use serde::Serialize;
 
-use super::{Evidence, Place};
+use super::{Evidence, VlanAddress};
 use crate::{ids::Mac, mirror::Now};
 
 /// A neighbour: what hosts say, and what the gateway routers believe.
@@ -96,7 +96,7 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
         let network = evidence.network(&port);
         asked.entry(address).or_default().push(network);
     }
-    let own = |address| Place {
+    let own = |address| VlanAddress {
         vlan: own_vlan,
         address,
     };
@@ -104,9 +104,9 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
     let known = known.take(super::neighbor_table::MAX_NEIGHBOURS);
     let places = known.chain(asked.keys().copied()).map(own);
     let seen = book.neighbours().map(|(place, _)| *place);
-    let places: BTreeSet<Place> = seen.chain(places).collect();
+    let places: BTreeSet<VlanAddress> = seen.chain(places).collect();
     let listed = places.into_iter().map(|place| {
-        let Place { vlan, address } = place;
+        let VlanAddress { vlan, address } = place;
         let is_own = vlan == own_vlan;
         let neighbour = book.get(place);
         let mirror = mirror.filter(|_| is_own);

@@ -15,10 +15,10 @@ mod tests;
 
 pub(crate) use examine::names;
 pub use examine::{Evidence, examine};
-pub use forwarding::{Forwarding, Look, Station};
+pub use forwarding::{FdbKey, FdbSnapshot, Forwarding};
 pub use limits::{KernelTable, MeterDrops};
 pub use list::{Listed, ListedClaim, Role, list};
-pub use neighbor_table::{Claim, Claimed, NeighborTable, Neighbour, Place, Rate};
-pub use tracker::{Cause, Incident, Incidents, Issue};
+pub use neighbor_table::{Claim, NeighborTable, Neighbour, Rate, SenderCounts, VlanAddress};
+pub use tracker::{Cause, Diagnosis, Incident, Incidents};
 
 pub use crate::released::incidents::*;

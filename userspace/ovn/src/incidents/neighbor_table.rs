@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use super::Station;
+use super::FdbKey;
 use crate::{ids::Mac, mirror::Millis};
 
 /// How many neighbours a book has room for. Of more, those that were here for the shortest time go.
@@ -34,7 +34,7 @@ const PEACE_MS: u64 = 12_000;
 
 /// An address on a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct VlanAddress {
     /// The VLAN ID, 0 for none.
     pub vlan: u16,
     /// The address.
@@ -43,9 +43,9 @@ pub struct Place {
 
 /// What a MAC address has sent for an address, as the eBPF program has counted it so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claimed {
+pub struct SenderCounts {
     /// The address that it claims.
-    pub place: Place,
+    pub place: VlanAddress,
     /// The MAC address.
     pub mac: Mac,
     /// Whether its frames come from another MAC address, which is what a bridge learns.
@@ -66,7 +66,7 @@ pub struct Claimed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// All readings together: the frames go on where the program has counted from zero again.
-    total: Claimed,
+    total: SenderCounts,
     /// What the program had counted at the last reading.
     counted: [u64; 3],
     /// What it has counted since then.
@@ -99,22 +99,22 @@ pub struct Rate {
 /// The neighbours on one bridge's external network. Its size is bounded, whatever hosts send.
 #[derive(Clone, Debug, Default)]
 pub struct NeighborTable {
-    neighbours: BTreeMap<Place, Neighbour>,
+    neighbours: BTreeMap<VlanAddress, Neighbour>,
     read_at: Option<Millis>,
     rate: Rate,
     solicited: u64,
 }
 
 impl Deref for Claim {
-    type Target = Claimed;
+    type Target = SenderCounts;
 
-    fn deref(&self) -> &Claimed {
+    fn deref(&self) -> &SenderCounts {
         &self.total
     }
 }
 
 impl Claim {
-    fn of(claimed: &Claimed) -> Self {
+    fn of(claimed: &SenderCounts) -> Self {
         Self {
             total: claimed.clone(),
             counted: claimed.frames,
@@ -124,7 +124,7 @@ impl Claim {
 
     /// Takes a later reading. Returns the frames since the one before. The program may have forgotten the sender
     /// in between, and counted from zero.
-    fn update(&mut self, claimed: &Claimed) -> [u64; 3] {
+    fn update(&mut self, claimed: &SenderCounts) -> [u64; 3] {
         let mut new = claimed.frames;
         let before = std::mem::replace(&mut self.counted, new);
         if new.iter().zip(&before).all(|(new, before)| new >= before) {
@@ -221,7 +221,12 @@ impl Neighbour {
 impl NeighborTable {
     /// Takes everything that the program had counted at an instant. `frames` are the ARP and NDP frames since the
     /// last reading.
-    pub fn read(&mut self, claimed: impl IntoIterator<Item = Claimed>, frames: u64, now: Millis) {
+    pub fn read(
+        &mut self,
+        claimed: impl IntoIterator<Item = SenderCounts>,
+        frames: u64,
+        now: Millis,
+    ) {
         let before = self.read_at.replace(now);
         let mut by_mac = BTreeMap::<Mac, u64>::new();
         let mut active = BTreeSet::new();
@@ -263,7 +268,7 @@ impl NeighborTable {
     }
 
     /// Takes one claim. Returns the frames since the last reading.
-    fn note(&mut self, claimed: &Claimed) -> [u64; 3] {
+    fn note(&mut self, claimed: &SenderCounts) -> [u64; 3] {
         let neighbour = self.neighbours.entry(claimed.place).or_default();
         // What came in by one port goes out by another: it is the same frame.
         let is_forwarded = |claim: &Claim| {
@@ -307,18 +312,18 @@ impl NeighborTable {
     }
 
     /// The neighbours by VLAN and address.
-    pub fn neighbours(&self) -> impl Iterator<Item = (&Place, &Neighbour)> {
+    pub fn neighbours(&self) -> impl Iterator<Item = (&VlanAddress, &Neighbour)> {
         self.neighbours.iter()
     }
 
     /// One neighbour.
     #[must_use]
-    pub fn get(&self, place: Place) -> Option<&Neighbour> {
+    pub fn get(&self, place: VlanAddress) -> Option<&Neighbour> {
         self.neighbours.get(&place)
     }
 
     /// The hosts outside this node that were heard within the last seconds, each with the last time.
-    pub fn heard(&self, now: Millis) -> impl Iterator<Item = (Station, Millis)> {
+    pub fn heard(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let claims = self.neighbours.values().flat_map(|it| &it.claims);
         claims
             .filter(move |it| !it.is_proxied && it.port.is_some() && now.since(it.last) < HEARD_MS)
@@ -330,7 +335,7 @@ impl NeighborTable {
     pub fn at_two_ports(
         &self,
         now: Millis,
-    ) -> impl Iterator<Item = (Station, [&Arc<str>; 2], Millis)> {
+    ) -> impl Iterator<Item = (FdbKey, [&Arc<str>; 2], Millis)> {
         self.neighbours.iter().filter_map(move |(place, it)| {
             let claims = it.claims.iter().filter(|it| !it.is_proxied);
             let mut recent = claims

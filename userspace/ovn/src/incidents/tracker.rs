@@ -70,7 +70,7 @@ impl fmt::Display for Cause {
 
 /// What was found at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Issue {
+pub struct Diagnosis {
     /// What is wrong.
     pub cause: Cause,
     /// The bridge; `None` where it is the whole node.
@@ -90,7 +90,7 @@ pub struct Issue {
 pub struct Incident {
     /// As it was found last.
     #[serde(flatten)]
-    pub issue: Issue,
+    pub issue: Diagnosis,
     /// When it was found first, ms since the epoch.
     pub since_ms: i64,
     /// When its names or numbers last changed, ms since the epoch; `None` where they are as at first.
@@ -121,7 +121,7 @@ pub struct Incidents {
 
 impl Incidents {
     /// Takes everything that is wrong at this moment. Returns the incidents that have begun or ended.
-    pub fn take(&mut self, issues: Vec<Issue>, now: Now) -> Vec<Incident> {
+    pub fn take(&mut self, issues: Vec<Diagnosis>, now: Now) -> Vec<Incident> {
         let mut news = Vec::new();
         self.left_out = 0;
         for issue in issues {

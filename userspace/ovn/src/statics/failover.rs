@@ -12,7 +12,7 @@ use std::{
 use super::{Wanted, WantedBindings};
 use crate::{
     ids::Mac,
-    incidents::{Cause, Issue},
+    incidents::{Cause, Diagnosis},
     mirror::Millis,
 };
 
@@ -266,10 +266,10 @@ impl Failovers {
     }
 
     /// One issue for each address whose rows do not have the MAC of its Node object.
-    pub fn issues(&self) -> impl Iterator<Item = Issue> {
+    pub fn issues(&self) -> impl Iterator<Item = Diagnosis> {
         self.addresses.iter().filter_map(|((bridge, ip), address)| {
             let (node, wire) = (address.node, address.wire.filter(|_| !address.is_inherited)?);
-            Some(Issue {
+            Some(Diagnosis {
                 cause: Cause::OldMac,
                 bridge: Some(Arc::clone(bridge)),
                 subject: ip.to_string(),

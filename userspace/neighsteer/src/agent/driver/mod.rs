@@ -32,7 +32,7 @@ use super::{
     if_any,
     mode::NodeMode,
     model::Model,
-    monitor::{Known, Neighbours, PollResult, event_of},
+    monitor::{Known, Neighbours, event_of},
     process::{lock, systemd, watchdog::Activity},
     state::StateFile,
     steering::{Desired, Statuses, Steering, reconcile::refuse_managed},
@@ -254,7 +254,7 @@ impl Driver {
                 }
                 () = if_any(due.map(|due| sleep_until(due.into()))) => {}
                 Some(outcome) = self.attachments.finished() => self.attachments.note(outcome),
-                brought = self.neighbours.next() => self.neighbours_seen(brought),
+                () = self.neighbours.ready() => self.update_monitor(),
                 due = self.scans.due() => {
                     due?;
                     self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|it| it.know(ip)));
@@ -458,47 +458,36 @@ impl Driver {
         groups.filter(move |group| is_on && !self.silenced.contains(&group.bridge))
     }
 
-    /// Looks at the neighbours on the wire.
-    fn neighbours_seen(&mut self, brought: PollResult) {
+    /// Updates the monitor, and acts on what it has found.
+    fn update_monitor(&mut self) {
         let _activity = Activity::begin("looking for incidents");
         let topology = self.model.topology();
-        match brought {
-            PollResult::Due => {
-                let steering = self.config.gates.steering() && !self.state.paused();
-                let statuses = self.steering.borrow();
-                // At the start a bridge is about to be steered: it has no incident for what the first frames cost.
-                let is_steered = |bridge: &str| {
-                    steering && statuses.get(bridge).is_none_or(|it| !it.standing_down)
-                };
-                self.neighbours
-                    .start(topology, self.model.rows(), is_steered);
+        let known = Known {
+            topology,
+            mirrors: self.mirrors.as_ref(),
+            nodes: self.nodes.as_ref(),
+        };
+        let steering = self.config.gates.steering() && !self.state.paused();
+        // At the start a bridge is about to be steered: it has no incident for what the first frames cost.
+        let is_steered = |bridge: &str| {
+            let statuses = self.steering.borrow();
+            steering && statuses.get(bridge).is_none_or(|it| !it.standing_down)
+        };
+        let update = self.neighbours.update(known, self.model.rows(), is_steered);
+        if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
+            && !update.incidents.is_empty()
+            && let Some(node) = nodes.own_name(topology)
+        {
+            for incident in &update.incidents {
+                reporter.report(event_of(incident, &node));
             }
-            PollResult::Reading(reading) => {
-                let known = Known {
-                    topology,
-                    mirrors: self.mirrors.as_ref(),
-                    nodes: self.nodes.as_ref(),
-                };
-                let news = self.neighbours.take(reading, known);
-                // Incidents that begin or end are events of this node.
-                if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
-                    && let Some(node) = nodes.own_name(topology)
-                {
-                    for news in &news {
-                        reporter.report(event_of(news, &node));
-                    }
-                }
-                self.check_node_macs();
-                self.forward_missed_claims();
-            }
-            PollResult::Tables(look) => {
-                let before = self.neighbours.drops_requests;
-                self.neighbours.looked(look, self.model.rows());
-                if self.neighbours.drops_requests != before {
-                    self.carry_out();
-                }
-            }
-            PollResult::Missed(missed) => self.neighbours.measured(missed),
+        }
+        if update.has_new_counters {
+            self.check_node_macs();
+            self.forward_missed_claims();
+        }
+        if update.have_drops_changed {
+            self.carry_out();
         }
     }
 

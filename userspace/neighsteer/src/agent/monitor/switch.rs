@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 use crate::{
     agent::config::OVN_RUN_DIRECTORIES,
     audit::PortNames,
-    incidents::{Look, MeterDrops, Station},
+    incidents::{FdbKey, FdbSnapshot, MeterDrops},
     openflow::{
         Switch,
         unixctl::{FdbEntry, UnixCtl},
@@ -18,9 +18,9 @@ const MAX_LISTED: u64 = 20_000;
 
 /// The answers.
 #[derive(Debug, Default)]
-pub struct SwitchLook {
+pub struct SwitchStats {
     /// The forwarding tables by bridge, and their entries where they were listed.
-    pub(super) tables: BTreeMap<Arc<str>, (Look, Option<Vec<FdbEntry>>)>,
+    pub(super) tables: BTreeMap<Arc<str>, (FdbSnapshot, Option<Vec<FdbEntry>>)>,
     /// What each limit has dropped since it was made.
     pub(super) dropped: BTreeMap<u32, u64>,
     /// What was dropped since the last look.
@@ -36,13 +36,13 @@ pub(super) fn integration_bridge(rows: &Rows) -> Arc<str> {
 
 /// Looks at the forwarding tables of `bridges`, and at the limits on the integration bridge, which had `dropped`
 /// so much at the last look. What does not answer is left out.
-pub(super) async fn look(
+pub(super) async fn read(
     run_directory: &Path,
     bridges: &[Arc<str>],
     integration_bridge: &str,
     dropped: &BTreeMap<u32, u64>,
-) -> SwitchLook {
-    let mut found = SwitchLook::default();
+) -> SwitchStats {
+    let mut found = SwitchStats::default();
     if let Err(error) = tables(run_directory, bridges, &mut found).await {
         tracing::debug!(error = %super::chain(&*error), "forwarding tables not read");
     }
@@ -55,7 +55,7 @@ pub(super) async fn look(
 async fn tables(
     directory: &Path,
     bridges: &[Arc<str>],
-    found: &mut SwitchLook,
+    found: &mut SwitchStats,
 ) -> anyhow::Result<()> {
     let mut control = UnixCtl::of_vswitchd(directory)?.connect().await?;
     for bridge in bridges {
@@ -72,7 +72,7 @@ async fn tables(
 }
 
 /// The port of each address, by name.
-pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<Station, Arc<str>> {
+pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<FdbKey, Arc<str>> {
     let ports = entries.into_iter().filter_map(|entry| {
         let name = names.name(entry.port?);
         Some(((entry.vlan, entry.mac), name))
@@ -81,13 +81,13 @@ pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<Stati
 }
 
 /// Reads the output of `fdb/stats-show`.
-fn size(text: &str) -> Option<Look> {
+fn size(text: &str) -> Option<FdbSnapshot> {
     let value = |title: &str| {
         let mut lines = text.lines().filter(|line| line.contains(title));
         Some(lines.next()?.rsplit_once(':')?.1.trim())
     };
     let (entries, most) = value("Current/maximum MAC entries")?.split_once('/')?;
-    Some(Look {
+    Some(FdbSnapshot {
         entries: entries.parse().ok()?,
         most: most.parse().ok()?,
         ports: None,
@@ -98,7 +98,7 @@ async fn meters(
     run_directory: &Path,
     bridge: &str,
     dropped: &BTreeMap<u32, u64>,
-    found: &mut SwitchLook,
+    found: &mut SwitchStats,
 ) -> anyhow::Result<()> {
     let mut drops = Vec::new();
     for meter in Switch::new(run_directory).meters(bridge).await? {

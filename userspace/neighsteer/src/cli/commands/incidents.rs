@@ -80,7 +80,9 @@ fn print(incident: &Value, now_ms: i64, output: &mut Output<'_>) -> io::Result<(
     writeln!(output, "{head} ({cause}, {state})")?;
     let more = ["effect: {effect}", "to do:  {advice}"];
     // An agent of an earlier release sends no link.
-    let link = incident["runbook"].is_string().then_some("see:    {runbook}");
+    let link = incident["runbook"]
+        .is_string()
+        .then_some("see:    {runbook}");
     let more = more.into_iter().chain(link);
     output.lines("  ", more.map(|line| fill(line, incident)))
 }

@@ -26,7 +26,7 @@ struct Segment {
     incidents: Incidents,
     forwarding: Forwarding,
     host: BTreeMap<IpAddr, Mac>,
-    sent: Vec<Claimed>,
+    sent: Vec<SenderCounts>,
     counted: u64,
     now: Now,
 }
@@ -73,7 +73,7 @@ impl Segment {
 
     /// A host answers so many times for an address.
     fn answer(&mut self, address: &str, mac: Mac, times: u64) {
-        let place = Place {
+        let place = VlanAddress {
             vlan: 0,
             address: ip(address),
         };
@@ -85,7 +85,7 @@ impl Segment {
                 claimed.last = now;
                 claimed.last_answer = Some(now);
             }
-            None => self.sent.push(Claimed {
+            None => self.sent.push(SenderCounts {
                 place,
                 mac,
                 is_proxied: false,
@@ -278,8 +278,8 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
         segment.answer(&format!("172.18.0.{host}"), A, 1);
     }
     let now = segment.now.at;
-    let forged = (0..50_000_u32).map(|number| Claimed {
-        place: Place {
+    let forged = (0..50_000_u32).map(|number| SenderCounts {
+        place: VlanAddress {
             vlan: 0,
             address: std::net::Ipv4Addr::from_bits(0x0a00_0000 + number).into(),
         },
@@ -302,7 +302,7 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
     segment.book.read(sent, 50_200, now.after(PERIOD));
     assert!(segment.book.neighbours().count() <= 10_000);
     for host in 1..=200_u8 {
-        let place = Place {
+        let place = VlanAddress {
             vlan: 0,
             address: [172, 18, 0, host].into(),
         };
@@ -313,8 +313,8 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
 #[test]
 fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
     let mut book = NeighborTable::default();
-    let mut claimed = Claimed {
-        place: Place {
+    let mut claimed = SenderCounts {
+        place: VlanAddress {
             vlan: 5,
             address: ip("fd00::9"),
         },
@@ -338,7 +338,7 @@ fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
     assert_eq!(claim(&book), (1, 13, 2));
     assert_eq!(book.rate().frames, 3);
     assert_eq!(book.rate().most, Some((A, 3)));
-    let later = Claimed {
+    let later = SenderCounts {
         frames: [0, 4, 0],
         last: Millis(2_000),
         ..claimed
@@ -352,7 +352,7 @@ fn an_incident_that_changes_says_when_and_is_no_news() {
     let mut incidents = Incidents::default();
     let looks = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
     let seen = looks.map(|(wall_ms, what)| {
-        let issue = Issue {
+        let issue = Diagnosis {
             cause: Cause::NoAnswer,
             bridge: None,
             subject: String::new(),
@@ -374,7 +374,7 @@ fn incidents_are_bounded() {
         at: Millis(1),
         wall_ms: 1,
     };
-    let issues = (0..1_000).map(|number| Issue {
+    let issues = (0..1_000).map(|number| Diagnosis {
         cause: Cause::NoAnswer,
         bridge: None,
         subject: number.to_string(),
@@ -398,11 +398,11 @@ fn incidents_are_bounded() {
 #[test]
 fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
     let mut book = NeighborTable::default();
-    let place = Place {
+    let place = VlanAddress {
         vlan: 0,
         address: ip("172.18.0.9"),
     };
-    let claimed = |port: Option<&str>, frames, at| Claimed {
+    let claimed = |port: Option<&str>, frames, at| SenderCounts {
         place,
         mac: A,
         is_proxied: false,
@@ -412,7 +412,7 @@ fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
         last: Millis(at),
         last_answer: None,
     };
-    let mut read = |claimed: Vec<Claimed>, at| {
+    let mut read = |claimed: Vec<SenderCounts>, at| {
         book.read(claimed, 0, Millis(at));
         let claim = &book.get(place).unwrap().claims[0];
         (

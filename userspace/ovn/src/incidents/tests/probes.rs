@@ -21,8 +21,8 @@ impl Segment {
     fn probe(&mut self, sender: &str, times: u64) {
         let (mac, now) = (self.group.bridge_mac, self.now.at);
         let before = self.sent.extract_if(.., |it| it.port.is_none()).last();
-        self.sent.push(Claimed {
-            place: Place {
+        self.sent.push(SenderCounts {
+            place: VlanAddress {
                 vlan: 0,
                 address: ip(sender),
             },

@@ -1,13 +1,47 @@
-//! Incidents as the log and Kubernetes tell them.
+//! Incidents in the log and as Kubernetes events.
+
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    incidents::{Incident, Issue},
+    incidents::{Cause, Diagnosis, Incident},
+    mirror::Millis,
     one_line::on_one_line,
     sources::NodeEvent,
 };
 
+/// How many incidents of one cause are reported in a minute: a tenant can cause many.
+const MAX_PER_MINUTE: usize = 5;
+
+/// The rate-limited log of incidents.
+#[derive(Debug, Default)]
+pub(super) struct IncidentLog {
+    /// When incidents were logged in the last minute, by cause.
+    logged: BTreeMap<Cause, VecDeque<Millis>>,
+}
+
+impl IncidentLog {
+    /// Logs an incident that starts or ends. Returns `false` if the rate limit suppressed it.
+    pub(super) fn log(&mut self, incident: &Incident, now: Millis) -> bool {
+        let cause = incident.issue.cause;
+        let logged = self.logged.entry(cause).or_default();
+        logged.retain(|at| now.since(*at) < 60_000);
+        if logged.len() == MAX_PER_MINUTE {
+            return false;
+        }
+        logged.push_back(now);
+        write(incident);
+        if logged.len() == MAX_PER_MINUTE {
+            tracing::warn!(
+                cause = cause.to_string(),
+                "there may be more of these within a minute: see `neighsteer incidents`"
+            );
+        }
+        true
+    }
+}
+
 /// An incident in one line.
-fn sentence(issue: &Issue) -> String {
+fn sentence(issue: &Diagnosis) -> String {
     let (what, effect, advice) = (&issue.what, &issue.effect, &issue.advice);
     let runbook = issue.cause.runbook();
     on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
@@ -35,8 +69,7 @@ pub fn event_of(incident: &Incident, node: &str) -> NodeEvent {
     }
 }
 
-/// Tells the log.
-pub(super) fn say(incident: &Incident) {
+fn write(incident: &Incident) {
     let issue = &incident.issue;
     let (bridge, cause) = (issue.bridge.as_deref(), issue.cause.to_string());
     if incident.is_over {

@@ -1,0 +1,165 @@
+//! Runs the periodic reads in the background, so that a slow kernel or ovs-vswitchd never blocks the agent.
+
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+use tokio::{
+    task::JoinSet,
+    time::{Instant, Interval, MissedTickBehavior, interval, sleep},
+};
+
+use super::{
+    counters::{Reading, read_all},
+    resubmits::{Missed, missed},
+    switch::{self, SwitchStats, integration_bridge},
+};
+use crate::{
+    agent::{chain, config::AgentConfig},
+    audit::PortNames,
+    rows::Rows,
+    topology::BridgeGroup,
+};
+
+/// How often the counters are read.
+const PERIOD: Duration = Duration::from_secs(2);
+/// A read that takes this many periods is logged.
+const MAX_SKIPPED: u32 = 15;
+/// The pause between two traces of the fan-out is 20 times as long as the last trace took, within these bounds:
+/// ovs-vswitchd does nothing else while it traces.
+const TRACE_PAUSES: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(12)];
+
+/// The result of a background read.
+#[derive(Debug)]
+pub enum PollResult {
+    /// It is time to read again.
+    Due,
+    /// The counters.
+    Reading(Reading),
+    /// The FDBs and meters of Open vSwitch.
+    Tables(SwitchStats),
+    /// The gateway routers that a frame for all of them misses.
+    Missed(Missed),
+}
+
+/// At most one read of each kind is in flight; none waits for another.
+#[derive(Debug)]
+pub(crate) struct Poller {
+    bpffs: PathBuf,
+    ovs_run_directory: PathBuf,
+    has_datapath: bool,
+    tick: Interval,
+    counters: JoinSet<PollResult>,
+    /// How many ticks have passed since the counters' read began.
+    skipped: u32,
+    switch: JoinSet<PollResult>,
+    trace: JoinSet<PollResult>,
+    trace_began: Instant,
+    next_trace: Instant,
+}
+
+impl Poller {
+    pub(super) fn new(config: &AgentConfig) -> Self {
+        let mut tick = interval(PERIOD);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            bpffs: config.bpffs.clone(),
+            ovs_run_directory: config.connection.ovs_run_directory.clone(),
+            has_datapath: config.hook.is_some(),
+            tick,
+            counters: JoinSet::new(),
+            skipped: 0,
+            switch: JoinSet::new(),
+            trace: JoinSet::new(),
+            trace_began: Instant::now(),
+            next_trace: Instant::now(),
+        }
+    }
+
+    /// The next result. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> PollResult {
+        loop {
+            let done = tokio::select! {
+                Some(done) = self.counters.join_next() => done,
+                Some(done) = self.trace.join_next() => done,
+                Some(done) = self.switch.join_next() => done,
+                _ = self.tick.tick() => return PollResult::Due,
+            };
+            match done {
+                Ok(result) => return result,
+                Err(error) => tracing::error!(%error, "a background read of the monitor failed"),
+            }
+        }
+    }
+
+    pub(super) fn read_counters(&mut self, groups: &[BridgeGroup]) {
+        self.skipped += 1;
+        if self.skipped == MAX_SKIPPED {
+            tracing::warn!(
+                "counters and incidents are not up to date: the kernel does not answer; see `dmesg`"
+            );
+        }
+        if !self.counters.is_empty() {
+            return;
+        }
+        self.skipped = 0;
+        let interfaces = groups.iter().map(|group| {
+            let interfaces = std::iter::once(&group.uplink.name).chain(&group.other_ports);
+            let interfaces = interfaces.filter(|_| self.has_datapath).cloned();
+            (Arc::clone(&group.bridge), interfaces.collect())
+        });
+        let (interfaces, bpffs) = (interfaces.collect(), self.bpffs.clone());
+        self.counters
+            .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));
+    }
+
+    /// Reads the FDBs, and the meters, which had `dropped` so many packets at the last read.
+    pub(super) fn read_switch(
+        &mut self,
+        bridges: Vec<Arc<str>>,
+        rows: &Rows,
+        dropped: &BTreeMap<u32, u64>,
+    ) {
+        if !self.switch.is_empty() {
+            return;
+        }
+        let (integration, dropped) = (integration_bridge(rows), dropped.clone());
+        let run_directory = self.ovs_run_directory.clone();
+        self.switch.spawn(async move {
+            // Between two reads of the counters, so that each FDB is compared with frames from before it.
+            sleep(PERIOD / 2).await;
+            PollResult::Tables(switch::read(&run_directory, &bridges, &integration, &dropped).await)
+        });
+    }
+
+    /// Traces the fan-out of these groups, if that is due. A failed trace repeats the `last` result.
+    pub(super) fn trace<'a>(
+        &mut self,
+        groups: impl Iterator<Item = &'a BridgeGroup>,
+        rows: &Rows,
+        last: &Missed,
+    ) {
+        if !self.trace.is_empty() || Instant::now() < self.next_trace {
+            return;
+        }
+        let groups = groups.map(|group| (group.clone(), PortNames::of(rows, &group.bridge)));
+        let groups: Vec<_> = groups.collect();
+        if groups.is_empty() {
+            return;
+        }
+        self.trace_began = Instant::now();
+        let (run_directory, last) = (self.ovs_run_directory.clone(), last.clone());
+        self.trace.spawn(async move {
+            let missed = missed(&groups, &run_directory).await;
+            PollResult::Missed(missed.unwrap_or_else(|error| {
+                tracing::debug!(error = %chain(&*error), "resubmits not measured");
+                last
+            }))
+        });
+    }
+
+    /// Schedules the next trace.
+    pub(super) fn trace_ended(&mut self) {
+        let [shortest, longest] = TRACE_PAUSES;
+        let pause = (self.trace_began.elapsed() * 20).clamp(shortest, longest);
+        self.next_trace = Instant::now() + pause;
+    }
+}

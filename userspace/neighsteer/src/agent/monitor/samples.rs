@@ -1,0 +1,44 @@
+//! The metrics of incidents and frames.
+
+use clap::ValueEnum as _;
+
+use super::{Neighbours, Network};
+use crate::{
+    agent::api::metrics::{self, Samples},
+    incidents::Cause,
+};
+
+impl Neighbours {
+    /// Adds the incidents, and what was counted at the last reading.
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
+    pub fn sample(&self, samples: &mut Samples) {
+        for &cause in Cause::value_variants() {
+            let name = cause.to_string();
+            let open = self.incidents.open().filter(|it| it.issue.cause == cause);
+            samples.add(metrics::INCIDENTS, [&name], open.count() as f64);
+            let opened = self.incidents.opened(cause);
+            samples.add(metrics::INCIDENTS_OPENED, [&name], opened as f64);
+        }
+        for (bridge, Network { book, counted, .. }) in &self.networks {
+            let neighbours = book.neighbours().count();
+            samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
+            samples.add(metrics::FRAME_RATE, [bridge], book.rate().frames as f64);
+            for (interface, counted) in counted {
+                for counter in &counted.counters {
+                    let labels = [
+                        bridge,
+                        interface,
+                        counter.direction.name(),
+                        counter.kind.name(),
+                        counter.decision.name(),
+                    ];
+                    samples.add(metrics::FRAMES, labels, counter.packets as f64);
+                }
+                for check in &counted.checks.failed {
+                    let labels = [bridge, interface, check.check.name()];
+                    samples.add(metrics::FAILED_CHECKS, labels, check.packets as f64);
+                }
+            }
+        }
+    }
+}
