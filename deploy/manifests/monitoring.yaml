@@ -46,6 +46,8 @@ spec:
       annotations:
         description: Networks of this node lose neighbours. `neighsteer incidents` on
           the node says which, and what to do.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
+          $labels.cause }}
         summary: '{{ $labels.instance }}: {{ $labels.cause }}'
       expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"}
         > 0
@@ -56,6 +58,8 @@ spec:
       annotations:
         description: '`neighsteer incidents` on the node says what is wrong, and what
           to do.'
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
+          $labels.cause }}
         summary: '{{ $labels.instance }}: {{ $labels.cause }}'
       expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"}
         > 0
@@ -65,6 +69,7 @@ spec:
     - alert: NeighsteerNotConverged
       annotations:
         description: '`neighsteer status` on the node says why.'
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotconverged
         summary: '{{ $labels.instance }}: bridge {{ $labels.bridge }} is not as the
           agent wants it'
       expr: neighsteer_converged == 0
@@ -75,6 +80,7 @@ spec:
       annotations:
         description: New neighbours do not reach all networks of the node until the
           agent is connected again.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerdisconnected
         summary: '{{ $labels.instance }}: database {{ $labels.database }} is disconnected'
       expr: neighsteer_database_connected == 0
       for: 5m
@@ -84,6 +90,7 @@ spec:
       annotations:
         description: Steering goes on. Frames are not counted, and incidents on the
           wire are not found.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotattached
         summary: '{{ $labels.instance }}: no eBPF program on {{ $labels.interface }}'
       expr: neighsteer_datapath_attached == 0
       for: 15m
@@ -92,6 +99,7 @@ spec:
     - alert: NeighsteerMirrorLags
       annotations:
         description: The southbound database or ovn-controller is slow.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteermirrorlags
         summary: '{{ $labels.instance }}: new neighbours of {{ $labels.bridge }} wait
           {{ $value | humanizeDuration }}'
       expr: neighsteer_mirror_lag_seconds > 10
@@ -101,6 +109,7 @@ spec:
     - alert: NeighsteerContended
       annotations:
         description: Find that program; the agent restores the flows each time.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteercontended
         summary: '{{ $labels.instance }}: another program removes flows from {{ $labels.bridge
           }}'
       expr: neighsteer_contended == 1
@@ -111,6 +120,7 @@ spec:
       annotations:
         description: Without an agent, the fan-out of ARP and NDP is back within 15
           s.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent
         summary: '{{ $labels.instance }}: the agent does not answer'
       expr: up == 0 and on (instance) last_over_time(neighsteer_build_info[1d])
       for: 5m
