@@ -5,12 +5,12 @@ pub(crate) mod capture;
 pub(crate) mod client;
 pub mod commands;
 pub mod output;
+mod signals;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
-use clap::{ArgMatches, FromArgMatches as _, Parser, Subcommand};
-use tokio::signal::unix::{SignalKind, signal};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use self::output::{
     Finding, Format, Output,
@@ -145,7 +145,7 @@ enum Command {
     ///
     /// A setting has the name of the agent's flag, without the dashes in front. The command line goes before the
     /// environment, and the environment before the file. The agent reads the file again at SIGHUP.
-    Config(args::config_file::ConfigArgs),
+    Config(commands::config::ConfigArgs),
     /// Remove neighsteer's flows, flags, entries, programs and pins from the node
     Cleanup(commands::cleanup::CleanupArgs),
     /// Print the version
@@ -162,7 +162,7 @@ enum Command {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = args::config_file::arguments();
-    let command = match args::config_file::command(&arguments) {
+    let command = match args::config_file::command(Cli::command(), &arguments) {
         Ok(command) => command,
         Err(error) => return failed(&error),
     };
@@ -175,7 +175,8 @@ pub fn main() -> ExitCode {
         error.exit()
     });
     let mut stdout = Terminal::new(std::io::stdout());
-    let result = output::log::start(&cli).and_then(|()| {
+    let is_agent = matches!(cli.command, Command::Agent(_));
+    let result = output::log::start(cli.log.as_deref(), cli.output, is_agent).and_then(|()| {
         let mut output = Output {
             format: cli.output,
             writer: &mut stdout,
@@ -200,7 +201,7 @@ fn failed(error: &anyhow::Error) -> ExitCode {
 
 fn run(cli: &Cli, matches: &ArgMatches, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     match &cli.command {
-        Command::Agent(args) => block_on(commands::agent::run(args, output)),
+        Command::Agent(args) => block_on(commands::agent::run(args, &Cli::command(), output)),
         Command::Status(args) => block_on(commands::status::run(args, output)),
         Command::Pause(args) => block_on(commands::pause::run(args, true, output)),
         Command::Resume(args) => block_on(commands::pause::run(args, false, output)),
@@ -221,14 +222,16 @@ fn run(cli: &Cli, matches: &ArgMatches, output: &mut Output<'_>) -> anyhow::Resu
         Command::Doctor(args) => block_on(commands::doctor::run(args, output)),
         Command::Cleanup(args) => block_on(commands::cleanup::run(args, output)),
         Command::Config(args) => {
-            args::config_file::show(args, matches, output).map(|()| Finding::Clean)
+            commands::config::show(args, &Cli::command(), matches, output).map(|()| Finding::Clean)
         }
         Command::Version => version(output),
-        Command::Manual(args) => commands::manual::write(args).map(|()| Finding::Clean),
+        Command::Manual(args) => {
+            commands::manual::write(args, &Cli::command()).map(|()| Finding::Clean)
+        }
         Command::Reference => {
             output
                 .writer
-                .write_all(commands::reference::markdown()?.as_bytes())?;
+                .write_all(commands::reference::markdown(Cli::command())?.as_bytes())?;
             Ok(Finding::Clean)
         }
     }
@@ -245,18 +248,6 @@ fn block_on(command: impl Future<Output = anyhow::Result<Finding>>) -> anyhow::R
     result
 }
 
-/// Ready at SIGTERM or SIGINT.
-fn ended() -> anyhow::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate()).context("cannot catch SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot catch SIGINT")?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
-}
-
 fn version(output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let version = env!("CARGO_PKG_VERSION");
     let abi = neighsteer_common::abi::VERSION;
@@ -269,8 +260,6 @@ fn version(output: &mut Output<'_>) -> anyhow::Result<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]

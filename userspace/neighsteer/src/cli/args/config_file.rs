@@ -4,56 +4,29 @@
 use std::{
     collections::BTreeMap,
     env,
-    ffi::{OsStr, OsString},
+    ffi::OsString,
     io,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, ensure};
 use clap::{
-    ArgAction, ArgMatches, CommandFactory as _,
+    ArgAction, ArgMatches,
     error::{ContextKind, ContextValue, ErrorKind},
-    parser::ValueSource,
 };
-use serde::Serialize;
 
-use crate::{
-    agent::chain,
-    cli::{
-        Cli,
-        commands::agent::AgentSettings,
-        output::{Output, terminal::say},
-    },
-    plain_file,
-};
+use crate::{agent::chain, cli::output::terminal::say, plain_file};
 
 /// The file that is read where no other one is named. It need not be there.
 const DEFAULT_FILE: &str = "/etc/neighsteer/config.toml";
 /// Bytes; it has some lines.
 const LONGEST: u64 = 1 << 20;
 
-/// `neighsteer config`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Examples:
-  neighsteer config show
-  neighsteer config show --mirror asked   # what would hold with this flag")]
-pub(crate) struct ConfigArgs {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
-    /// Show each setting of the agent, and where it comes from: the file, the environment or the command line
-    Show(Box<AgentSettings>),
-}
-
 /// The values of a file, by the flags' names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Settings {
-    file: Option<PathBuf>,
-    values: BTreeMap<String, Vec<String>>,
+pub(crate) struct Settings {
+    pub(crate) file: Option<PathBuf>,
+    pub(crate) values: BTreeMap<String, Vec<String>>,
 }
 
 /// The command line, with the file's values in the place of its defaults.
@@ -61,8 +34,10 @@ struct Settings {
 /// # Errors
 /// For the agent and for commands that check it, where the file cannot be read, or has a key or value that the agent
 /// does not take: all of them are named. Other commands say so and go on: `cleanup` must work whatever is there.
-pub(crate) fn command(arguments: &[OsString]) -> anyhow::Result<clap::Command> {
-    let command = Cli::command();
+pub(crate) fn command(
+    command: clap::Command,
+    arguments: &[OsString],
+) -> anyhow::Result<clap::Command> {
     let early = command.clone().ignore_errors(true);
     let early = early.try_get_matches_from(arguments).ok();
     let verb = early.as_ref().and_then(ArgMatches::subcommand_name);
@@ -101,7 +76,10 @@ pub(crate) fn variable(
     Some(variable.to_string_lossy().into_owned())
 }
 
-fn read(given: Option<&ArgMatches>, command: &clap::Command) -> anyhow::Result<Settings> {
+pub(crate) fn read(
+    given: Option<&ArgMatches>,
+    command: &clap::Command,
+) -> anyhow::Result<Settings> {
     let named = given.and_then(|it| it.get_one::<PathBuf>("config"));
     let path = named.map_or(Path::new(DEFAULT_FILE), PathBuf::as_path);
     let text = match plain_file::read_text(path, LONGEST) {
@@ -187,69 +165,6 @@ fn with(command: clap::Command, settings: &Settings) -> clap::Command {
     command.mut_subcommands(|command| with(command, settings))
 }
 
-/// A setting, and where it comes from.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct Shown {
-    name: String,
-    value: Option<String>,
-    from: String,
-}
-
-/// Prints the settings of `neighsteer config show`.
-///
-/// # Errors
-/// If an agent with these settings would not start.
-pub(crate) fn show(
-    args: &ConfigArgs,
-    matches: &ArgMatches,
-    output: &mut Output<'_>,
-) -> anyhow::Result<()> {
-    let Verb::Show(settings) = &args.verb;
-    settings.config()?;
-    let command = Cli::command();
-    let settings = read(Some(matches), &command)?;
-    let given = matches.subcommand_matches("config");
-    let given = given.and_then(|matches| matches.subcommand_matches("show"));
-    let given = given.context("there is nothing to show")?;
-    let agent = command.find_subcommand("agent");
-    let arguments = agent.into_iter().flat_map(clap::Command::get_arguments);
-    let shown = arguments.filter_map(|arg| shown(arg, given, &settings));
-    let shown: Vec<Shown> = shown.collect();
-    output.report(&shown, |output| {
-        let rows = shown.iter().map(|it| {
-            let value = it.value.as_deref().unwrap_or("-");
-            [it.name.clone(), value.to_owned(), it.from.clone()]
-        });
-        output.table("setting|value|from", rows, [])
-    })?;
-    Ok(())
-}
-
-fn shown(arg: &clap::Arg, given: &ArgMatches, settings: &Settings) -> Option<Shown> {
-    let (id, name) = (arg.get_id().as_str(), arg.get_long()?);
-    if ["config", "dry_run", "help", "log", "output", "version"].contains(&id) {
-        return None;
-    }
-    let values = given.try_get_raw(id).ok()?;
-    let values = values.map(|it| Vec::from_iter(it.map(OsStr::to_string_lossy)).join(","));
-    let from = match given.value_source(id) {
-        Some(ValueSource::CommandLine) => "command line".to_owned(),
-        Some(ValueSource::EnvVariable) => {
-            let variable = arg.get_env().unwrap_or_default().to_string_lossy();
-            format!("environment: {variable}")
-        }
-        _ => match &settings.file {
-            Some(file) if settings.values.contains_key(name) => file.display().to_string(),
-            _ => "default".to_owned(),
-        },
-    };
-    Some(Shown {
-        name: name.to_owned(),
-        value: values,
-        from,
-    })
-}
-
 /// This process' arguments.
 pub(crate) fn arguments() -> Vec<OsString> {
     env::args_os().collect()
@@ -257,7 +172,10 @@ pub(crate) fn arguments() -> Vec<OsString> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
     use super::*;
+    use crate::cli::{Cli, args::agent::AgentSettings};
 
     fn parsed(text: &str) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         let command = Cli::command();

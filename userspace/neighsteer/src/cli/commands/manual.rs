@@ -3,10 +3,8 @@
 use std::{fs::File, path::PathBuf};
 
 use anyhow::Context as _;
-use clap::{CommandFactory as _, ValueEnum as _};
+use clap::ValueEnum as _;
 use clap_complete::Shell;
-
-use crate::cli::Cli;
 
 /// The flags of `neighsteer manual`, which packages are made with.
 #[derive(Debug, clap::Args)]
@@ -16,12 +14,12 @@ pub(crate) struct ManualArgs {
 }
 
 /// Writes a page for each command, and the completions of each shell.
-pub(crate) fn write(args: &ManualArgs) -> anyhow::Result<()> {
+pub(crate) fn write(args: &ManualArgs, command: &clap::Command) -> anyhow::Result<()> {
     let directory = &args.directory;
     let what = || format!("cannot write to {}", directory.display());
-    clap_mangen::generate_to(Cli::command().max_term_width(100), directory).with_context(what)?;
+    clap_mangen::generate_to(command.clone().max_term_width(100), directory).with_context(what)?;
     for shell in Shell::value_variants() {
-        let mut command = Cli::command();
+        let mut command = command.clone();
         let name = command.get_name().to_owned();
         let file = File::create(directory.join(shell.to_string())).with_context(what)?;
         clap_complete::generate(*shell, &mut command, name, &mut &file);

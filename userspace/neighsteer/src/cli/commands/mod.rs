@@ -5,6 +5,7 @@ pub(crate) mod audit;
 pub mod bindings;
 pub(crate) mod classify;
 pub(crate) mod cleanup;
+pub(crate) mod config;
 pub mod datapath;
 pub(crate) mod doctor;
 pub(crate) mod events;

@@ -5,10 +5,10 @@ use std::{
     fmt::{self, Write as _},
 };
 
-use clap::{Arg, CommandFactory as _, ValueEnum as _};
+use clap::{Arg, ValueEnum as _};
 use neighsteer_common::{Check, Decision, Kind};
 
-use crate::{agent::api::metrics, cli::Cli, incidents::Cause};
+use crate::{agent::api::metrics, incidents::Cause};
 
 const HEAD: &str = "\
 # Reference
@@ -33,8 +33,7 @@ address, a MAC or a tenant's network.
 const FLAGS: &str = "\n| flag or argument | default | environment | |\n| --- | --- | --- | --- |\n";
 
 /// The reference as Markdown.
-pub(crate) fn markdown() -> Result<String, fmt::Error> {
-    let mut cli = Cli::command();
+pub(crate) fn markdown(mut cli: clap::Command) -> Result<String, fmt::Error> {
     cli.build();
     let mut text = HEAD.to_owned();
     // Rows that were printed, and the command that has them.
@@ -121,7 +120,8 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference.md");
         let committed = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
-            committed == super::markdown().unwrap(),
+            committed
+                == super::markdown(<crate::cli::Cli as clap::CommandFactory>::command()).unwrap(),
             "docs/reference.md is out of date: run `cargo run -p neighsteer -- reference > docs/reference.md`"
         );
     }

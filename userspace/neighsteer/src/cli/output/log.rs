@@ -16,7 +16,6 @@ use nix::{
 use tracing_subscriber::{EnvFilter, fmt, prelude::*};
 
 use super::{Format, terminal::Terminal};
-use crate::cli::{Cli, Command};
 
 /// How long the agent waits for a slow reader, ms.
 const TIMEOUT_MS: u8 = 100;
@@ -32,10 +31,13 @@ static IS_CUT: AtomicBool = AtomicBool::new(false);
 ///
 /// # Errors
 /// If `--log` is no filter.
-pub(in crate::cli) fn start(cli: &Cli) -> anyhow::Result<()> {
-    let is_agent = matches!(cli.command, Command::Agent(_));
+pub(in crate::cli) fn start(
+    filter: Option<&str>,
+    format: Format,
+    is_agent: bool,
+) -> anyhow::Result<()> {
     let default = if is_agent { "info" } else { "warn" };
-    let filter = cli.log.as_deref().unwrap_or(default);
+    let filter = filter.unwrap_or(default);
     let filter = EnvFilter::try_new(filter).with_context(|| format!("--log {filter}"))?;
     let ansi = anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never;
     let writer = move || {
@@ -47,7 +49,7 @@ pub(in crate::cli) fn start(cli: &Cli) -> anyhow::Result<()> {
     };
     let layer = fmt::layer().with_ansi(ansi).with_writer(writer);
     let registry = tracing_subscriber::registry().with(filter);
-    match cli.output {
+    match format {
         Format::Json => registry.with(layer.json()).init(),
         Format::Text => registry.with(layer).init(),
     }

@@ -19,13 +19,17 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::dry_run;
 use crate::{
     agent::{self, AgentConfig, process::watchdog},
-    cli::{self, Cli},
+    cli::{
+        args::{agent::AgentSettings, config_file},
+        output::log,
+        signals,
+    },
 };
 
 /// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it begins anew with the settings as they are then, unless no agent
 /// would start with them.
-pub(super) async fn run(config: AgentConfig) -> anyhow::Result<()> {
-    let ended = cli::ended()?;
+pub(super) async fn run(config: AgentConfig, command: &clap::Command) -> anyhow::Result<()> {
+    let ended = signals::ended()?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // A signal to end may come after the agent has stopped for a reload.
     let is_ending = Arc::new(AtomicBool::new(false));
@@ -39,7 +43,7 @@ pub(super) async fn run(config: AgentConfig) -> anyhow::Result<()> {
     let reload = async {
         loop {
             hangup.recv().await;
-            let Err(error) = check_settings(&former).await else {
+            let Err(error) = check_settings(&former, command).await else {
                 tracing::info!("beginning anew with the settings as they are now");
                 return begins_anew.set(true);
             };
@@ -51,7 +55,7 @@ pub(super) async fn run(config: AgentConfig) -> anyhow::Result<()> {
         tokio::select! {
             () = ended => {}
             () = reload => {}
-            never = cli::output::log::tell_of_losses() => match never {},
+            never = log::tell_of_losses() => match never {},
         }
     };
     watchdog::start().context("cannot start the watchdog's thread")?;
@@ -68,7 +72,7 @@ fn caught() -> SigSet {
 }
 
 fn this_command() -> Command {
-    let mut arguments = cli::args::config_file::arguments().into_iter();
+    let mut arguments = config_file::arguments().into_iter();
     let mut command = Command::new(arguments.next().unwrap_or_default());
     command.args(arguments);
     command
@@ -85,8 +89,8 @@ fn begin_anew(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
 }
 
 /// Fails where an agent with this command line could not take the place of the former one now.
-async fn check_settings(former: &AgentConfig) -> anyhow::Result<()> {
-    let now = settings_now()?;
+async fn check_settings(former: &AgentConfig, command: &clap::Command) -> anyhow::Result<()> {
+    let now = settings_now(command)?;
     anyhow::ensure!(
         now.state_directory == former.state_directory
             && now.connection.ovs_run_directory == former.connection.ovs_run_directory,
@@ -94,15 +98,16 @@ async fn check_settings(former: &AgentConfig) -> anyhow::Result<()> {
     );
     dry_run::check(&now).await?;
     // That may have taken seconds, and the new agent reads the file again.
-    settings_now().map(drop)
+    settings_now(command).map(drop)
 }
 
 /// The configuration that an agent with this command line would have now.
-fn settings_now() -> anyhow::Result<AgentConfig> {
-    let arguments = cli::args::config_file::arguments();
-    let matches = cli::args::config_file::command(&arguments)?.try_get_matches_from(&arguments)?;
-    match Cli::from_arg_matches(&matches)?.command {
-        cli::Command::Agent(args) => args.settings.config(),
-        _ => anyhow::bail!("this is no agent"),
-    }
+fn settings_now(command: &clap::Command) -> anyhow::Result<AgentConfig> {
+    let arguments = config_file::arguments();
+    let matches =
+        config_file::command(command.clone(), &arguments)?.try_get_matches_from(&arguments)?;
+    let agent = matches
+        .subcommand_matches("agent")
+        .context("this is no agent")?;
+    AgentSettings::from_arg_matches(agent)?.config()
 }

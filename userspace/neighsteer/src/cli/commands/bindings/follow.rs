@@ -194,7 +194,7 @@ impl Watcher<'_> {
 
 /// Ready at SIGTERM, SIGINT or the end of the reader.
 pub(crate) fn dismissed() -> anyhow::Result<impl Future<Output = ()>> {
-    let ended = crate::cli::ended()?;
+    let ended = crate::cli::signals::ended()?;
     Ok(async {
         tokio::select! {
             () = ended => {}

@@ -12,7 +12,7 @@ mod system;
 mod tests;
 
 use self::{bridges::Asked, report::Report};
-use super::agent::AgentSettings;
+use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
         AgentConfig, Connection, HostConfig, NodeMode,

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::report::Report;
 use crate::{
     agent::{api::socket::ControlError, chain, process::lock, state::StateFile},
-    cli::commands::{agent::AgentSettings, status},
+    cli::{args::agent::AgentSettings, commands::status},
 };
 
 /// The agent's status.

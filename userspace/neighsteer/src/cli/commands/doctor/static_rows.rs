@@ -11,7 +11,7 @@ use crate::{
         model::Model,
         state::StateFile,
     },
-    cli::commands::{agent::AgentSettings, cleanup::LIST_NOT_OURS},
+    cli::{args::agent::AgentSettings, commands::cleanup::LIST_NOT_OURS},
     statics::{Masquerade, Owner, StaticRow},
 };
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::report::Report;
 use crate::{
     agent::chain,
-    cli::commands::{agent::HookArg, datapath::of_other_versions},
+    cli::{args::agent::HookArg, commands::datapath::of_other_versions},
     datapath::{bpffs, load},
 };
 

@@ -1,0 +1,270 @@
+//! The agent's settings.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+use clap::{
+    Arg, ArgAction,
+    builder::{BoolishValueParser, RangedU64ValueParser as Ranged},
+};
+use neighsteer_common::Validate;
+
+use super::{
+    connection::{ConnectionArgs, StateArgs},
+    nodes::NodeArgs,
+    policy::{self, BpffsArgs},
+};
+use crate::{
+    agent::{AgentConfig, MirrorTo, NodeConfig},
+    datapath::Hook,
+    mirror::Settings,
+    plan::{GateError, Gates, Install},
+    topology::Prefix,
+};
+
+/// For `#[arg]`, which calls methods of a flag.
+trait Gate {
+    /// A gate as OVN-Kubernetes reads it: `--gate`, `--gate=true` or `--gate=false`.
+    fn gate(self) -> Self;
+}
+
+impl Gate for Arg {
+    fn gate(self) -> Self {
+        self.action(ArgAction::Set)
+            .value_name("BOOL")
+            .value_parser(BoolishValueParser::new())
+            .hide_possible_values(true)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_value("false")
+            .default_missing_value("true")
+    }
+}
+
+/// The agent's settings. `doctor` has them, too.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct AgentSettings {
+    /// User-defined networks have gateway routers of their own on the shared bridge
+    #[arg(
+        long,
+        env = "NEIGHSTEER_ENABLE_NETWORK_SEGMENTATION",
+        gate(),
+        help_heading = "Feature gates"
+    )]
+    enable_network_segmentation: bool,
+    /// Steer ARP and NDP to one gateway router and mirror its bindings to the others. Needs
+    /// --enable-network-segmentation
+    #[arg(
+        long,
+        env = "NEIGHSTEER_DISABLE_UDN_ARP_NDP_FLOOD",
+        gate(),
+        help_heading = "Feature gates"
+    )]
+    disable_udn_arp_ndp_flood: bool,
+    /// overlay: install steering flows above those of ovnkube-node. complete: install all ARP and NDP flows,
+    /// for bridges without a manager
+    #[arg(
+        long,
+        env = "NEIGHSTEER_FLOWS",
+        value_enum,
+        hide_possible_values = true,
+        value_name = "SET",
+        default_value_t,
+        help_heading = "Feature gates"
+    )]
+    pub(crate) flows: Install,
+    /// Where the program attaches to the uplink
+    #[arg(long, value_enum, value_name = "HOOK", default_value_t = HookArg::Tc, help_heading = "Datapath")]
+    pub(crate) datapath: HookArg,
+    /// Set skb->mark of ARP and NDP to this number plus the decision's number (tc only)
+    #[arg(long, value_name = "MARK", value_parser = policy::parse_tag, help_heading = "Datapath")]
+    tag: Option<u32>,
+    /// What happens to invalid NDP, which every receiver must discard (RFC 4861, RFC 6980)
+    #[arg(
+        long,
+        env = "NEIGHSTEER_VALIDATE",
+        value_name = "ACTION",
+        default_value_t,
+        value_parser = policy::validate(),
+        help_heading = "Datapath"
+    )]
+    validate: Validate,
+    /// Serve metrics, probes and a page on this loopback address, such as 127.0.0.1:9477 [default: none]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = loopback, env = "NEIGHSTEER_HTTP")]
+    http: Option<SocketAddr>,
+    /// Serve metrics, and nothing else, on this address, such as 0.0.0.0:9478 [default: none]
+    #[arg(long, value_name = "ADDRESS:PORT", env = "NEIGHSTEER_METRICS")]
+    metrics: Option<SocketAddr>,
+    /// Networks from which --metrics may be read, such as 10.0.0.7/32. Repeatable [default: all]
+    #[arg(
+        long,
+        value_name = "CIDR",
+        value_delimiter = ',',
+        env = "NEIGHSTEER_METRICS_FROM"
+    )]
+    metrics_from: Vec<Prefix>,
+    /// The interval at which the agent compares what is installed with what is wanted
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = Ranged::<u64>::new().range(1..=3600))]
+    check_interval: u64,
+    /// How long each database may take to answer at start. The databases of a node that boots may come late
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = Ranged::<u64>::new().range(1..=3600))]
+    startup_timeout: u64,
+    /// Give a router that scans a meter of its own for ARP requests, so that other networks can still resolve new
+    /// neighbours. This writes the router's column copp, which ovnkube owns
+    #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", gate())]
+    scan_limit: bool,
+    /// Give no router a meter of its own, even with --scan-limit
+    #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT")]
+    no_scan_limit: bool,
+    /// An address that is never mirrored. Repeatable
+    #[arg(long, value_name = "IP")]
+    node_address: Vec<IpAddr>,
+    #[command(flatten)]
+    mirror: MirrorArgs,
+    #[command(flatten)]
+    pub(crate) nodes: NodeArgs,
+    /// Keep the static bindings of node IPs while the gate is off. They never age
+    #[arg(long, help_heading = "Node IPs")]
+    keep_rows: bool,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    #[command(flatten)]
+    pub(crate) state: StateArgs,
+    #[command(flatten)]
+    pub(crate) bpffs: BpffsArgs,
+}
+
+/// A port that only this machine reaches: the answers name networks and addresses of tenants.
+fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
+    match text.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_loopback() => Ok(address),
+        Ok(_) => {
+            Err("others could read it: use 127.0.0.1 or [::1], and a proxy with authentication")
+        }
+        Err(_) => Err("not ADDRESS:PORT, such as 127.0.0.1:9477"),
+    }
+}
+
+/// How bindings are mirrored.
+#[derive(Clone, Copy, Debug, clap::Args)]
+#[command(next_help_heading = "Mirror")]
+pub(crate) struct MirrorArgs {
+    /// all: every follower gets every neighbour. asked: a follower gets next hops, and resolves other neighbours
+    /// when it needs them. auto: all, unless OVN probes unused rows or there would be more than 5,000 rows
+    #[arg(
+        long = "mirror",
+        value_enum,
+        hide_possible_values = true,
+        value_name = "auto|all|asked",
+        default_value_t,
+        env = "NEIGHSTEER_MIRROR"
+    )]
+    to: MirrorTo,
+    /// The time before a follower's row is refreshed again. At most three quarters of the age threshold
+    /// [default: half of the age threshold]
+    #[arg(long, value_name = "SECONDS", value_parser = Ranged::<u64>::new().range(0..=86_400))]
+    mirror_cooldown: Option<u64>,
+    /// The interval at which the agent compares all bindings
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = Ranged::<u64>::new().range(1..=3600))]
+    mirror_compare_interval: u64,
+    /// Rows in a transaction
+    #[arg(long, value_name = "ROWS", default_value_t = Settings::default().rows, value_parser = Ranged::<usize>::new().range(1..=100_000))]
+    mirror_rows: usize,
+    /// Neighbours that every follower of a bridge gets at most. Next hops do not count [default: 4000, or fewer
+    /// with many followers: at most 250,000 rows in all]
+    #[arg(long, value_name = "NEIGHBOURS", value_parser = Ranged::<usize>::new().range(1..=1_000_000))]
+    mirror_neighbours: Option<usize>,
+}
+
+/// Where the datapath attaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum HookArg {
+    /// TCX, or clsact before Linux 6.6
+    Tc,
+    /// Before a userspace datapath takes the frames
+    Xdp,
+    /// Count nothing
+    None,
+}
+
+impl AgentSettings {
+    pub(crate) const fn gates(&self) -> Result<Gates, GateError> {
+        Gates::new(
+            self.enable_network_segmentation,
+            self.disable_udn_arp_ndp_flood,
+        )
+    }
+
+    pub(crate) fn config(&self) -> anyhow::Result<AgentConfig> {
+        anyhow::ensure!(
+            self.tag.is_none() || self.datapath == HookArg::Tc,
+            "--tag needs --datapath tc: a frame has no mark before tc"
+        );
+        let gates = self.gates()?;
+        self.connection.host.mode.check(gates)?;
+        let startup_timeout = Duration::from_secs(self.startup_timeout);
+        let mirror = &self.mirror;
+        Ok(AgentConfig {
+            connection: self.connection.parse(startup_timeout)?,
+            gates,
+            install: self.flows,
+            state_directory: self.state.state_dir.clone(),
+            bpffs: self.bpffs.bpffs.clone(),
+            hook: match self.datapath {
+                HookArg::Tc => Some(Hook::Tc),
+                HookArg::Xdp => Some(Hook::Xdp),
+                HookArg::None => None,
+            },
+            tag: self.tag,
+            validate: self.validate,
+            http: self.http,
+            metrics: self.metrics,
+            metrics_from: self.metrics_from.clone(),
+            check_interval: Duration::from_secs(self.check_interval),
+            mirror_to: mirror.to,
+            mirror: Settings {
+                rows: mirror.mirror_rows,
+                cooldown_ms: mirror.mirror_cooldown.map(|seconds| seconds * 1000),
+                compare_ms: mirror.mirror_compare_interval * 1000,
+                neighbours: mirror.mirror_neighbours,
+                ..Settings::default()
+            },
+            limit_scans: self.scan_limit && !self.no_scan_limit,
+            node_addresses: self.node_address.iter().copied().collect(),
+            nodes: NodeConfig {
+                keep_rows: self.keep_rows && !gates.steering(),
+                ..self.nodes.config()
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Agent {
+        #[command(flatten)]
+        settings: AgentSettings,
+    }
+
+    #[test]
+    fn scans_are_limited_only_with_the_flag_and_its_former_opposite_overrides_it() {
+        for (flags, is_on) in [
+            ("", false),
+            ("--scan-limit", true),
+            ("--scan-limit=false", false),
+            ("--no-scan-limit", false),
+            ("--scan-limit --no-scan-limit", false),
+        ] {
+            let args = Agent::parse_from(format!("agent {flags}").split_whitespace());
+            let config = args.settings.config().unwrap();
+            assert_eq!(config.limit_scans, is_on, "{flags}");
+        }
+    }
+}

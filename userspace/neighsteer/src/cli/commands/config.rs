@@ -1,0 +1,95 @@
+//! `neighsteer config`: the agent's settings, and where each comes from.
+
+use std::ffi::OsStr;
+
+use anyhow::Context as _;
+use clap::{ArgMatches, parser::ValueSource};
+use serde::Serialize;
+
+use crate::cli::{
+    args::{
+        agent::AgentSettings,
+        config_file::{Settings, read},
+    },
+    output::Output,
+};
+
+/// `neighsteer config`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  neighsteer config show
+  neighsteer config show --mirror asked   # what would hold with this flag")]
+pub(crate) struct ConfigArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    /// Show each setting of the agent, and where it comes from: the file, the environment or the command line
+    Show(Box<AgentSettings>),
+}
+
+/// A setting, and where it comes from.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Shown {
+    name: String,
+    value: Option<String>,
+    from: String,
+}
+
+/// Prints the settings of `neighsteer config show`.
+///
+/// # Errors
+/// If an agent with these settings would not start.
+pub(crate) fn show(
+    args: &ConfigArgs,
+    command: &clap::Command,
+    matches: &ArgMatches,
+    output: &mut Output<'_>,
+) -> anyhow::Result<()> {
+    let Verb::Show(settings) = &args.verb;
+    settings.config()?;
+    let settings = read(Some(matches), command)?;
+    let given = matches.subcommand_matches("config");
+    let given = given.and_then(|matches| matches.subcommand_matches("show"));
+    let given = given.context("there is nothing to show")?;
+    let agent = command.find_subcommand("agent");
+    let arguments = agent.into_iter().flat_map(clap::Command::get_arguments);
+    let shown = arguments.filter_map(|arg| shown(arg, given, &settings));
+    let shown: Vec<Shown> = shown.collect();
+    output.report(&shown, |output| {
+        let rows = shown.iter().map(|it| {
+            let value = it.value.as_deref().unwrap_or("-");
+            [it.name.clone(), value.to_owned(), it.from.clone()]
+        });
+        output.table("setting|value|from", rows, [])
+    })?;
+    Ok(())
+}
+
+fn shown(arg: &clap::Arg, given: &ArgMatches, settings: &Settings) -> Option<Shown> {
+    let (id, name) = (arg.get_id().as_str(), arg.get_long()?);
+    if ["config", "dry_run", "help", "log", "output", "version"].contains(&id) {
+        return None;
+    }
+    let values = given.try_get_raw(id).ok()?;
+    let values = values.map(|it| Vec::from_iter(it.map(OsStr::to_string_lossy)).join(","));
+    let from = match given.value_source(id) {
+        Some(ValueSource::CommandLine) => "command line".to_owned(),
+        Some(ValueSource::EnvVariable) => {
+            let variable = arg.get_env().unwrap_or_default().to_string_lossy();
+            format!("environment: {variable}")
+        }
+        _ => match &settings.file {
+            Some(file) if settings.values.contains_key(name) => file.display().to_string(),
+            _ => "default".to_owned(),
+        },
+    };
+    Some(Shown {
+        name: name.to_owned(),
+        value: values,
+        from,
+    })
+}
