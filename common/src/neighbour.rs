@@ -27,6 +27,12 @@ pub enum Act {
 }
 
 impl Recognised {
+    /// The kind of message.
+    #[must_use]
+    pub const fn kind(&self) -> Kind {
+        self.kind
+    }
+
     /// The neighbour that an ARP request or a Neighbor Solicitation asks for.
     #[must_use]
     pub fn asks_for<F: Frame>(&self, frame: &F) -> Option<IpAddr> {

@@ -7,6 +7,7 @@ pub mod audit;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 pub mod frames;
+pub mod gateway;
 pub mod incidents;
 pub mod mirror;
 pub mod nodes;

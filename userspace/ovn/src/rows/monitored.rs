@@ -123,7 +123,7 @@ impl Table {
             Self::StaticRoute => &["ip_prefix", "nexthop", "output_port", "policy"],
             Self::LogicalSwitch => &["name", "ports", "external_ids"],
             Self::LogicalSwitchPort => &["name", "type", "options", "tag", "tag_request"],
-            Self::PortBinding => &["logical_port", "datapath", "type"],
+            Self::PortBinding => &["logical_port", "datapath", "type", "nat_addresses"],
             Self::DatapathBinding => &["external_ids"],
         }
     }
@@ -148,7 +148,11 @@ pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
     let tables = Table::ALL.into_iter();
     let tables = tables.filter(|it| it.database() == database && *it != Table::DatapathBinding);
     let requests = tables.map(|table| {
-        let request = TableRequest::new(table.name(), table.columns().iter().copied());
+        // No plan depends on `nat_addresses`, so a schema may lack it.
+        let columns = table.columns().iter().copied();
+        let (optional, needed): (Vec<_>, Vec<_>) = columns.partition(|it| *it == "nat_addresses");
+        let request = TableRequest::new(table.name(), needed);
+        let request = (optional.into_iter()).fold(request, TableRequest::optional_column);
         let clauses = match table {
             Table::LogicalRouter => vec![option_is("chassis")],
             Table::StaticRoute => vec![has_port()],

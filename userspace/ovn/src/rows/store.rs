@@ -1,12 +1,15 @@
 //! The rows that are known now.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
     Bridge, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,
     LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute, Table, types,
 };
-use crate::ovsdb::{Row, RowError, Uuid};
+use crate::{
+    ids::Mac,
+    ovsdb::{Row, RowError, Uuid},
+};
 
 /// The effect of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +47,8 @@ pub struct Rows {
     pub switch_ports: BTreeMap<Uuid, LogicalSwitchPort>,
     /// Port_Binding.
     pub port_bindings: BTreeMap<Uuid, PortBinding>,
+    /// `nat_addresses` of the Port_Binding rows that have some: what OVN announces for a router, with its MAC.
+    pub nat_addresses: BTreeMap<Uuid, Vec<(Mac, IpAddr)>>,
     /// Datapath_Binding, of the ports' datapaths.
     pub datapath_bindings: BTreeMap<Uuid, DatapathBinding>,
     /// Rows that are there and cannot be read.
@@ -64,7 +69,16 @@ impl Rows {
             Table::StaticRoute => put(&mut self.routes, uuid, row, types::route),
             Table::LogicalSwitch => put(&mut self.switches, uuid, row, types::switch),
             Table::LogicalSwitchPort => put(&mut self.switch_ports, uuid, row, types::switch_port),
-            Table::PortBinding => put(&mut self.port_bindings, uuid, row, types::port_binding),
+            Table::PortBinding => {
+                let addresses = row.map(types::nat_addresses).unwrap_or_default();
+                let former = self.nat_addresses.remove(&uuid).unwrap_or_default();
+                let has_others = former != addresses;
+                if !addresses.is_empty() {
+                    self.nat_addresses.insert(uuid, addresses);
+                }
+                put(&mut self.port_bindings, uuid, row, types::port_binding)
+                    .map(|changed| changed || has_others)
+            }
             Table::DatapathBinding => put(
                 &mut self.datapath_bindings,
                 uuid,

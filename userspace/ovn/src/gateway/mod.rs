@@ -1,0 +1,76 @@
+//! One model of what OVN's gateway routers do on a bridge, for `why` and for the incidents. Pure.
+//!
+//! * [`Gateway::role`]: whose an address is.
+//! * [`Gateway::accepts`], [`Gateway::learns_from`]: which ARP and NDP frames make a MAC binding.
+//! * [`network_name`], [`network_of_router`]: networks by their names in Kubernetes.
+
+mod addresses;
+mod learning;
+mod names;
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+pub use self::{
+    addresses::Role,
+    learning::{Form, Learning, Received, Rejection},
+    names::{is_network_named, network_name, network_of_router},
+};
+use crate::{
+    ids::Mac,
+    rows::Rows,
+    topology::{BridgeGroup, OnLink},
+};
+
+/// The gateway routers of one bridge, as hosts on the wire meet them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gateway {
+    mac: Mac,
+    vlan: u16,
+    on_link: Arc<OnLink>,
+    node_addresses: Vec<IpAddr>,
+    nat_addresses: BTreeSet<IpAddr>,
+    host_addresses: BTreeSet<IpAddr>,
+}
+
+impl Gateway {
+    /// The model of a group, without NAT and host addresses.
+    #[must_use]
+    pub fn of(group: &BridgeGroup) -> Self {
+        Self {
+            mac: group.bridge_mac,
+            vlan: group.gateway_vlan.unwrap_or_default(),
+            on_link: Arc::clone(&group.on_link),
+            node_addresses: group.node_addresses.clone(),
+            nat_addresses: BTreeSet::new(),
+            host_addresses: BTreeSet::new(),
+        }
+    }
+
+    /// Adds the addresses that OVN announces for the routers: EgressIPs, other NAT addresses and load balancer VIPs.
+    #[must_use]
+    pub fn with_nat_addresses(mut self, rows: &Rows) -> Self {
+        let announced = rows.nat_addresses.values().flatten();
+        let own = announced.filter(|(mac, _)| *mac == self.mac);
+        self.nat_addresses.extend(own.map(|(_, ip)| *ip));
+        self
+    }
+
+    /// Adds the addresses of the bridge's own interface, such as a VIP or the EgressIP of a user-defined network.
+    #[must_use]
+    pub fn with_host_addresses(mut self, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
+        self.host_addresses.extend(addresses);
+        self
+    }
+
+    /// The VLAN that the routers are in, 0 for none.
+    #[must_use]
+    pub const fn vlan(&self) -> u16 {
+        self.vlan
+    }
+
+    /// The next hops that are real hosts: all but the made-up one of the masquerade subnet.
+    pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
+        let hops = self.on_link.next_hops();
+        hops.filter(|hop| self.role(*hop) == Role::NextHop)
+    }
+}
