@@ -271,11 +271,11 @@ const LAYOUTS: &[Layout] = &[
         what: "bytes that are no text",
         files: &[
             Text("pf0hpf/phys_switch_id", SWITCH_0),
-            Bytes("pf0hpf/phys_port_name", b"pf0\xff\xfe"),
+            Bytes("pf0hpf/phys_port_name", b"pf0\xff\0"),
         ],
         ports: &["pf0hpf"],
         named: &[],
-        found: Err("class/net/pf0hpf/phys_port_name cannot be read: invalid utf-8"),
+        found: Err("class/net/pf0hpf/phys_port_name cannot be read: it is binary data"),
         uplinks: &["pf0hpf"],
     },
     Layout {

@@ -1,4 +1,6 @@
-//! Small files; something else may be in their place.
+//! Reads small files whole, with a size limit and without blocking.
+
+pub mod text;
 
 use std::{
     fs::OpenOptions,
@@ -12,8 +14,8 @@ use nix::fcntl::OFlag;
 /// The whole file. Never waits: to open a FIFO would wait for its writer, and a device may never end.
 ///
 /// # Errors
-/// Where it cannot be read, is no ordinary file, or has more than `most` bytes.
-pub fn read(path: &Path, most: u64) -> io::Result<Vec<u8>> {
+/// If it cannot be read, is not a regular file, or has more than `max` bytes.
+pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let file = OpenOptions::new()
         .read(true)
         .custom_flags(OFlag::O_NONBLOCK.bits())
@@ -22,23 +24,22 @@ pub fn read(path: &Path, most: u64) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("it is no ordinary file"));
     }
     let mut bytes = Vec::new();
-    file.take(most.saturating_add(1)).read_to_end(&mut bytes)?;
+    file.take(max.saturating_add(1)).read_to_end(&mut bytes)?;
     match u64::try_from(bytes.len()) {
-        Ok(length) if length <= most => Ok(bytes),
+        Ok(length) if length <= max => Ok(bytes),
         _ => Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            format!("it has more than {most} bytes"),
+            format!("it has more than {max} bytes"),
         )),
     }
 }
 
-/// The same as text.
+/// The whole file as text, in any encoding that [`text::decode`] reads.
 ///
 /// # Errors
-/// As [`read`], and where it is not UTF-8.
-pub fn read_text(path: &Path, most: u64) -> io::Result<String> {
-    let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-    String::from_utf8(read(path, most)?).map_err(invalid)
+/// As [`read`], and if it is not text.
+pub fn read_text(path: &Path, max: u64) -> io::Result<String> {
+    Ok(text::decode(&read(path, max)?)?.into_owned())
 }
 
 #[cfg(test)]

@@ -1,0 +1,243 @@
+//! Text as editors and shells save it: UTF-8 or UTF-16, each with or without a byte order mark, or
+//! Windows-1252, which includes Latin-1. Lines end with LF, CRLF or CR.
+
+use std::{
+    borrow::Cow,
+    io::{self, BufRead},
+};
+
+/// The characters of Windows-1252 at 0x80..0xa0. All others are those of Latin-1.
+const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
+/// Why bytes are not text. No message quotes them: the file may hold secrets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TextError {
+    /// A compressed file or an archive, with the name of its format.
+    #[error("it is compressed with {0}: unpack it first")]
+    Compressed(&'static str),
+    /// UTF-32.
+    #[error("it is encoded in UTF-32: save it as UTF-8")]
+    Utf32,
+    /// Half of a code unit or of a surrogate pair.
+    #[error("it starts as UTF-16, but is not valid UTF-16: save it as UTF-8")]
+    InvalidUtf16,
+    /// A NUL character.
+    #[error("it is binary data, not text")]
+    Binary,
+}
+
+impl From<TextError> for io::Error {
+    fn from(error: TextError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
+}
+
+/// How a text is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// UTF-8 if it is valid as such, otherwise Windows-1252.
+    Bytes,
+    /// UTF-16, little-endian: what Windows PowerShell's `>` writes.
+    Utf16Le,
+    /// UTF-16, big-endian.
+    Utf16Be,
+}
+
+impl Encoding {
+    /// Detects the encoding by the first four bytes.
+    ///
+    /// # Errors
+    /// If they are the start of UTF-32 or of a compressed file.
+    pub const fn detect(start: &[u8]) -> Result<Self, TextError> {
+        match start {
+            [0x1f, 0x8b, ..] => Err(TextError::Compressed("gzip")),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Err(TextError::Compressed("zstd")),
+            [0xfd, b'7', b'z', b'X', ..] => Err(TextError::Compressed("xz")),
+            [0x04, 0x22, 0x4d, 0x18, ..] => Err(TextError::Compressed("lz4")),
+            [b'B', b'Z', b'h', b'1'..=b'9', ..] => Err(TextError::Compressed("bzip2")),
+            [b'P', b'K', 3, 4, ..] => Err(TextError::Compressed("zip")),
+            [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextError::Utf32),
+            [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => Ok(Self::Utf16Le),
+            [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => Ok(Self::Utf16Be),
+            _ => Ok(Self::Bytes),
+        }
+    }
+
+    /// The characters, without a byte order mark.
+    fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+        let text = match (self, bytes.as_chunks()) {
+            (Self::Bytes, _) => {
+                let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+                let windows = |_| bytes.iter().copied().map(windows_1252).collect();
+                str::from_utf8(bytes).map_or_else(windows, Cow::Borrowed)
+            }
+            (_, (units, [])) => {
+                let units = units.iter().map(|unit| self.unit(*unit));
+                let text = char::decode_utf16(units.skip_while(|unit| *unit == 0xfeff));
+                let text: Result<_, _> = text.collect();
+                text.map_err(|_| TextError::InvalidUtf16)?
+            }
+            _ => return Err(TextError::InvalidUtf16),
+        };
+        match text.contains('\0') {
+            true => Err(TextError::Binary),
+            false => Ok(text),
+        }
+    }
+
+    const fn unit(self, bytes: [u8; 2]) -> u16 {
+        match self {
+            Self::Utf16Be => u16::from_be_bytes(bytes),
+            Self::Utf16Le | Self::Bytes => u16::from_le_bytes(bytes),
+        }
+    }
+}
+
+fn windows_1252(byte: u8) -> char {
+    let own = byte.checked_sub(0x80).filter(|index| *index < 0x20);
+    let own = own.and_then(|index| WINDOWS_1252.chars().nth(index.into()));
+    own.unwrap_or(byte.into())
+}
+
+/// A whole text as UTF-8, without a byte order mark and with LF at the end of lines.
+///
+/// # Errors
+/// If the bytes are not text.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    let text = Encoding::detect(bytes)?.decode(bytes)?;
+    Ok(match text.contains('\r') {
+        true => text.replace("\r\n", "\n").replace('\r', "\n").into(),
+        false => text,
+    })
+}
+
+/// One line of [`Lines`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Line {
+    /// Its text, without the line end.
+    Text(String),
+    /// It is longer than the limit, and was skipped.
+    TooLong,
+}
+
+/// The lines of a text that may have no end. A line is returned as soon as it is complete.
+#[derive(Debug)]
+pub struct Lines<R> {
+    input: R,
+    encoding: Encoding,
+    max_units: usize,
+    after_cr: bool,
+}
+
+impl<R: BufRead> Lines<R> {
+    /// A line may have `max_units` code units: so many characters of ASCII.
+    pub const fn new(input: R, encoding: Encoding, max_units: usize) -> Self {
+        Self {
+            input,
+            encoding,
+            max_units,
+            after_cr: false,
+        }
+    }
+
+    /// The next line; `None` at the end.
+    ///
+    /// # Errors
+    /// If the input cannot be read, or is not text ([`io::ErrorKind::InvalidData`]).
+    pub fn next_line(&mut self) -> io::Result<Option<Line>> {
+        let width = 1 + usize::from(self.encoding != Encoding::Bytes);
+        let (mut line, mut units) = (Vec::new(), 0_usize);
+        loop {
+            if self.input.fill_buf()?.is_empty() {
+                if units == 0 {
+                    return Ok(None);
+                }
+                break;
+            }
+            let mut unit = [0; 2];
+            let bytes = unit.split_at_mut(width).0;
+            match self.input.read_exact(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return Err(TextError::InvalidUtf16.into());
+                }
+                read => read?,
+            }
+            let character = self.encoding.unit(unit);
+            let after_cr = std::mem::replace(&mut self.after_cr, character == 0x0d);
+            match character {
+                0x0a if after_cr => continue,
+                0x0a | 0x0d => break,
+                0 => return Err(TextError::Binary.into()),
+                _ if units < self.max_units => line.extend_from_slice(unit.split_at(width).0),
+                _ => {}
+            }
+            units = units.saturating_add(1);
+        }
+        Ok(Some(match units > self.max_units {
+            true => Line::TooLong,
+            false => Line::Text(self.encoding.decode(&line)?.into_owned()),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "a = 1\n\n# café – 5 €\n";
+
+    fn forms(text: &str) -> Vec<Vec<u8>> {
+        let mut forms = Vec::new();
+        for end in ["\n", "\r\n", "\r"] {
+            let text = text.replace('\n', end);
+            let windows = |it| (0..=255).find(|byte| windows_1252(*byte) == it).unwrap();
+            forms.push(text.chars().map(windows).collect());
+            for text in [format!("\u{feff}{text}"), text] {
+                forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+                forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+                forms.push(text.into_bytes());
+            }
+        }
+        forms
+    }
+
+    fn lines(bytes: &[u8], max_units: usize) -> io::Result<Vec<Line>> {
+        let input = io::BufReader::with_capacity(1, bytes);
+        let mut lines = Lines::new(input, Encoding::detect(bytes)?, max_units);
+        std::iter::from_fn(|| lines.next_line().transpose()).collect()
+    }
+
+    #[test]
+    fn every_encoding_and_line_end_gives_the_same_text() {
+        assert_eq!(decode(b"caf\xe9 \x96 \x80\x9f").unwrap(), "café – €Ÿ");
+        let expected: Vec<_> = TEXT.lines().map(|it| Line::Text(it.into())).collect();
+        for bytes in forms(TEXT) {
+            assert_eq!(decode(&bytes).unwrap(), TEXT, "{bytes:x?}");
+            assert_eq!(lines(&bytes, 80).unwrap(), expected, "{bytes:x?}");
+        }
+    }
+
+    #[test]
+    fn what_is_not_text_is_named() {
+        for (bytes, error) in [
+            (&b"\x1f\x8b\x08\0"[..], TextError::Compressed("gzip")),
+            (b"\xff\xfe\0\0a\0\0\0", TextError::Utf32),
+            (b"\xff\xfea\0b", TextError::InvalidUtf16),
+            (b"\xff\xfea\0\0\xd8", TextError::InvalidUtf16),
+            (b"\x7fELF\x02\0", TextError::Binary),
+        ] {
+            assert_eq!(decode(bytes), Err(error));
+            assert_eq!(lines(bytes, 80).unwrap_err().to_string(), error.to_string());
+        }
+    }
+
+    #[test]
+    fn a_line_above_the_limit_is_skipped_and_the_next_one_is_read() {
+        for bytes in forms("ab\nabcdef\nabcde") {
+            let text = |text: &str| Line::Text(text.into());
+            let expected = [text("ab"), Line::TooLong, text("abcde")];
+            assert_eq!(lines(&bytes, 5).unwrap(), expected);
+        }
+    }
+}
