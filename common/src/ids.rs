@@ -1,6 +1,6 @@
-//! Small identities that the field has names for.
+//! MAC addresses and OpenFlow port numbers.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, ops::RangeInclusive, str::FromStr};
 
 /// An Ethernet address.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -24,6 +24,31 @@ impl Mac {
         let [a, b, c, d, e, f] = self.0;
         a | b | c | d | e | f == 0
     }
+
+    /// Parses a value of an OVS or OVN database: six pairs of hex digits with colons. Those programs
+    /// ignore the other forms that [`FromStr`] accepts, so such a value is not a MAC address to us either.
+    ///
+    /// # Errors
+    /// If the text has another form.
+    pub fn from_column(text: &str) -> Result<Self, ParseMacError> {
+        Self::from_groups(text, ':', 2..=2).ok_or_else(|| ParseMacError(text.to_owned()))
+    }
+
+    /// Parses groups of hex digits that make 48 bits together.
+    fn from_groups(text: &str, separator: char, digits: RangeInclusive<usize>) -> Option<Self> {
+        let (mut value, mut bits) = (0_u64, 0);
+        let width = digits.end() * 4;
+        for group in text.split(separator) {
+            bits += width;
+            let is_hex = group.bytes().all(|digit| digit.is_ascii_hexdigit());
+            if bits > 48 || !is_hex || !digits.contains(&group.len()) {
+                return None;
+            }
+            value = value << width | u64::from_str_radix(group, 16).ok()?;
+        }
+        let [_, _, bytes @ ..] = value.to_be_bytes();
+        (bits == 48).then_some(Self(bytes))
+    }
 }
 
 impl fmt::Display for Mac {
@@ -41,28 +66,27 @@ impl fmt::Debug for Mac {
 
 /// A text that is not an Ethernet address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a MAC address: six pairs of hex digits with colons are wanted")]
+#[error("{0:?} is not a MAC address: expected 12 hex digits, such as 02:42:ac:12:00:01")]
 pub struct ParseMacError(pub String);
 
 impl FromStr for Mac {
     type Err = ParseMacError;
 
-    /// Six pairs of hex digits, either case, parted by colons.
+    /// As people and other tools write it, in either case: `02:42:ac:12:00:0f`, `2:42:ac:12:0:f` (BSD),
+    /// `02-42-AC-12-00-0F` (Windows), `0242.ac12.000f` (Cisco), `0242-ac12-000f` (Huawei),
+    /// `0242ac-12000f` (HP) or `0242ac12000f`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let error = || ParseMacError(text.to_owned());
-        let mut bytes = [0; 6];
-        let mut parts = text.split(':');
-        for byte in &mut bytes {
-            let part = parts.next().ok_or_else(error)?;
-            if part.len() != 2 || !part.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-                return Err(error());
-            }
-            *byte = u8::from_str_radix(part, 16).map_err(|_| error())?;
-        }
-        if parts.next().is_some() {
-            return Err(error());
-        }
-        Ok(Self(bytes))
+        let forms = [
+            (':', 1..=2),
+            ('-', 2..=2),
+            ('.', 4..=4),
+            ('-', 4..=4),
+            ('-', 6..=6),
+            (':', 12..=12),
+        ];
+        let parse = |(separator, digits)| Self::from_groups(text.trim(), separator, digits);
+        let mac = forms.into_iter().find_map(parse);
+        mac.ok_or_else(|| ParseMacError(text.to_owned()))
     }
 }
 
@@ -113,9 +137,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mac_address_reads_back_in_either_case() {
-        let mac: Mac = "02:42:AC:12:00:0f".parse().unwrap();
+    fn a_mac_address_is_read_in_every_usual_form_but_a_column_only_with_colons() {
+        let mac = Mac::from_column("02:42:AC:12:00:0f").unwrap();
         assert_eq!(mac.to_string(), "02:42:ac:12:00:0f");
+        for text in [
+            " 02:42:AC:12:00:0f\r",
+            "2:42:ac:12:0:f",
+            "02-42-AC-12-00-0F",
+            "0242.ac12.000f",
+            "0242-ac12-000f",
+            "0242ac-12000f",
+            "0242AC12000F",
+        ] {
+            assert_eq!(text.parse(), Ok(mac), "{text}");
+            assert!(Mac::from_column(text).is_err(), "{text}");
+        }
     }
 
     #[test]
@@ -124,7 +160,11 @@ mod tests {
             "",
             "02:42:ac:12:00",
             "02:42:ac:12:00:0f:01",
-            "2:42:ac:12:00:0f",
+            "02:42-ac:12:00:0f",
+            "02:42::12:00:0f",
+            "0242ac12000",
+            "0242.ac12.000f.0001",
+            "172.18.0.1",
             "+2:42:ac:12:00:0f",
             "unknown",
         ] {

@@ -65,7 +65,10 @@ impl BindingRow {
             datapath: row.uuid("datapath").unwrap_or(Uuid::NIL),
             ip: ip_text.parse().map_err(|_| RowSkip::BadIp)?,
             ip_text,
-            mac: row.string("mac").ok().and_then(|text| text.parse().ok()),
+            mac: row
+                .string("mac")
+                .ok()
+                .and_then(|text| Mac::from_column(&text).ok()),
             timestamp: row.integer("timestamp").unwrap_or(0),
         })
     }

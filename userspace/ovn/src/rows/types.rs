@@ -174,7 +174,7 @@ pub(super) fn port(row: &Row) -> Result<Port, RowError> {
 
 pub(super) fn interface(row: &Row) -> Result<Interface, RowError> {
     let mac_in_use = row.optional_string("mac_in_use")?;
-    let mac_in_use = mac_in_use.map(|text| text.parse()).transpose();
+    let mac_in_use = mac_in_use.map(|text| Mac::from_column(&text)).transpose();
     Ok(Interface {
         name: row.string("name")?,
         kind: row.string("type")?,

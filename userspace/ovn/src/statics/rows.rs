@@ -45,7 +45,7 @@ impl StaticRow {
             uuid,
             port: logical_port(row)?,
             ip: row.string("ip").ok().and_then(|text| text.parse().ok()),
-            mac: mac.as_ref().and_then(|text| text.parse().ok()),
+            mac: mac.as_ref().and_then(|text| Mac::from_column(text).ok()),
             override_dynamic_mac: overrides,
             owner: owner(uuid, mac.as_deref(), overrides),
         })

@@ -80,7 +80,7 @@ impl<'a> BridgeView<'a> {
         let own = self.ports.get(&*self.bridge.name).into_iter().flatten();
         let mut own = own.filter(|interface| interface.name == self.bridge.name);
         let in_use = own.find_map(|interface| interface.mac_in_use);
-        in_use.or_else(|| self.bridge.other_config.get("hwaddr")?.parse().ok())
+        in_use.or_else(|| Mac::from_column(self.bridge.other_config.get("hwaddr")?).ok())
     }
 
     /// Ports that lead neither to another bridge nor to this node: the uplink, on a DPU the host's

@@ -249,7 +249,7 @@ impl<'a> Builder<'a> {
                 name: Arc::clone(&router.name),
                 network: network.cloned(),
                 external_port: Arc::clone(&external.name),
-                external_mac: external.mac.parse().ok(),
+                external_mac: crate::ids::Mac::from_column(&external.mac).ok(),
                 datapath: self.datapath(row, &external.name).ok().flatten(),
                 patch_port: patch.name,
                 ofport: patch.ofport,
