@@ -19,7 +19,7 @@ pub const COUNTERS: &str = "COUNTERS";
 pub const CHECKS: &str = "CHECKS";
 /// Name of the map of neighbours.
 pub const NEIGHBOURS: &str = "NEIGHBOURS";
-/// Name of the settings' global; it holds the version, so that an object of another one is told by
+/// Name of the settings' global; it holds the version, so that an object of another one is recognised by
 /// not having it.
 pub const SETTINGS: &str = "SETTINGS_V5";
 const _: () = assert!(VERSION == 5, "the settings' name holds the version");
@@ -31,7 +31,7 @@ pub const XDP_INGRESS: &str = "xdp_ingress";
 /// How many keys the counters' map has room for: one interface needs at most twice [`KEYS_PER_INTERFACE`], and an
 /// object that plain bpftool or tc loaded may serve several.
 pub const COUNTERS_MAX_ENTRIES: usize = 512;
-/// The most keys that one interface can have in each direction.
+/// The maximum number of keys that one interface can have in each direction.
 pub const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len();
 /// How many interfaces and directions the map of failed checks has room for.
 pub const CHECKS_MAX_ENTRIES: usize = 64;
@@ -225,7 +225,7 @@ pub struct NeighbourKey {
     pub address: [u8; 16],
     /// A [`Direction`].
     pub direction: number::Direction,
-    /// 1 where the frames have [`Notes::SENDER_MAC_DIFFERS`], as with VRRP or proxy ARP. A switch learns the other MAC
+    /// 1 if the frames have [`Notes::SENDER_MAC_DIFFERS`], as with VRRP or proxy ARP. A switch learns the other MAC
     /// address.
     pub proxied: u8,
     /// Zero.
@@ -236,9 +236,9 @@ pub struct NeighbourKey {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct NeighbourCounts {
-    /// Frames that asked for another one.
+    /// Requests and solicitations.
     pub asked: u64,
-    /// Frames that answered one host.
+    /// Unicast replies and advertisements.
     pub answered: u64,
     /// Frames that announced the neighbour to all.
     pub announced: u64,
@@ -250,7 +250,7 @@ pub struct NeighbourCounts {
     pub last_answer_ns: u64,
 }
 
-/// A frame of note: the first one of a neighbour, or one that failed a check.
+/// An ARP/NDP event: the first one of a neighbour, or one that failed a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FrameEvent {
@@ -262,7 +262,7 @@ pub struct FrameEvent {
     pub length: u32,
     /// Index of the interface.
     pub interface_index: u32,
-    /// Frames of note that this CPU did not hand over since the one before.
+    /// Events that this CPU did not hand over since the one before.
     pub lost: u32,
     /// Type and control information of the tag that was taken off; 0 and 0 for none.
     pub outer_tag: [u16; 2],
@@ -274,7 +274,7 @@ pub struct FrameEvent {
     pub bytes: [u8; EVENT_BYTES],
 }
 
-/// How many frames of note one CPU may still hand over.
+/// How many events one CPU may still hand over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct EventBudget {
@@ -309,7 +309,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Settings for a direction, a policy and a tag, each of the latter two where there is one, and
+    /// Settings for a direction, a policy and a tag, each of the latter two if there is one, and
     /// for what is done about failed checks.
     #[must_use]
     pub fn new(

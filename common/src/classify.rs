@@ -151,8 +151,8 @@ impl Recognised {
         }
     }
 
-    /// Whether the frame is on the network that the node's addresses are of: in the gateway VLAN, or
-    /// in none where there is no such.
+    /// Whether the frame is on the network of the node's addresses: in the gateway VLAN, or
+    /// in none if there is no gateway VLAN.
     #[inline(always)]
     fn is_in_own_vlan<F: Frame>(&self, frame: &F, policy: &Policy) -> bool {
         match (

@@ -11,7 +11,7 @@ pub struct OuterTag {
 
 /// One Ethernet frame, from the destination address on, without preamble and FCS.
 pub trait Frame {
-    /// `N` bytes from `offset`, or `None` where the frame ends before.
+    /// `N` bytes from `offset`, or `None` if the frame ends before.
     ///
     /// `offset` must be one of few constants on every path: then any verifier accepts the load, and
     /// it costs next to nothing.

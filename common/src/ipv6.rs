@@ -78,7 +78,7 @@ const fn is_extension_header(next: u8) -> bool {
 }
 
 /// Walks extension headers from the first one, of type `next` at `offset`, to ICMPv6. Behind a
-/// fragment header it goes on where the packet begins there, and notes nothing more.
+/// fragment header it goes on if the packet begins there, and notes nothing more.
 #[inline(always)]
 fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes) -> Option<usize> {
     for _ in 0..wire::MAX_EXTENSION_HEADERS {

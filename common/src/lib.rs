@@ -23,6 +23,7 @@ mod neighbour;
 mod node_addresses;
 #[cfg(feature = "std")]
 pub mod plain_file;
+mod released;
 pub mod verdict;
 pub mod wire;
 

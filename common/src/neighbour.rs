@@ -1,4 +1,4 @@
-//! Which neighbour ARP and NDP ask for, and which one they come from.
+//! The target and the sender of ARP and NDP messages.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,7 +7,7 @@ use crate::{Frame, Kind, Recognised, ethernet, wire};
 /// What a frame says of its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// Its address; an IPv4 one as `::ffff:a.b.c.d`. Unspecified where it has none yet.
+    /// Its address; an IPv4 one as `::ffff:a.b.c.d`. Unspecified if it has none yet.
     pub address: [u8; 16],
     /// The MAC address that a receiver learns for it.
     pub mac: [u8; 6],
@@ -18,11 +18,11 @@ pub struct Sender {
 /// What a sender does with ARP or NDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// It asks for a neighbour, or for routers.
+    /// An ARP request, or a Neighbor or Router Solicitation.
     Asks,
-    /// It answers one host.
+    /// A unicast reply or advertisement.
     Answers,
-    /// It announces itself to all.
+    /// A gratuitous ARP, or a multicast reply or advertisement.
     Announces,
 }
 
@@ -33,9 +33,9 @@ impl Recognised {
         self.kind
     }
 
-    /// The neighbour that an ARP request or a Neighbor Solicitation asks for.
+    /// The target address of an ARP request or a Neighbor Solicitation.
     #[must_use]
-    pub fn asks_for<F: Frame>(&self, frame: &F) -> Option<IpAddr> {
+    pub fn target<F: Frame>(&self, frame: &F) -> Option<IpAddr> {
         match self.kind {
             Kind::ArpRequest => {
                 let target: [u8; 4] = frame.load_computed(self.message + wire::ARP_TARGET)?;
@@ -108,7 +108,7 @@ impl Recognised {
         (next == wire::NEXT_ICMPV6).then_some(header + wire::IPV6_SOURCE)
     }
 
-    /// The VLAN ID of the outermost tag, wherever it is: 0 for a priority tag and where there is no tag.
+    /// The VLAN ID of the outermost tag, wherever it is: 0 for a priority tag and if there is no tag.
     #[inline(always)]
     #[must_use]
     pub fn vlan<F: Frame>(&self, frame: &F) -> u16 {

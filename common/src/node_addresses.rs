@@ -109,7 +109,7 @@ impl FromIterator<IpAddr> for NodeAddresses {
 /// Whether an ARP body or NDP message at `offset` announces an address of the node with another MAC
 /// address than the bridge's: an ARP request or reply by its sender, a Neighbor Advertisement by its
 /// target. The latter's MAC address is the frame's source, and that in a target link-layer
-/// address option where it is the first option.
+/// address option if it is the first option.
 #[inline(always)]
 pub(crate) fn announced_elsewhere<F: Frame>(
     frame: &F,
@@ -164,7 +164,7 @@ fn has<F: Frame>(frame: &F, offset: usize, address: [u32; 4]) -> bool {
             .load_computed(offset + 4 * index)
             .map(u32::from_ne_bytes)
     };
-    // Neighbours share a prefix, so the last word tells most of them apart.
+    // Neighbours share a prefix, so the last word distinguishes most of them.
     a | b | c | d != 0
         && at(3) == Some(d)
         && at(2) == Some(c)

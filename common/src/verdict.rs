@@ -275,7 +275,7 @@ impl Notes {
         self.0 & other.0 != 0
     }
 
-    /// 1 where the one bit of `note` is set, else 0.
+    /// 1 if the one bit of `note` is set, else 0.
     #[inline(always)]
     #[must_use]
     pub const fn bit(self, note: Self) -> u64 {

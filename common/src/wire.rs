@@ -2,7 +2,7 @@
 
 /// Length of an Ethernet header without tags.
 pub const ETHERNET_HEADER: usize = 14;
-/// Where the Ethernet type stands in an untagged frame.
+/// The offset of the Ethernet type in an untagged frame.
 pub const ETHERNET_TYPE_OFFSET: usize = 12;
 /// Length of one VLAN tag (IEEE 802.1Q): TPID and TCI.
 pub const VLAN_TAG: usize = 4;
@@ -32,9 +32,9 @@ pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 
 /// Length of an ARP body of Ethernet and IPv4 addresses (RFC 826).
 pub const ARP_BODY: usize = 28;
-/// Where the sender's hardware address stands in such a body, its protocol address behind it.
+/// The offset of the sender's hardware address in such a body, its protocol address behind it.
 pub const ARP_SENDER: usize = 8;
-/// Where the target's protocol address stands in such a body.
+/// The offset of the target's protocol address in such a body.
 pub const ARP_TARGET: usize = 24;
 /// ARP hardware type of Ethernet.
 pub const ARP_HARDWARE_ETHERNET: u16 = 1;
@@ -45,9 +45,9 @@ pub const ARP_REPLY: u16 = 2;
 
 /// Length of the fixed IPv6 header (RFC 8200, 3).
 pub const IPV6_HEADER: usize = 40;
-/// Where the next header's type stands in it.
+/// The offset of the next header's type in it.
 pub const IPV6_NEXT_HEADER: usize = 6;
-/// Where the source address stands in it.
+/// The offset of the source address in it.
 pub const IPV6_SOURCE: usize = 8;
 /// Next header: hop-by-hop options (RFC 8200, 4.3).
 pub const NEXT_HOP_BY_HOP: u8 = 0;
@@ -86,7 +86,7 @@ pub const ICMPV6_REDIRECT: u8 = 137;
 /// The hop limit of every valid NDP packet (RFC 4861, 6.1 and 7.1).
 pub const NDP_HOP_LIMIT: u8 = 255;
 
-/// Where the target address stands in a Neighbor Solicitation and Advertisement (RFC 4861, 4.3 and
+/// The offset of the target address in a Neighbor Solicitation and Advertisement (RFC 4861, 4.3 and
 /// 4.4).
 pub const NDP_TARGET: usize = 8;
 /// Length of a Neighbor Advertisement without options (RFC 4861, 4.4).

@@ -106,7 +106,7 @@ pub fn count_sender(
     };
     if let Some(counts) = NEIGHBOURS.get_ptr_mut(key) {
         // SAFETY: the map's values stay in memory while the program runs. The target has no atomic addition:
-        // where two CPUs count the same sender at the same moment, one frame may be missed.
+        // if two CPUs count the same sender at the same moment, one frame may be missed.
         unsafe {
             (*counts).asked += u64::from(matches!(sender.act, Act::Asks));
             (*counts).answered += u64::from(matches!(sender.act, Act::Answers));

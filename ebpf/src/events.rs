@@ -1,4 +1,4 @@
-//! Hands frames of note to the agent.
+//! Sends ARP/NDP events to the agent.
 
 use aya_ebpf::{
     btf_maps::{PerCpuArray, RingBuf},

@@ -1,5 +1,5 @@
 //! The programs that the agent attaches: they count ARP and NDP, rewrite nothing, and drop nothing but,
-//! where that was asked for, what every receiver must discard.
+//! with `--validate drop`, what every receiver must discard.
 #![no_std]
 #![no_main]
 #![expect(
@@ -32,7 +32,7 @@ static LICENSE: [u8; 13] = neighsteer_ebpf::LICENSE;
 /// that it drops on ingress.
 #[classifier]
 pub fn tc_ingress(context: TcContext) -> i32 {
-    if let Some(Judged {
+    if let Some(Classified {
         settings,
         verdict,
         is_dropped,
@@ -76,18 +76,18 @@ pub fn xdp_ingress(context: XdpContext) -> u32 {
     xdp_action::XDP_PASS
 }
 
-/// What there is to say of a frame that is ARP or NDP.
+/// The result for a frame that is ARP or NDP.
 #[derive(Clone, Copy)]
-struct Judged {
+struct Classified {
     settings: Settings,
     verdict: Verdict,
-    /// Every receiver must discard it, and dropping such frames was asked for.
+    /// Every receiver must discard it, and the settings say to drop such frames.
     is_dropped: bool,
 }
 
-/// Judges and counts a frame that is ARP or NDP; any other one costs no access to a map.
+/// Classifies and counts a frame that is ARP or NDP; any other one costs no access to a map.
 #[inline(always)]
-fn judge<C: Context>(context: &C) -> Option<Judged> {
+fn judge<C: Context>(context: &C) -> Option<Classified> {
     let recognised = Recognised::in_frame(&Packet(context));
     if !recognised.is_neighbour() && !recognised.is_fragmented_ndp() {
         return None;
@@ -113,7 +113,7 @@ fn judge<C: Context>(context: &C) -> Option<Judged> {
     let mut is_of_note = is_odd;
     // Frames that leave by other ports than the uplink have come in by one: they are of no interest again.
     let is_new = u8::from(!is_leaving) | settings.policy_set != 0;
-    // From invalid frames and from those to other hosts no router learns.
+    // No router learns from invalid frames or from those to other hosts.
     if is_new
         && !verdict.is_invalid()
         && !matches!(verdict.decision, Decision::Normal)
@@ -137,7 +137,7 @@ fn judge<C: Context>(context: &C) -> Option<Judged> {
     if settings.validate != Validate::Off as u8 && is_odd {
         account::count_failed(interface_index, direction, verdict.notes, is_dropped);
     }
-    Some(Judged {
+    Some(Classified {
         settings,
         verdict,
         is_dropped,

@@ -3,7 +3,7 @@
 use aya_ebpf::{btf_maps::PerCpuArray, macros::btf_map};
 use neighsteer_common::{Recognised, Verdict};
 
-/// Where a number goes through.
+/// A per-CPU slot that hides a number's origin from the verifier.
 #[btf_map]
 static SCRATCH: PerCpuArray<u64, 1> = PerCpuArray::new();
 

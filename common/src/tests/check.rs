@@ -140,7 +140,7 @@ fn arp_that_claims_a_node_address_for_another_mac_is_noted() {
             (2, NODE_IPV4, other, true),
             (1, other, NODE_IPV4, false),
             (2, other, NODE_IPV4, false),
-            // A probe asks whether somebody has the address, and claims nothing.
+            // A probe checks whether the address is in use, and claims nothing.
             (1, [0; 4], NODE_IPV4, false),
         ] {
             let frame = arp(operation, sender, target);

@@ -290,7 +290,7 @@ impl Inbox {
             return None;
         };
         let bytes = Bytes::from(&*copy.bytes);
-        let ip = Recognised::in_frame(&bytes).asks_for(&bytes)?;
+        let ip = Recognised::in_frame(&bytes).target(&bytes)?;
         let by_port = self.asked.entry(port).or_default();
         if by_port.len() < MAX_REQUESTS {
             let is_probe = is_unicast(copy);

@@ -100,7 +100,7 @@ fn describe(event: &Value) -> (Vec<u8>, String) {
     if let Some(sender) = recognised.sender(&frame) {
         let mac = Mac(sender.mac);
         let address = Ipv6Addr::from(sender.address).to_canonical();
-        line += &match (sender.act, recognised.asks_for(&frame)) {
+        line += &match (sender.act, recognised.target(&frame)) {
             (_, Some(wanted)) if address.is_unspecified() => format!(": {mac} asks for {wanted}"),
             (_, Some(wanted)) => format!(": {address} ({mac}) asks for {wanted}"),
             (Act::Announces, None) => format!(": {address} is at {mac}, to all"),
