@@ -1,10 +1,10 @@
-//! The report of all benchmarks: what a run says is what its pages show.
+//! The benchmark suite's reports and its choice of scenarios.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
-use neighsteer_tests::performance::{DATA, FOLDER, Run, SECTIONS};
+use neighsteer_tests::performance::{DATA, FOLDER, Run, SCENARIOS, select};
 
-/// A small run with everything that a page can show.
+/// A small run with everything that a report can show, and the labels of an earlier commit.
 const SMALL: &str = r#"{
   "machine": {
     "date": "2026-12-31", "commit": "abc1234", "processor": "Some <processor>", "processors": 2, "memory_gb": 24,
@@ -25,32 +25,95 @@ const SMALL: &str = r#"{
     {"scenario": "program-tc", "variant": "empty", "x": "TCP/IPv4", "unit": "ns", "median": 9.5, "spread": [9.5, 9.5], "rounds": 20},
     {"scenario": "program-tc", "variant": "neighsteer", "x": "TCP/IPv4", "unit": "ns", "median": 10.5, "spread": [10.5, 10.5], "rounds": 20}
   ],
-  "failures": [{"section": "rows", "what": "200 networks", "error": "broken off: it took <too> long"}]
+  "failures": [{"section": "rows", "what": "200 networks", "error": "timed out: <script> | [a](b)"}]
 }"#;
 
+fn bench(arguments: &[&str]) -> std::process::Output {
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_neighsteer-bench"));
+    bench.args(arguments).output().unwrap()
+}
+
 #[test]
-fn a_run_gives_always_the_same_pages() {
-    let run: Run = serde_json::from_str(SMALL).unwrap();
-    insta::assert_snapshot!("page", run.html());
-    for (file, text) in run.documents() {
-        let name = file.rsplit('/').next().unwrap();
-        insta::assert_snapshot!(name, text);
+fn a_run_always_gives_the_same_tables() {
+    let run = Run::parse(SMALL).unwrap();
+    insta::assert_snapshot!("text", run.text());
+    let documents = run.documents().unwrap();
+    insta::assert_snapshot!("performance.md", documents["docs/performance.md"]);
+}
+
+#[test]
+fn the_page_has_its_charts_inline_and_shows_a_runs_text_as_text() {
+    let hostile = SMALL.replace(r#""empty""#, r#""a\n\n<script>""#);
+    let page = Run::parse(&hostile).unwrap().html().unwrap();
+    assert_eq!(page.matches("<div><svg").count(), 3);
+    assert_eq!(page.matches("</svg></div>").count(), 3);
+    assert!(page.contains("timed out: &lt;script&gt; | [a](b)"));
+    assert!(!page.contains("<script") && !page.contains("<img"));
+}
+
+#[test]
+fn every_colour_of_a_chart_has_a_replacement_for_dark_themes() {
+    let documents = Run::parse(SMALL).unwrap().documents().unwrap();
+    for (file, svg) in documents.iter().filter(|(file, _)| file.ends_with(".svg")) {
+        for property in ["fill", "stroke"] {
+            for rest in svg.split(&format!(" {property}=\"#")).skip(1) {
+                let rule = format!("[{property}=\"#{}\"]", &rest[..6]);
+                assert!(svg.contains(&rule), "{file} has no {rule}");
+            }
+        }
     }
 }
 
 #[test]
-fn a_run_is_read_as_it_was_written() {
-    let run: Run = serde_json::from_str(SMALL).unwrap();
-    let written = serde_json::to_string(&run).unwrap();
-    assert_eq!(serde_json::from_str::<Run>(&written).unwrap(), run);
+fn json_output_has_ratios_to_the_baseline_and_is_read_back_the_same() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(DATA);
+    fs::write(&file, SMALL).unwrap();
+    let output = bench(&["--output", "json", "--from", file.to_str().unwrap()]);
+    assert_eq!(output.status.code(), Some(1), "the run has a failure");
+    let run: Run = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(run, Run::parse(SMALL).unwrap());
+    let ratios = Vec::from_iter(run.figures.iter().filter_map(|it| it.ratio));
+    assert_eq!(ratios, [0.208, 0.01269, 0.009868, 1.105]);
+}
+
+#[test]
+fn a_name_a_part_of_it_or_a_former_benchs_name_selects_a_scenario() {
+    let selected = |name: &str| Vec::from_iter(select(&[name.to_owned()]).unwrap());
+    for scenario in SCENARIOS {
+        assert_eq!(selected(scenario.name), [scenario.name]);
+    }
+    for (name, scenario) in [
+        ("gate", "gateway"),
+        ("asking", "pings"),
+        ("bpf", "programs"),
+        ("mirror", "rows"),
+        ("ovsdb", "rows"),
+        ("steering", "frames"),
+        ("versions", "pings"),
+        ("wire", "frames"),
+    ] {
+        assert_eq!(selected(name), [scenario]);
+    }
+    assert_eq!(select(&[]).unwrap().len(), SCENARIOS.len());
+}
+
+#[test]
+fn an_unknown_name_is_refused_with_the_list_of_scenarios() {
+    let output = bench(&["frames,typo"]);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success());
+    assert!(
+        stderr.contains(r#""typo"; the scenarios are frames, pings"#),
+        "{stderr}"
+    );
 }
 
 #[test]
 fn the_documents_show_the_committed_run_and_nothing_else() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let data = fs::read_to_string(root.join(FOLDER).join(DATA)).unwrap();
-    let run: Run = serde_json::from_str(&data).unwrap();
-    let documents = run.documents();
+    let documents = Run::parse(&data).unwrap().documents().unwrap();
     for (file, text) in &documents {
         let committed = fs::read_to_string(root.join(file)).unwrap_or_default();
         assert!(
@@ -64,7 +127,7 @@ fn the_documents_show_the_committed_run_and_nothing_else() {
         let file = format!("{FOLDER}/{name}");
         assert!(
             name == DATA || documents.contains_key(&file),
-            "{file} is of no run: delete it"
+            "{file} does not belong to the run: delete it"
         );
     }
 }
@@ -75,10 +138,10 @@ fn every_figure_of_the_committed_run_is_in_a_chart() {
         .join("..")
         .join(FOLDER)
         .join(DATA);
-    let run: Run = serde_json::from_str(&fs::read_to_string(data).unwrap()).unwrap();
-    let charts: Vec<&str> = SECTIONS
+    let run: Run = Run::parse(&fs::read_to_string(data).unwrap()).unwrap();
+    let charts: Vec<&str> = SCENARIOS
         .iter()
-        .flat_map(|section| section.charts)
+        .flat_map(|scenario| scenario.charts)
         .map(|chart| chart.name)
         .collect();
     for figure in &run.figures {

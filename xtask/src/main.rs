@@ -71,7 +71,7 @@ enum Verb {
     Vm(vm::Verb),
     /// Check formatting, lints, docs, dependencies and paths
     Lint(lint::Args),
-    /// Measure, and print one report
+    /// Run the benchmark scenarios, and print tables or write a page with charts
     Bench(bench::Args),
     /// Render the Helm chart into deploy/manifests
     Chart(chart::Args),

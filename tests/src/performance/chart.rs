@@ -1,230 +1,218 @@
-//! One chart as SVG: lines over a size, or bars for things.
+//! Tables as SVG charts, for light and dark themes.
 
 use std::fmt::Write as _;
 
-use super::{
-    Chart, Figure, Form, X, escape, number,
-    scale::Scale,
-    style::{colour, mark},
-};
+use plotters::{coord::Shift, prelude::*, style::text_anchor};
 
-/// Room for numbers on the left, the title above, names on the right and sizes below.
-const LEFT: f64 = 46.0;
-const TOP: f64 = 46.0;
-const RIGHT: f64 = 84.0;
-const BELOW: f64 = 36.0;
-/// The height of a chart with lines.
-const HEIGHT: f64 = 230.0;
-/// Between the lines of two names.
-const LINE: f64 = 14.0;
-/// The height of a bar, with the gap to the next.
-const BAR: f64 = 17.0;
+use super::{Figure, number, table::Table, variant};
 
-/// A drawing without its `<svg>`, and how high it is.
-pub(super) struct Drawing {
-    pub(super) body: String,
-    pub(super) height: f64,
-}
+type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// Draws the figures of a chart.
-pub(super) fn draw(chart: &Chart, figures: &[&Figure], width: f64) -> Drawing {
-    let unit = figures.first().map_or("", |figure| &figure.unit);
-    let mut body = format!(
-        r#"<text class="title" y="16">{}</text><text class="calm" y="32">{}</text>"#,
-        escape(chart.title),
-        escape(unit)
-    );
-    let height = match chart.form {
-        Form::Bars => bars(&mut body, figures, width),
-        Form::Lines | Form::LogLines => {
-            lines(&mut body, chart, figures, width);
-            HEIGHT
+/// The size of one chart, and the height of its title and legend.
+const WIDTH: u32 = 440;
+const HEIGHT: u32 = 300;
+const HEADER: u32 = 66;
+/// The units of the x axis that one group of bars takes.
+const GROUP: i32 = 120;
+
+/// A colour as it is drawn, and what replaces it in a dark theme.
+type Themed = (RGBColor, &'static str);
+
+const BACKGROUND: Themed = (RGBColor(0xff, 0xff, 0xff), "#0d1117");
+const TEXT: Themed = (RGBColor(0x1f, 0x23, 0x28), "#e6edf3");
+const GRID: Themed = (RGBColor(0xd1, 0xd9, 0xe0), "#30363d");
+/// Distinct for the colour-blind too. Each has a marker of its own.
+const SERIES: [Themed; 5] = [
+    (RGBColor(0xb9, 0x4a, 0x00), "#ff9a4d"),
+    (RGBColor(0x9a, 0x3f, 0x78), "#e79acb"),
+    (RGBColor(0x00, 0x68, 0xa8), "#5cb8f2"),
+    (RGBColor(0x00, 0x7a, 0x55), "#3fcf9c"),
+    (RGBColor(0x59, 0x63, 0x6e), "#9aa4af"),
+];
+
+/// A variant's colour, and its marker as a polygon around the origin.
+fn style(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
+    let (index, marker): (usize, &[_]) = match name {
+        variant::LEGACY => (0, &[(0, -6), (5, 4), (-5, 4)]),
+        variant::REFERENCE | variant::ASKED_TOGETHER | "OVN 23.03" | "the same in C" => {
+            (1, &[(-4, -4), (4, -4), (4, 4), (-4, 4)])
         }
+        variant::ASKED | "neighsteer, XDP" => (3, &[(0, -6), (6, 0), (0, 6), (-6, 0)]),
+        _ if variant::BASELINES.contains(&name) => (4, &[(0, 6), (5, -4), (-5, -4)]),
+        _ => (2, &[(-2, -4), (2, -4), (5, 0), (2, 4), (-2, 4), (-5, 0)]),
     };
-    Drawing { body, height }
+    (SERIES[index].0, marker.to_vec())
 }
 
-/// Each variant with its figures, in their order.
-fn series<'a>(figures: &[&'a Figure]) -> Vec<(&'a str, Vec<&'a Figure>)> {
-    let mut series: Vec<(&str, Vec<&Figure>)> = Vec::new();
-    for figure in figures {
-        match series.iter_mut().find(|(name, _)| *name == figure.variant) {
-            Some((_, known)) => known.push(figure),
-            None => series.push((&figure.variant, vec![figure])),
-        }
-    }
-    series
+fn font(size: u32) -> TextStyle<'static> {
+    ("sans-serif", size).into_font().color(&TEXT.0)
 }
 
-fn size(figure: &Figure) -> f64 {
-    match figure.x {
-        X::Size(size) => size.into(),
-        X::Name(_) => 0.0,
-    }
-}
-
-fn lines(body: &mut String, chart: &Chart, figures: &[&Figure], width: f64) {
-    let (bottom, end) = (HEIGHT - BELOW, width - RIGHT);
-    let values: Vec<f64> = figures
-        .iter()
-        .flat_map(|figure| figure.spread.into_iter().flatten())
-        .collect();
-    let up = match chart.form {
-        Form::LogLines => Scale::log(&values, [bottom, TOP]),
-        _ => Scale::linear(&values, [bottom, TOP]),
-    };
-    let mut sizes: Vec<f64> = figures.iter().map(|figure| size(figure)).collect();
-    sizes.sort_unstable_by(f64::total_cmp);
-    sizes.dedup();
-    let along = Scale::exact(&sizes, [LEFT + 8.0, end - 8.0]);
-    for tick in up.ticks() {
-        let y = up.place(tick);
-        let _ = write!(
-            body,
-            r#"<path class="grid" d="M{LEFT} {y:.1}H{end}"/><text class="calm end" x="{}" y="{:.1}">{}</text>"#,
-            LEFT - 6.0,
-            y + 4.0,
-            number(tick)
-        );
-    }
-    let mut free = 0.0;
-    for size in &sizes {
-        let (x, text) = (along.place(*size), number(*size));
-        // Some 7 a digit; a number that would touch the one before it is left out.
-        let half = 3.4 * f64::from(u32::try_from(text.len()).unwrap_or_default()) + 2.0;
-        if x - half >= free {
-            free = x + half;
-            let y = bottom + 15.0;
-            let _ = write!(
-                body,
-                r#"<text class="calm mid" x="{x:.1}" y="{y}">{text}</text>"#
-            );
-        }
-    }
-    let _ = write!(
-        body,
-        r#"<text class="calm mid" x="{:.1}" y="{}">{}</text>"#,
-        f64::midpoint(LEFT, end),
-        bottom + 30.0,
-        escape(chart.x)
+/// One picture with two charts in a row. It has its own background, so that it is legible on any page.
+pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
+    let (rows, columns) = (tables.len().div_ceil(2), tables.len().min(2));
+    let size = (
+        WIDTH * u32::try_from(columns)?,
+        HEIGHT * u32::try_from(rows)?,
     );
-    let mut names = Vec::new();
-    for (name, figures) in series(figures) {
-        let colour = colour(name);
-        let place = |figure: &Figure| {
-            let y = figure.median.map_or(TOP, |median| up.place(median));
-            (along.place(size(figure)), y)
-        };
-        let there = figures.iter().filter(|figure| figure.median.is_some());
-        let path: Vec<String> = there
-            .map(|figure| place(figure))
-            .map(|(x, y)| format!("{x:.1} {y:.1}"))
-            .collect();
-        let _ = write!(body, r#"<g class="s{colour}">"#);
-        if path.len() > 1 {
-            let _ = write!(body, r#"<path class="line" d="M{}"/>"#, path.join("L"));
+    let mut svg = String::new();
+    {
+        let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
+        root.fill(&BACKGROUND.0)?;
+        for (table, area) in tables.iter().zip(root.split_evenly((rows, columns))) {
+            let (top, plot) = area.split_vertically(HEADER);
+            header(&top, table)?;
+            match table.chart.is_bars {
+                true => bars(&plot, table)?,
+                false => lines(&plot, table)?,
+            }
         }
-        for figure in &figures {
-            let (x, y) = place(figure);
-            point(body, figure, colour, (x, y), &up);
+        root.present()?;
+    }
+    let mut dark = String::from("\n<style>@media(prefers-color-scheme:dark){");
+    for (RGBColor(r, g, b), to) in [BACKGROUND, TEXT, GRID].into_iter().chain(SERIES) {
+        for property in ["fill", "stroke"] {
+            write!(
+                dark,
+                "[{property}=\"#{r:02X}{g:02X}{b:02X}\"]{{{property}:{to}}}"
+            )?;
         }
-        body.push_str("</g>");
-        names.extend(figures.last().map(|last| (place(last), name)));
     }
-    for ((x, y), name) in apart(names, bottom) {
-        let _ = write!(
-            body,
-            r#"<text class="s{} own" x="{:.1}" y="{:.1}">{}</text>"#,
-            colour(name),
-            x + 12.0,
-            y + 4.0,
-            escape(name)
-        );
-    }
+    // After the line with `<svg>`. An empty line would end the HTML block in Markdown.
+    let svg = svg.replacen('\n', &(dark + "}</style>\n"), 1);
+    let lines = svg.lines().filter(|line| !line.trim().is_empty());
+    Ok(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
-/// A mark with its spread; a cross at the top where what is measured did not happen.
-fn point(body: &mut String, figure: &Figure, colour: usize, (x, y): (f64, f64), up: &Scale) {
-    let said = escape(&figure.sentence());
-    let _ = write!(body, r#"<g class="point">"#);
-    if let Some([least, most]) = figure.spread {
-        let (least, most) = (up.place(least), up.place(most));
-        let _ = write!(
-            body,
-            r#"<path class="spread" d="M{x:.1} {least:.1}V{most:.1}"/>"#
-        );
+/// The title, and below it the legend in two columns.
+fn header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
+    area.draw_text(&table.title(), &font(17), (12, 10))?;
+    let left = text_anchor::Pos::new(text_anchor::HPos::Left, text_anchor::VPos::Center);
+    for (index, name) in (0..).zip(&table.variants) {
+        let (colour, marker) = style(name);
+        let entry = EmptyElement::at((62 + index % 2 * 170, 39 + index / 2 * 17))
+            + Polygon::new(marker, colour)
+            + Text::new((*name).to_owned(), (12, 0), font(15).pos(left));
+        area.draw(&entry)?;
     }
-    let _ = write!(
-        body,
-        r#"<title>{said}</title><circle class="hit" cx="{x:.1}" cy="{y:.1}" r="11"/>"#
-    );
-    let _ = if figure.median.is_some() {
-        write!(body, r#"<path class="own" d="{}"/>"#, mark(colour, x, y))
+    Ok(())
+}
+
+fn builder<'a, 'b>(area: &'a Area<'b>) -> ChartBuilder<'a, 'a, SVGBackend<'b>> {
+    let mut builder = ChartBuilder::on(area);
+    builder.margin(8).margin_right(20);
+    builder.x_label_area_size(38).y_label_area_size(54);
+    builder
+}
+
+/// Round values from below the smallest positive value to above the largest.
+fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
+    let positive = values.filter(|it| *it > 0.0);
+    let min = positive.clone().reduce(f64::min).unwrap_or(1.0);
+    let max = positive.fold(min, f64::max);
+    let steps: &[f64] = if max / min > 100.0 {
+        &[1.0]
     } else {
-        let (x, y) = (x - 4.0, y - 4.0);
-        write!(
-            body,
-            r#"<path class="line" d="M{x:.1} {y:.1}l8 8m0-8l-8 8"/>"#
-        )
+        &[1.0, 2.0, 5.0]
     };
-    body.push_str("</g>");
+    let all = (-6..12).flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
+    let all = Vec::from_iter(all);
+    let first = all.iter().rposition(|it| *it <= min).unwrap_or(0);
+    let count = all[first..].iter().take_while(|it| **it < max).count();
+    all.into_iter().skip(first).take(count.max(1) + 1).collect()
 }
 
-/// Moves names apart that would cover each other, and keeps them above the bottom.
-fn apart(mut names: Vec<((f64, f64), &str)>, bottom: f64) -> Vec<((f64, f64), &str)> {
-    names.sort_by(|one, other| one.0.1.total_cmp(&other.0.1));
-    let mut free = f64::MIN;
-    for ((_, y), _) in &mut names {
-        *y = y.max(free);
-        free = *y + LINE;
+/// Medians as lines and ranges as vertical strokes, on logarithmic axes. A cross at the top means never.
+fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
+    let size = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
+    let sizes = Vec::from_iter(table.columns.iter().map(|x| size(x)));
+    let ticks = log_ticks(table.figures.iter().filter_map(|it| it.spread).flatten());
+    let (bottom, top) = (ticks[0], ticks[ticks.len() - 1]);
+    let x = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
+    let y = (bottom..top).log_scale().with_key_points(ticks);
+    let mut chart = builder(area).build_cartesian_2d(x.with_key_points(sizes), y)?;
+    chart
+        .configure_mesh()
+        .bold_line_style(GRID.0)
+        .light_line_style(TRANSPARENT)
+        .axis_style(GRID.0)
+        .label_style(font(14))
+        .x_desc(format!("{} (both axes logarithmic)", table.chart.x))
+        .x_label_formatter(&|x| number(*x))
+        .y_label_formatter(&|y| number(*y))
+        .draw()?;
+    for name in &table.variants {
+        let (colour, marker) = style(name);
+        let figures = table.columns.iter().filter_map(|x| table.get(name, x));
+        // Zero has no logarithm, and is drawn at the bottom.
+        let point = |figure: &Figure, y: f64| (size(&figure.x), y.max(bottom));
+        let medians = figures.clone().filter_map(|it| Some(point(it, it.median?)));
+        chart.draw_series(LineSeries::new(medians.clone(), colour.stroke_width(2)))?;
+        chart.draw_series(figures.clone().filter_map(|it| {
+            let ends = it.spread.filter(|[min, max]| min < max)?;
+            Some(PathElement::new(ends.map(|y| point(it, y)), colour))
+        }))?;
+        let marker = |at| EmptyElement::at(at) + Polygon::new(marker.clone(), colour);
+        chart.draw_series(medians.map(marker))?;
+        chart.draw_series(figures.filter(|it| it.median.is_none()).map(|it| {
+            EmptyElement::at(point(it, top))
+                + Cross::new((0, 0), 4, colour.stroke_width(2))
+                + Text::new("never", (-42, 2), font(14))
+        }))?;
     }
-    let mut free = bottom;
-    for ((_, y), _) in names.iter_mut().rev() {
-        *y = y.min(free);
-        free = *y - LINE;
-    }
-    names
+    Ok(())
 }
 
-/// Bars by thing, one for each variant; how high all of them are.
-fn bars(body: &mut String, figures: &[&Figure], width: f64) -> f64 {
-    let values: Vec<f64> = figures.iter().filter_map(|figure| figure.median).collect();
-    let name = 104.0;
-    let along = Scale::linear(&values, [name, width - 66.0]);
-    let mut things: Vec<&X> = Vec::new();
-    for figure in figures {
-        if !things.contains(&&figure.x) {
-            things.push(&figure.x);
-        }
+/// Medians as bars from zero, in one group for each column.
+fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
+    let medians = table.figures.iter().filter_map(|it| it.median);
+    let max = medians.fold(0.0, f64::max);
+    let groups = i32::try_from(table.columns.len())?;
+    let centres = Vec::from_iter((0..groups).map(|group| group * GROUP + GROUP / 2));
+    let x = (0..groups * GROUP).with_key_points(centres);
+    let y = 0.0..if max > 0.0 { max * 1.05 } else { 1.0 };
+    let mut chart = builder(area).build_cartesian_2d(x, y)?;
+    let label = |x: &i32| {
+        let column = usize::try_from(x / GROUP).ok();
+        let column = column.and_then(|it| table.columns.get(it));
+        column.map(ToString::to_string).unwrap_or_default()
+    };
+    chart
+        .configure_mesh()
+        .disable_x_mesh()
+        .y_labels(6)
+        .max_light_lines(0)
+        .bold_line_style(GRID.0)
+        .axis_style(GRID.0)
+        .label_style(font(14))
+        .x_desc(table.chart.x)
+        .x_label_formatter(&label)
+        .y_label_formatter(&|y| number(*y))
+        .draw()?;
+    let width = GROUP * 4 / 5 / i32::try_from(table.variants.len())?;
+    for (index, name) in (0..).zip(&table.variants) {
+        chart.draw_series((0..).zip(&table.columns).filter_map(|(group, x)| {
+            let left = group * GROUP + GROUP / 10 + index * width;
+            let corners = [
+                (left + 1, 0.0),
+                (left + width - 1, table.get(name, x)?.median?),
+            ];
+            Some(Rectangle::new(corners, style(name).0.filled()))
+        }))?;
     }
-    let mut y = TOP;
-    for thing in things {
-        let _ = write!(
-            body,
-            r#"<text y="{:.1}">{}</text>"#,
-            y + 10.0,
-            escape(&thing.to_string())
-        );
-        y += BAR;
-        for figure in figures.iter().filter(|figure| figure.x == *thing) {
-            let end = along.place(figure.median.unwrap_or_default());
-            let said = escape(&figure.sentence());
-            let _ = write!(
-                body,
-                r#"<g class="point s{}"><title>{said}</title><text class="calm end" x="{}" y="{:.1}">{}</text><path class="own" d="M{name} {y:.1}H{:.1}v{}H{name}z"/><text x="{:.1}" y="{:.1}">{}</text></g>"#,
-                colour(&figure.variant),
-                name - 6.0,
-                y + 10.0,
-                escape(&figure.variant),
-                end.max(name + 1.0),
-                BAR - 4.0,
-                end + 6.0,
-                y + 10.0,
-                figure.median.map_or_else(|| "never".to_owned(), number)
-            );
-            y += BAR;
-        }
-        y += 5.0;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_logarithmic_axis_covers_all_positive_values_and_is_never_empty() {
+        let ticks = |values: &[f64]| log_ticks(values.iter().copied());
+        assert_eq!(ticks(&[0.0, 3.0, 4_097.0]), [1.0, 10.0, 1e2, 1e3, 1e4]);
+        assert_eq!(ticks(&[3.0, 14.4]), [2.0, 5.0, 10.0, 20.0]);
+        assert_eq!(ticks(&[50.0]), [50.0, 100.0]);
+        assert_eq!(ticks(&[0.0]), [1.0, 2.0]);
     }
-    y + 4.0
 }

@@ -1,136 +1,119 @@
-//! The documents of the repository that show a run.
+//! The report as Markdown for the repository, and the same as one HTML page.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
+use pulldown_cmark::{Options, Parser, html::push_html};
+
 use super::{
-    FOLDER, Run, SECTIONS, Section, chart,
-    sections::README,
-    style::COLOURS,
-    table::{Table, charts, summary, table},
+    FOLDER, Run, SCENARIOS, Scenario, chart,
+    scenarios::README,
+    table::{LEGEND, Table, tables},
 };
 
-/// The width of a chart, and the gap between two.
-const WIDTH: f64 = 360.0;
-const GAP: f64 = 20.0;
+const ORIGIN: &str = "\
+`cargo xtask bench --report --docs` generates this page from [one run](performance/run.json): see
+[Development](development.md#measure).
 
-/// All of them, by path.
-pub(super) fn documents(run: &Run) -> BTreeMap<String, String> {
+";
+
+const VARIANTS: &str = "\
+| variant | what runs |
+| --- | --- |
+| legacy | OVN-Kubernetes' flows, which copy ARP and NDP to every gateway router. No agent |
+| neighsteer (all), neighsteer (asked) | the agent with `--mirror all` or `--mirror asked`. The default, `auto`, chooses one of them, and is `asked` on OVN 26.03 |
+| reference mirror | the bench's own model of the mirror in newer sources of OVN-Kubernetes. It monitors whole tables, and writes one transaction for each neighbour, with one worker for new neighbours and one for refreshes |
+| OVN alone | no mirror; the pod is in the default network, whose router resolves neighbours itself |
+";
+
+const HEAD: &str = r#"<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>neighsteer: performance</title>
+<style>
+:root{color-scheme:light dark}body{font:16px/1.5 system-ui,sans-serif;margin:0 auto;padding:1rem;max-width:60rem}
+svg{max-width:100%;height:auto}table{display:block;overflow-x:auto;border-collapse:collapse;font-size:.85rem}
+th,td{padding:.2rem 1rem .2rem 0;border-bottom:1px solid #8886;text-align:left}
+</style>
+"#;
+
+/// docs/performance.md and its pictures, by path.
+pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     let mut documents = BTreeMap::new();
-    let mut text = "\
-# Performance
-
-This page is made by `cargo xtask bench --report --docs` from [one run](performance/run.json): see
-[Development](development.md#measure). The same command writes a page with charts that can be explored.
-
-Each value is the median of its rounds, with the least and the most of them.
-"
-    .to_owned();
-    if let Some(warning) = run.warning() {
-        let _ = write!(text, "\n**{warning}**\n");
-    }
-    text.push_str("\n| | |\n| --- | --- |\n");
-    for (name, value) in run.facts() {
-        let _ = writeln!(text, "| {name} | {} |", cell(&value));
-    }
-    for section in run.sections() {
-        let _ = write!(text, "\n## {}\n\n{}\n", section.title, section.text);
-        for failure in run.failures.iter().filter(|it| it.section == section.name) {
-            let _ = write!(
-                text,
-                "\nNot measured: {}. {}\n",
-                failure.what,
-                cell(&failure.error)
-            );
-        }
-        if charts(run, section).next().is_none() {
-            continue;
-        }
-        let _ = write!(
-            text,
-            "\n![{}: the tables below say the same](performance/{}.svg)\n",
-            section.title, section.name
-        );
-        for (chart, figures) in charts(run, section) {
-            markdown_table(&mut text, &table(chart, &figures));
-        }
-        documents.insert(
-            format!("{FOLDER}/{}.svg", section.name),
-            sheet(run, section),
-        );
-    }
+    let text = report(run, ORIGIN, |Scenario { name, title, .. }, svg| {
+        documents.insert(format!("{FOLDER}/{name}.svg"), svg);
+        format!("![{title}: charts of the tables below](performance/{name}.svg)")
+    })?;
     documents.insert("docs/performance.md".to_owned(), text);
-    documents.extend(readme(run));
-    documents
-}
-
-fn markdown_table(text: &mut String, table: &Table) {
-    let columns: String = table.columns.iter().map(|it| format!(" {it} |")).collect();
-    let _ = write!(
-        text,
-        "\n**{}**\n\n| {} |{columns}\n| --- |{}\n",
-        table.title,
-        table.x,
-        " --- |".repeat(table.columns.len())
-    );
-    for (variant, cells) in &table.lines {
-        let cells: String = cells.iter().map(|it| format!(" {} |", cell(it))).collect();
-        let _ = writeln!(text, "| {variant} |{cells}");
+    let all = SCENARIOS.iter().flat_map(|scenario| tables(run, scenario));
+    let readme = Vec::from_iter(all.filter(|table| README.contains(&table.chart.name)));
+    if !readme.is_empty() {
+        documents.insert(format!("{FOLDER}/readme.svg"), chart::svg(&readme)?);
     }
-    for note in &table.notes {
-        let _ = write!(text, "\n{}\n", cell(note));
+    Ok(documents)
+}
+
+/// One page that needs no other file.
+pub(super) fn html(run: &Run) -> anyhow::Result<String> {
+    let text = report(run, "", |_, svg| format!("<div>{}</div>", svg.trim_end()))?;
+    let mut page = HEAD.to_owned();
+    push_html(&mut page, Parser::new_ext(&text, Options::ENABLE_TABLES));
+    Ok(page + "</html>\n")
+}
+
+/// `picture` returns the Markdown that shows a scenario's SVG.
+fn report(
+    run: &Run,
+    origin: &str,
+    mut picture: impl FnMut(&Scenario, String) -> String,
+) -> anyhow::Result<String> {
+    let mut text = format!("# Performance\n\n{origin}");
+    if let Some(warning) = run.warning() {
+        writeln!(text, "**{warning}**\n")?;
     }
-}
-
-/// Text on one line of a table.
-fn cell(text: &str) -> String {
-    let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").replace('|', "\\|").replace('<', "&lt;")
-}
-
-/// All charts of a section in one picture, two a row.
-fn sheet(run: &Run, section: &'static Section) -> String {
-    let drawings: Vec<_> = charts(run, section)
-        .map(|(chart, figures)| chart::draw(chart, &figures, WIDTH))
-        .collect();
-    let (mut body, mut y) = (String::new(), GAP / 2.0);
-    for row in drawings.chunks(2) {
-        for (drawing, x) in row.iter().zip([GAP, WIDTH + 2.0 * GAP]) {
-            let _ = writeln!(
-                body,
-                r#"<g transform="translate({x} {y:.0})">{}</g>"#,
-                drawing.body
-            );
+    text.push_str("| | |\n| --- | --- |\n");
+    for (name, value) in run.facts() {
+        writeln!(text, "| {name} | {} |", escape(&value))?;
+    }
+    write!(text, "\n{LEGEND}\n\n{VARIANTS}")?;
+    for scenario in run.scenarios() {
+        let Scenario { name, title, .. } = scenario;
+        writeln!(text, "\n## {title}\n\n{}", scenario.text)?;
+        writeln!(text, "\n`cargo xtask bench {name}` runs this scenario.")?;
+        for failure in run.failures.iter().filter(|it| it.section == *name) {
+            let (what, error) = (escape(&failure.what), escape(&failure.error));
+            writeln!(text, "\n**Not measured** ({what}): {error}")?;
         }
-        y += row.iter().map(|it| it.height).fold(0.0, f64::max) + GAP;
+        let tables = tables(run, scenario);
+        if !tables.is_empty() {
+            writeln!(text, "\n{}", picture(scenario, chart::svg(&tables)?))?;
+        }
+        for table in &tables {
+            write_table(&mut text, table)?;
+        }
     }
-    let columns = if drawings.len() > 1 { 2.0 } else { 1.0 };
-    picture(&body, columns * (WIDTH + GAP) + GAP, y)
+    Ok(text)
 }
 
-/// The one chart of README.md, which says in words what it shows.
-fn readme(run: &Run) -> Option<(String, String)> {
-    let mut all = SECTIONS.iter().flat_map(|section| charts(run, section));
-    let (chart, figures) = all.find(|(chart, _)| chart.name == README)?;
-    let drawing = chart::draw(chart, &figures, 2.0 * WIDTH);
-    let said = summary(chart, &figures).unwrap_or_default();
-    let body = format!(
-        r#"<g transform="translate({GAP} {})">{}<text class="calm" y="{:.0}">{}</text></g>"#,
-        GAP / 2.0,
-        drawing.body,
-        drawing.height + 16.0,
-        super::escape(&said)
-    );
-    let height = drawing.height + 2.0 * GAP + 6.0;
-    Some((
-        format!("{FOLDER}/readme.svg"),
-        picture(&body, 2.0 * (WIDTH + GAP), height),
-    ))
+fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {
+    writeln!(text, "\n**{}**\n", escape(&table.title()))?;
+    for (index, row) in table.rows().iter().enumerate() {
+        let cells = Vec::from_iter(row.iter().map(|cell| escape(cell)));
+        writeln!(text, "| {} |", cells.join(" | "))?;
+        if index == 0 {
+            writeln!(text, "|{}", " --- |".repeat(row.len()))?;
+        }
+    }
+    let mut notes = table.notes();
+    notes.try_for_each(|note| writeln!(text, "\n{}", escape(&note)))
 }
 
-/// A picture that needs no page around it. It has a background of its own: a viewer may show it on any.
-fn picture(body: &str, width: f64, height: f64) -> String {
-    format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height:.0}\" width=\"{width}\" height=\"{height:.0}\">\n\
-         <style>\n{COLOURS}</style>\n<rect class=\"back\" width=\"100%\" height=\"100%\"/>\n{body}\n</svg>\n"
-    )
+/// Text on one line, without any meaning in Markdown or HTML.
+fn escape(text: &str) -> String {
+    let line = Vec::from_iter(text.split_whitespace()).join(" ");
+    let escaped = line.chars().flat_map(|letter| {
+        let backslash = "\\`*_[]<>|&#".contains(letter).then_some('\\');
+        backslash.into_iter().chain([letter])
+    });
+    escaped.collect()
 }

@@ -1,24 +1,22 @@
-//! What a run of `cargo xtask bench --report` measured, and the pages that are made of it.
+//! The results of `cargo xtask bench`, and the reports that are generated from them.
 //!
 //! [`Run`] is the schema of `run.json`. All else here is pure: a run goes in, and text comes out.
 
 mod chart;
-mod html;
 mod markdown;
-mod scale;
-mod sections;
-mod style;
+mod scenarios;
 mod table;
+pub mod variant;
 
 use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use crate::report::Times;
+pub use scenarios::{Chart, SCENARIOS, Scenario, UnknownScenario, select};
 
-pub use sections::{Chart, Form, SECTIONS, Section};
-
-/// Where in the repository the run is that the documents show.
+/// A machine that does nothing else is less busy than this, in %.
+const MAX_BUSY: f64 = 10.0;
+/// The folder of the committed run.
 pub const FOLDER: &str = "docs/performance";
 /// The run's file in a folder.
 pub const DATA: &str = "run.json";
@@ -28,7 +26,7 @@ pub const DATA: &str = "run.json";
 pub struct Run {
     /// What it ran on.
     pub machine: Machine,
-    /// Whether it took fewer sizes and rounds.
+    /// Whether it used fewer sizes and rounds.
     pub quick: bool,
     /// How long it took, s.
     pub seconds: u64,
@@ -66,44 +64,56 @@ pub struct Machine {
 /// One point of one chart.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Figure {
-    /// The chart, by its name in [`SECTIONS`].
+    /// The chart, by its name in [`SCENARIOS`].
     pub scenario: String,
     /// What is compared: `legacy`, `neighsteer`, …
     pub variant: String,
-    /// At which size, or for which thing.
+    /// The size or category.
     pub x: X,
     /// The unit of `median` and `spread`.
     pub unit: String,
-    /// Half of the rounds gave no more; none where what is measured did not happen.
+    /// The median of all rounds; none if the measured event never happened.
     pub median: Option<f64>,
-    /// The least and the most of all rounds.
+    /// The minimum and maximum of all rounds.
     pub spread: Option<[f64; 2]>,
     /// How often it was measured.
     pub rounds: usize,
-    /// What the number does not say.
+    /// The median divided by the baseline's at the same size; none for the baseline itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ratio: Option<f64>,
+    /// A remark, such as the number of lost pings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
 
-/// A place on a chart's other axis.
+/// A value on a chart's x axis.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum X {
     /// A size, such as a number of networks.
     Size(u32),
-    /// A thing, such as a kind of frame.
+    /// A category, such as a kind of frame.
     Name(String),
 }
 
 /// What could not be measured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The section, by its name in [`SECTIONS`].
+    /// The scenario, by its name in [`SCENARIOS`].
     pub section: String,
     /// At which size, or which part of it.
     pub what: String,
     /// Why.
     pub error: String,
+}
+
+impl X {
+    fn size(&self) -> Option<u32> {
+        match self {
+            Self::Size(size) => Some(*size),
+            Self::Name(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for X {
@@ -151,24 +161,10 @@ impl Figure {
             x: x.into(),
             unit: unit.to_owned(),
             median: samples.get(samples.len() / 2).copied().map(rounded),
-            spread: ends.map(|(least, most)| [rounded(*least), rounded(*most)]),
+            spread: ends.map(|(min, max)| [rounded(*min), rounded(*max)]),
             rounds: samples.len(),
+            ratio: None,
             note: None,
-        }
-    }
-
-    /// A figure of times that are summed up already, in ms.
-    #[must_use]
-    pub fn times(scenario: &str, variant: &str, x: impl Into<X>, times: &Times) -> Self {
-        let [least, median, most] = [times.min_ms, times.median_ms, times.max_ms];
-        let samples = if times.count == 0 {
-            Vec::new()
-        } else {
-            vec![least, median, most]
-        };
-        Self {
-            rounds: times.count,
-            ..Self::new(scenario, variant, x, "ms", samples)
         }
     }
 
@@ -177,73 +173,111 @@ impl Figure {
     pub fn note(self, note: Option<String>) -> Self {
         Self { note, ..self }
     }
-
-    /// The median with its unit.
-    fn value(&self) -> String {
-        match self.median {
-            Some(median) => with_unit(&number(median), &self.unit),
-            None => "never".to_owned(),
-        }
-    }
-
-    /// All that is known of it, in one line.
-    fn sentence(&self) -> String {
-        let mut text = format!("{}, {}: {}", self.variant, self.x, self.value());
-        if let Some([least, most]) = self.spread
-            && least < most
-        {
-            text += &format!(
-                " ({} to {}, {} rounds)",
-                number(least),
-                number(most),
-                self.rounds
-            );
-        }
-        if let Some(note) = &self.note {
-            text += &format!("; {note}");
-        }
-        text
-    }
 }
 
 impl Run {
-    /// The figures of a chart.
-    fn of(&self, chart: &Chart) -> Vec<&Figure> {
-        let figures = self.figures.iter();
-        figures.filter(|it| it.scenario == chart.name).collect()
+    /// Reads `run.json`, also that of an earlier commit.
+    ///
+    /// # Errors
+    /// If the text is not a run.
+    pub fn parse(text: &str) -> serde_json::Result<Self> {
+        let mut run: Self = serde_json::from_str(text)?;
+        for figure in &mut run.figures {
+            let name = match &mut figure.x {
+                X::Name(name) => Some(name),
+                X::Size(_) => None,
+            };
+            let labels = [&mut figure.variant, &mut figure.unit].into_iter();
+            for label in labels.chain(name).chain(&mut figure.note) {
+                if let Some(current) = variant::current(&figure.scenario, label) {
+                    current.clone_into(label);
+                }
+            }
+        }
+        Ok(run.with_ratios())
     }
 
-    /// The sections that it has something to say about.
-    fn sections(&self) -> impl Iterator<Item = &'static Section> {
-        SECTIONS.iter().filter(|section| {
-            let failed = |it: &Failure| it.section == section.name;
-            let has_figures = section
-                .charts
-                .iter()
-                .any(|chart| !self.of(chart).is_empty());
-            has_figures || self.failures.iter().any(failed)
-        })
-    }
-
-    /// The page with everything in it.
+    /// The same, with each figure's ratio to the baseline of its chart.
     #[must_use]
-    pub fn html(&self) -> String {
-        html::page(self)
+    pub fn with_ratios(mut self) -> Self {
+        let ratio = |figure: &Figure| {
+            let chart = || {
+                self.figures
+                    .iter()
+                    .filter(|it| it.scenario == figure.scenario)
+            };
+            let mut baselines = variant::BASELINES.into_iter();
+            let name = baselines.find(|name| chart().any(|it| it.variant == *name))?;
+            let baseline = chart().find(|it| it.variant == name && it.x == figure.x)?;
+            let ratio = figure.median? / baseline.median?;
+            (figure.variant != name && ratio.is_finite()).then(|| rounded(ratio))
+        };
+        let ratios = Vec::from_iter(self.figures.iter().map(ratio));
+        for (figure, ratio) in self.figures.iter_mut().zip(ratios) {
+            figure.ratio = ratio;
+        }
+        self
+    }
+
+    /// All tables, for a terminal.
+    #[must_use]
+    pub fn text(&self) -> String {
+        table::text(self)
+    }
+
+    /// One page with all charts and tables.
+    ///
+    /// # Errors
+    /// If a chart cannot be drawn.
+    pub fn html(&self) -> anyhow::Result<String> {
+        markdown::html(self)
     }
 
     /// The documents that show this run, by their paths in the repository.
-    #[must_use]
-    pub fn documents(&self) -> BTreeMap<String, String> {
+    ///
+    /// # Errors
+    /// If a chart cannot be drawn.
+    pub fn documents(&self) -> anyhow::Result<BTreeMap<String, String>> {
         markdown::documents(self)
+    }
+
+    /// The scenarios that have figures or failures.
+    fn scenarios(&self) -> impl Iterator<Item = &'static Scenario> {
+        SCENARIOS.iter().filter(|scenario| {
+            let has_failed = self.failures.iter().any(|it| it.section == scenario.name);
+            has_failed || !table::tables(self, scenario).is_empty()
+        })
+    }
+
+    fn warning(&self) -> Option<&'static str> {
+        (self.machine.busy > MAX_BUSY)
+            .then_some("The machine was busy with other work, so these figures are not reliable.")
+    }
+
+    /// The machine and the kind of run, as names and values.
+    fn facts(&self) -> [(&'static str, String); 8] {
+        let it = &self.machine;
+        let minutes = number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
+        let kind = if self.quick { " with --quick" } else { "" };
+        [
+            ("Measured", format!("{}{kind}, {minutes} min", it.date)),
+            ("Commit", it.commit.clone()),
+            ("Processor", format!("{} × {}", it.processors, it.processor)),
+            ("Memory", format!("{} GB", it.memory_gb)),
+            ("System", format!("{}, Linux {}", it.system, it.kernel)),
+            ("Open vSwitch", it.open_vswitch.clone()),
+            ("OVN", it.ovn.clone()),
+            ("CPU use before the run", format!("{} %", number(it.busy))),
+        ]
     }
 }
 
-/// Four digits are more than any of these measurements is worth.
+/// No measurement here is precise to more than four digits.
 fn rounded(value: f64) -> f64 {
     format!("{value:.3e}").parse().unwrap_or(value)
 }
 
-/// A number as people write it, to three digits; from 100 on as a whole one.
+/// A number with thousands separators and three digits; without decimals from 100 on.
 fn number(value: f64) -> String {
     let digits = match value.abs() {
         100.0.. => 0,
@@ -266,39 +300,19 @@ fn number(value: f64) -> String {
     }
 }
 
-/// `12 ms`, `81 %`; a bare number where there is no unit.
-fn with_unit(number: &str, unit: &str) -> String {
-    format!("{number} {unit}").trim_end().to_owned()
-}
-
-/// Text in HTML and SVG.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            _ => escaped.push(letter),
-        }
-    }
-    escaped
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_written_as_people_write_it() {
+    fn a_number_has_separators_and_three_digits() {
         let written = [0.0, 0.1234, 4.0, 12.34, 99.96, 4_097.4, 1_250_000.0].map(number);
         let wanted = ["0", "0.123", "4", "12.3", "100", "4,097", "1,250,000"];
         assert_eq!(written, wanted);
     }
 
     #[test]
-    fn a_figure_has_the_median_and_the_ends_of_its_rounds() {
+    fn a_figure_has_the_median_and_the_range_of_its_rounds() {
         let figure = Figure::new("lookups", "legacy", 5_u16, "", vec![3.0, 1.0, 2.000_04]);
         assert_eq!(figure.median, Some(2.0));
         assert_eq!(figure.spread, Some([1.0, 3.0]));

@@ -1,106 +1,129 @@
-//! The figures of a section as tables: all of them, also what a picture cannot show.
+//! The figures of one chart by variant and x value, and the run as plain text.
 
-use super::{Chart, Figure, Run, Section, X, with_unit};
+use std::fmt::Write as _;
 
-/// Lines of one chart.
-pub(super) struct Table {
-    /// The chart's title and unit.
-    pub(super) title: String,
-    /// What the columns are, and their sizes or things.
-    pub(super) x: &'static str,
-    pub(super) columns: Vec<String>,
-    /// Each variant with a cell a column.
-    pub(super) lines: Vec<(String, Vec<String>)>,
-    /// What the numbers do not say.
-    pub(super) notes: Vec<String>,
+use super::{Chart, Figure, Run, Scenario, X, number, variant};
+
+/// The figures of one chart.
+pub(super) struct Table<'a> {
+    pub(super) chart: &'static Chart,
+    pub(super) figures: Vec<&'a Figure>,
+    pub(super) variants: Vec<&'a str>,
+    pub(super) columns: Vec<&'a X>,
 }
 
-/// The charts of a section that have figures.
-pub(super) fn charts<'a>(
-    run: &'a Run,
-    section: &'static Section,
-) -> impl Iterator<Item = (&'static Chart, Vec<&'a Figure>)> {
-    let charts = section.charts.iter();
-    charts
-        .map(|chart| (chart, run.of(chart)))
-        .filter(|(_, figures)| !figures.is_empty())
+/// The tables of a scenario that have figures.
+pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table<'a>> {
+    let tables = scenario.charts.iter().map(|chart| {
+        let figures = Vec::from_iter(run.figures.iter().filter(|it| it.scenario == chart.name));
+        let mut variants = distinct(figures.iter().map(|it| it.variant.as_str()));
+        variants.sort_by_key(|it| variant::rank(it));
+        let mut columns = distinct(figures.iter().map(|it| &it.x));
+        // Names keep the order of the data.
+        columns.sort_by_key(|x| x.size());
+        Table {
+            chart,
+            figures,
+            variants,
+            columns,
+        }
+    });
+    tables.filter(|it| !it.figures.is_empty()).collect()
 }
 
-/// The table of a chart.
-pub(super) fn table(chart: &Chart, figures: &[&Figure]) -> Table {
-    // Sizes by their order, things as they come.
-    let mut columns: Vec<&X> = Vec::new();
-    for figure in figures {
-        if !columns.contains(&&figure.x) {
-            columns.push(&figure.x);
+fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+    items.fold(Vec::new(), |mut seen, item| {
+        if !seen.contains(&item) {
+            seen.push(item);
+        }
+        seen
+    })
+}
+
+impl Table<'_> {
+    pub(super) fn get(&self, variant: &str, x: &X) -> Option<&Figure> {
+        let mut figures = self.figures.iter().copied();
+        figures.find(|it| it.variant == variant && it.x == *x)
+    }
+
+    /// The chart's title with its unit.
+    pub(super) fn title(&self) -> String {
+        match self.figures.first().map_or("", |it| &it.unit) {
+            "" => self.chart.title.to_owned(),
+            unit => format!("{}, {unit}", self.chart.title),
         }
     }
-    if columns.iter().all(|x| matches!(x, X::Size(_))) {
-        columns.sort_unstable();
-    }
-    let mut variants: Vec<&str> = Vec::new();
-    for figure in figures {
-        if !variants.contains(&&*figure.variant) {
-            variants.push(&figure.variant);
+
+    /// The header, and one row for each variant.
+    pub(super) fn rows(&self) -> Vec<Vec<String>> {
+        let header = self.columns.iter().map(ToString::to_string);
+        let mut rows = vec![Vec::from_iter(
+            [self.chart.x.to_owned()].into_iter().chain(header),
+        )];
+        for variant in &self.variants {
+            let cells = self.columns.iter().map(|x| cell(self.get(variant, x)));
+            rows.push([(*variant).to_owned()].into_iter().chain(cells).collect());
         }
+        rows
     }
-    let cell = |variant: &str, x: &X| {
-        let mut of_variant = figures.iter().filter(|figure| figure.variant == variant);
-        let figure = of_variant.find(|figure| figure.x == *x);
-        figure.map_or_else(|| "–".to_owned(), |figure| cell(figure))
+
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        self.figures.iter().filter_map(|it| {
+            let note = it.note.as_ref()?;
+            Some(format!("{} at {}: {note}.", it.variant, it.x))
+        })
+    }
+}
+
+/// `median (min–max) ratio×`.
+fn cell(figure: Option<&Figure>) -> String {
+    let Some(figure) = figure else {
+        return "–".to_owned();
     };
-    let unit = figures.first().map_or("", |figure| &figure.unit);
-    Table {
-        title: match unit {
-            "" => chart.title.to_owned(),
-            unit => format!("{}, {unit}", chart.title),
-        },
-        x: chart.x,
-        columns: columns.iter().map(ToString::to_string).collect(),
-        lines: variants
-            .iter()
-            .map(|variant| {
-                let cells = columns.iter().map(|x| cell(variant, x));
-                ((*variant).to_owned(), cells.collect())
-            })
-            .collect(),
-        notes: figures
-            .iter()
-            .filter(|figure| figure.note.is_some())
-            .map(|figure| figure.sentence())
-            .collect(),
+    let mut text = figure.median.map_or_else(|| "never".to_owned(), number);
+    if let Some([min, max]) = figure.spread.filter(|[min, max]| min < max) {
+        let _ = write!(text, " ({}–{})", number(min), number(max));
     }
+    if let Some(ratio) = figure.ratio {
+        let digits = if ratio < 0.1 { 3 } else { 2 };
+        let _ = write!(text, " = {ratio:.digits$}×");
+    }
+    text
 }
 
-/// The median, and the ends where they are not the same.
-fn cell(figure: &Figure) -> String {
-    let Some(median) = figure.median else {
-        return "never".to_owned();
-    };
-    let median = super::number(median);
-    match figure.spread {
-        Some([least, most]) if least < most => {
-            format!(
-                "{median} ({}–{})",
-                super::number(least),
-                super::number(most)
-            )
+/// How to read a cell.
+pub(super) const LEGEND: &str = "A cell has the median of its rounds and their range. A ratio (×) refers to the table's first row, the baseline. \
+Compare ratios: absolute numbers depend on the machine.";
+
+/// All tables, for a terminal.
+pub(super) fn text(run: &Run) -> String {
+    let mut text = String::new();
+    for (name, value) in run.facts() {
+        let _ = writeln!(text, "{name}: {value}");
+    }
+    for paragraph in run.warning().into_iter().chain([LEGEND]) {
+        let _ = writeln!(text, "\n{paragraph}");
+    }
+    for scenario in run.scenarios() {
+        let _ = writeln!(text, "\n== {}: {} ==", scenario.name, scenario.title);
+        for table in tables(run, scenario) {
+            let _ = writeln!(text, "\n{}", table.title());
+            let rows = table.rows();
+            let width = |column: usize| {
+                let cells = rows.iter().filter_map(|row| row.get(column));
+                cells.map(|it| it.chars().count()).max().unwrap_or_default()
+            };
+            for row in &rows {
+                let mut line = String::new();
+                for (column, cell) in row.iter().enumerate() {
+                    let _ = write!(line, "  {cell:<0$}", width(column));
+                }
+                let _ = writeln!(text, "{}", line.trim_end());
+            }
+            for note in table.notes() {
+                let _ = writeln!(text, "  {note}");
+            }
         }
-        _ => median,
     }
-}
-
-/// What a chart says at its largest size, where it has one.
-pub(super) fn summary(chart: &Chart, figures: &[&Figure]) -> Option<String> {
-    let sizes = figures.iter().map(|figure| &figure.x);
-    let most = sizes.filter(|x| matches!(x, X::Size(_))).max()?;
-    let there = figures.iter().filter(|figure| figure.x == *most);
-    let said: Vec<String> = there
-        .map(|figure| format!("{} {}", figure.variant, figure.value()))
-        .collect();
-    Some(format!(
-        "{}: {}.",
-        with_unit(&most.to_string(), chart.x),
-        said.join(", ")
-    ))
+    text
 }

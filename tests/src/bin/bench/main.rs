@@ -1,49 +1,144 @@
-//! What neighsteer costs, beside the least that could be done: `cargo xtask bench`.
+//! The benchmark suite: `cargo xtask bench`.
 
-mod asking;
-mod bpf;
+mod machine;
 mod mirror;
-mod nodes;
-mod ovsdb;
-mod report;
-mod steering;
-mod usual;
-mod versions;
-mod ways;
-mod wire;
+mod node;
+mod plan;
+mod reference;
+mod runner;
+mod scenarios;
 
-use std::process::ExitCode;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
+use anyhow::Context as _;
 use clap::Parser;
+use neighsteer_tests::{
+    lab::OvnVersion,
+    performance::{DATA, FOLDER, Run, select},
+    report::Output,
+};
 
-/// What is measured.
+use self::plan::Plan;
+
+/// Measures neighsteer and a baseline side by side, and prints the figures with their ratios.
 #[derive(Parser)]
 #[command(name = "neighsteer-bench", bin_name = "cargo xtask bench")]
-enum Bench {
-    Asking(asking::Args),
-    Bpf(bpf::Args),
-    Mirror(mirror::Args),
-    Nodes(nodes::Args),
-    Ovsdb(ovsdb::Args),
-    Report(report::Args),
-    Steering(steering::Args),
-    #[command(hide = true)]
-    Usual(usual::Args),
-    Versions(versions::Args),
-    Wire(wire::Args),
+struct Args {
+    /// Run only the scenarios whose name contains this text: frames, pings, rows, programs, gateway, start, nodes
+    #[arg(value_name = "SCENARIO", value_delimiter = ',')]
+    names: Vec<String>,
+    /// The same as SCENARIO
+    #[arg(long, value_name = "SCENARIO", value_delimiter = ',', hide = true)]
+    only: Vec<String>,
+    /// Fewer sizes and rounds: ends within 10 minutes, unless --networks is given
+    #[arg(long)]
+    quick: bool,
+    /// Measure with these numbers of UDNs
+    #[arg(long, alias = "udns", value_name = "NUMBER", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=500))]
+    networks: Vec<u16>,
+    /// The release of OVN [default: newest]
+    #[arg(long, value_name = "RELEASE")]
+    ovn: Option<OvnVersion>,
+    /// The output format
+    #[arg(long, short, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    /// Write a page with charts, and its data, instead of printing tables
+    #[arg(long)]
+    report: bool,
+    /// The folder of the page; implies --report [default: target/performance]
+    #[arg(long, value_name = "FOLDER")]
+    to: Option<PathBuf>,
+    /// Also write docs/performance.md, its charts and its data; implies --report
+    #[arg(long)]
+    docs: bool,
+    /// Read an earlier run from this file instead of measuring
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn"])]
+    from: Option<PathBuf>,
 }
 
 fn main() -> anyhow::Result<ExitCode> {
-    match Bench::parse() {
-        Bench::Asking(args) => asking::run(args),
-        Bench::Bpf(args) => bpf::run(args),
-        Bench::Mirror(args) => mirror::run(args),
-        Bench::Nodes(args) => nodes::run(args),
-        Bench::Ovsdb(args) => ovsdb::run(args),
-        Bench::Report(args) => report::run(&args),
-        Bench::Steering(args) => steering::run(args),
-        Bench::Usual(args) => usual::run(args),
-        Bench::Versions(args) => versions::run(args),
-        Bench::Wire(args) => wire::run(args),
+    let mut words: Vec<_> = std::env::args_os().collect();
+    match words.get_mut(1) {
+        Some(word) if word == reference::COMMAND => {
+            words.remove(0);
+            reference::run(reference::Args::parse_from(words))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        // The report used to be a subcommand.
+        Some(word) if word == "report" => *word = "--report".into(),
+        _ => {}
     }
+    let args = Args::parse_from(words);
+    let (run, data) = match &args.from {
+        Some(file) => read(file)?,
+        None => measure(&args)?,
+    };
+    // Before the page, so that a folder that cannot be written does not lose the run.
+    if args.output == Output::Json {
+        println!("{}", serde_json::to_string(&run)?);
+    }
+    let is_report = args.report || args.docs || args.to.is_some();
+    let page = is_report.then(|| report(&args, &run, &data)).transpose()?;
+    match (args.output, page) {
+        (Output::Text, None) => print!("{}", run.text()),
+        (Output::Text, Some(page)) => println!("{}", page.display()),
+        (Output::Json, Some(page)) => eprintln!("{}", page.display()),
+        (Output::Json, None) => {}
+    }
+    for failure in &run.failures {
+        eprintln!(
+            "not measured: {}, {}: {}",
+            failure.section, failure.what, failure.error
+        );
+    }
+    Ok(ExitCode::from(u8::from(!run.failures.is_empty())))
+}
+
+/// An earlier run, and its file's text.
+fn read(file: &Path) -> anyhow::Result<(Run, String)> {
+    let name = file.display();
+    let data = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+    let run = Run::parse(&data).with_context(|| format!("{name} is not a benchmark run"))?;
+    Ok((run, data))
+}
+
+/// A new run, and its file's text.
+fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
+    let names = [&args.names[..], &args.only].concat();
+    let mut scenarios = select(&names)?;
+    if args.quick && names.is_empty() && args.networks.is_empty() {
+        // Its labs do not fit into the 10 minutes.
+        scenarios.remove("nodes");
+    }
+    let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;
+    let run = runner::run(Plan::new(args.quick, &args.networks, ovn), scenarios)?;
+    let data = format!("{}\n", serde_json::to_string_pretty(&run)?);
+    Ok((run, data))
+}
+
+/// Writes the page and the documents; returns the page's path.
+fn report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
+    let folder = args.to.as_deref();
+    let folder = folder.unwrap_or(Path::new("target/performance"));
+    let page = folder.join("index.html");
+    write(&folder.join(DATA), data)?;
+    write(&page, &run.html()?)?;
+    if args.docs {
+        write(&Path::new(FOLDER).join(DATA), data)?;
+        for (file, text) in run.documents()? {
+            write(Path::new(&file), &text)?;
+        }
+    }
+    Ok(page)
+}
+
+fn write(file: &Path, text: &str) -> anyhow::Result<()> {
+    let folder = file.parent().map_or(Ok(()), fs::create_dir_all);
+    folder
+        .and_then(|()| fs::write(file, text))
+        .with_context(|| format!("cannot write {}", file.display()))
 }

@@ -1,0 +1,58 @@
+//! The machine that a run measures on.
+
+use std::{fs, process::Command, thread, time::Duration};
+
+use anyhow::Context as _;
+use neighsteer_tests::performance::Machine;
+
+/// Describes the machine. The versions of Open vSwitch and OVN are filled in once a lab runs.
+pub(crate) fn read() -> anyhow::Result<Machine> {
+    let file = |path: &str| fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
+    let memory = value(&file("/proc/meminfo")?, "MemTotal", ':');
+    let kilobytes = memory.split(' ').next().unwrap_or_default();
+    Ok(Machine {
+        date: stdout("date", &["-u", "+%F"])?,
+        commit: stdout("git", &["describe", "--always", "--dirty"])
+            .unwrap_or_else(|_| "unknown".to_owned()),
+        processor: value(&file("/proc/cpuinfo")?, "model name", ':'),
+        processors: thread::available_parallelism()?.get(),
+        memory_gb: kilobytes.parse::<u64>().unwrap_or_default() / 1_000_000,
+        system: value(&file("/etc/os-release")?, "PRETTY_NAME", '='),
+        kernel: file("/proc/sys/kernel/osrelease")?.trim().to_owned(),
+        open_vswitch: "–".to_owned(),
+        ovn: "–".to_owned(),
+        busy: busy()?,
+    })
+}
+
+/// The value of a key in a file of `/proc` or `/etc`.
+fn value(text: &str, name: &str, separator: char) -> String {
+    let mut lines = text.lines().filter_map(|line| line.split_once(separator));
+    let found = lines.find(|(key, _)| key.trim() == name);
+    let value = found.map_or("unknown", |(_, value)| value);
+    value.trim().trim_matches('"').to_owned()
+}
+
+/// The share of a second in which the processors were not idle, %.
+fn busy() -> anyhow::Result<f64> {
+    let times = || -> anyhow::Result<[f64; 2]> {
+        let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
+        // user, nice, system, idle, iowait, … (proc(5)).
+        let times = text.lines().next().unwrap_or_default().split_whitespace();
+        let times: Vec<f64> = times.skip(1).filter_map(|it| it.parse().ok()).collect();
+        Ok([times.iter().sum(), times.iter().skip(3).take(2).sum()])
+    };
+    let [all, idle] = times()?;
+    // The window that is measured.
+    thread::sleep(Duration::from_secs(1));
+    let [all_now, idle_now] = times()?;
+    let busy = 1.0 - (idle_now - idle) / (all_now - all).max(1.0);
+    Ok((busy * 100.0).round())
+}
+
+fn stdout(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
+    let output = Command::new(program).args(arguments).output();
+    let output = output.with_context(|| format!("cannot run {program}"))?;
+    anyhow::ensure!(output.status.success(), "{program} failed");
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

@@ -1,0 +1,88 @@
+//! The mirrors that the scenarios compare.
+
+use neighsteer_tests::{
+    lab::{AgentProcess, Lab},
+    performance::variant,
+};
+
+use crate::{node, reference::Reference};
+
+/// What writes the followers' MAC bindings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    None,
+    Reference,
+    /// The agent with `--mirror all`.
+    All,
+    /// The agent with `--mirror asked`.
+    Asked,
+}
+
+impl Kind {
+    /// Its name in figures.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::None => variant::OVN_ALONE,
+            Self::Reference => variant::REFERENCE,
+            Self::All => variant::ALL,
+            Self::Asked => variant::ASKED,
+        }
+    }
+
+    /// The agent's flag. It is always given, because `auto` depends on OVN's release and on the number of rows.
+    pub(crate) fn flag(self) -> &'static str {
+        match self {
+            Self::Asked => "--mirror=asked",
+            _ => "--mirror=all",
+        }
+    }
+}
+
+/// A running mirror on a steered bridge.
+pub(crate) enum Mirror<'a> {
+    None,
+    Reference(Reference<'a>),
+    Agent(&'a Lab, AgentProcess),
+}
+
+impl<'a> Mirror<'a> {
+    /// Starts it for rows with an age threshold of `age` seconds, and waits until it is idle.
+    pub(crate) fn start(lab: &'a Lab, kind: Kind, age: u32) -> anyhow::Result<Self> {
+        let agent = node::agent(lab, &["--scan-limit", kind.flag()])?;
+        Ok(match kind {
+            Kind::All | Kind::Asked => Self::Agent(lab, agent),
+            // The agent is killed, and its steering flows stay.
+            Kind::None => Self::None,
+            Kind::Reference => {
+                drop(agent);
+                Self::Reference(Reference::start(lab, age)?)
+            }
+        })
+    }
+
+    /// Waits until it has written everything.
+    pub(crate) fn settle(&mut self) -> anyhow::Result<()> {
+        match self {
+            Self::None => Ok(()),
+            Self::Reference(reference) => reference.settle(),
+            Self::Agent(lab, _) => node::settled(lab, |_| true),
+        }
+    }
+
+    /// The number of rows that it has written.
+    pub(crate) fn written(&mut self) -> anyhow::Result<u64> {
+        Ok(match self {
+            Self::None => 0,
+            Self::Reference(reference) => reference.status()?.written,
+            Self::Agent(lab, _) => node::written(lab)?,
+        })
+    }
+
+    pub(crate) fn pid(&self) -> Option<u32> {
+        match self {
+            Self::None => None,
+            Self::Reference(reference) => Some(reference.pid()),
+            Self::Agent(_, agent) => Some(agent.pid()),
+        }
+    }
+}

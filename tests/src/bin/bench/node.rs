@@ -1,0 +1,150 @@
+//! What several scenarios do with a lab and its agent.
+
+use std::{
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    sync::mpsc::{Receiver, channel},
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Context as _, anyhow};
+use neighsteer::datapath::DEFAULT_BPFFS;
+use neighsteer_tests::{
+    lab::{
+        AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, STEERING, memory_bytes, wait_until,
+    },
+    southbound::now,
+};
+use serde::Deserialize;
+use serde_json::json;
+
+/// How long the agent may take to converge.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// OVN-Kubernetes' `mac_binding_age_threshold`, in seconds.
+pub(crate) const AGE_S: u32 = 300;
+/// How often OVN refreshes the binding of an active neighbour: 3/16 of the threshold.
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(56);
+
+/// The lab's own folder for pins, so that no other agent's programs are touched.
+pub(crate) fn pins(lab: &Lab) -> String {
+    format!("{DEFAULT_BPFFS}/neighsteer-bench-{}", lab.state().id)
+}
+
+/// Resets the node to OVN-Kubernetes' fan-out flows, without MAC bindings or anything of an agent.
+pub(crate) fn legacy(lab: &Lab) -> anyhow::Result<()> {
+    let mut cleanup = lab.neighsteer(&["cleanup", "--bpffs", &pins(lab)])?;
+    let output = cleanup.args(lab.agent_flags()).output()?;
+    anyhow::ensure!(
+        // 1: it has finished, with findings.
+        matches!(output.status.code(), Some(0 | 1)),
+        "neighsteer cleanup failed: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    lab.clear_mac_bindings()?;
+    Ok(lab.set_flows(FlowSet::Legacy)?)
+}
+
+/// Sets the age threshold of all routers.
+pub(crate) fn set_age_threshold(lab: &Lab, seconds: u32) -> anyhow::Result<()> {
+    let key = "mac_binding_age_threshold";
+    lab.with_database(Daemon::Northbound, |northbound| {
+        northbound.transact(vec![json!({
+            "op": "mutate", "table": "Logical_Router", "where": [],
+            "mutations": [
+                ["options", "delete", ["set", [key]]],
+                ["options", "insert", ["map", [[key, seconds.to_string()]]]],
+            ],
+        })])
+    })?;
+    Ok(lab.sync_northd()?)
+}
+
+/// Updates the timestamp of the source's row, as ovn-controller does while there is traffic.
+pub(crate) fn refresh_source(lab: &Lab, ip: Ipv4Addr) -> anyhow::Result<()> {
+    let update = json!({"op": "update", "table": "MAC_Binding", "row": {"timestamp": now()}, "where": [
+        ["ip", "==", ip.to_string()],
+        ["logical_port", "==", Network::DEFAULT.external_port()],
+    ]});
+    lab.with_database(Daemon::Southbound, |it| it.transact(vec![update]))?;
+    Ok(())
+}
+
+/// Runs `load` in a thread while `measure` runs. The load must return when its channel is closed.
+pub(crate) fn under_load<T>(
+    load: impl FnOnce(&Receiver<()>) -> anyhow::Result<()> + Send,
+    measure: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    thread::scope(|scope| {
+        let (stop, stopped) = channel();
+        let load = scope.spawn(move || load(&stopped));
+        let result = measure();
+        drop(stop);
+        let load = load.join().map_err(|_| anyhow!("the load panicked"))?;
+        load.context("the load failed")?;
+        result
+    })
+}
+
+/// A process's resident memory, in MB.
+pub(crate) fn resident_mb(pid: u32) -> anyhow::Result<f64> {
+    let kilobytes = memory_bytes(pid, "VmRSS")? / 1_000;
+    Ok(f64::from(u32::try_from(kilobytes)?) / 1e3)
+}
+
+/// Starts a steering agent, and waits until it has converged.
+pub(crate) fn agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
+    let mut agent = lab.agent(STEERING.iter().chain(flags))?;
+    agent.wait_for_log("group", TIMEOUT)?;
+    settled(lab, |mirror| mirror.followers == lab.udns().count())?;
+    Ok(agent)
+}
+
+/// The fields of the agent's status that are needed here.
+#[derive(Deserialize)]
+struct Status {
+    settled: bool,
+    mirror_lock: Option<String>,
+    mirror: BTreeMap<String, MirrorStatus>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct MirrorStatus {
+    synced: bool,
+    followers: usize,
+    pub(crate) rows: usize,
+    queued: BTreeMap<String, usize>,
+    in_flight: usize,
+    counters: Counters,
+}
+
+#[derive(Debug, Deserialize)]
+struct Counters {
+    writes: BTreeMap<String, u64>,
+}
+
+fn status(lab: &Lab) -> anyhow::Result<Status> {
+    serde_json::from_value(lab.status()?).context("cannot parse the agent's status")
+}
+
+/// The number of rows that the agent has written since its start.
+pub(crate) fn written(lab: &Lab) -> anyhow::Result<u64> {
+    let mirror = status(lab)?.mirror.remove(BRIDGE);
+    let mirror = mirror.context("the agent does not mirror")?;
+    Ok(mirror.counters.writes.values().sum())
+}
+
+/// Waits until the agent is idle, and its mirror is as wanted.
+pub(crate) fn settled(lab: &Lab, wanted: impl Fn(&MirrorStatus) -> bool) -> anyhow::Result<()> {
+    wait_until(TIMEOUT, "the agent to converge", || {
+        let mut status = status(lab).map_err(|error| format!("{error:#}"))?;
+        let ready = status.settled && status.mirror_lock.as_deref() == Some("held");
+        let mirror = status.mirror.remove(BRIDGE).ok_or("no mirror")?;
+        let is_idle = mirror.in_flight == 0 && mirror.queued.values().all(|it| *it == 0);
+        match ready && mirror.synced && is_idle && wanted(&mirror) {
+            true => Ok(()),
+            false => Err(format!("settled with the lock: {ready}; {mirror:?}")),
+        }
+    })?;
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! The sizes, rounds and timeouts of a run.
+
+use std::time::Duration;
+
+use neighsteer_tests::lab::OvnVersion;
+
+/// Followers and other nodes of the scenario `nodes`. With more, northd 23.03 takes minutes.
+const NODES: [(u16, u16); 3] = [(50, 50), (100, 100), (200, 200)];
+const NODES_23_03: [(u16, u16); 3] = [(50, 20), (50, 50), (100, 50)];
+
+/// What a run measures.
+pub(crate) struct Plan {
+    pub(crate) quick: bool,
+    pub(crate) ovn: OvnVersion,
+    /// Numbers of UDNs, one lab each.
+    pub(crate) networks: Vec<u16>,
+    /// The subset for `gateway` and `pings`, which take minutes.
+    slow: Vec<u16>,
+    /// The subset for `rows`, which takes longest.
+    rows: Vec<u16>,
+    /// The release, followers and other nodes for `nodes`, one lab each.
+    pub(crate) nodes: Vec<(OvnVersion, u16, u16)>,
+    pub(crate) rounds: u8,
+    /// Pings of each kind, over all rounds.
+    pub(crate) pings: u16,
+    /// Numbers of neighbours for `rows`.
+    pub(crate) neighbours: &'static [u8],
+    /// How much faster than on a node rows age in `rows`, and for how long it measures.
+    pub(crate) speedup: u32,
+    pub(crate) window: Duration,
+    /// For one scenario at one size.
+    pub(crate) step_timeout: Duration,
+    pub(crate) run_timeout: Duration,
+}
+
+impl Plan {
+    /// If `networks` is not empty, it replaces the sizes of every scenario.
+    pub(crate) fn new(quick: bool, networks: &[u16], ovn: OvnVersion) -> Self {
+        let newer = NODES.map(|(followers, nodes)| (ovn, followers, nodes));
+        let newer = newer.into_iter().filter(|_| ovn != OvnVersion::V23_03);
+        let older = NODES_23_03.map(|(followers, nodes)| (OvnVersion::V23_03, followers, nodes));
+        let full = Self {
+            quick,
+            ovn,
+            networks: vec![1, 5, 20, 60, 200, 500],
+            slow: vec![5, 60, 200, 500],
+            rows: vec![60, 500],
+            nodes: newer.chain(older).collect(),
+            rounds: 3,
+            pings: 12,
+            neighbours: &[10, 50],
+            speedup: 10,
+            window: Duration::from_secs(30),
+            step_timeout: Duration::from_mins(30),
+            run_timeout: Duration::from_hours(10),
+        };
+        let (step_timeout, run_timeout) = (full.step_timeout, full.run_timeout);
+        let plan = match quick {
+            false => full,
+            true => Self {
+                networks: vec![5, 60, 150],
+                slow: vec![5, 60, 150],
+                rows: vec![60, 150],
+                nodes: vec![(ovn, 50, 20)],
+                rounds: 1,
+                pings: 3,
+                neighbours: &[50],
+                speedup: 30,
+                window: Duration::from_secs(6),
+                step_timeout: Duration::from_mins(3),
+                // The rest of the 10 minutes is for stopping the lab.
+                run_timeout: Duration::from_secs(570),
+                ..full
+            },
+        };
+        if networks.is_empty() {
+            return plan;
+        }
+        let mut networks = networks.to_vec();
+        networks.sort_unstable();
+        networks.dedup();
+        Self {
+            slow: networks.clone(),
+            rows: networks.clone(),
+            nodes: Vec::from_iter(networks.iter().map(|it| (ovn, *it, (*it).min(200)))),
+            networks,
+            step_timeout,
+            run_timeout,
+            ..plan
+        }
+    }
+
+    /// The numbers of UDNs at which a scenario runs on the shared lab.
+    pub(crate) fn sizes(&self, scenario: &str) -> &[u16] {
+        match scenario {
+            "frames" => &self.networks,
+            "rows" => &self.rows,
+            "gateway" | "pings" => &self.slow,
+            "start" => self.networks.last().map_or(&[], std::slice::from_ref),
+            _ => &[],
+        }
+    }
+
+    /// Whether `pings` also measures under load at this size.
+    pub(crate) fn has_load_at(&self, networks: u16) -> bool {
+        !self.quick || self.networks.last() == Some(&networks)
+    }
+}
+
+/// How many of the UDNs send traffic in `rows`: a tenth.
+pub(crate) fn active_udns(networks: u16) -> u16 {
+    networks.div_ceil(10)
+}

@@ -1,0 +1,395 @@
+//! The reference mirror, which works as newer sources of OVN-Kubernetes do. It is a process of its own.
+//!
+//! It monitors both tables as a whole. What the source learns goes to all followers in one transaction. One
+//! worker writes new neighbours and other MACs, and one refreshes rows before they age. The database client is
+//! neighsteer's, so that only the algorithm differs.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::pending,
+    io::{BufRead as _, BufReader, Write as _},
+    process::{Child, Command, Stdio},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::Context as _;
+use neighsteer::{
+    agent::databases::{MAC_BINDING, MAC_BINDING_COLUMNS},
+    ovsdb::{
+        Change, Clause, Client, Event, Function, MonitorRequest, Operation, OperationResult,
+        Options, Remote, TableRequest, TransactError, Uuid,
+    },
+};
+use neighsteer_tests::{
+    lab::{BRIDGE, BRIDGE_MAC, Lab, Network, wait_until},
+    southbound::now,
+};
+use serde::{Deserialize, Serialize};
+use tokio::{sync::mpsc, task::JoinHandle};
+
+/// The first argument with which the bench starts itself as this mirror.
+pub(crate) const COMMAND: &str = "reference-mirror";
+const PORT_BINDING: &str = "Port_Binding";
+/// How long the followers' rows may take.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Mirrors until its standard input ends
+#[derive(clap::Parser)]
+pub(crate) struct Args {
+    #[arg(long)]
+    southbound: Remote,
+    /// The port of the source
+    #[arg(long)]
+    source: String,
+    /// The age threshold of rows, in seconds
+    #[arg(long)]
+    age: u32,
+}
+
+/// Its response to each line on its standard input.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Status {
+    /// Rows written so far.
+    pub(crate) written: u64,
+    /// Whether all rows are written.
+    is_idle: bool,
+}
+
+/// The process, for as long as this value lives.
+pub(crate) struct Reference<'a> {
+    lab: &'a Lab,
+    process: Child,
+    /// Which frames the bridge gives to the source and the host alone, as OKEP-6691 has it: above the agent's
+    /// steering flows, which hand a reply to the router that sent the request, too.
+    steered: String,
+}
+
+impl<'a> Reference<'a> {
+    /// Starts it, on a bridge that an agent has steered.
+    pub(crate) fn start(lab: &'a Lab, age: u32) -> anyhow::Result<Self> {
+        let program = std::env::current_exe().context("cannot find the bench's own program")?;
+        let child = Command::new(program)
+            .arg(COMMAND)
+            .args(["--southbound", &lab.southbound_remote()])
+            .args(["--source", &Network::DEFAULT.external_port()])
+            .args(["--age", &age.to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("cannot start the reference mirror")?;
+        let uplink = lab.ofport(&lab.uplink())?;
+        let mut reference = Self {
+            lab,
+            process: child,
+            steered: format!("table=0,priority=53,arp,in_port={uplink},dl_dst={BRIDGE_MAC}"),
+        };
+        reference.status()?;
+        let source = lab.ofport(&Network::DEFAULT.patch_port())?;
+        let flow = format!("{},actions=output:{source},NORMAL", reference.steered);
+        lab.ofctl_on(BRIDGE, &["add-flow"], &[&flow])?;
+        Ok(reference)
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// What it has done.
+    pub(crate) fn status(&mut self) -> anyhow::Result<Status> {
+        let pipes = (self.process.stdin.as_mut(), self.process.stdout.as_mut());
+        let (input, output) = pipes.0.zip(pipes.1).context("no pipes")?;
+        input
+            .write_all(b"\n")
+            .context("the reference mirror has ended")?;
+        let mut line = String::new();
+        BufReader::new(output).read_line(&mut line)?;
+        serde_json::from_str(&line).context("the reference mirror has ended")
+    }
+
+    /// Waits until the followers have all rows.
+    pub(crate) fn settle(&mut self) -> anyhow::Result<()> {
+        wait_until(
+            TIMEOUT,
+            "the reference mirror to have written all rows",
+            || match self.status().map_err(|error| format!("{error:#}"))? {
+                status if status.is_idle => Ok(()),
+                status => Err(format!("{} rows so far", status.written)),
+            },
+        )?;
+        Ok(())
+    }
+}
+
+impl Drop for Reference<'_> {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        // The lab may have ended already, and its bridge with it.
+        let _ = self
+            .lab
+            .ofctl_on(BRIDGE, &["--strict", "del-flows"], &[&self.steered]);
+    }
+}
+
+/// What is known of a neighbour.
+struct Neighbour {
+    mac: Arc<str>,
+    /// When its rows were last written; none before.
+    written: Option<Instant>,
+    /// Whether its rows are of unknown state, and written again.
+    is_unsure: bool,
+    is_queued: bool,
+}
+
+type Answer = Result<Vec<OperationResult>, TransactError>;
+
+/// Writes one neighbour after the other.
+#[derive(Default)]
+struct Worker {
+    queue: VecDeque<Arc<str>>,
+    in_flight: Option<(Arc<str>, JoinHandle<Answer>)>,
+}
+
+impl Worker {
+    async fn finished(&mut self) -> (Arc<str>, Answer) {
+        let Some((ip, answer)) = &mut self.in_flight else {
+            return pending().await;
+        };
+        let ip = Arc::clone(ip);
+        let answer = answer.await;
+        self.in_flight = None;
+        (ip, answer.unwrap_or_else(|_| Ok(Vec::new())))
+    }
+
+    fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.in_flight.is_none()
+    }
+}
+
+struct Mirror {
+    client: Client,
+    source: String,
+    age: Duration,
+    /// External ports of the followers, with their datapaths.
+    ports: BTreeMap<Arc<str>, Uuid>,
+    neighbours: BTreeMap<Arc<str>, Neighbour>,
+    new: Worker,
+    refresh: Worker,
+    written: u64,
+}
+
+/// Runs the mirror in this process.
+pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(mirror(args))
+}
+
+async fn mirror(args: Args) -> anyhow::Result<()> {
+    let monitor = MonitorRequest::new()
+        .table(TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS))
+        .table(TableRequest::new(
+            PORT_BINDING,
+            ["logical_port", "datapath"],
+        ));
+    let options = Options::new(vec![args.southbound], "OVN_Southbound", monitor);
+    let (client, mut monitor, driver) = Client::connect(options);
+    tokio::spawn(driver.run());
+    let mut mirror = Mirror {
+        client,
+        source: args.source,
+        age: Duration::from_secs(args.age.into()),
+        ports: BTreeMap::new(),
+        neighbours: BTreeMap::new(),
+        new: Worker::default(),
+        refresh: Worker::default(),
+        written: 0,
+    };
+    let mut scan = tokio::time::interval(mirror.scan_interval());
+    let (sender, mut requests) = mpsc::unbounded_channel();
+    std::thread::spawn(move || {
+        let lines = std::io::stdin().lines().map_while(Result::ok);
+        lines.take_while(|_| sender.send(()).is_ok()).count()
+    });
+    let mut is_synced = false;
+    loop {
+        tokio::select! {
+            event = monitor.next() => match event.context("the client has ended")? {
+                Event::Synced(batch) => {
+                    mirror.apply(&batch.changes);
+                    is_synced = true;
+                }
+                Event::Changes(batch) => mirror.apply(&batch.changes),
+                Event::Disconnected { error } => return Err(error.into()),
+            },
+            (ip, answer) = mirror.new.finished() => mirror.settle(&ip, answer),
+            (ip, answer) = mirror.refresh.finished() => mirror.settle(&ip, answer),
+            _ = scan.tick() => mirror.scan(),
+            request = requests.recv(), if is_synced => {
+                if request.is_none() {
+                    return Ok(());
+                }
+                println!("{}", serde_json::to_string(&mirror.status())?);
+            }
+        }
+        mirror.pump();
+    }
+}
+
+impl Mirror {
+    /// 3/16 of the age threshold.
+    fn scan_interval(&self) -> Duration {
+        self.age * 3 / 16
+    }
+
+    fn status(&self) -> Status {
+        Status {
+            written: self.written,
+            is_idle: self.new.is_idle() && self.refresh.is_idle(),
+        }
+    }
+
+    fn apply(&mut self, changes: &[Change]) {
+        for change in changes {
+            let row = change.new.as_ref().or(change.old.as_ref());
+            let Some(port) = row.and_then(|row| row.string("logical_port").ok()) else {
+                continue;
+            };
+            if &*change.table == PORT_BINDING {
+                let datapath = change
+                    .new
+                    .as_ref()
+                    .and_then(|row| row.uuid("datapath").ok());
+                if let Some(datapath) = datapath
+                    && port.starts_with("rtoe-")
+                    && *port != *self.source
+                {
+                    self.ports.insert(port, datapath);
+                }
+            } else if *port == *self.source {
+                self.learn(change);
+            }
+        }
+    }
+
+    /// The source's row of a neighbour is new or changed, or gone: then the others age.
+    fn learn(&mut self, change: &Change) {
+        let text = |column| {
+            let row = change.new.as_ref().or(change.old.as_ref())?;
+            row.string(column).ok()
+        };
+        let Some((ip, mac)) = text("ip").zip(text("mac")) else {
+            return;
+        };
+        if change.new.is_none() {
+            self.neighbours.remove(&ip);
+            return;
+        }
+        let known = self.neighbours.entry(Arc::clone(&ip)).or_insert(Neighbour {
+            mac: "".into(),
+            written: None,
+            is_unsure: false,
+            is_queued: false,
+        });
+        if known.mac != mac {
+            known.mac = mac;
+            if !std::mem::replace(&mut known.is_queued, true) {
+                self.new.queue.push_back(ip);
+            }
+        }
+    }
+
+    /// Queues what would age before the next scan.
+    fn scan(&mut self) {
+        let (next, now) = (self.scan_interval(), Instant::now());
+        for (ip, known) in &mut self.neighbours {
+            let ages = known.written.is_some_and(|at| at + self.age < now + next);
+            if ages && !std::mem::replace(&mut known.is_queued, true) {
+                self.refresh.queue.push_back(Arc::clone(ip));
+            }
+        }
+    }
+
+    /// Gives each worker that is free its next neighbour.
+    fn pump(&mut self) {
+        for worker in [&mut self.new, &mut self.refresh] {
+            while worker.in_flight.is_none() {
+                let Some(ip) = worker.queue.pop_front() else {
+                    break;
+                };
+                let Some(known) = self.neighbours.get_mut(&ip) else {
+                    continue;
+                };
+                known.is_queued = false;
+                let operations = operations(&self.ports, &ip, known);
+                let client = self.client.clone();
+                let answer = tokio::spawn(async move { client.transact(&operations).await });
+                worker.in_flight = Some((ip, answer));
+            }
+        }
+    }
+
+    fn settle(&mut self, ip: &Arc<str>, answer: Answer) {
+        let Some(known) = self.neighbours.get_mut(ip) else {
+            return;
+        };
+        known.is_unsure = answer.is_err();
+        if known.is_unsure {
+            // A router has learnt the neighbour itself.
+            if !std::mem::replace(&mut known.is_queued, true) {
+                self.new.queue.push_back(Arc::clone(ip));
+            }
+            return;
+        }
+        self.written += u64::try_from(self.ports.len()).unwrap_or_default();
+        let now = Instant::now();
+        // The first refreshes are spread over the time that rows live.
+        let spread = self.age * 13 / 16 * fastrand::u32(..1_000) / 1_000;
+        let first = now.checked_sub(spread).unwrap_or(now);
+        known.written = Some(if known.written.is_none() { first } else { now });
+    }
+}
+
+/// One neighbour's rows of all followers. Rows are found by port and address, as those sources do.
+fn operations(
+    ports: &BTreeMap<Arc<str>, Uuid>,
+    ip: &Arc<str>,
+    known: &Neighbour,
+) -> Vec<Operation> {
+    let timestamp = now();
+    let mut operations = Vec::new();
+    for (port, datapath) in ports {
+        let of_port = [
+            Clause::equal("logical_port", Arc::clone(port)),
+            Clause::equal("ip", Arc::clone(ip)),
+        ];
+        if known.written.is_some() && !known.is_unsure {
+            let update = Operation::update(MAC_BINDING)
+                .filter(Clause::new("timestamp", Function::Less, timestamp))
+                .set("mac", Arc::clone(&known.mac))
+                .set("timestamp", timestamp);
+            let update = of_port
+                .into_iter()
+                .fold(update, |it, clause| it.filter(clause));
+            operations.push(update.into());
+            continue;
+        }
+        if known.is_unsure {
+            let delete = Operation::delete(MAC_BINDING);
+            let delete = of_port
+                .into_iter()
+                .fold(delete, |it, clause| it.filter(clause));
+            operations.push(delete.into());
+        }
+        let insert = Operation::insert(MAC_BINDING)
+            .set("logical_port", Arc::clone(port))
+            .set("datapath", *datapath)
+            .set("ip", Arc::clone(ip))
+            .set("mac", Arc::clone(&known.mac))
+            .set("timestamp", timestamp);
+        operations.push(insert.into());
+    }
+    operations
+}

@@ -1,0 +1,134 @@
+//! Runs the scenarios one after the other, each with a timeout. Those of one size share a lab.
+
+use std::{collections::BTreeSet, time::Instant};
+
+use neighsteer_tests::{
+    demo::{Progress, say},
+    lab::{self, Lab, LabError, Versions},
+    performance::{Failure, Figure, Run},
+};
+
+use crate::{
+    machine,
+    plan::{Plan, active_udns},
+    scenarios::{frames, gateway, nodes, pings, programs, rows, start},
+};
+
+type OnLab = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
+
+/// `rows` is first, because daemons do not give memory back.
+const ON_LAB: [(&str, OnLab); 5] = [
+    ("rows", rows::measure),
+    ("frames", frames::measure),
+    ("gateway", gateway::measure),
+    ("pings", pings::measure),
+    ("start", start::measure),
+];
+
+type Measure<'a> = Box<dyn Fn(&mut Runner<'_>) -> anyhow::Result<()> + 'a>;
+
+struct Runner<'a> {
+    plan: &'a Plan,
+    lab: Option<Lab>,
+    run: Run,
+}
+
+/// Measures these scenarios. A step that fails is recorded in the run, and the next one starts.
+///
+/// # Errors
+/// If the run is interrupted, or the machine cannot be described.
+pub(crate) fn run(plan: Plan, scenarios: BTreeSet<&str>) -> anyhow::Result<Run> {
+    lab::end_labs_on_signals()?;
+    let mut steps = steps(&plan);
+    steps.retain(|(scenario, ..)| scenarios.contains(scenario));
+    let mut runner = Runner {
+        plan: &plan,
+        lab: None,
+        run: Run {
+            machine: machine::read()?,
+            quick: plan.quick,
+            seconds: 0,
+            figures: Vec::new(),
+            failures: Vec::new(),
+        },
+    };
+    let (mut progress, start) = (Progress::new(), Instant::now());
+    progress.begin(u64::try_from(steps.len())?);
+    for (scenario, what, measure) in steps {
+        progress.step(format_args!("{scenario}, {what}"));
+        let deadline = (Instant::now() + plan.step_timeout).min(start + plan.run_timeout);
+        lab::limit(Some(deadline));
+        let result = measure(&mut runner);
+        lab::limit(None);
+        let Err(error) = result else { continue };
+        let mut causes = error.chain().filter_map(|it| it.downcast_ref());
+        if causes.any(|cause| matches!(cause, LabError::Interrupted)) {
+            return Err(error);
+        }
+        runner.run.failures.push(Failure {
+            section: scenario.to_owned(),
+            what,
+            error: format!("{error:#}"),
+        });
+    }
+    runner.lab = None;
+    progress.end();
+    runner.run.seconds = start.elapsed().as_secs();
+    Ok(runner.run.with_ratios())
+}
+
+/// Every scenario at each of its sizes, in the order in which they run.
+fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
+    let programs: Measure<'_> = Box::new(|it| programs::measure(it.plan, &mut it.run.figures));
+    let mut steps = vec![("programs", "tc and XDP".to_owned(), programs)];
+    for &udns in &plan.networks {
+        for (scenario, measure) in ON_LAB {
+            if plan.sizes(scenario).contains(&udns) {
+                let measure: Measure<'_> = Box::new(move |it| it.on_lab(udns, measure));
+                steps.push((scenario, format!("UDNs: {udns}"), measure));
+            }
+        }
+    }
+    for &(ovn, followers, others) in &plan.nodes {
+        let measure: Measure<'_> = Box::new(move |it| {
+            // Its daemons would compete with those of the next lab.
+            it.lab = None;
+            let lab = nodes::lab(ovn, followers)?;
+            it.record_versions(&lab, ovn == it.plan.ovn)?;
+            nodes::measure(&lab, ovn, others, &mut it.run.figures)
+        });
+        let what = format!("OVN {ovn}, followers × nodes: {followers} × {others}");
+        steps.push(("nodes", what, measure));
+    }
+    steps
+}
+
+impl Runner<'_> {
+    /// Measures on the previous step's lab if it has the right size, or else on a new one.
+    fn on_lab(&mut self, udns: u16, measure: OnLab) -> anyhow::Result<()> {
+        let lab = match self.lab.take().filter(|lab| lab.state().udns == udns) {
+            Some(lab) => lab,
+            None => {
+                say("starting OVN");
+                let pods = active_udns(udns).max(pings::OTHER_UDNS).min(udns);
+                let builder = Lab::builder().for_measuring().udns(udns);
+                let builder = builder.pods((0..=pods).chain([udns]));
+                builder.version(self.plan.ovn).start()?
+            }
+        };
+        self.record_versions(&lab, true)?;
+        // After a failure the lab's state is unknown, so it is not reused.
+        measure(&lab, self.plan, &mut self.run.figures)?;
+        self.lab = Some(lab);
+        Ok(())
+    }
+
+    fn record_versions(&mut self, lab: &Lab, is_chosen: bool) -> anyhow::Result<()> {
+        if is_chosen {
+            let Versions { ovn, open_vswitch } = lab.versions()?;
+            self.run.machine.ovn = ovn;
+            self.run.machine.open_vswitch = open_vswitch;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,9 @@
+//! The scenarios. `neighsteer_tests::performance::SCENARIOS` has their descriptions and charts.
+
+pub(crate) mod frames;
+pub(crate) mod gateway;
+pub(crate) mod nodes;
+pub(crate) mod pings;
+pub(crate) mod programs;
+pub(crate) mod rows;
+pub(crate) mod start;

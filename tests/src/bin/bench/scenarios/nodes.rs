@@ -1,0 +1,146 @@
+//! Static rows for the IPs of other nodes: how long the agent and OVN take, and the agent's memory.
+
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    thread,
+    time::{Duration, Instant},
+};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    demo::say,
+    lab::{
+        AgentProcess, Daemon, FlowSet, Lab, LabError, Network, OvnVersion, STEERING, node_manifest,
+        wait_until,
+    },
+    performance::Figure,
+};
+use serde_json::{Value, json};
+
+use crate::{mirror::Kind, node::resident_mb};
+
+/// For the agent to write all rows, and for OVN to apply a change.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// Between two status requests, each of which costs the agent time.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// In the masquerade subnet, whose rows the agent leaves alone.
+const UNMANAGED_IP: &str = "169.254.0.99";
+
+/// A lab of its own, because static rows stay.
+pub(crate) fn lab(ovn: OvnVersion, followers: u16) -> anyhow::Result<Lab> {
+    let builder = Lab::builder().for_measuring().udns(followers);
+    Ok(builder.flows(FlowSet::Base).version(ovn).start()?)
+}
+
+pub(crate) fn measure(
+    lab: &Lab,
+    ovn: OvnVersion,
+    nodes: u16,
+    figures: &mut Vec<Figure>,
+) -> anyhow::Result<()> {
+    // Each node has an IPv4 and an IPv6 address.
+    let rows = u32::from(lab.state().udns) * u32::from(nodes) * 2;
+    let variant = format!("OVN {ovn}");
+    let mut add = |name, unit, value| {
+        figures.push(Figure::new(name, &variant, rows, unit, vec![value]));
+    };
+    let manifests = lab.manifests()?;
+    let directory = manifests.directory().display().to_string();
+    let start_agent = || {
+        // Without the limit that protects an old northd.
+        let flags = ["--nodes", &directory, "--node-static-rows=10000000"];
+        lab.agent(STEERING.into_iter().chain(flags).chain([Kind::All.flag()]))
+    };
+    let mut agent = start_agent()?;
+    settled(lab, &mut agent, 0)?;
+    lab.sync()?;
+
+    say(format_args!("writing {rows} rows"));
+    let start = Instant::now();
+    manifests.write("others", &node_list(nodes))?;
+    settled(lab, &mut agent, rows)?;
+    add("static-written", "s", start.elapsed().as_secs_f64());
+    // One `sync` has a shorter timeout than a large node needs.
+    while let Err(error) = lab.sync() {
+        if !matches!(error, LabError::Deadline { .. }) || start.elapsed() > TIMEOUT {
+            return Err(error.into());
+        }
+    }
+    add("static-followed", "s", start.elapsed().as_secs_f64());
+
+    say("restarting the agent");
+    agent.terminate(Duration::from_secs(30))?;
+    let mut agent = start_agent()?;
+    settled(lab, &mut agent, rows)?;
+    add("static-memory", "MB", resident_mb(agent.pid())?);
+
+    let start = Instant::now();
+    add_one_row(lab)?;
+    add("static-one-more", "s", start.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Other nodes, as `kubectl get nodes -o json` prints them.
+fn node_list(nodes: u16) -> Value {
+    let items = (0..nodes).map(|number| {
+        let [high, low] = number.to_be_bytes();
+        node_manifest(
+            &format!("ovn-worker{number}.others"),
+            &format!("chassis-other-{number}"),
+            Mac([0x02, 0x42, 0xad, 0, high, low]),
+            Ipv4Addr::new(172, 18, 32 + high, low),
+            Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 2, number),
+        )
+    });
+    json!({"apiVersion": "v1", "kind": "List", "items": Vec::from_iter(items)})
+}
+
+/// Waits until the agent is idle and has this many static rows.
+fn settled(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyhow::Result<()> {
+    let exit = wait_until(TIMEOUT, format!("{rows} static rows"), || {
+        if let Ok(Some(exit)) = agent.try_wait() {
+            return Ok(Some(exit));
+        }
+        thread::sleep(POLL_INTERVAL);
+        let status = lab.status().map_err(|error| error.to_string())?;
+        let statics = &status["nodes"]["static_rows"];
+        let is_ready = status["settled"] == true && status["nodes"]["lock"] == "held";
+        let is_idle = statics["waiting"] == false && statics["in_flight"] == 0;
+        match is_ready && is_idle && statics["synced"] == true && statics["ours"] == rows {
+            true => Ok(None),
+            false => Err(statics.to_string()),
+        }
+    })?;
+    match exit {
+        Some(exit) => anyhow::bail!("the agent ended with {exit}: {}", agent.log()),
+        None => Ok(()),
+    }
+}
+
+/// Inserts a row and increments `nb_cfg` in one transaction, so that one iteration of northd is measured.
+fn add_one_row(lab: &Lab) -> anyhow::Result<()> {
+    let sequence = |column: &str| {
+        let rows = lab.with_database(Daemon::Northbound, |northbound| {
+            northbound.select("NB_Global", json!([]), &[column])
+        })?;
+        anyhow::Ok(rows.first().and_then(|row| row[column].as_i64()))
+    };
+    lab.with_database(Daemon::Northbound, |northbound| {
+        northbound.transact(vec![
+            json!({"op": "insert", "table": "Static_MAC_Binding", "row": {
+                "logical_port": Network(1).external_port(), "ip": UNMANAGED_IP,
+                "mac": "0a:58:a9:fe:00:63", "override_dynamic_mac": true,
+            }}),
+            json!({"op": "mutate", "table": "NB_Global", "where": [],
+                "mutations": [["nb_cfg", "+=", 1]]}),
+        ])
+    })?;
+    let wanted = sequence("nb_cfg")?;
+    wait_until(TIMEOUT, "OVN to apply one more row", || {
+        match sequence("hv_cfg").map_err(|error| error.to_string())? {
+            reached if reached >= wanted => Ok(()),
+            reached => Err(format!("hv_cfg is {reached:?}, not {wanted:?}")),
+        }
+    })?;
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! The round-trip time of a pod's first ping to a neighbour, with each mirror.
+
+use std::{
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    sync::mpsc::{Receiver, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
+
+use anyhow::anyhow;
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    demo::{say, wait_until_idle},
+    frames::arp_reply,
+    lab::{BRIDGE_MAC, FlowSet, GATEWAY_IPV4, Lab, NODE_IPV4, Network},
+    performance::{Figure, variant},
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
+use crate::{
+    mirror::{Kind, Mirror},
+    node::{self, AGE_S, REFRESH_INTERVAL},
+    plan::Plan,
+};
+
+/// As long as OVN buffers a packet.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many neighbours are refreshed, or appear in a burst.
+const NEIGHBOURS: u8 = 50;
+/// Each burst leaves 50 neighbours, for which every router may get rows.
+const MAX_BURSTS_PER_ROUND: u16 = 3;
+/// How many UDNs ping together with the last one.
+pub(crate) const OTHER_UDNS: u16 = 4;
+const KINDS: [Kind; 4] = [Kind::None, Kind::Reference, Kind::All, Kind::Asked];
+
+/// What happens while the pod pings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    Nothing,
+    Burst,
+    Refreshes,
+}
+
+impl Load {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Nothing => "nothing",
+            Self::Burst => "burst",
+            Self::Refreshes => "refreshes",
+        }
+    }
+}
+
+struct Pings<'a> {
+    lab: &'a Lab,
+    load: Load,
+    /// How many addresses were used: each ping goes to one that was never resolved.
+    hosts: u16,
+    /// By chart and variant; [`None`] is a lost ping.
+    samples: BTreeMap<(String, &'static str), Vec<Option<Duration>>>,
+}
+
+pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    lab.set_flows(FlowSet::Base)?;
+    let udns = lab.state().udns;
+    let loads = [Load::Burst, Load::Refreshes];
+    let loads = loads.into_iter().filter(|_| plan.has_load_at(udns));
+    for load in [Load::Nothing].into_iter().chain(loads) {
+        let mut pings = Pings {
+            lab,
+            load,
+            hosts: 0,
+            samples: BTreeMap::new(),
+        };
+        let count = plan.pings.div_ceil(plan.rounds.into());
+        let count = match load {
+            Load::Burst => count.min(MAX_BURSTS_PER_ROUND),
+            _ => count,
+        };
+        // The mirrors take turns, because a machine's speed drifts.
+        for round in 1..=plan.rounds {
+            for kind in KINDS {
+                let (mirror, load) = (kind.name(), load.name());
+                say(format_args!("{mirror}, load: {load}, round {round}"));
+                pings.round(kind, count)?;
+            }
+        }
+        for ((chart, variant), samples) in pings.samples {
+            let times = samples.iter().flatten().map(|it| it.as_secs_f64() * 1e3);
+            let figure = Figure::new(&chart, variant, udns, "ms", times.collect());
+            let (sent, lost) = (samples.len(), samples.len() - figure.rounds);
+            figures.push(figure.note((lost > 0).then(|| format!("{lost} of {sent} pings lost"))));
+        }
+    }
+    Ok(())
+}
+
+impl Pings<'_> {
+    fn round(&mut self, kind: Kind, count: u16) -> anyhow::Result<()> {
+        let lab = self.lab;
+        lab.clear_mac_bindings()?;
+        let mirror = &mut Mirror::start(lab, kind, AGE_S)?;
+        let pod = match kind {
+            Kind::None => Network::DEFAULT,
+            _ => Network(lab.state().udns),
+        };
+        // A pod's first packet also resolves its own gateway, which is not what is measured.
+        let others = (1..pod.0).take(OTHER_UDNS.into()).map(Network);
+        let is_together = kind == Kind::Asked && self.load == Load::Nothing;
+        let pods = Vec::from_iter(others.filter(|_| is_together).chain([pod]));
+        for pod in [Network::DEFAULT].iter().chain(&pods) {
+            lab.ping(*pod, GATEWAY_IPV4.into(), PING_TIMEOUT)?;
+        }
+        if self.load == Load::Refreshes {
+            send_replies(lab, refreshed_neighbour)?;
+            mirror.settle()?;
+            wait_until_idle(lab)?;
+            return node::under_load(
+                |stop| refresh(lab, stop),
+                || self.pings(kind, pod, mirror, count),
+            );
+        }
+        self.pings(kind, pod, mirror, count)?;
+        if is_together {
+            for _ in 0..count {
+                for time in self.ping_together(&pods, mirror)? {
+                    self.record("paired", variant::ASKED_TOGETHER, time);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, chart: &str, variant: &'static str, time: Option<Duration>) {
+        let chart = format!("ping-{chart}-{}", self.load.name());
+        self.samples.entry((chart, variant)).or_default().push(time);
+    }
+
+    fn pings(
+        &mut self,
+        kind: Kind,
+        pod: Network,
+        mirror: &mut Mirror<'_>,
+        count: u16,
+    ) -> anyhow::Result<()> {
+        // Only with `asked`: the rows of `all` would slow the baseline down.
+        let is_paired = kind == Kind::Asked;
+        for _ in 0..count {
+            if is_paired {
+                let time = self.ping_new(Network::DEFAULT, mirror)?;
+                self.record("paired", variant::OVN_ALONE, time);
+            }
+            let time = self.ping_new(pod, mirror)?;
+            self.record("new", kind.name(), time);
+            if is_paired {
+                self.record("paired", kind.name(), time);
+            }
+            if kind != Kind::None && self.load != Load::Burst {
+                let time = self.ping_known(pod, mirror)?;
+                self.record("known", kind.name(), time);
+            }
+        }
+        Ok(())
+    }
+
+    /// Pings a neighbour that no router knows. The mirror is stopped while the default network's pod pings.
+    fn ping_new(
+        &mut self,
+        pod: Network,
+        mirror: &mut Mirror<'_>,
+    ) -> anyhow::Result<Option<Duration>> {
+        let host = self.add_host()?;
+        self.settle(mirror)?;
+        let stopped = mirror.pid().filter(|_| pod == Network::DEFAULT);
+        let stopped = stopped.map(|pid| Pid::from_raw(pid.cast_signed()));
+        let signal = |signal| stopped.map_or(Ok(()), |pid| kill(pid, signal));
+        signal(Signal::SIGSTOP)?;
+        let ping = || {
+            if self.load == Load::Burst {
+                let [.., high, low] = host.octets();
+                send_replies(self.lab, |number| {
+                    let mac = Mac([0x02, 0xdd, high, low, 1, number]);
+                    let number = number + 100 * (low % 2);
+                    (mac, Ipv4Addr::new(172, 18, 128 + low / 2, number))
+                })?;
+            }
+            anyhow::Ok(self.lab.ping(pod, host.into(), PING_TIMEOUT)?)
+        };
+        let time = ping();
+        signal(Signal::SIGCONT)?;
+        self.lab.remove_external_host(host.into())?;
+        time
+    }
+
+    /// Pings a neighbour that no router knows from several networks at once.
+    fn ping_together(
+        &mut self,
+        pods: &[Network],
+        mirror: &mut Mirror<'_>,
+    ) -> anyhow::Result<Vec<Option<Duration>>> {
+        let (lab, host) = (self.lab, self.add_host()?.into());
+        self.settle(mirror)?;
+        let times = thread::scope(|scope| {
+            let ping = |pod| scope.spawn(move || lab.ping(pod, host, PING_TIMEOUT));
+            let pings = Vec::from_iter(pods.iter().copied().map(ping)).into_iter();
+            pings
+                .map(|ping| Ok(ping.join().map_err(|_| anyhow!("a ping panicked"))??))
+                .collect()
+        });
+        lab.remove_external_host(host)?;
+        times
+    }
+
+    /// Pings a neighbour that only the default network has resolved.
+    fn ping_known(
+        &mut self,
+        pod: Network,
+        mirror: &mut Mirror<'_>,
+    ) -> anyhow::Result<Option<Duration>> {
+        let host = self.add_host()?.into();
+        self.lab.ping(Network::DEFAULT, host, PING_TIMEOUT)?;
+        self.settle(mirror)?;
+        let time = self.lab.ping(pod, host, PING_TIMEOUT)?;
+        self.lab.remove_external_host(host)?;
+        Ok(time)
+    }
+
+    fn add_host(&mut self) -> anyhow::Result<Ipv4Addr> {
+        self.hosts += 1;
+        let [high, low] = (self.hosts / 200 * 256 + self.hosts % 200 + 1).to_be_bytes();
+        let host = Ipv4Addr::new(172, 18, 20 + high, low);
+        self.lab.add_external_host(host.into())?;
+        Ok(host)
+    }
+
+    /// Waits until everything is written, and OVN has applied it.
+    fn settle(&self, mirror: &mut Mirror<'_>) -> anyhow::Result<()> {
+        mirror.settle()?;
+        match self.load {
+            // The daemons are never idle.
+            Load::Refreshes => self.lab.sync()?,
+            Load::Nothing | Load::Burst => wait_until_idle(self.lab)?,
+        }
+        Ok(())
+    }
+}
+
+fn reply((mac, ip): (Mac, Ipv4Addr)) -> Vec<u8> {
+    arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4)
+}
+
+/// Sends an ARP reply of each neighbour, all at once.
+fn send_replies(lab: &Lab, neighbour: impl Fn(u8) -> (Mac, Ipv4Addr)) -> anyhow::Result<()> {
+    let replies = Vec::from_iter((1..=NEIGHBOURS).map(neighbour).map(reply));
+    Ok(lab.send_from_outside(&replies, Duration::ZERO)?)
+}
+
+fn refreshed_neighbour(number: u8) -> (Mac, Ipv4Addr) {
+    let mac = Mac([0x02, 0xdd, 0, 0, 0, number]);
+    (mac, Ipv4Addr::new(172, 18, 200, number))
+}
+
+/// Each neighbour sends a reply every second, and its row is refreshed as often as OVN would do it.
+fn refresh(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
+    let interval = Duration::from_secs(1) / u32::from(NEIGHBOURS);
+    for (turn, number) in (0_u64..).zip((1..=NEIGHBOURS).cycle()) {
+        if stop.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
+            break;
+        }
+        let (mac, ip) = refreshed_neighbour(number);
+        lab.send_from_outside(&[reply((mac, ip))], Duration::ZERO)?;
+        if turn % REFRESH_INTERVAL.as_secs() == 0 {
+            node::refresh_source(lab, ip)?;
+        }
+    }
+    Ok(())
+}

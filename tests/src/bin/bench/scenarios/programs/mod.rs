@@ -1,0 +1,131 @@
+//! What the eBPF programs cost per frame, beside an empty program and one in C that does the same work.
+//!
+//! The programs take turns in short rounds of `BPF_PROG_TEST_RUN`. The fastest round counts, because nothing else on the
+//! machine disturbed it.
+
+mod veth;
+
+use std::{process::Command, time::Duration};
+
+use anyhow::Context as _;
+use aya::{Ebpf, TestRun, TestRunOptions, programs::SchedClassifier};
+use neighsteer_common::{NodeAddresses, Policy, abi};
+use neighsteer_tests::{
+    demo::say,
+    frames::{self, BRIDGE_MAC, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, tcp},
+    kernel::{self, BENCH, Programs, SHIPPED},
+    performance::{Figure, variant},
+};
+use nix::time::{ClockId, clock_gettime};
+
+use crate::plan::Plan;
+
+/// All features are on: the program also tags frames, and looks for the node's addresses.
+const TAG: u32 = 0x50;
+const RUNS_PER_ROUND: u32 = 100_000;
+
+pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    if let Some(reason) = kernel::missing() {
+        anyhow::bail!("{reason}");
+    }
+    let policy = Policy {
+        bridge_mac: BRIDGE_MAC.0,
+        gateway_vlan: None,
+        node_addresses: NodeAddresses::from_iter([NODE_IP.into(), NODE_IP6.into()]),
+    };
+    let mut shipped = Programs::open(SHIPPED, Some(&policy), Some(TAG))?;
+    let mut empty = Programs::open(BENCH, Some(&policy), None)?;
+    let mut in_c = Ebpf::load(&compile(include_str!("program.c"))?)?;
+    let in_c = in_c.program_mut("in_c").context("program.c has no in_c")?;
+    let in_c: &mut SchedClassifier = in_c.try_into()?;
+    in_c.load()?;
+
+    let rounds = if plan.quick { 3 } else { 30 };
+    let tc = [
+        (variant::EMPTY, &*empty.load_tc("tc_empty")?),
+        ("neighsteer", &*shipped.load_tc(abi::TC_INGRESS)?),
+        ("the same in C", &*in_c),
+    ];
+    // A `struct __sk_buff` up to `ingress_ifindex`: the frame arrives on the loopback interface, on which the test runs.
+    let arriving = [&[0; 36][..], &1_u32.to_ne_bytes()].concat();
+    figures.extend(compare("program-tc", &tc, Some(&arriving), rounds)?);
+    let xdp = [
+        (variant::EMPTY, &*empty.load_xdp("xdp_empty")?),
+        ("neighsteer", &*shipped.load_xdp(abi::XDP_INGRESS)?),
+    ];
+    figures.extend(compare("program-xdp", &xdp, None, rounds)?);
+    for (name, frame) in test_frames() {
+        say(format_args!("veth pair, {name}"));
+        let rounds = if plan.quick { 3 } else { 15 };
+        figures.extend(veth::measure(name, &frame, rounds)?);
+    }
+    Ok(())
+}
+
+fn test_frames() -> [(&'static str, Vec<u8>); 4] {
+    let ipv4 = tcp::tcp_ipv4((HOST_MAC, HOST_IP), (BRIDGE_MAC, NODE_IP), 100);
+    let ipv6 = tcp::tcp_ipv6((HOST_MAC, HOST_IP6), (BRIDGE_MAC, NODE_IP6), 100);
+    let arp = frames::arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP);
+    let ndp = frames::neighbor_advertisement(HOST_MAC, HOST_IP6, BRIDGE_MAC, NODE_IP6);
+    [
+        ("TCP/IPv4", ipv4),
+        ("TCP/IPv6", ipv6),
+        ("ARP reply", arp),
+        ("NA", ndp),
+    ]
+}
+
+fn compile(source: &str) -> anyhow::Result<Vec<u8>> {
+    let folder = tempfile::tempdir()?;
+    let [from, to] = ["program.c", "program.o"].map(|name| folder.path().join(name));
+    std::fs::write(&from, source)?;
+    let mut clang = Command::new("clang-16");
+    clang.args("-target bpf -mcpu=v3 -O2 -g -nostdinc -c -o".split(' '));
+    let output = clang.args([&to, &from]).output();
+    let output = output.context("cannot run clang-16, which `cargo xtask bench` fetches")?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(output.status.success(), "clang-16 failed: {stderr}");
+    Ok(std::fs::read(to)?)
+}
+
+/// Each program's time on each frame.
+fn compare<P>(
+    chart: &str,
+    programs: &[(&str, &P)],
+    context: Option<&[u8]>,
+    rounds: u32,
+) -> anyhow::Result<Vec<Figure>>
+where
+    P: for<'a> TestRun<Opts<'a> = TestRunOptions<'a>>,
+{
+    let mut figures = Vec::new();
+    for (name, frame) in test_frames() {
+        say(format_args!("{chart}, {name}"));
+        let mut best = vec![Duration::MAX; programs.len()];
+        for _ in 0..rounds {
+            for (best, (_, program)) in best.iter_mut().zip(programs) {
+                // The kernel reports whole nanoseconds per run, which is too coarse for an empty program.
+                let start = thread_cpu_time()?;
+                let options = TestRunOptions {
+                    data_in: Some(&frame),
+                    ctx_in: context,
+                    repeat: RUNS_PER_ROUND,
+                    ..TestRunOptions::default()
+                };
+                let run = program.test_run(options);
+                run.context("BPF_PROG_TEST_RUN failed")?;
+                *best = thread_cpu_time()?.saturating_sub(start).min(*best);
+            }
+        }
+        for (time, (variant, _)) in best.iter().zip(programs) {
+            let ns = time.as_secs_f64() * 1e9 / f64::from(RUNS_PER_ROUND);
+            figures.push(Figure::new(chart, variant, name, "ns", vec![ns]));
+        }
+    }
+    Ok(figures)
+}
+
+/// Unlike wall time, it does not include what other processes do meanwhile.
+fn thread_cpu_time() -> nix::Result<Duration> {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from)
+}

@@ -1,0 +1,83 @@
+//! How many frames a second pass a veth pair, with a program and without.
+
+use std::{path::Path, time::Duration};
+
+use neighsteer::datapath::{
+    AttachOptions, DEFAULT_BPFFS, Direction, Hook, attach, detach, packet::PacketSocket,
+};
+use neighsteer_common::{NodeAddresses, Policy, Validate};
+use neighsteer_tests::{
+    frames::BRIDGE_MAC,
+    kernel::Veth,
+    performance::{Figure, variant},
+};
+
+use super::thread_cpu_time;
+
+/// The CPU time of one round.
+const ROUND: Duration = Duration::from_millis(250);
+
+/// The variants take turns.
+pub(super) fn measure(
+    name: &'static str,
+    frame: &[u8],
+    rounds: u32,
+) -> anyhow::Result<Vec<Figure>> {
+    let pair = Veth::new()?;
+    let socket = PacketSocket::open(&pair.sender)?;
+    let pins = format!("{DEFAULT_BPFFS}/neighsteer-bench-{}", pair.sender);
+    std::fs::create_dir_all(&pins)?;
+    let pins = Path::new(&pins);
+    let mut variants = [
+        (variant::NO_PROGRAM, None, Vec::new()),
+        ("neighsteer, tc", Some(Hook::Tc), Vec::new()),
+        ("neighsteer, XDP", Some(Hook::Xdp), Vec::new()),
+    ];
+    for _ in 0..rounds {
+        for (_, hook, samples) in &mut variants {
+            if let Some(hook) = *hook {
+                attach(&options(&pair, hook, pins))?;
+            }
+            samples.push(rate(&socket, frame)?);
+            if hook.is_some() {
+                detach(&pair.receiver, pins)?;
+            }
+        }
+    }
+    std::fs::remove_dir_all(pins)?;
+    let variants = variants.into_iter();
+    Ok(variants
+        .map(|(variant, _, samples)| Figure::new("veth", variant, name, "frames a second", samples))
+        .collect())
+}
+
+fn options(pair: &Veth, hook: Hook, pins: &Path) -> AttachOptions {
+    AttachOptions {
+        interface: pair.receiver.clone(),
+        hook,
+        direction: Direction::Ingress,
+        policy: Some(Policy {
+            bridge_mac: BRIDGE_MAC.0,
+            gateway_vlan: None,
+            node_addresses: NodeAddresses::NONE,
+        }),
+        tag: None,
+        validate: Validate::default(),
+        bpffs: pins.to_owned(),
+        clsact: false,
+    }
+}
+
+fn rate(socket: &PacketSocket, frame: &[u8]) -> anyhow::Result<f64> {
+    let (start, mut sent) = (thread_cpu_time()?, 0_u32);
+    loop {
+        for _ in 0..100 {
+            sent += u32::from(socket.try_send(frame)?);
+        }
+        // The receiving end runs in the same thread.
+        let took = thread_cpu_time()?.saturating_sub(start);
+        if took >= ROUND {
+            return Ok(f64::from(sent) / took.as_secs_f64());
+        }
+    }
+}

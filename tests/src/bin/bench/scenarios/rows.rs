@@ -1,0 +1,118 @@
+//! What a mirror writes and costs while a tenth of the UDNs send to all neighbours.
+
+use std::{
+    net::{Ipv4Addr, UdpSocket},
+    sync::mpsc::{Receiver, RecvTimeoutError},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::Context as _;
+use neighsteer_tests::{
+    demo::{say, wait_until_idle},
+    lab::{Daemon, FlowSet, Lab, Network, cpu_time},
+    performance::Figure,
+};
+
+use crate::{
+    mirror::{Kind, Mirror},
+    node::{self, AGE_S, REFRESH_INTERVAL},
+    plan::{Plan, active_udns},
+};
+
+/// Short enough that no row of an active UDN is ever idle.
+const SEND_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    lab.set_flows(FlowSet::Base)?;
+    let age = AGE_S / plan.speedup;
+    node::set_age_threshold(lab, age)?;
+    for &neighbours in plan.neighbours {
+        let hosts = || (1..=neighbours).map(|number| neighbour(number).into());
+        hosts().try_for_each(|host| lab.add_external_host(host))?;
+        // Daemons do not give memory back, so the mirror that needs least is first.
+        for kind in [Kind::Asked, Kind::All, Kind::Reference] {
+            say(format_args!("{}, {neighbours} neighbours", kind.name()));
+            lab.clear_mac_bindings()?;
+            let mut mirror = Mirror::start(lab, kind, age)?;
+            wait_until_idle(lab)?;
+            let values = node::under_load(
+                |stop| load(lab, plan, neighbours, stop),
+                || sample(lab, plan, &mut mirror),
+            )?;
+            let size = u32::from(lab.state().udns) * u32::from(neighbours);
+            figures.extend(values.into_iter().map(|(name, unit, value)| {
+                Figure::new(&name, kind.name(), size, unit, vec![value])
+            }));
+        }
+        hosts().try_for_each(|host| lab.remove_external_host(host))?;
+    }
+    node::set_age_threshold(lab, AGE_S)
+}
+
+fn neighbour(number: u8) -> Ipv4Addr {
+    Ipv4Addr::new(172, 18, 18, number)
+}
+
+/// The chart, unit and value of everything that is measured in one window.
+fn sample(
+    lab: &Lab,
+    plan: &Plan,
+    mirror: &mut Mirror<'_>,
+) -> anyhow::Result<Vec<(String, &'static str, f64)>> {
+    let processes = [
+        ("southbound", lab.pid(Daemon::Southbound)?),
+        ("northd", lab.pid(Daemon::Northd)?),
+        ("controller", lab.pid(Daemon::Controller)?),
+        ("vswitchd", lab.pid(Daemon::Vswitchd)?),
+        ("mirror", mirror.pid().context("no mirror runs")?),
+    ];
+    // One cooldown, so that the window has the steady rate of refreshes.
+    thread::sleep(Duration::from_secs(u64::from(AGE_S) / 2) / plan.speedup);
+    let cpu_before = processes.map(|(_, pid)| cpu_time(pid));
+    let written_before = mirror.written()?;
+    thread::sleep(plan.window);
+    let written = f64::from(u32::try_from(mirror.written()? - written_before)?);
+    let node_seconds = plan.window.as_secs_f64() * f64::from(plan.speedup);
+    let mut values = vec![(
+        "writes".to_owned(),
+        "rows a minute",
+        written / node_seconds * 60.0,
+    )];
+    for ((name, pid), before) in processes.into_iter().zip(cpu_before) {
+        let share = cpu_time(pid)?.saturating_sub(before?).as_secs_f64() / node_seconds;
+        values.push((format!("cpu-{name}"), "% of a core", share * 100.0));
+        values.push((format!("memory-{name}"), "MB", node::resident_mb(pid)?));
+    }
+    let rows = u32::try_from(lab.all_mac_bindings()?.len())?;
+    values.push(("rows".to_owned(), "rows", rows.into()));
+    Ok(values)
+}
+
+/// Pods send, and the source's rows are refreshed as often as OVN would do it.
+fn load(lab: &Lab, plan: &Plan, neighbours: u8, stop: &Receiver<()>) -> anyhow::Result<()> {
+    let interval = REFRESH_INTERVAL / plan.speedup / u32::from(neighbours);
+    let mut send_at = Instant::now();
+    for number in (1..=neighbours).cycle() {
+        if Instant::now() >= send_at {
+            send_at += SEND_INTERVAL;
+            let mut networks = 0..=active_udns(lab.state().udns);
+            networks.try_for_each(|id| send_to_all(lab, Network(id), neighbours))?;
+        }
+        if stop.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
+            break;
+        }
+        node::refresh_source(lab, neighbour(number))?;
+    }
+    Ok(())
+}
+
+fn send_to_all(lab: &Lab, network: Network, neighbours: u8) -> anyhow::Result<()> {
+    lab.pod_netns(network).enter(|| {
+        let socket = UdpSocket::bind("0.0.0.0:0")?;
+        for number in 1..=neighbours {
+            socket.send_to(&[0], (neighbour(number), 9))?;
+        }
+        anyhow::Ok(())
+    })?
+}

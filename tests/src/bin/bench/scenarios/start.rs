@@ -1,0 +1,132 @@
+//! How long a starting agent takes until it counts frames, steers, and has converged.
+
+use std::{
+    net::Ipv4Addr,
+    path::Path,
+    sync::mpsc::RecvTimeoutError,
+    time::{Duration, Instant},
+};
+
+use anyhow::Context as _;
+use neighsteer::{datapath::read::counters, ids::Mac};
+use neighsteer_tests::{
+    demo::{say, wait_until_idle, wait_until_steered},
+    frames::arp_announcement,
+    lab::{Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
+    performance::{Figure, variant},
+    southbound::now,
+};
+use serde_json::json;
+
+use crate::{mirror::Kind, node, plan::Plan};
+
+/// How many rows the agent finds at its start, at most.
+const MAX_ROWS: u16 = 50_000;
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// An age threshold with which no row needs a refresh during the scenario.
+const LONG_AGE_S: u32 = 36_000;
+/// Between two frames of the gateway.
+const FRAME_INTERVAL: Duration = Duration::from_millis(2);
+
+pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    let pins = node::pins(lab);
+    std::fs::create_dir_all(&pins)?;
+    node::set_age_threshold(lab, LONG_AGE_S)?;
+    let measured = on_pins(lab, plan, Path::new(&pins), figures);
+    // An agent that has ended leaves its program attached.
+    std::fs::remove_dir_all(&pins)?;
+    measured?;
+    node::set_age_threshold(lab, node::AGE_S)
+}
+
+fn on_pins(lab: &Lab, plan: &Plan, pins: &Path, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    node::legacy(lab)?;
+    lab.set_flows(FlowSet::Base)?;
+    figures.extend(starts(lab, plan, pins, 0)?);
+    let routers = lab.state().udns + 1;
+    let neighbours = (MAX_ROWS / routers).clamp(1, 1_000);
+    say("writing rows");
+    let agent = node::agent(lab, &[Kind::All.flag()])?;
+    insert_source_rows(lab, neighbours)?;
+    let rows = usize::from(neighbours) * usize::from(routers);
+    node::settled(lab, |mirror| mirror.rows >= rows)?;
+    drop(agent);
+    figures.extend(starts(lab, plan, pins, rows)?);
+    Ok(())
+}
+
+fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
+    let port = Network::DEFAULT.external_port();
+    let rows = lab.with_database(Daemon::Southbound, |southbound| {
+        let filter = json!([["logical_port", "==", port]]);
+        southbound.select("Port_Binding", filter, &["datapath"])
+    })?;
+    let datapath = &rows.first().context("the source has no port")?["datapath"];
+    let inserts = (0..count).map(|number| {
+        let [high, low] = number.to_be_bytes();
+        json!({"op": "insert", "table": "MAC_Binding", "row": {
+            "logical_port": port, "datapath": datapath, "timestamp": now(),
+            "ip": Ipv4Addr::new(172, 18, 200 + high, low).to_string(),
+            "mac": Mac([0x02, 0xdd, 0, 1, high, low]).to_string(),
+        }})
+    });
+    lab.with_database(Daemon::Southbound, |it| it.transact(inserts.collect()))?;
+    Ok(())
+}
+
+fn starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::Result<Vec<Figure>> {
+    let mut samples = [const { Vec::new() }; 3];
+    for round in 1..=plan.rounds.max(3) {
+        say(format_args!("{rows} rows, start {round}"));
+        lab.set_flows(FlowSet::Base)?;
+        let _ = neighsteer::datapath::detach(&lab.uplink(), pins);
+        wait_until_idle(lab)?;
+        for (samples, time) in samples.iter_mut().zip(start(lab, pins, rows)?) {
+            samples.push(time.as_secs_f64() * 1e3);
+        }
+    }
+    let variant = match rows {
+        0 => variant::NO_ROWS.to_owned(),
+        1_000.. => format!("{},000 rows", (rows + 500) / 1_000),
+        _ => format!("{rows} rows"),
+    };
+    let figures = variant::START_PHASES.into_iter().zip(samples);
+    Ok(figures
+        .map(|(name, samples)| Figure::new("start", &variant, name, "ms", samples))
+        .collect())
+}
+
+/// The time from the start of the process to each phase, while the gateway sends frames.
+fn start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
+    let frame = [arp_announcement(GATEWAY_MAC, GATEWAY_IPV4)];
+    node::under_load(
+        |stop| {
+            while stop.recv_timeout(FRAME_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                lab.send_from_outside(&frame, Duration::ZERO)?;
+            }
+            Ok(())
+        },
+        || times(lab, pins, rows),
+    )
+}
+
+fn times(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
+    let start = Instant::now();
+    let mut agent = lab.agent([
+        "--enable-network-segmentation",
+        "--disable-udn-arp-ndp-flood",
+        Kind::All.flag(),
+        &format!("--bpffs={}", pins.display()),
+    ])?;
+    let uplink = lab.uplink();
+    wait_until(TIMEOUT, "a counted frame", || {
+        let counters = counters(&uplink, pins).map_err(|error| error.to_string())?;
+        let is_counted = counters.iter().any(|counter| counter.packets > 0);
+        is_counted.then_some(()).ok_or_else(|| "none".to_owned())
+    })?;
+    let counted = start.elapsed();
+    wait_until_steered(lab, &mut agent)?;
+    let steered = start.elapsed();
+    node::settled(lab, |mirror| mirror.rows >= rows)?;
+    Ok([counted, steered, start.elapsed()])
+}

@@ -1,0 +1,189 @@
+//! The scenarios of the suite: their names, descriptions and charts.
+
+use std::collections::BTreeSet;
+
+/// One experiment.
+#[derive(Debug)]
+pub struct Scenario {
+    /// Its name on the command line and in links.
+    pub name: &'static str,
+    /// The names of former benches that now select it.
+    aliases: &'static [&'static str],
+    /// Its heading.
+    pub title: &'static str,
+    /// What is done and compared, in Markdown.
+    pub text: &'static str,
+    /// Its charts.
+    pub charts: &'static [Chart],
+}
+
+/// One chart, and one table.
+#[derive(Debug)]
+pub struct Chart {
+    /// The key of its figures.
+    pub name: &'static str,
+    /// What it shows.
+    pub title: &'static str,
+    /// What its x axis has.
+    pub x: &'static str,
+    /// Bars from zero; otherwise lines on logarithmic axes.
+    pub is_bars: bool,
+}
+
+const fn lines(name: &'static str, title: &'static str, x: &'static str) -> Chart {
+    Chart {
+        name,
+        title,
+        x,
+        is_bars: false,
+    }
+}
+
+const fn bars(name: &'static str, title: &'static str, x: &'static str) -> Chart {
+    Chart {
+        is_bars: true,
+        ..lines(name, title, x)
+    }
+}
+
+const UDNS: &str = "UDNs";
+const PAIRS: &str = "UDNs × neighbours";
+const STATIC: &str = "static rows";
+
+/// The charts of README.md.
+pub(super) const README: [&str; 2] = ["vswitchd-cpu", "vswitchd-cpu-new"];
+
+/// All scenarios, in the order of the report.
+#[rustfmt::skip]
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "frames",
+        aliases: &["steering", "wire"],
+        title: "Cost of an ARP reply",
+        text: "External hosts send unicast ARP replies to the node. Open vSwitch stops a frame after 4,096 resubmits, and the \
+               gateway routers that it has not reached by then do not learn the host. The steering flows are the same in both \
+               mirror modes, so only new neighbours are measured with both.\n\n\
+               A new neighbour costs more than its frame, because OVN adds flows for each router that gets its MAC binding. \
+               `--mirror all` gives every router that binding, so it saves much less than `--mirror asked`, and with very few \
+               UDNs it can cost more than the fan-out. Past the resubmit limit, legacy does only a part of this work.",
+        charts: &[
+            lines("lookups", "Resubmits for one ARP reply", UDNS),
+            bars("routers", "Gateway routers that learn the neighbour", UDNS),
+            lines("vswitchd-cpu", "ovs-vswitchd CPU for 1,000 replies of known neighbours", UDNS),
+            lines("vswitchd-cpu-new", "ovs-vswitchd CPU for 1,000 new neighbours", UDNS),
+        ],
+    },
+    Scenario {
+        name: "pings",
+        aliases: &["asking", "versions"],
+        title: "First ping to a neighbour",
+        text: "A pod pings a host that it has not sent to before. The variants differ only in the program that writes the \
+               routers' MAC bindings. They take turns, round by round. With `--mirror asked`, a neighbour that only the source \
+               knows is resolved like a new one.\n\n\
+               OVN releases a buffered packet at the end of an iteration of ovn-controller, and a reply that misses one waits \
+               for the next ones. So single pings differ by a factor of two or more, most of all during a burst. If the ranges of two \
+               variants overlap, their ratio can be very different in the next run.",
+        charts: &[
+            lines("ping-new-nothing", "New neighbour", UDNS),
+            lines("ping-known-nothing", "Neighbour that the source knows", UDNS),
+            lines("ping-new-burst", "New neighbour, during a burst of 50 others", UDNS),
+            lines("ping-new-refreshes", "New neighbour, while 50 are refreshed", UDNS),
+            lines("ping-known-refreshes", "Known neighbour, while 50 are refreshed", UDNS),
+            lines("ping-paired-nothing", "Alternating pings: new neighbour", UDNS),
+            lines("ping-paired-burst", "Alternating pings: during a burst of 50", UDNS),
+            lines("ping-paired-refreshes", "Alternating pings: while 50 are refreshed", UDNS),
+        ],
+    },
+    Scenario {
+        name: "rows",
+        aliases: &["mirror", "ovsdb"],
+        title: "Cost of mirroring",
+        text: "A tenth of the UDNs send to all neighbours, and the others are idle. Rows are refreshed and age out, but faster \
+               than on a node. Writes and CPU time are scaled back to a node's time, which understates the work that a daemon \
+               does on a timer.",
+        charts: &[
+            lines("rows", "Size of MAC_Binding", PAIRS),
+            lines("writes", "Writes of the mirror", PAIRS),
+            lines("cpu-southbound", "CPU: southbound database", PAIRS),
+            lines("cpu-northd", "CPU: ovn-northd", PAIRS),
+            lines("cpu-controller", "CPU: ovn-controller", PAIRS),
+            lines("cpu-vswitchd", "CPU: ovs-vswitchd", PAIRS),
+            lines("cpu-mirror", "CPU: the mirror itself", PAIRS),
+            lines("memory-southbound", "Memory: southbound database", PAIRS),
+            lines("memory-northd", "Memory: ovn-northd", PAIRS),
+            lines("memory-controller", "Memory: ovn-controller", PAIRS),
+            lines("memory-vswitchd", "Memory: ovs-vswitchd", PAIRS),
+            lines("memory-mirror", "Memory: the mirror itself", PAIRS),
+        ],
+    },
+    Scenario {
+        name: "programs",
+        aliases: &["bpf"],
+        title: "Cost of the eBPF programs",
+        text: "Every frame on the uplink passes an eBPF program. It is compared with an empty program, and with one in C that \
+               does the same work; the fastest round counts. For throughput, one core sends and receives through a veth pair, \
+               with the program at the receiving end. No agent runs.",
+        charts: &[
+            bars("program-tc", "tc program, time per frame", "frame"),
+            bars("program-xdp", "XDP program, time per frame", "frame"),
+            bars("veth", "Throughput of a veth pair", "frame"),
+        ],
+    },
+    Scenario {
+        name: "gateway",
+        aliases: &[],
+        title: "Gateway failover",
+        text: "The gateway announces a new MAC by gratuitous ARP. The time runs until the last gateway router forwards to that MAC.",
+        charts: &[lines("gateway", "From the announcement to the last router", UDNS)],
+    },
+    Scenario {
+        name: "start",
+        aliases: &[],
+        title: "Agent startup",
+        text: "The agent starts with `--mirror all` on the run's largest node. `MAC_Binding` is empty, or already has all the \
+               rows that the agent would write.",
+        charts: &[bars("start", "Time since the process started", "phase")],
+    },
+    Scenario {
+        name: "nodes",
+        aliases: &[],
+        title: "Static rows for node IPs",
+        text: "With `--nodes`, every follower gets a `Static_MAC_Binding` row for each IP of another node. The agent runs with \
+               `--mirror all`. Its memory is measured after a restart. Compare releases of OVN at the same number of rows.",
+        charts: &[
+            lines("static-written", "Until all rows are committed", STATIC),
+            lines("static-followed", "Until OVN has applied all rows", STATIC),
+            lines("static-one-more", "Until OVN has applied one more row", STATIC),
+            lines("static-memory", "Memory of the agent", STATIC),
+        ],
+    },
+];
+
+/// A filter that matches no scenario.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "no scenario's name contains {0:?}; the scenarios are {names}",
+    names = Vec::from_iter(SCENARIOS.iter().map(|it| it.name)).join(", ")
+)]
+pub struct UnknownScenario(String);
+
+/// The scenarios whose name or alias contains one of the filters; all of them if there is no filter.
+///
+/// # Errors
+/// If a filter matches none.
+pub fn select(filters: &[String]) -> Result<BTreeSet<&'static str>, UnknownScenario> {
+    let matches = |scenario: &Scenario, filter: &str| {
+        scenario.name.contains(filter) || scenario.aliases.iter().any(|it| it.contains(filter))
+    };
+    let is_unknown = |filter: &&String| !SCENARIOS.iter().any(|it| matches(it, filter));
+    if let Some(filter) = filters.iter().find(is_unknown) {
+        return Err(UnknownScenario(filter.clone()));
+    }
+    let is_selected =
+        |it: &&Scenario| filters.is_empty() || filters.iter().any(|filter| matches(it, filter));
+    Ok(SCENARIOS
+        .iter()
+        .filter(is_selected)
+        .map(|it| it.name)
+        .collect())
+}

@@ -1,0 +1,50 @@
+//! The labels in a run's data: what is compared, and which variant is the baseline.
+
+/// OVN-Kubernetes' fan-out flows, without an agent.
+pub const LEGACY: &str = "legacy";
+/// The default network's pod, without a mirror.
+pub const OVN_ALONE: &str = "OVN alone";
+/// A mirror that works as newer sources of OVN-Kubernetes do.
+pub const REFERENCE: &str = "reference mirror";
+/// The agent with `--mirror all`.
+pub const ALL: &str = "neighsteer (all)";
+/// The agent with `--mirror asked`.
+pub const ASKED: &str = "neighsteer (asked)";
+/// The same, while up to five UDNs ping at once.
+pub const ASKED_TOGETHER: &str = "asked, several UDNs at once";
+/// An eBPF program that only returns.
+pub const EMPTY: &str = "empty";
+/// A veth pair without an eBPF program.
+pub const NO_PROGRAM: &str = "no program";
+/// A start with an empty `MAC_Binding` table.
+pub const NO_ROWS: &str = "no rows";
+/// The phases of a start.
+pub const START_PHASES: [&str; 3] = ["first frame counted", "steering", "converged"];
+/// The note of a frame that Open vSwitch did not translate to its end.
+pub const OVER_LIMIT: &str = "Open vSwitch stopped at its limit of 4,096 resubmits";
+
+/// The first of these that a chart has is its baseline.
+pub(super) const BASELINES: [&str; 6] = [LEGACY, OVN_ALONE, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS];
+
+/// The order of variants in tables and legends. Others follow in the order of the data.
+pub(super) fn rank(variant: &str) -> usize {
+    let order = BASELINES.iter().chain(&[ALL, ASKED]);
+    order.take_while(|it| **it != variant).count()
+}
+
+/// The current form of a label that an earlier run has.
+pub(super) fn current(chart: &str, label: &str) -> Option<&'static str> {
+    Some(match label {
+        "neighsteer" if !chart.starts_with("program-") => ALL,
+        "mirror all" => ALL,
+        "mirror asked" => ASKED,
+        "usual way" => REFERENCE,
+        "no row" => NO_ROWS,
+        "the first frame is counted" => START_PHASES[0],
+        "it steers" => START_PHASES[1],
+        "nothing is left to do" => START_PHASES[2],
+        "Open vSwitch gave up at its limit" => OVER_LIMIT,
+        "% of a processor" => "% of a core",
+        _ => return None,
+    })
+}
