@@ -95,3 +95,9 @@ pub(crate) fn lock(file: &Path) -> anyhow::Result<File> {
         .and_then(|file| file.lock().map(|()| file))
         .with_context(|| format!("cannot lock {}", file.display()))
 }
+
+/// The SHA-256 of a file, in hex.
+pub(crate) fn sha256(file: &Path) -> anyhow::Result<String> {
+    let printed = exec::stdout(Command::new("sha256sum").arg(file))?;
+    Ok(printed.split(' ').next().unwrap_or_default().to_owned())
+}

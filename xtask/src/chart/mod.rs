@@ -1,21 +1,15 @@
 //! `chart`: the Helm chart, as the manifests of `deploy/manifests` show it.
 
-use std::{
-    path::{Path, PathBuf},
-    process::{Command, ExitCode},
-};
+mod checks;
+pub(crate) mod helm;
+mod profiles;
+
+use std::{path::Path, process::ExitCode};
 
 use anyhow::ensure;
 
-use crate::{
-    exec, files, progress,
-    setup::{packages, tools},
-    workspace::Workspace,
-};
-
-/// Helm itself, as a library with a face for Python.
-const HELM: &str = "helm-python-sdk==0.2.2";
-const RENDER: &str = include_str!("render.py");
+use self::helm::Helm;
+use crate::{files, workspace::Workspace};
 
 /// Arguments of `chart`.
 #[derive(clap::Args)]
@@ -42,7 +36,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// # Errors
 /// When the chart has a fault, or a manifest differs.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
-    let rendered = workspace.target.join("chart");
+    let rendered = workspace.target.join("chart/manifests");
     files::remove(&rendered)?;
     files::make_folder(&rendered)?;
     render(workspace, &rendered)?;
@@ -57,32 +51,16 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks the chart, and writes the manifest of each profile into a folder.
 fn render(workspace: &Workspace, to: &Path) -> anyhow::Result<()> {
-    let mut render = Command::new(python(workspace)?);
-    render
-        .args(["-c", RENDER])
-        .arg(workspace.root.join("deploy/helm/neighsteer"))
-        .arg(to);
-    exec::stdout(&mut render).map(drop)
-}
-
-/// A Python that has Helm, in a folder of its own.
-fn python(workspace: &Workspace) -> anyhow::Result<PathBuf> {
-    let (folder, _lock) = tools::folder(workspace, &HELM.replace("==", "-"))?;
-    let python = folder.join("bin/python");
-    if exec::stdout(Command::new(&python).args(["-c", "import helm_python"])).is_ok() {
-        return Ok(python);
+    let helm = Helm::new(workspace)?;
+    let chart = workspace.root.join("deploy/helm/neighsteer");
+    helm.lint(&chart)?;
+    for profile in profiles::all(&chart) {
+        let manifest = helm.template(&chart, &profile.values, profile.template)?;
+        files::write(&to.join(format!("{}.yaml", profile.name)), manifest)?;
     }
-    if exec::stdout(Command::new("python3").args(["-c", "import ensurepip"])).is_err() {
-        packages::install(&["python3-venv"])?;
-    }
-    let step = progress::step("fetching Helm");
-    files::remove(&folder)?;
-    let mut venv = Command::new("python3");
-    exec::watched(venv.args(["-m", "venv"]).arg(&folder), &step)?;
-    let mut install = Command::new(&python);
-    install.args(["-m", "pip", "install", "--disable-pip-version-check", HELM]);
-    exec::watched(&mut install, &step)?;
-    step.done();
-    Ok(python)
+    checks::as_subchart(&helm, &chart, &workspace.target.join("chart"))?;
+    checks::bad_values(&helm, &chart)?;
+    checks::other_values(&helm, &chart)
 }

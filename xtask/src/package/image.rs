@@ -48,7 +48,7 @@ pub(super) fn write(
     files::make_folder(&blobs)?;
     let tar = folder.join("layer.tar");
     pack(&root, &tar)?;
-    let unpacked = digest(&tar)?;
+    let unpacked = files::sha256(&tar)?;
     exec::stdout(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
     let layer = blob(&blobs, LAYER, &fs::read(folder.join("layer.tar.gz"))?)?;
     let config = json!({
@@ -124,13 +124,7 @@ fn pack(folder: &Path, to: &Path) -> anyhow::Result<()> {
 fn blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
     let file = blobs.join("next");
     files::write(&file, content)?;
-    let digest = digest(&file)?;
+    let digest = files::sha256(&file)?;
     files::rename(&file, &blobs.join(&digest))?;
     Ok(json!({ "mediaType": kind, "digest": format!("sha256:{digest}"), "size": content.len() }))
-}
-
-fn digest(file: &Path) -> anyhow::Result<String> {
-    let printed = exec::stdout(Command::new("sha256sum").arg(file))?;
-    let digest = printed.split(' ').next().unwrap_or_default();
-    Ok(digest.to_owned())
 }

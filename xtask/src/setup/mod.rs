@@ -2,6 +2,7 @@
 
 mod archive;
 pub(crate) mod fresh;
+pub(crate) mod helm;
 mod kept;
 pub(crate) mod kernels;
 pub(crate) mod packages;

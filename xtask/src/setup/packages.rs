@@ -1,4 +1,4 @@
-//! Installing Debian packages, as root: compilers, and nothing else.
+//! Installing Debian packages, as root: compilers, and what unpacks Helm.
 
 use std::{
     fs,

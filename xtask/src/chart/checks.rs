@@ -1,0 +1,113 @@
+//! What the manifests do not show: the chart as a subchart, bad values, and values that no profile has.
+
+use std::path::Path;
+
+use anyhow::{bail, ensure};
+use serde_json::{Value, json};
+
+use super::{
+    helm::{Helm, Values},
+    profiles,
+};
+use crate::files;
+
+/// Keys that an umbrella chart has at its top. It has all others under `neighsteer`.
+const SHARED_KEYS: [&str; 2] = ["global", "tags"];
+
+/// An umbrella chart, made in `folder`, renders the same objects as the chart alone.
+pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::Result<()> {
+    let umbrella = folder.join("umbrella");
+    files::remove(&umbrella)?;
+    files::make_folder(&umbrella.join("charts"))?;
+    files::copy_folder(chart, &umbrella.join("charts/neighsteer"))?;
+    let description = json!({
+        "apiVersion": "v2", "name": "umbrella", "version": "1.0.0",
+        "dependencies": [{ "name": "neighsteer", "version": "*", "tags": ["neighsteer"] }],
+    });
+    files::write(&umbrella.join("Chart.yaml"), description.to_string())?;
+    let own = json!({
+        "tags": { "neighsteer": true },
+        "global": { "image": { "repository": "other" }, "imagePullSecretName": "" },
+    });
+    files::write(&umbrella.join("values.yaml"), own.to_string())?;
+
+    let defaults = ("values.yaml", vec![Values::File(chart.join("values.yaml"))]);
+    let profiles = profiles::all(chart).map(|it| (it.name, it.values));
+    for (name, values) in profiles.into_iter().chain([defaults]) {
+        let nested = values.iter().map(nested).collect::<Result<Vec<_>, _>>()?;
+        ensure!(
+            helm.template(&umbrella, &nested, "")? == helm.template(chart, &values, "")?,
+            "{name}: as a subchart, the chart renders other objects"
+        );
+    }
+    let render = |values| helm.template(&umbrella, &[Values::Json(values)], "");
+    let disabled = render(json!({ "tags": { "neighsteer": false } }))?;
+    ensure!(
+        disabled.trim().is_empty(),
+        "the umbrella's tag does not disable the chart"
+    );
+    ensure!(
+        render(json!({ "global": { "imagePullSecretName": "pull" } }))?.contains("- name: pull"),
+        "the umbrella's imagePullSecretName does not reach the agents"
+    );
+    Ok(())
+}
+
+/// The same values as the user of an umbrella chart writes them.
+fn nested(values: &Values) -> anyhow::Result<Values> {
+    let mut own = match values {
+        Values::File(file) => serde_saphyr::from_str(&files::read(file)?)?,
+        Values::Json(object) => object.as_object().cloned().unwrap_or_default(),
+    };
+    let shared = SHARED_KEYS.iter().filter_map(|key| own.remove_entry(*key));
+    let mut top: serde_json::Map<_, _> = shared.collect();
+    top.insert("neighsteer".to_owned(), own.into());
+    Ok(Values::Json(top.into()))
+}
+
+/// Bad values are refused, and for the right reason.
+pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
+    let shared = |values| json!({ "global": { "neighsteer": values } });
+    let against_the_schema = [
+        shared(json!({ "localPort": 0 })),
+        shared(json!({ "metricsFrom": ["banana"] })),
+        shared(json!({ "settings": { "mirrror": "all" } })),
+        shared(json!({ "settings": { "node-bindings": "all" } })),
+        json!({ "global": { "image": { "pullPolicy": "Sometimes" } } }),
+        json!({ "monitoring": { "enable": true } }),
+        json!({ "networkPolicy": { "from": [] } }),
+        json!({ "neighsteer-node": { "updateStrategie": "OnDelete" } }),
+        json!({ "updateStrategy": "OnDelete" }),
+    ];
+    let one_gate =
+        json!({ "neighsteer-node": { "settings": { "disable-udn-arp-ndp-flood": true } } });
+    let cases = against_the_schema.map(|it| (it, "schema")).into_iter();
+    for (values, reason) in cases.chain([(one_gate, "needs enable-network-segmentation")]) {
+        match helm.template(chart, &[Values::Json(values.clone())], "") {
+            Ok(_) => bail!("the chart accepts {values}"),
+            Err(error) if error.to_string().contains(reason) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Values that no profile has reach the agents.
+pub(super) fn other_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
+    let values: Value = json!({ "global": {
+        "image": { "repository": "registry/agent", "tag": "1", "pullPolicy": "Never" },
+        "neighsteer": { "image": { "tag": "2" }, "metricsFrom": ["10.0.0.7/32"] },
+    } });
+    let manifest = helm.template(chart, &[Values::Json(values.clone())], "")?;
+    for line in [
+        "image: registry/agent:2",
+        "imagePullPolicy: Never",
+        r#"metrics-from = ["10.0.0.7/32"]"#,
+    ] {
+        ensure!(
+            manifest.contains(line),
+            "with {values}, the chart does not render `{line}`"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Runs `helm lint` and `helm template`. Neither needs a cluster.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde_json::Value;
+
+use crate::{exec, setup, workspace::Workspace};
+
+/// Values for a chart: later ones override earlier ones, as on Helm's command line.
+#[derive(Clone, Debug)]
+pub(crate) enum Values {
+    /// A YAML file.
+    File(PathBuf),
+    /// A JSON object.
+    Json(Value),
+}
+
+/// The pinned Helm.
+pub(crate) struct Helm(PathBuf);
+
+impl Helm {
+    /// Fetches it if it is missing.
+    pub(crate) fn new(workspace: &Workspace) -> anyhow::Result<Self> {
+        setup::helm::ensure(workspace).map(Self)
+    }
+
+    /// Fails on errors and warnings.
+    pub(crate) fn lint(&self, chart: &Path) -> anyhow::Result<()> {
+        let mut lint = Command::new(&self.0);
+        exec::inherit(lint.args(["lint", "--strict", "--quiet"]).arg(chart))
+    }
+
+    /// The objects of the templates whose paths end with `suffix`, in the order of these paths.
+    ///
+    /// # Errors
+    /// If the schema or a template refuses the values.
+    pub(crate) fn template(
+        &self,
+        chart: &Path,
+        values: &[Values],
+        suffix: &str,
+    ) -> anyhow::Result<String> {
+        let mut helm = Command::new(&self.0);
+        helm.args(["template", "--namespace=ovn-kubernetes", "neighsteer"]);
+        helm.arg(chart);
+        for values in values {
+            match values {
+                Values::File(file) => helm.arg("--values").arg(file),
+                Values::Json(object) => helm.arg("--set-json").arg(object.to_string()),
+            };
+        }
+        Ok(manifest(&exec::stdout(&mut helm)?, suffix))
+    }
+}
+
+/// Helm's output without the templates' paths, which differ in a subchart.
+fn manifest(output: &str, suffix: &str) -> String {
+    let documents = output.split("---\n# Source: ");
+    let mut objects: Vec<_> = documents.filter_map(|it| it.split_once('\n')).collect();
+    objects.retain(|(path, text)| path.ends_with(suffix) && !text.trim().is_empty());
+    objects.sort_by_key(|(path, _)| *path);
+    let texts: Vec<_> = objects.iter().map(|(_, text)| text.trim()).collect();
+    texts.join("\n---\n") + "\n"
+}

@@ -1,0 +1,40 @@
+//! The values behind each file of `deploy/manifests`.
+
+use std::path::Path;
+
+use serde_json::json;
+
+use super::helm::Values;
+
+/// What one manifest is rendered from.
+pub(super) struct Profile {
+    /// The manifest's name, without `.yaml`.
+    pub(super) name: &'static str,
+    pub(super) values: Vec<Values>,
+    /// The one template of an add-on: applying its manifest leaves the agents as they are. Empty for all templates.
+    pub(super) template: &'static str,
+}
+
+/// Every profile of the chart in this folder.
+pub(super) fn all(chart: &Path) -> [Profile; 7] {
+    let file = |name| Values::File(chart.join(name));
+    let profile = |name, values, template| Profile {
+        name,
+        values,
+        template,
+    };
+    let remove = Values::Json(json!({ "global": { "neighsteer": { "remove": true } } }));
+    let monitoring = Values::Json(json!({ "monitoring": {
+        "enableServiceMonitor": true, "enablePrometheusRule": true, "enableDashboard": true,
+    } }));
+    let policy = Values::Json(json!({ "networkPolicy": { "enabled": true } }));
+    [
+        profile("observe", vec![], ""),
+        profile("steer", vec![file("values-steer.yaml")], ""),
+        profile("dpu", vec![file("values-dpu.yaml")], ""),
+        profile("dpu-host", vec![file("values-dpu-host.yaml")], ""),
+        profile("remove", vec![file("values-steer.yaml"), remove], ""),
+        profile("monitoring", vec![monitoring], "/monitoring.yaml"),
+        profile("network-policy", vec![policy], "/network-policy.yaml"),
+    ]
+}
