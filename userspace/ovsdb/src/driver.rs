@@ -8,9 +8,9 @@ use tokio::{
 };
 
 use super::{
-    client::Options,
     connection::Connection,
     error::{SessionError, TransactError},
+    options::Options,
     pending::Shared,
     remote::{ConnectError, Remote},
     replica::Replica,

@@ -3,8 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use super::{
-    remote::ConnectError,
-    served::UnfitServer,
+    remote::{ConnectError, Remote},
     tls::TlsError,
     wire::{
         frame::FrameError,
@@ -116,6 +115,44 @@ impl SessionError {
             Self::RemotesChanged => "remotes_changed",
         }
     }
+}
+
+/// Why a server is left for another although it answers.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnfitServer {
+    /// A member that has lost its cluster, or a relay that has lost its source: what it knows is
+    /// old, and it can commit nothing.
+    #[error("{remote} has lost touch with the {model} of database {database}")]
+    Disconnected {
+        /// The server.
+        remote: Remote,
+        /// The database.
+        database: Arc<str>,
+        /// `cluster` or `relay source`.
+        model: &'static str,
+    },
+    /// A member that lags behind what another has shown already.
+    #[error(
+        "{remote} is behind: database {database} is at {index} there, at {newest} elsewhere in its cluster"
+    )]
+    Behind {
+        /// The server.
+        remote: Remote,
+        /// The database.
+        database: Arc<str>,
+        /// Its place in the cluster's log.
+        index: i64,
+        /// The newest place that was seen.
+        newest: i64,
+    },
+    /// A follower, where only the leader will do.
+    #[error("{remote} does not lead the cluster of database {database}; only its leader will do")]
+    NotLeader {
+        /// The server.
+        remote: Remote,
+        /// The database.
+        database: Arc<str>,
+    },
 }
 
 /// The error of rows of this database that cannot be used.

@@ -2,17 +2,13 @@
 
 use super::{
     cache::{Cache, Change},
-    client::Options,
     connection::Connection,
     error::{SessionError, unreadable},
+    options::Options,
     remote::Remote,
     served::Newest,
     value::Uuid,
-    wire::{
-        message::write_params,
-        monitor::{MonitorCondition, requests},
-        schema,
-    },
+    wire::{message::write_params, monitor::MonitorCondition, schema},
 };
 
 /// The monitor's name on its connection.
@@ -59,7 +55,7 @@ impl Replica {
         if self.cache.set_layouts(layouts) || self.conditions.tables != wanted.tables {
             self.last_transaction = Uuid::NIL;
         }
-        let requests = requests(self.cache.layouts(), &wanted.tables);
+        let requests = schema::monitor_requests(self.cache.layouts(), &wanted.tables);
         let params = write_params(&(database, MONITOR, requests, self.last_transaction));
         let result = connection.call("monitor_cond_since", database, &params);
         let result = result.await?;

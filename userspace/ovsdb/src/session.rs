@@ -9,10 +9,10 @@ use tokio::{
 };
 
 use super::{
-    client::Options,
     connection::{Connection, at},
     error::{SessionError, TransactError},
-    lock::{HeldLocks, LockState},
+    lock_state::{HeldLocks, LockState},
+    options::Options,
     pending::Shared,
     remote::Remote,
     replica::{Conditions, MONITOR, Replica},

@@ -3,8 +3,8 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use super::{
-    client::Options,
     error::SessionError,
+    options::Options,
     remote::{ConnectError, Remote, RemoteError},
     replica::{Conditions, Replica},
     value::{Row, Uuid},

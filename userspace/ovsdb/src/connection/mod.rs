@@ -10,8 +10,8 @@ use tokio::{
 };
 
 use super::{
-    client::Options,
     error::SessionError,
+    options::Options,
     remote::{ConnectError, Remote, Transport},
     served::{self, Newest, Served, concerns_server},
     tls::TlsError,

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use super::{
     cache::Change,
     error::SessionError,
-    lock::{LockState, WantedLocks},
+    lock_state::{LockState, WantedLocks},
     remote::Remote,
     replica::Conditions,
     value::Uuid,

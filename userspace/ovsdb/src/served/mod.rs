@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::{
     cache::Cache,
-    client::Options,
-    error::{SessionError, unreadable},
+    error::{SessionError, UnfitServer, unreadable},
+    options::Options,
     remote::Remote,
     value::Uuid,
     wire::{
         condition::Clause,
         message::write_params,
-        monitor::{MonitorCondition, MonitorRequest, TableRequest, requests},
+        monitor::{MonitorCondition, MonitorRequest, TableRequest},
         schema,
     },
 };
@@ -20,44 +20,6 @@ use super::{
 pub(crate) const DATABASE: &str = "_Server";
 /// The name of its monitor on a connection.
 const MONITOR: &str = "server";
-
-/// Why a server is left for another although it answers.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UnfitServer {
-    /// A member that has lost its cluster, or a relay that has lost its source: what it knows is
-    /// old, and it can commit nothing.
-    #[error("{remote} has lost touch with the {model} of database {database}")]
-    Disconnected {
-        /// The server.
-        remote: Remote,
-        /// The database.
-        database: Arc<str>,
-        /// `cluster` or `relay source`.
-        model: &'static str,
-    },
-    /// A member that lags behind what another has shown already.
-    #[error(
-        "{remote} is behind: database {database} is at {index} there, at {newest} elsewhere in its cluster"
-    )]
-    Behind {
-        /// The server.
-        remote: Remote,
-        /// The database.
-        database: Arc<str>,
-        /// Its place in the cluster's log.
-        index: i64,
-        /// The newest place that was seen.
-        newest: i64,
-    },
-    /// A follower, where only the leader will do.
-    #[error("{remote} does not lead the cluster of database {database}; only its leader will do")]
-    NotLeader {
-        /// The server.
-        remote: Remote,
-        /// The database.
-        database: Arc<str>,
-    },
-}
 
 /// The newest place in a cluster's log that any member has shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,7 +72,7 @@ impl Served {
     pub(crate) fn monitor_params(&self) -> Vec<u8> {
         let name = Clause::equal("name", &*self.database);
         let condition = [MonitorCondition::AnyOf(vec![name])];
-        let requests = requests(self.cache.layouts(), &condition);
+        let requests = schema::monitor_requests(self.cache.layouts(), &condition);
         write_params(&(DATABASE, MONITOR, requests, Uuid::NIL))
     }
 

@@ -4,7 +4,7 @@ use std::{io, path::PathBuf};
 
 use tokio_rustls::rustls::{self, CertificateError};
 
-use super::TlsFiles;
+use super::paths::TlsFiles;
 
 pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 

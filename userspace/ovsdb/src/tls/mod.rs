@@ -3,9 +3,10 @@
 
 mod error;
 mod files;
+mod paths;
 mod verify;
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
 use tokio::net::TcpStream;
 use tokio_rustls::{
@@ -17,22 +18,11 @@ use tokio_rustls::{
 };
 
 pub use error::TlsError;
+pub use paths::TlsFiles;
 use verify::AuthorityVerifier;
 
 /// Threads that read files. Where a file system hangs, each attempt to connect leaves one behind.
 static READERS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
-
-/// The files of `ssl:` connections, PEM. They are read again for each connection, so that renewed
-/// ones are taken up by the next.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// Our private key: PKCS #8, PKCS #1 or SEC 1, not encrypted.
-    pub private_key: PathBuf,
-    /// The certificate of that key, then any between it and the authority.
-    pub certificate: PathBuf,
-    /// Certificates of the authorities that a server's may come from.
-    pub ca_cert: PathBuf,
-}
 
 /// Shakes hands with the server at the other end of `stream`, which was reached as `host`.
 ///

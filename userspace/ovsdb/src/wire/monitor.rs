@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Serialize, Serializer};
 
-use super::{condition::Clause, schema::Layout};
+use super::condition::Clause;
 
 /// The tables that a monitor covers. A table is named at most once.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -92,24 +92,6 @@ impl Serialize for MonitorCondition {
             Self::AnyOf(clauses) => clauses.serialize(serializer),
         }
     }
-}
-
-/// The `<monitor-cond-requests>` of one connection: what was asked for, as far as the schema has it.
-/// Conditions are in the order of the layouts.
-pub(crate) fn requests<'a>(
-    layouts: impl Iterator<Item = &'a Layout>,
-    conditions: &'a [MonitorCondition],
-) -> impl Serialize {
-    #[derive(Serialize)]
-    struct Request<'a> {
-        columns: &'a [Arc<str>],
-        r#where: &'a MonitorCondition,
-    }
-    let requests = layouts.zip(conditions).map(|(layout, r#where)| {
-        let columns = &*layout.columns;
-        (&*layout.table, [Request { columns, r#where }])
-    });
-    requests.collect::<BTreeMap<_, _>>()
 }
 
 /// The `<monitor-cond-update-requests>` of `monitor_cond_change`.

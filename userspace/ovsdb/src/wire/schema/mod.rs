@@ -1,11 +1,14 @@
 //! The part of a database's schema that a monitor needs (RFC 7047, 3.2).
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::monitor::MonitorRequest;
+use super::monitor::{MonitorCondition, MonitorRequest};
 use crate::value::{Atom, Datum, Uuid};
 
 /// The type of a scalar.
@@ -46,6 +49,24 @@ pub struct Layout {
     pub columns: Arc<[Arc<str>]>,
     /// The columns' types, in the same order.
     pub types: Vec<ColumnType>,
+}
+
+/// The `<monitor-cond-requests>` of one connection: what was asked for, as far as the schema has it.
+/// Conditions are in the order of the layouts.
+pub(crate) fn monitor_requests<'a>(
+    layouts: impl Iterator<Item = &'a Layout>,
+    conditions: &'a [MonitorCondition],
+) -> impl Serialize {
+    #[derive(Serialize)]
+    struct Request<'a> {
+        columns: &'a [Arc<str>],
+        r#where: &'a MonitorCondition,
+    }
+    let requests = layouts.zip(conditions).map(|(layout, r#where)| {
+        let columns = &*layout.columns;
+        (&*layout.table, [Request { columns, r#where }])
+    });
+    requests.collect::<BTreeMap<_, _>>()
 }
 
 /// A schema that cannot be read, or lacks what the monitor asks for.
