@@ -2,7 +2,11 @@
 #![forbid(unsafe_code)]
 
 mod changes;
+mod description;
+mod error;
+mod event;
 mod flow;
+mod ids;
 mod learn;
 mod matching;
 mod parse;
@@ -13,10 +17,14 @@ mod watch;
 pub mod wire;
 
 pub use changes::{FlowChanges, diff};
-pub use flow::{Action, Cookie, Flow, FlowKey, InstalledFlow, Port};
+pub use description::{Meter, PACKET_IN_RATE, PortDescription};
+pub use error::SwitchError;
+pub use event::{FlowEvent, FrameCopy, PortEvent};
+pub use flow::{Action, Flow, FlowKey, InstalledFlow};
+pub use ids::{Cookie, Port};
 pub use learn::{LearnReply, Request};
 pub use matching::{Match, Protocol};
 pub use neighsteer_common::ids::{Mac, OfPort};
 pub use parse::{ParseFlowError, parse_dump};
-pub use switch::{Meter, PACKET_IN_RATE, PortDescription, Switch, SwitchError};
-pub use watch::{FlowEvent, FlowWatch, FrameCopy, FrameWatch, PortEvent, PortWatch, Watch};
+pub use switch::Switch;
+pub use watch::{FlowWatch, FrameWatch, PortWatch, Watch};

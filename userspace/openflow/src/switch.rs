@@ -2,46 +2,23 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use crate::{
-    Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, OfPort,
+    Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, Meter, OfPort, PortDescription,
+    SwitchError,
     session::Session,
-    wire::{Message, Request, Version, WireError},
+    wire::{Message, Request, Version},
 };
-
-/// The packets a second, and at once, that the meter of an [`Action::MeteredController`] lets pass.
-pub const PACKET_IN_RATE: u32 = 500;
-
-/// A port as the bridge describes it over OpenFlow.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PortDescription {
-    /// Its number.
-    pub ofport: OfPort,
-    /// Its name, which OpenFlow cuts off after 15 bytes.
-    pub name: String,
-    /// Whether `NORMAL` and `FLOOD` leave it out (`OFPPC_NO_FLOOD`).
-    pub no_flood: bool,
-}
-
-/// A limit of packets, as the bridge has counted them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Meter {
-    /// Its number.
-    pub number: u32,
-    /// The packets that were above the limit.
-    pub dropped: u64,
-}
 
 /// The bridges of one ovs-vswitchd, by name. Each operation has a connection of its own, so that there
 /// is nothing to keep alive; it costs below a millisecond.
 #[derive(Clone, Debug)]
 pub struct Switch {
-    pub(crate) rundir: PathBuf,
-    pub(crate) timeout: Duration,
+    rundir: PathBuf,
+    timeout: Duration,
 }
 
 impl Switch {
@@ -66,6 +43,16 @@ impl Switch {
     #[must_use]
     pub fn rundir(&self) -> &Path {
         &self.rundir
+    }
+
+    /// Opens the connection of one operation, which is named by a verb.
+    pub(crate) async fn connect(
+        &self,
+        bridge: &str,
+        operation: &'static str,
+        version: Version,
+    ) -> Result<Session, SwitchError> {
+        Session::connect(&self.rundir, self.timeout, bridge, operation, version).await
     }
 
     /// The flows of a bridge: those with exactly this cookie, or all of them.
@@ -98,7 +85,9 @@ impl Switch {
         bridge: &str,
         request: Request<'_>,
     ) -> Result<Vec<InstalledFlow>, SwitchError> {
-        let mut session = Session::connect(self, bridge, "list the flows", Version::V1_3).await?;
+        let mut session = self
+            .connect(bridge, "list the flows", Version::V1_3)
+            .await?;
         let parts = session.list(request).await?;
         let flows = parts.into_iter().filter_map(|part| match part {
             Message::Flows(flows) => Some(flows),
@@ -117,7 +106,7 @@ impl Switch {
         from: OfPort,
         frames: &[Vec<u8>],
     ) -> Result<(), SwitchError> {
-        let mut session = Session::connect(self, bridge, "send frames", Version::V1_0).await?;
+        let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
         for frame in frames {
             session.send(Request::Switch { from, frame })?;
         }
@@ -132,7 +121,9 @@ impl Switch {
     /// # Errors
     /// As [`SwitchError`] says.
     pub async fn meters(&self, bridge: &str) -> Result<Vec<Meter>, SwitchError> {
-        let mut session = Session::connect(self, bridge, "list the meters", Version::V1_3).await?;
+        let mut session = self
+            .connect(bridge, "list the meters", Version::V1_3)
+            .await?;
         let parts = session.list(Request::Meters).await?;
         let meters = parts.into_iter().filter_map(|part| match part {
             Message::Meters(meters) => Some(meters),
@@ -154,7 +145,7 @@ impl Switch {
         if changes.is_empty() {
             return Ok(());
         }
-        let mut session = Session::connect(self, bridge, "change flows", Version::V1_3).await?;
+        let mut session = self.connect(bridge, "change flows", Version::V1_3).await?;
         let actions = changes.add.iter().flat_map(|flow| &flow.actions);
         let meters = actions.filter_map(|action| match action {
             Action::MeteredController { meter, .. } => Some(*meter),
@@ -197,7 +188,9 @@ impl Switch {
         bridge: &str,
         meters: &[u32],
     ) -> Result<Vec<u32>, SwitchError> {
-        let mut session = Session::connect(self, bridge, "list the meters", Version::V1_3).await?;
+        let mut session = self
+            .connect(bridge, "list the meters", Version::V1_3)
+            .await?;
         let parts = session.list(Request::MeterConfigs).await?;
         let there = parts.into_iter().filter_map(|part| match part {
             Message::PacketInMeters(meters) => Some(meters),
@@ -214,7 +207,7 @@ impl Switch {
         if meters.is_empty() {
             return Ok(());
         }
-        let mut session = Session::connect(self, bridge, "delete meters", Version::V1_3).await?;
+        let mut session = self.connect(bridge, "delete meters", Version::V1_3).await?;
         for meter in meters {
             session.send(Request::DeleteMeter(*meter))?;
         }
@@ -258,7 +251,7 @@ impl Switch {
         to: OfPort,
         frames: &[Vec<u8>],
     ) -> Result<(), SwitchError> {
-        let mut session = Session::connect(self, bridge, "send frames", Version::V1_0).await?;
+        let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
         for frame in frames {
             session.send(Request::Output { to, frame })?;
         }
@@ -273,7 +266,9 @@ impl Switch {
     /// # Errors
     /// As [`SwitchError`] says.
     pub async fn ports(&self, bridge: &str) -> Result<Vec<PortDescription>, SwitchError> {
-        let mut session = Session::connect(self, bridge, "list the ports", Version::V1_0).await?;
+        let mut session = self
+            .connect(bridge, "list the ports", Version::V1_0)
+            .await?;
         Ok(ports(&session.list(Request::Ports).await?))
     }
 
@@ -289,7 +284,7 @@ impl Switch {
         if wanted.is_empty() {
             return Ok(());
         }
-        let mut session = Session::connect(self, bridge, "change ports", Version::V1_0).await?;
+        let mut session = self.connect(bridge, "change ports", Version::V1_0).await?;
         let listed = session.list(Request::Ports).await?;
         let there = by_number(&listed);
         let mut failure = None;
@@ -333,117 +328,4 @@ fn by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac)> {
 pub(crate) fn ports(parts: &[Message]) -> Vec<PortDescription> {
     let ports = by_number(parts).into_values();
     ports.map(|(port, _)| port.clone()).collect()
-}
-
-/// Why a bridge did not do what was asked.
-#[derive(Debug, thiserror::Error)]
-pub enum SwitchError {
-    /// There is no such bridge, or ovs-vswitchd is not running.
-    #[error(
-        "bridge {bridge} has no management socket at {socket}: does the bridge exist, and is ovs-vswitchd running?"
-    )]
-    SocketMissing {
-        /// The bridge.
-        bridge: String,
-        /// Where the socket should be.
-        socket: PathBuf,
-    },
-    /// The socket is there and does not accept.
-    #[error("bridge {bridge} refuses connections at {socket}: is ovs-vswitchd running?")]
-    Refused {
-        /// The bridge.
-        bridge: String,
-        /// The socket.
-        socket: PathBuf,
-    },
-    /// The system does not let us connect, or the connection broke.
-    #[error("cannot {operation} on bridge {bridge}")]
-    Connection {
-        /// The bridge.
-        bridge: String,
-        /// What was asked, as a verb.
-        operation: &'static str,
-        /// What the system said.
-        #[source]
-        source: io::Error,
-    },
-    /// The bridge closed the connection.
-    #[error(
-        "cannot {operation} on bridge {bridge}: it closed the connection. Was it deleted, or did ovs-vswitchd end?"
-    )]
-    Closed {
-        /// The bridge.
-        bridge: String,
-        /// What was asked, as a verb.
-        operation: &'static str,
-    },
-    /// It took too long.
-    #[error(
-        "bridge {bridge} did not finish to {operation} within {after:?}: does ovs-vswitchd hang? see its log"
-    )]
-    Timeout {
-        /// The bridge.
-        bridge: String,
-        /// What was asked, as a verb.
-        operation: &'static str,
-        /// How long was waited.
-        after: Duration,
-    },
-    /// The bridge does not speak the version.
-    #[error(
-        "bridge {bridge} does not speak OpenFlow {version:?}: add it to the bridge's `protocols` column, or clear that column"
-    )]
-    Version {
-        /// The bridge.
-        bridge: String,
-        /// The version that is needed.
-        version: Version,
-    },
-    /// The bridge sent bytes that are no OpenFlow message.
-    #[error("cannot {operation} on bridge {bridge}")]
-    Malformed {
-        /// The bridge.
-        bridge: String,
-        /// What was asked, as a verb.
-        operation: &'static str,
-        /// What is wrong.
-        #[source]
-        source: WireError,
-    },
-    /// An answer came that has no end.
-    #[error("cannot {operation} on bridge {bridge}: it sent more than {limit} entries")]
-    Endless {
-        /// The bridge.
-        bridge: String,
-        /// What was asked, as a verb.
-        operation: &'static str,
-        /// How many are taken.
-        limit: usize,
-    },
-    /// The bridge rejected a request.
-    #[error("bridge {bridge} rejected {request}: {error}")]
-    Rejected {
-        /// The bridge.
-        bridge: String,
-        /// What it rejected; a flow as it was sent.
-        request: String,
-        /// The OpenFlow error's name, for example `OFPBAC_BAD_OUT_PORT`.
-        error: String,
-    },
-    /// The bridge has no such port.
-    #[error("bridge {bridge} has no port {ofport}")]
-    NoSuchPort {
-        /// The bridge.
-        bridge: String,
-        /// The number that was asked for.
-        ofport: OfPort,
-    },
-    /// A flow has a field or action that this crate reads and does not write, or is too long.
-    #[error("`{part}` cannot be sent to bridge {bridge}: only known fields and actions can")]
-    Unwritable {
-        /// The bridge.
-        bridge: String,
-        /// The field or action.
-        part: String,
-    },
 }

@@ -3,47 +3,11 @@
 use std::collections::VecDeque;
 
 use crate::{
-    Flow, Match, OfPort, Port, PortDescription, Switch, SwitchError,
+    Flow, FlowEvent, FrameCopy, Match, OfPort, PortDescription, PortEvent, Switch, SwitchError,
     session::Session,
     switch,
     wire::{Events, Message, Request, Version},
 };
-
-/// What became of a flow.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FlowEvent {
-    /// It was added.
-    Added(Flow),
-    /// It was deleted; this is how it was.
-    Deleted(Flow),
-    /// Its actions or its cookie were changed; this is how it is.
-    Modified(Flow),
-    /// The bridge has more to tell than it may queue. Deletions come all the same; what is added or
-    /// changed comes before [`FlowEvent::Resumed`], once and as it is by then.
-    Paused,
-    /// All queued events have been sent.
-    Resumed,
-}
-
-/// An event of a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PortEvent {
-    /// It was added.
-    Added(PortDescription),
-    /// It was deleted; this is how it was.
-    Deleted(PortDescription),
-    /// Its flags or state changed; this is how it is.
-    Modified(PortDescription),
-}
-
-/// The beginning of a frame that a flow handed over by [`Action::Controller`](crate::Action::Controller).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FrameCopy {
-    /// The port by which it came in.
-    pub in_port: Port,
-    /// Its bytes from the Ethernet header on.
-    pub bytes: Vec<u8>,
-}
 
 /// News of one bridge, whatever causes them. Dropping it ends the connection.
 #[derive(Debug)]
@@ -81,7 +45,9 @@ impl Switch {
         } else {
             matches
         };
-        let mut session = Session::connect(self, bridge, "watch the flows", Version::V1_3).await?;
+        let mut session = self
+            .connect(bridge, "watch the flows", Version::V1_3)
+            .await?;
         let parts = session.list(Request::FlowEvents(matches)).await?;
         let events = |message| match message {
             Message::FlowEvents(events) => Some(events),
@@ -107,7 +73,9 @@ impl Switch {
         &self,
         bridge: &str,
     ) -> Result<(Vec<PortDescription>, PortWatch), SwitchError> {
-        let mut session = Session::connect(self, bridge, "watch the ports", Version::V1_0).await?;
+        let mut session = self
+            .connect(bridge, "watch the ports", Version::V1_0)
+            .await?;
         // First what is wanted, then that anything is: no frame may come here.
         session.send(Request::ChooseEvents(Events::Ports))?;
         session.send(Request::SendEvents)?;
@@ -128,7 +96,9 @@ impl Switch {
     /// # Errors
     /// As [`SwitchError`] says.
     pub async fn watch_frames(&self, bridge: &str, id: u16) -> Result<FrameWatch, SwitchError> {
-        let mut session = Session::connect(self, bridge, "watch for frames", Version::V1_0).await?;
+        let mut session = self
+            .connect(bridge, "watch for frames", Version::V1_0)
+            .await?;
         session.send(Request::ControllerId(id))?;
         session.send(Request::ChooseEvents(Events::Frames))?;
         session.send(Request::SendEvents)?;

@@ -1,4 +1,5 @@
 use super::*;
+use crate::OfPort;
 use crate::Protocol;
 
 fn ofport(number: i64) -> OfPort {

@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{io, time::Duration};
+use std::{io, path::Path, time::Duration};
 
 use bytes::BytesMut;
 use tokio::{
@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use crate::{
-    Switch, SwitchError,
+    SwitchError,
     wire::{Message, Received, Request, Unwritable, Version},
 };
 
@@ -47,18 +47,19 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Connects and agrees on exactly this version. The switch's time limit is for the whole operation;
+    /// Connects and agrees on exactly this version. `timeout` is for the whole operation;
     /// later, for the answer to an echo request.
     pub(crate) async fn connect(
-        switch: &Switch,
+        rundir: &Path,
+        timeout: Duration,
         bridge: &str,
         operation: &'static str,
         version: Version,
     ) -> Result<Self, SwitchError> {
-        let socket = switch.rundir.join(format!("{bridge}.mgmt"));
+        let socket = rundir.join(format!("{bridge}.mgmt"));
         let bridge = bridge.to_owned();
         let now = Instant::now();
-        let deadline = now + switch.timeout;
+        let deadline = now + timeout;
         let stream = match timeout_at(deadline, UnixStream::connect(&socket)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(source)) => {
@@ -76,7 +77,7 @@ impl Session {
                 return Err(SwitchError::Timeout {
                     bridge,
                     operation,
-                    after: switch.timeout,
+                    after: timeout,
                 });
             }
         };
@@ -88,7 +89,7 @@ impl Session {
             received: BytesMut::new(),
             outgoing: BytesMut::new(),
             next_xid: 1,
-            timeout: switch.timeout,
+            timeout,
             deadline,
             last_heard: now,
             probe_sent: None,

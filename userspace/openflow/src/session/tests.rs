@@ -17,8 +17,7 @@ async fn connected() -> (tempfile::TempDir, Session, UnixStream) {
         assert_eq!(receive(&mut stream).await[1], 0);
         stream
     };
-    let switch = Switch::new(directory.path()).with_timeout(TIMEOUT);
-    let session = Session::connect(&switch, "br0", "look", Version::V1_3);
+    let session = Session::connect(directory.path(), TIMEOUT, "br0", "look", Version::V1_3);
     let (session, stream) = tokio::join!(session, bridge);
     (directory, session.unwrap(), stream)
 }

@@ -8,7 +8,7 @@ use super::{
     learn::{put_learn, read_learn},
     meter::{put_controller, read_controller},
     reader::{Reader, WireError},
-    request::{Unwritable, with_length},
+    writer::{Unwritable, with_length},
 };
 use crate::Action;
 

@@ -10,7 +10,7 @@ use bytes::{BufMut, BytesMut};
 use super::{
     padding,
     reader::{Reader, WireError},
-    request::{Unwritable, with_length},
+    writer::{Unwritable, with_length},
 };
 use crate::{Mac, Match, OfPort, Port, Protocol, matching::set};
 

@@ -13,10 +13,12 @@ mod reader;
 mod request;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 pub use message::{Message, Received};
 pub use reader::WireError;
-pub(crate) use request::{Events, Request, Unwritable};
+pub(crate) use request::{Events, Request};
+pub(crate) use writer::Unwritable;
 
 /// The Open Networking Foundation as an experimenter.
 const ONF: u32 = 0x4f4e_4600;

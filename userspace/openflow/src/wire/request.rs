@@ -4,7 +4,11 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     EXPERIMENTER, FLOW_MONITOR, FLOWS, METER_CONFIGS, METERS, MULTIPART_EXPERIMENTER, NICIRA,
-    NO_FLOOD, ONF, PORTS, Version, actions::put_actions, fields::put_match, meter::put_config,
+    NO_FLOOD, ONF, PORTS, Version,
+    actions::put_actions,
+    fields::put_match,
+    meter::put_config,
+    writer::{Unwritable, with_length},
 };
 use crate::{Cookie, Flow, Mac, Match, OfPort};
 
@@ -80,27 +84,6 @@ pub(crate) enum Events {
     Ports,
     /// Frames that flows hand over.
     Frames,
-}
-
-/// A field or action that can only be read, or a message that would be too long.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unwritable(pub(crate) String);
-
-/// Writes a structure and then its length into the 16-bit field `at` bytes after its beginning.
-pub(super) fn with_length(
-    to: &mut BytesMut,
-    at: usize,
-    write: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
-) -> Result<u16, Unwritable> {
-    let start = to.len();
-    write(to)?;
-    let length = to.len() - start;
-    let length = u16::try_from(length)
-        .map_err(|_| Unwritable(format!("a message of {length} bytes or more")))?;
-    if let Some(field) = to.get_mut(start + at..start + at + 2) {
-        field.copy_from_slice(&length.to_be_bytes());
-    }
-    Ok(length)
 }
 
 fn put_header(to: &mut BytesMut, version: Version, kind: u8, xid: u32) {

@@ -1,0 +1,24 @@
+//! What all encoders share.
+
+use bytes::BytesMut;
+
+/// A field or action that can only be read, or a message that would be too long.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Unwritable(pub(crate) String);
+
+/// Writes a structure and then its length into the 16-bit field `at` bytes after its beginning.
+pub(super) fn with_length(
+    to: &mut BytesMut,
+    at: usize,
+    write: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
+) -> Result<u16, Unwritable> {
+    let start = to.len();
+    write(to)?;
+    let length = to.len() - start;
+    let length = u16::try_from(length)
+        .map_err(|_| Unwritable(format!("a message of {length} bytes or more")))?;
+    if let Some(field) = to.get_mut(start + at..start + at + 2) {
+        field.copy_from_slice(&length.to_be_bytes());
+    }
+    Ok(length)
+}
