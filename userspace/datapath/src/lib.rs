@@ -33,6 +33,7 @@ pub mod load;
 #[cfg(feature = "log")]
 pub mod log;
 pub mod netlink;
+mod other_versions;
 mod owners;
 pub mod packet;
 pub mod pins;

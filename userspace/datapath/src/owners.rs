@@ -1,11 +1,7 @@
 //! Finds the interface that each directory of pins belongs to. The interface may have been renamed since its
 //! program was attached.
 
-use std::{
-    collections::BTreeSet,
-    io,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, io, path::Path};
 
 use nix::net::if_::if_nametoindex;
 
@@ -27,7 +23,7 @@ pub(super) struct Found {
 
 impl Found {
     /// The interface that has them: by the link, or else by the directory.
-    fn owner(&self) -> &str {
+    pub(super) fn owner(&self) -> &str {
         self.on.as_deref().unwrap_or(&self.name)
     }
 }
@@ -78,29 +74,6 @@ fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
     let name = links::name_of(index)?;
     let runs = link.runs_on(index);
     (runs != Some(false)).then_some((index, name, runs.is_some()))
-}
-
-/// The interfaces that have pins under any ABI version, as they are called now.
-///
-/// # Errors
-/// If they cannot be listed.
-pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>> {
-    let mut interfaces = BTreeSet::new();
-    for version in pins::version_names(bpffs)? {
-        let found = survey(bpffs, &version)?;
-        interfaces.extend(found.iter().map(|it| it.owner().to_owned()));
-    }
-    Ok(interfaces)
-}
-
-/// The directory of another ABI version that holds an attachment of `interface`.
-///
-/// # Errors
-/// If the versions cannot be listed.
-pub fn other_version(bpffs: &Path, interface: &str) -> io::Result<Option<PathBuf>> {
-    let mut others = of_interface(bpffs, interface, |it| it != pins::own_version())?.into_iter();
-    let attached = others.find(|pins| pins.program().exists());
-    Ok(attached.map(|pins| pins.directory().to_owned()))
 }
 
 /// The pins of an interface under these ABI versions, whatever their directories are called. If no interface

@@ -12,6 +12,7 @@ use super::{AttachOptions, Hook, Warning};
 use crate::{
     error::{BoxedError, DatapathError, cannot, errno_of},
     links::Pinned,
+    other_versions,
     pins::{self, Pins},
 };
 
@@ -74,15 +75,7 @@ impl Attempt<'_> {
     /// pinned.
     pub(super) fn finish(&mut self) -> Result<(), DatapathError> {
         self.put(&self.pins.next_program(), self.pins.program())?;
-        for pins in &self.others {
-            let directory = pins.directory().display();
-            match pins.remove_all() {
-                Ok(true) => tracing::info!(%directory, "another version's program is replaced"),
-                Ok(false) => {}
-                // Its link went first.
-                Err(error) => tracing::warn!(%error, "a pin of another version stays"),
-            }
-        }
+        other_versions::remove(&self.others);
         Ok(())
     }
 

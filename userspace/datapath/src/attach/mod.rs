@@ -17,8 +17,8 @@ use super::{
     links::{self, Pinned},
     load,
     netlink::filter,
-    owners,
-    pins::{Pins, own_version},
+    other_versions,
+    pins::Pins,
     renamed,
 };
 
@@ -182,11 +182,11 @@ pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached,
     bpffs::ensure(&options.bpffs)?;
     renamed::follow(&options.bpffs, interface)?;
     let pins = Pins::new(&options.bpffs, interface);
-    let others = owners::of_interface(&options.bpffs, interface, |it| it != own_version());
+    let others = other_versions::find(&options.bpffs, interface);
     let others = others.map_err(cannot_list(&options.bpffs))?;
     let earlier = Earlier::find(interface_index, &pins, &others, TcAttachType::Ingress)?;
     let leaving = Earlier::find(interface_index, &pins, &others, TcAttachType::Egress)?;
-    let kept = kept(object, &pins, &others);
+    let kept = other_versions::reusable_maps(object, &pins, &others);
     let settings = Settings::new(
         options.direction,
         options.policy.as_ref(),
@@ -222,19 +222,6 @@ pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached,
         counters_kept: kept.iter().any(|(name, _)| *name == abi::COUNTERS),
         warnings: attempt.keep(),
     })
-}
-
-/// The maps that the new program goes on using: ours, and those of another ABI version with the same shape.
-fn kept(object: &[u8], pins: &Pins, others: &[Pins]) -> Vec<(&'static str, PathBuf)> {
-    let has_shape = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
-    let kept = pins.maps().into_iter().filter_map(|(name, pin)| {
-        if pin.exists() {
-            return Some((name, pin));
-        }
-        let mut maps = others.iter().flat_map(Pins::maps);
-        maps.find(|(other, pin)| *other == name && pin.exists() && has_shape(name, pin))
-    });
-    kept.collect()
 }
 
 /// What an earlier process left attached to an interface, for one direction.
