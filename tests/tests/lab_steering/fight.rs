@@ -5,33 +5,54 @@ use std::{
     time::Duration,
 };
 
+use neighsteer::openflow::{Cookie, Switch};
+use neighsteer_tests::lab::wait_until;
+
 use crate::{
-    rig::COOKIE,
+    rig::{COOKIE, TIMEOUT},
     seen::{bare_rig, bridge, number, wait_complete, watching_agent},
 };
 
-/// Of the other's deletions.
-const PACE: Duration = Duration::from_millis(20);
+/// Between two deletions.
+const DELETE_INTERVAL: Duration = Duration::from_millis(20);
+/// Contention is ten seconds in a row with more than five deletions each. A stall of any process starts the
+/// count again, so the test leaves time for many attempts.
+const CONTENTION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Deletes our flows until the sender is dropped. It speaks OpenFlow itself: a busy machine cannot start
+/// ovs-ofctl five times a second.
+fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
+    let cookie = Cookie(u64::from_str_radix(COOKIE.trim_start_matches("0x"), 16).unwrap());
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().unwrap();
+    let installed = runtime.block_on(switch.dump_flows("br-ex", Some(cookie)));
+    let flows: Vec<_> = installed.unwrap().into_iter().map(|it| it.flow).collect();
+    assert!(!flows.is_empty());
+    while stopped.recv_timeout(DELETE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        runtime
+            .block_on(switch.delete_flows("br-ex", &flows))
+            .unwrap();
+    }
+}
 
 #[test]
 fn in_a_fight_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
     let (stop, stopped) = mpsc::channel::<()>();
-    let cookie = format!("cookie={COOKIE}/-1");
+    let switch = Switch::new(rig.lab.directory()).with_timeout(TIMEOUT);
     std::thread::scope(|scope| {
-        let lab = &rig.lab;
-        scope.spawn(move || {
-            // Ends with its other end, which goes by a panic as well.
-            while stopped.recv_timeout(PACE) == Err(RecvTimeoutError::Timeout) {
-                lab.ofctl_on("br-ex", &["del-flows"], &[&cookie]).unwrap();
-            }
-        });
+        scope.spawn(move || keep_deleting(&switch, &stopped));
+        // A panic drops it, too.
         let _ends_with_the_scope = stop;
-        rig.wait_for_status("a fight", |status| {
-            let bridge = bridge(status, "br-ex")?;
-            (bridge["contended"] == true).then_some(())
-        });
+        wait_until(CONTENTION_TIMEOUT, "contention", || {
+            let status = rig.status();
+            match bridge(&status, "br-ex").is_some_and(|it| it["contended"] == true) {
+                true => Ok(()),
+                false => Err(status),
+            }
+        })
+        .unwrap();
         let lost = number(&rig, "flows_lost");
         rig.wait_for_status("more losses", |status| {
             (bridge(status, "br-ex")?["flows_lost"].as_u64()? > lost).then_some(())

@@ -1,29 +1,78 @@
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
+use std::{collections::BTreeMap, path::Path};
+
+use neighsteer::{
+    ids::OfPort,
+    openflow::{Switch, SwitchError},
+};
+use tokio::{
+    io::{self, AsyncReadExt as _, AsyncWriteExt as _},
+    net::{UnixListener, UnixStream},
 };
 
-use neighsteer::{ids::OfPort, openflow::SwitchError};
+use crate::{BRIDGE, Ovs, TIMEOUT, native};
 
-use crate::{BRIDGE, Ovs, native};
+// Message types of OpenFlow 1.0.
+const HELLO: u8 = 0;
+const ECHO_REPLY: u8 = 3;
+const PORT_MOD: u8 = 15;
+const STATS_REQUEST: u8 = 16;
+const BARRIER_REQUEST: u8 = 18;
 
 fn ofport(number: u16) -> OfPort {
     OfPort::from_column(Some(number.into())).unwrap()
 }
 
+/// Relays one connection to the bridge, and counts the client's messages by type.
+async fn relay(listener: UnixListener, bridge: &Path) -> BTreeMap<u8, usize> {
+    let (mut client, _) = listener.accept().await.unwrap();
+    // A second connection is refused.
+    drop(listener);
+    let mut bridge = UnixStream::connect(bridge).await.unwrap();
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_bridge, mut to_bridge) = bridge.split();
+    let requests = async {
+        let mut counts = BTreeMap::new();
+        let mut header = [0; 4];
+        while from_client.read_exact(&mut header).await.is_ok() {
+            let [_, kind, length @ ..] = header;
+            let mut body = vec![0; usize::from(u16::from_be_bytes(length)) - header.len()];
+            from_client.read_exact(&mut body).await.unwrap();
+            let message = [&header[..], &body].concat();
+            to_bridge.write_all(&message).await.unwrap();
+            *counts.entry(kind).or_default() += 1;
+        }
+        to_bridge.shutdown().await.unwrap();
+        counts
+    };
+    let (counts, _closed) = tokio::join!(requests, io::copy(&mut from_bridge, &mut to_client));
+    counts
+}
+
+/// A connection or a round trip for each port would take seconds.
 #[tokio::test]
-async fn no_flood_of_500_ports_is_set_and_cleared_well_within_a_second() {
+async fn no_flood_of_500_ports_is_set_and_cleared_over_one_connection_with_one_barrier() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=500);
     let native = native(&ovs);
+    let socket = format!("{BRIDGE}.mgmt");
+    let bridge = ovs.rundir().join(&socket);
     for no_flood in [true, false] {
         let wanted: BTreeMap<OfPort, bool> =
             (1..=500).map(|number| (ofport(number), no_flood)).collect();
-        let begun = Instant::now();
-        native.set_no_flood(BRIDGE, &wanted).await.unwrap();
-        let took = begun.elapsed();
-        println!("no-flood {no_flood} on 500 ports in {took:?}");
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        let rundir = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(rundir.path().join(&socket)).unwrap();
+        let relayed = Switch::new(rundir.path()).with_timeout(TIMEOUT);
+        let change = async { relayed.set_no_flood(BRIDGE, &wanted).await.unwrap() };
+        let ((), mut sent) = tokio::join!(change, relay(listener, &bridge));
+        // The bridge probes a connection that has stalled.
+        sent.remove(&ECHO_REPLY);
+        let expected = [
+            (HELLO, 1),
+            (STATS_REQUEST, 1),
+            (PORT_MOD, 500),
+            (BARRIER_REQUEST, 1),
+        ];
+        assert_eq!(sent, expected.into());
 
         let ports = ovs.ports();
         assert_eq!(ports.len(), 500);
