@@ -4,9 +4,11 @@ use std::{path::Path, process::Command};
 
 use anyhow::Context as _;
 
-use super::Agent;
+use super::{Agent, sbom};
 use crate::{exec, files, workspace::Workspace};
 
+/// The folder of the documentation.
+pub(super) const DOCS: &str = "usr/share/doc/neighsteer";
 /// The scripts that dpkg runs.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
@@ -16,7 +18,7 @@ pub(super) fn write(
     agent: &Agent,
     own: &Path,
     root: &Path,
-    bill: &str,
+    sbom: &str,
 ) -> anyhow::Result<()> {
     let deployed = |name: &str| files::read(&workspace.root.join("deploy").join(name));
     let write = |name: &str, text: &str| files::write(&root.join(name), text);
@@ -34,7 +36,13 @@ pub(super) fn write(
     write("usr/share/neighsteer/openvswitch-user.conf", &drop_in)?;
     manual(own, root)?;
 
-    write("usr/share/doc/neighsteer/sbom.cdx.json", bill)?;
+    write(sbom::PATH, sbom)?;
+    // Messages and alerts cite these pages, and they link to each other.
+    for page in files::list(&workspace.root.join("docs")) {
+        if page.extension().is_some_and(|it| it == "md") {
+            files::copy(&page, &root.join(DOCS).join(files::name(&page)))?;
+        }
+    }
     let licence = files::read(&workspace.root.join("LICENSE"))?;
     write("usr/share/doc/neighsteer/copyright", &licence)?;
 

@@ -6,14 +6,21 @@ use std::{fs, path::Path, process::Command};
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use super::Agent;
+use super::{
+    Agent,
+    contents::DOCS,
+    host_files::{self, HostFile},
+    sbom,
+};
 use crate::{exec, files};
 
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-/// The most that nodes should have to fetch, bytes.
-const MOST: u64 = 25_000_000;
+const PROGRAM: &str = "usr/bin/neighsteer";
+const NSSWITCH: &str = "etc/nsswitch.conf";
+/// Every node pulls the image.
+const MAX_IMAGE_BYTES: u64 = 25_000_000;
 
 /// Writes the image. `package` has the agent without debug information.
 pub(super) fn write(
@@ -21,25 +28,22 @@ pub(super) fn write(
     package: &Path,
     folder: &Path,
     to: &Path,
-    bill: &str,
+    crates: &[Value],
 ) -> anyhow::Result<()> {
     files::remove(folder)?;
     let (root, layout) = (folder.join("root"), folder.join("layout"));
-    let program = Path::new("usr/bin/neighsteer");
     files::make_folder(&root.join("usr/bin"))?;
-    files::copy(&package.join(program), &root.join(program))?;
-    for library in needed(&agent.binary)? {
-        let from = agent.libraries.join(&library);
-        // The loader's path is in the program itself.
-        let place = match (library.starts_with("ld-linux"), agent.architecture) {
-            (true, "amd64") => root.join("lib64"),
-            (true, _) => root.join("lib"),
-            (false, _) => root.join("usr/lib"),
-        };
-        files::copy_stripped(agent.strip, &from, &place.join(&library))?;
+    files::copy(&package.join(PROGRAM), &root.join(PROGRAM))?;
+    let libraries = libraries(agent)?;
+    for library in &libraries {
+        files::copy_stripped(agent.strip, &library.from, &root.join(&library.to))?;
     }
-    files::write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
-    files::write(&root.join("usr/share/doc/neighsteer/sbom.cdx.json"), bill)?;
+    files::write(&root.join(NSSWITCH), "hosts: files dns\n")?;
+    files::make_folder(&root.join("usr/share/doc"))?;
+    files::copy_folder(&package.join(DOCS), &root.join(DOCS))?;
+    let components = [crates, &host_files::components(&libraries)?].concat();
+    files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
+    check_sbom(&root)?;
     if agent.architecture == "amd64" {
         starts(&root)?;
     }
@@ -77,9 +81,41 @@ pub(super) fn write(
     pack(&layout, to)?;
     let size = fs::metadata(to)?.len();
     ensure!(
-        size <= MOST,
-        "the image has {size} bytes, and may have {MOST}"
+        size <= MAX_IMAGE_BYTES,
+        "the image has {size} bytes, and may have {MAX_IMAGE_BYTES}"
     );
+    Ok(())
+}
+
+/// What the image takes from the build host.
+fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
+    let libraries = needed(&agent.binary)?.into_iter().map(|name| {
+        // The loader's path is in the program itself.
+        let folder = match (name.starts_with("ld-linux"), agent.architecture) {
+            (true, "amd64") => "lib64",
+            (true, _) => "lib",
+            (false, _) => "usr/lib",
+        };
+        HostFile {
+            from: agent.libraries.join(&name),
+            to: Path::new(folder).join(name),
+        }
+    });
+    Ok(libraries.collect())
+}
+
+/// Every file of the image is ours, or its SBOM names the file's package.
+fn check_sbom(root: &Path) -> anyhow::Result<()> {
+    let sbom = files::read(&root.join(sbom::PATH))?;
+    let mut find = Command::new("find");
+    find.arg(root).args(["!", "-type", "d", "-printf", "%P\\n"]);
+    for file in exec::stdout(&mut find)?.lines() {
+        let is_ours = [PROGRAM, NSSWITCH].contains(&file) || file.starts_with(DOCS);
+        ensure!(
+            is_ours || sbom.contains(&format!(r#""location": "/{file}""#)),
+            "the image has /{file}, but its SBOM names no package for it"
+        );
+    }
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! `package`: the agent as a Debian package, as an RPM and as an image, with a list of what is in them.
 
 mod contents;
+mod host_files;
 mod image;
 mod install;
 mod rpm;
@@ -69,8 +70,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let step = progress::step("packing it");
     let root = folder.join(agent.architecture);
     files::remove(&root)?;
-    let bill = sbom::write(workspace)?;
-    contents::write(workspace, &agent, &own, &root, &bill)?;
+    let crates = sbom::crates(workspace)?;
+    contents::write(workspace, &agent, &own, &root, &sbom::document(&crates)?)?;
     let version = env!("CARGO_PKG_VERSION");
     let name = format!("neighsteer_{version}_{}", agent.architecture);
     let package = folder.join(format!("{name}.deb"));
@@ -84,7 +85,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     exec::stdout(pack.arg(&root).arg(&package))?;
     let rpm = rpm::write(workspace, &agent, &root, args.profile == "release")?;
     let image = folder.join(format!("{name}.oci.tar"));
-    image::write(&agent, &root, &folder.join("image"), &image, &bill)?;
+    image::write(&agent, &root, &folder.join("image"), &image, &crates)?;
     step.done();
     let made = [&*package, &rpm, &image];
     for file in made {

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     exec,
     workspace::{self, Package, Workspace},
 };
 
-/// Lists every crate that is linked into the agent.
-pub(super) fn write(workspace: &Workspace) -> anyhow::Result<String> {
+/// Where the packages and the image have it.
+pub(super) const PATH: &str = "usr/share/doc/neighsteer/sbom.cdx.json";
+
+/// A component for every crate that is linked into the agent.
+pub(super) fn crates(workspace: &Workspace) -> anyhow::Result<Vec<Value>> {
     let mut tree = workspace.cargo();
     tree.args(["tree", "--locked", "--package=neighsteer", "--edges=normal"]);
     let tree = exec::stdout(tree.args(["--prefix=none", "--format={p}"]))?;
@@ -26,7 +29,7 @@ pub(super) fn write(workspace: &Workspace) -> anyhow::Result<String> {
         .packages
         .iter()
         .filter(|it| it.source.is_some() && linked.contains(&(&*it.name, &*it.version)));
-    let components: Vec<_> = components
+    Ok(components
         .map(|Package { name, version, license, .. }| {
             json!({
                 "type": "library",
@@ -36,14 +39,18 @@ pub(super) fn write(workspace: &Workspace) -> anyhow::Result<String> {
                 "licenses": license.iter().map(|it| json!({ "expression": it })).collect::<Vec<_>>(),
             })
         })
-        .collect();
+        .collect())
+}
+
+/// The document that lists these components.
+pub(super) fn document(components: &[Value]) -> anyhow::Result<String> {
     let version = env!("CARGO_PKG_VERSION");
-    let bill = json!({
+    let sbom = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
         "metadata": { "component": { "type": "application", "name": "neighsteer", "version": version } },
         "components": components,
     });
-    Ok(serde_json::to_string_pretty(&bill)?)
+    Ok(serde_json::to_string_pretty(&sbom)?)
 }

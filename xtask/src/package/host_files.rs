@@ -1,0 +1,127 @@
+//! The Debian packages behind the files that the image copies from the build host.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, bail};
+use serde_json::{Value, json};
+
+use crate::{exec, files};
+
+/// A file of the build host, and its path in the image.
+pub(super) struct HostFile {
+    pub(super) from: PathBuf,
+    pub(super) to: PathBuf,
+}
+
+/// CycloneDX components: the distribution, by which scanners choose their advisories, and each package with
+/// its files.
+///
+/// # Errors
+/// If no package owns one of the files.
+pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
+    let release = files::read(Path::new("/etc/os-release"))?;
+    let field = |name| {
+        let value = release.lines().find_map(|line| line.strip_prefix(name));
+        value.map(|it| it.trim_matches('"'))
+    };
+    let vendor = field("ID=").context("/etc/os-release has no ID")?;
+    // Debian's testing and sid have no number.
+    let release = field("VERSION_ID=").unwrap_or("sid");
+    let mut paths = BTreeMap::<_, Vec<_>>::new();
+    for file in copied {
+        let location = json!({ "location": Path::new("/").join(&file.to) });
+        paths.entry(owner(&file.from)?).or_default().push(location);
+    }
+    let mut components =
+        vec![json!({ "type": "operating-system", "name": vendor, "version": release })];
+    for (package, occurrences) in paths {
+        let format = "--showformat=${Package} ${Version} ${Architecture} ${source:Package}";
+        let shown = exec::stdout(Command::new("dpkg-query").args(["--show", format, &package]))?;
+        let words: Vec<_> = shown.split(' ').collect();
+        let [name, version, architecture, source] = words[..] else {
+            bail!("dpkg-query printed {shown:?} for {package}");
+        };
+        let purl = format!(
+            "pkg:deb/{vendor}/{name}@{version}?arch={architecture}&distro={vendor}-{release}&upstream={source}"
+        );
+        components.push(json!({
+            "type": "library",
+            "name": name,
+            "version": version,
+            "purl": purl.replace('+', "%2B"),
+            "evidence": { "occurrences": occurrences },
+        }));
+    }
+    Ok(components)
+}
+
+/// The installed package that has a file, as `libc6:amd64`.
+fn owner(file: &Path) -> anyhow::Result<String> {
+    let real = fs::canonicalize(file).with_context(|| format!("cannot find {}", file.display()))?;
+    // Debian 12 lists under /lib what is in /usr/lib.
+    let unmerged = real.strip_prefix("/usr").map(|it| Path::new("/").join(it));
+    let search = |path: PathBuf| {
+        let found = exec::stdout(Command::new("dpkg-query").arg("--search").arg(path)).ok()?;
+        let line = found.lines().find(|it| !it.contains("diversion "))?;
+        Some(line.split_once(": ")?.0.to_owned())
+    };
+    let owner = [real].into_iter().chain(unmerged).find_map(search);
+    owner.with_context(|| {
+        let file = file.display();
+        format!(
+            "no Debian package owns {file}, so the image's SBOM cannot name it: build on Debian"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn copied(from: PathBuf) -> [HostFile; 1] {
+        let to = "usr/lib/libc.so.6".into();
+        [HostFile { from, to }]
+    }
+
+    #[test]
+    fn the_c_library_is_named_with_its_package_version_and_purl() {
+        let libc = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
+        let components = components(&copied(libc.into())).unwrap();
+        let [system, libc] = &components[..] else {
+            panic!("{components:?}");
+        };
+        assert_eq!(system["type"], "operating-system");
+        assert_eq!(libc["name"], "libc6");
+        let running = exec::stdout(Command::new("getconf").arg("GNU_LIBC_VERSION")).unwrap();
+        let running = running.trim().strip_prefix("glibc ").unwrap();
+        assert!(libc["version"].as_str().unwrap().starts_with(running));
+        let purl = libc["purl"].as_str().unwrap();
+        let vendor = system["name"].as_str().unwrap();
+        assert!(
+            purl.starts_with(&format!("pkg:deb/{vendor}/libc6@{running}")),
+            "{purl}"
+        );
+        assert!(
+            purl.ends_with("&upstream=glibc") && !purl.contains('+'),
+            "{purl}"
+        );
+        assert_eq!(
+            libc["evidence"]["occurrences"],
+            json!([{ "location": "/usr/lib/libc.so.6" }])
+        );
+    }
+
+    #[test]
+    fn a_file_of_no_package_is_an_error() {
+        let error = components(&copied(std::env::current_exe().unwrap())).unwrap_err();
+        assert!(
+            error.to_string().starts_with("no Debian package owns"),
+            "{error}"
+        );
+    }
+}
