@@ -24,7 +24,7 @@ fn main() {
 }
 
 /// What `NEIGHSTEER_BPF_OBJECT` names, or the committed one; the one that logs is only built when it is
-/// asked for.
+/// requested.
 fn object() -> PathBuf {
     if let Some(path) = env::var_os("NEIGHSTEER_BPF_OBJECT") {
         return PathBuf::from(path);

@@ -1,4 +1,4 @@
-//! Mounts bpffs where it is missing.
+//! Mounts bpffs if it is missing.
 
 use std::{fs, path::Path};
 

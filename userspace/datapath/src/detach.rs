@@ -10,7 +10,7 @@ use super::{
     links, load,
     netlink::filter,
     owners,
-    pins::{Pins, WAYS},
+    pins::{Pins, TC_HOOKS},
     renamed,
 };
 
@@ -27,7 +27,7 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     let interface_index = if_nametoindex(interface).ok();
     let filters = interface_index
         .into_iter()
-        .flat_map(|index| WAYS.map(|way| detach_filter(interface, index, way)));
+        .flat_map(|index| TC_HOOKS.map(|way| detach_filter(interface, index, way)));
     let mut parts: Vec<_> = filters.collect();
     let mut links = Vec::new();
     let lock = renamed::lock(bpffs);
@@ -35,7 +35,7 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
         Ok(all) => {
             for pins in all {
                 let open = |way| links::open(&pins.link(way)).ok().flatten();
-                links.extend(WAYS.into_iter().filter_map(open));
+                links.extend(TC_HOOKS.into_iter().filter_map(open));
                 parts.push(pins.remove_all());
             }
         }
@@ -58,7 +58,9 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
         match part {
             Ok(was_there) => found |= was_there,
             Err(error) if failed.is_none() => failed = Some(error),
-            Err(error) => tracing::warn!(%error, "not taken off either"),
+            Err(error) => {
+                tracing::warn!(%error, "another part of the attachment could not be removed")
+            }
         }
     }
     failed.map_or(Ok(found), Err)

@@ -125,7 +125,7 @@ pub enum DatapathError {
     },
 }
 
-/// Says what could not be done; a process that lacks a capability is told that.
+/// Says what could not be done; names a missing capability.
 pub(crate) fn cannot<E: Into<BoxedError>>(action: impl Display) -> impl FnOnce(E) -> DatapathError {
     move |source| {
         let source = source.into();

@@ -1,4 +1,4 @@
-//! Takes the frames of note that a program has handed over.
+//! Reads the ARP/NDP events that a program has queued.
 
 use std::path::Path;
 
@@ -10,18 +10,18 @@ use neighsteer_common::{
 
 use super::{error::DatapathError, read};
 
-/// A frame of note: the first one of a neighbour, or one that failed a check.
+/// An ARP/NDP event: the first frame of a neighbour, or one that failed a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// When it came: ns since boot, time asleep not counted.
     pub at_ns: u64,
     /// Which way it went.
     pub direction: Direction,
-    /// What the program said of it.
+    /// The program's verdict.
     pub verdict: Verdict,
     /// Its length on the wire, bytes.
     pub length: u32,
-    /// Frames of note that were not handed over before this one: there were too many.
+    /// Events that were lost before this one: there were too many.
     pub lost: u32,
     /// The tag that the kernel took off.
     pub outer_tag: Option<OuterTag>,
@@ -30,7 +30,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Reads an [`abi::FrameEvent`]; `None` where a later version wrote what this one does not know.
+    /// Reads an [`abi::FrameEvent`]; `None` if a later version wrote what this one does not know.
     fn read(mut event: &[u8]) -> Option<Self> {
         let rest = &mut event;
         let at_ns = u64::from_ne_bytes(take(rest)?);
@@ -55,7 +55,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 
-/// Takes the frames of note that came in since the last call, the first one first. Only one process gets each.
+/// Takes the events since the last call, oldest first. Only one process gets each.
 ///
 /// # Errors
 /// If nothing is attached, or the buffer cannot be read.

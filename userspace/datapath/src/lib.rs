@@ -8,7 +8,7 @@
 //! | `counters` | the per-CPU counters, kept over every re-attach |
 //! | `checks` | how many frames failed which check, kept likewise |
 //! | `neighbours` | who has sent how much, kept likewise |
-//! | `events` | frames of note that the agent has not taken yet |
+//! | `events` | ARP/NDP events that the agent has not read yet |
 //! | `program` | the program that is attached |
 //! | `link` | the TCX or XDP link: the program stays attached while this file exists |
 //!

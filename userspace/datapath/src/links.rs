@@ -16,8 +16,8 @@ use nix::{errno::Errno, net::if_::if_indextoname};
 use super::{error::errno_of, netlink, pins::Pins};
 
 /// How long the kernel may take to let a program go; it takes milliseconds.
-const DETACH_DEADLINE: Duration = Duration::from_secs(5);
-const DETACH_POLL: Duration = Duration::from_millis(2);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
+const DETACH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A pinned link and what the kernel says of it.
 pub(crate) struct Pinned {
@@ -49,7 +49,7 @@ pub(crate) fn open(pin: &Path) -> Result<Option<Pinned>, LinkError> {
     }))
 }
 
-/// The link of what comes in, where it is pinned and can be opened.
+/// The ingress link, if it is pinned and can be opened.
 pub(crate) fn ingress(pins: &Pins) -> Option<Pinned> {
     open(&pins.link(TcAttachType::Ingress)).ok()?
 }
@@ -61,7 +61,7 @@ impl Pinned {
             && self.runs_on(interface_index) != Some(false)
     }
 
-    /// Whether an interface here runs the link's program; `None` where this process may not know.
+    /// Whether an interface here runs the link's program; `None` if this process may not know.
     pub(crate) fn runs_on(&self, interface_index: u32) -> Option<bool> {
         runs(interface_index, self.link_type, self.way, self.program_id)
     }
@@ -72,7 +72,7 @@ impl Pinned {
     /// Returns whether that happened in time: another process may hold the link.
     pub(crate) fn wait_until_gone(self, interface_index: u32) -> bool {
         drop(self.link);
-        let deadline = Instant::now() + DETACH_DEADLINE;
+        let deadline = Instant::now() + DETACH_TIMEOUT;
         loop {
             // Before the look: on a slow machine its answer may be old when it is here.
             let is_late = Instant::now() > deadline;
@@ -80,12 +80,12 @@ impl Pinned {
             if runs != Some(true) || is_late {
                 return runs != Some(true);
             }
-            thread::sleep(DETACH_POLL);
+            thread::sleep(DETACH_POLL_INTERVAL);
         }
     }
 }
 
-/// Whether an interface runs a program of ours; `None` where this process may not know: naming
+/// Whether an interface runs a program of ours; `None` if this process may not know: naming
 /// programs takes `CAP_SYS_ADMIN`, which an agent needs for nothing else.
 fn runs(
     interface_index: u32,

@@ -41,7 +41,7 @@ pub fn check_preconditions() -> Result<(), DatapathError> {
     }
 }
 
-/// Refuses a process without the capabilities; where that cannot be read, the kernel will say.
+/// Refuses a process without the capabilities; if that cannot be read, the kernel will say.
 pub(crate) fn check_capabilities() -> Result<(), DatapathError> {
     let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let effective = effective_capabilities(&status).unwrap_or(u64::MAX);
@@ -211,13 +211,13 @@ mod tests {
         let mut answers = vec![Ok(()), Err(interrupted()), Err(interrupted())];
         verified(|| answers.pop().unwrap()).unwrap();
         assert!(answers.is_empty());
-        let mut asked = 0;
+        let mut calls = 0;
         let refuse = || {
-            asked += 1;
+            calls += 1;
             Err(interrupted())
         };
         verified(refuse).unwrap_err();
-        assert_eq!(asked, 5);
+        assert_eq!(calls, 5);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::{convert::Infallible, time::Duration};
 use aya_log::EbpfLogger;
 
 /// How often the ring buffer is emptied.
-const PERIOD: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The program is gone, or it does not log.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,7 @@ pub struct LogError {
 pub async fn drain(program_id: u32) -> Result<Infallible, LogError> {
     let mut logger =
         EbpfLogger::init_from_id(program_id).map_err(|source| LogError { program_id, source })?;
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         logger.flush();

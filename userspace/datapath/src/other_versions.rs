@@ -67,7 +67,7 @@ pub(crate) fn remove(others: &[Pins]) {
             Ok(true) => tracing::info!(%directory, "another version's program is replaced"),
             Ok(false) => {}
             // Harmless: its link was removed first.
-            Err(error) => tracing::warn!(%error, "a pin of another version stays"),
+            Err(error) => tracing::warn!(%error, "cannot remove a pin of another version"),
         }
     }
 }

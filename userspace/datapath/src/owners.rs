@@ -67,7 +67,7 @@ pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
 }
 
 /// The interface here that a link is on: index, name, and whether it is known to run the link's program.
-/// None where it is known not to: then an interface of another network namespace has that index.
+/// None if it is known not to: then an interface of another network namespace has that index.
 fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
     let link = links::ingress(pins)?;
     let index = link.interface_index?;

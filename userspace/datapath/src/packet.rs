@@ -18,7 +18,7 @@ use nix::{
 };
 
 /// The longest frame.
-const MAX_BYTES: usize = 65_536;
+const MAX_FRAME_BYTES: usize = 65_536;
 
 /// A socket on one interface, in the network namespace that the thread which opened it was in.
 #[derive(Debug)]
@@ -44,12 +44,12 @@ impl PacketSocket {
         Ok(Self { socket, address })
     }
 
-    /// The next frame that comes in; `None` where none does until `deadline`.
+    /// The next frame that comes in; `None` if none does until `deadline`.
     ///
     /// # Errors
     /// If the interface is gone.
     pub fn next_until(&self, deadline: Instant) -> io::Result<Option<Vec<u8>>> {
-        let mut frame = vec![0; MAX_BYTES];
+        let mut frame = vec![0; MAX_FRAME_BYTES];
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left < Duration::from_millis(1) {
@@ -85,7 +85,7 @@ impl PacketSocket {
     /// Sends a frame.
     ///
     /// # Errors
-    /// As [`PacketSocket::try_send`], and where the queue is full.
+    /// As [`PacketSocket::try_send`], and if the queue is full.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
         if self.try_send(frame)? {
             Ok(())

@@ -18,8 +18,8 @@ pub const DEFAULT_BPFFS: &str = "/sys/fs/bpf";
 /// own directory begins so: [`escape`] has hex digits behind every `%`.
 pub(crate) const ASIDE: &str = "%aside-";
 
-/// Both places of a program, that for what comes in first.
-pub(crate) const WAYS: [TcAttachType; 2] = [TcAttachType::Ingress, TcAttachType::Egress];
+/// Both tc hooks, ingress first.
+pub(crate) const TC_HOOKS: [TcAttachType; 2] = [TcAttachType::Ingress, TcAttachType::Egress];
 
 /// The pins of one interface under one ABI version.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl Pins {
         self.directory.join("program-next")
     }
 
-    /// The TCX or XDP link of what comes in, or the TCX link of what leaves.
+    /// The TCX or XDP link at ingress, or the TCX link at egress.
     pub(crate) fn link(&self, way: TcAttachType) -> PathBuf {
         self.directory.join(match way {
             TcAttachType::Egress => "link-egress",
@@ -98,7 +98,7 @@ impl Pins {
             Err(error) => (Vec::new(), Err(error)),
         };
         let others = names.iter().map(|name| directory.join(name));
-        let links = WAYS.into_iter().map(|way| self.link(way));
+        let links = TC_HOOKS.into_iter().map(|way| self.link(way));
         for pin in links.chain([self.next_link()]).chain(others) {
             let removed = remove(&pin);
             let removed = removed.map_err(cannot(format!("remove the pin {}", pin.display())));
@@ -147,7 +147,7 @@ pub(crate) fn own_version() -> String {
     format!("v{}", abi::VERSION)
 }
 
-/// Names in a directory; none where it is missing.
+/// Names in a directory; none if it is missing.
 pub(crate) fn entries(directory: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,

@@ -148,13 +148,13 @@ pub struct Sender {
     pub direction: Direction,
     /// The VLAN ID, 0 for none.
     pub vlan: u16,
-    /// The address; unspecified where it has none yet.
+    /// The address; unspecified if it has none yet.
     pub address: IpAddr,
     /// The MAC address.
     pub mac: Mac,
     /// Whether its frames come from another MAC address.
     pub is_proxied: bool,
-    /// Frames that asked for a neighbour.
+    /// ARP requests and neighbour solicitations.
     pub asked: u64,
     /// Frames that answered one host.
     pub answered: u64,
@@ -176,9 +176,9 @@ pub struct Sender {
 pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathError> {
     let map: HashMap<_, NeighbourKey, NeighbourCounts> =
         open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
-    // The map outlives an interface that is made anew under the same name.
+    // The map outlives an interface that is recreated under the same name.
     let index = if_nametoindex(interface).unwrap_or_default();
-    // Where an entry goes while it is read, the kernel starts at the first one again.
+    // If an entry goes while it is read, the kernel starts at the first one again.
     let entries = map.iter().take(2 * abi::NEIGHBOURS_MAX_ENTRIES).flatten();
     let entries = entries.filter(|(key, _)| key.interface_index == index);
     let senders = entries.filter_map(|(key, counts)| {

@@ -17,8 +17,8 @@ use super::{
 };
 
 /// How long another process may move pins; it takes milliseconds.
-const MOVING: Duration = Duration::from_secs(1);
-const MOVING_POLL: Duration = Duration::from_millis(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Moves the pins of an interface to its new name. The link and the counters go on. Returns whether there
 /// were any pins. Pins under the new name are removed if their interface is gone.
@@ -38,17 +38,17 @@ pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
     (lock_file(bpffs), threads)
 }
 
-/// Locks bpffs against other processes. `None` after [`MOVING`], or where it cannot open bpffs: then it moves nothing either.
+/// Locks bpffs against other processes. `None` after [`LOCK_TIMEOUT`], or if it cannot open bpffs: then it moves nothing either.
 fn lock_file(bpffs: &Path) -> Option<File> {
     let directory = File::open(bpffs).ok()?;
-    let deadline = Instant::now() + MOVING;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     while directory.try_lock().is_err() {
         // With the kernel's own mode any user can open a bpffs, and could hold its lock for ever.
         if Instant::now() > deadline {
             tracing::warn!(bpffs = %bpffs.display(), "another process holds the lock of bpffs; going on without it");
             return None;
         }
-        thread::sleep(MOVING_POLL);
+        thread::sleep(LOCK_POLL_INTERVAL);
     }
     Some(directory)
 }
@@ -85,7 +85,7 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
         true => result = Err(error),
         false => tracing::warn!(%error, %interface, "pins keep a former name"),
     };
-    // Names may go round: what is in the place of another waits aside.
+    // Renames may form a cycle: pins that block another's directory move aside first.
     for (from, aside, _, interface) in &mut moves {
         if places.contains(from.directory()) {
             match put(from, aside) {
@@ -132,7 +132,7 @@ mod tests {
         thread::scope(|scope| {
             let _slow = lock(bpffs.path());
             scope.spawn(|| got.send(lock(bpffs.path()).0.is_some()));
-            assert!(gets.recv_timeout(MOVING * 3 / 2).is_err());
+            assert!(gets.recv_timeout(LOCK_TIMEOUT * 3 / 2).is_err());
         });
         assert_eq!(gets.try_recv(), Ok(true));
     }

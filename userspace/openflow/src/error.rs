@@ -7,7 +7,7 @@ use crate::{
     wire::{Version, WireError},
 };
 
-/// Why a bridge did not do what was asked.
+/// Why an operation on a bridge failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SwitchError {
     /// There is no such bridge, or ovs-vswitchd is not running.
@@ -33,9 +33,9 @@ pub enum SwitchError {
     Connection {
         /// The bridge.
         bridge: String,
-        /// What was asked, as a verb.
+        /// The operation, as a verb.
         operation: &'static str,
-        /// What the system said.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -46,17 +46,17 @@ pub enum SwitchError {
     Closed {
         /// The bridge.
         bridge: String,
-        /// What was asked, as a verb.
+        /// The operation, as a verb.
         operation: &'static str,
     },
     /// It took too long.
     #[error(
-        "bridge {bridge} did not finish to {operation} within {after:?}: does ovs-vswitchd hang? see its log"
+        "bridge {bridge} did not answer the request to {operation} within {after:?}: see the log of ovs-vswitchd"
     )]
     Timeout {
         /// The bridge.
         bridge: String,
-        /// What was asked, as a verb.
+        /// The operation, as a verb.
         operation: &'static str,
         /// How long was waited.
         after: Duration,
@@ -76,7 +76,7 @@ pub enum SwitchError {
     Malformed {
         /// The bridge.
         bridge: String,
-        /// What was asked, as a verb.
+        /// The operation, as a verb.
         operation: &'static str,
         /// What is wrong.
         #[source]
@@ -87,7 +87,7 @@ pub enum SwitchError {
     Endless {
         /// The bridge.
         bridge: String,
-        /// What was asked, as a verb.
+        /// The operation, as a verb.
         operation: &'static str,
         /// How many are taken.
         limit: usize,
@@ -107,7 +107,7 @@ pub enum SwitchError {
     NoSuchPort {
         /// The bridge.
         bridge: String,
-        /// The number that was asked for.
+        /// The requested port.
         ofport: OfPort,
     },
     /// A flow has a field or action that this crate reads and does not write, or is too long.

@@ -11,7 +11,7 @@ pub enum FlowEvent {
     Deleted(Flow),
     /// Its actions or its cookie were changed; this is how it is.
     Modified(Flow),
-    /// The bridge has more to tell than it may queue. Deletions come all the same; what is added or
+    /// The bridge has more events than it may queue. Deletions come all the same; what is added or
     /// changed comes before [`FlowEvent::Resumed`], once and as it is by then.
     Paused,
     /// All queued events have been sent.

@@ -7,7 +7,7 @@ use crate::Cookie;
 /// Has the switch make a flow for the reply to an ARP request or NS, which outputs the reply to the port by
 /// which the request came (`learn` in ovs-actions(7)).
 ///
-/// The flow takes replies from all addresses whose last ten bits are those of the one that was asked for. So there
+/// The flow takes replies from all addresses whose last ten bits are those of the request's target. So there
 /// are at most 1,024 such flows for each kind of request: the action's own `limit` does not count requests that a controller sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LearnReply {
@@ -21,7 +21,7 @@ pub struct LearnReply {
     pub hard_timeout: u16,
 }
 
-/// A message that asks who has an address.
+/// The kind of a neighbour request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Request {
     /// An ARP request.

@@ -1,4 +1,4 @@
-//! What a bridge is asked for.
+//! Operations on a bridge: flows, ports, meters and packet-outs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -165,7 +165,7 @@ impl Switch {
         for flow in &changes.add {
             sent.insert(session.send(Request::Add(flow))?, flow);
         }
-        // Open vSwitch keeps the good changes of a bundle beside one that it could not read: hear all
+        // Open vSwitch keeps the good changes of a bundle beside one that it could not read: read all
         // errors before committing. It forgets a bundle whose connection ends.
         for request in [Request::Barrier, Request::CommitBundle] {
             if let Some((xid, error)) = session.settle(request).await? {

@@ -1,4 +1,4 @@
-//! News of flows and ports as they come.
+//! Subscriptions to flow updates, port status and packet-ins.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use crate::{
     wire::{Events, Message, Request, Version},
 };
 
-/// News of one bridge, whatever causes them. Dropping it ends the connection.
+/// Events of one bridge, whatever causes them. Dropping it ends the connection.
 #[derive(Debug)]
 pub struct Watch<E> {
     session: Session,
@@ -29,11 +29,11 @@ pub type FrameWatch = Watch<FrameCopy>;
 
 impl Switch {
     /// The flows of a bridge and their later events, without a gap (Open vSwitch ≥ 3.0). Only those that one
-    /// of `matches` covers: a flow whose match has all fields of it; all flows where there is none. Cookies
+    /// of `matches` covers: a flow whose match has all fields of it; all flows if there is none. Cookies
     /// are the caller's to look at.
     ///
     /// # Errors
-    /// As [`SwitchError`] says; a field of `matches` that is kept as text cannot be asked for.
+    /// As [`SwitchError`] says; a field of `matches` that is kept as text cannot be sent.
     pub async fn watch_flows(
         &self,
         bridge: &str,
@@ -141,11 +141,11 @@ impl<E> Watch<E> {
         }
     }
 
-    /// The next event, whenever it comes. Can be cancelled without loss. What is not asked for
-    /// waits in the socket, and with it the bridge's echo requests: ask again within seconds.
+    /// The next event, whenever it comes. Can be cancelled without loss. What is not read
+    /// waits in the socket, and with it the bridge's echo requests: call again within seconds.
     ///
     /// # Errors
-    /// If the connection has ended: everything must be looked at anew.
+    /// If the connection has ended: everything must be listed again.
     pub async fn next(&mut self) -> Result<E, SwitchError> {
         loop {
             if let Some(event) = self.pending.pop_front() {
@@ -158,8 +158,8 @@ impl<E> Watch<E> {
         }
     }
 
-    /// How many messages came that are no such news. Not 0 means that the bridge does not keep to
-    /// what it was asked to send.
+    /// How many messages came that are no such events. More than 0 means that the bridge ignores
+    /// the subscription's filter.
     #[must_use]
     pub const fn ignored(&self) -> u64 {
         self.ignored

@@ -138,8 +138,8 @@ impl Client {
     }
 
     /// Looks for the database at other servers from now on: a connection to any of the former ones
-    /// ends, with [`SessionError::RemotesChanged`]. What is known stays until the new servers are
-    /// heard, as after any loss of a connection.
+    /// ends, with [`SessionError::RemotesChanged`]. What is known stays until the new servers
+    /// respond, as after any loss of a connection.
     ///
     /// [`SessionError::RemotesChanged`]: super::SessionError::RemotesChanged
     pub fn set_remotes(&self, remotes: Vec<Remote>) {

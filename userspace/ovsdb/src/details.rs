@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-/// The values of an index that two rows would have; `None` where the text speaks of none.
+/// The values of an index that two rows would have; `None` if the text speaks of none.
 #[must_use]
 pub fn identical_values(details: &str) -> Option<HashSet<&str>> {
     let (_, rest) = details.split_once("identical values (")?;

@@ -27,7 +27,7 @@ pub struct Driver {
 }
 
 impl Drop for Driver {
-    /// Tells the consumer that the driver has ended, whatever ended it.
+    /// Notifies the consumer that the driver has ended, whatever ended it.
     fn drop(&mut self) {
         self.shared.close();
     }

@@ -27,14 +27,14 @@ pub enum SessionError {
         /// Bytes of a message that did not end.
         partial: usize,
     },
-    /// It ended over TLS before the server's first word.
+    /// It ended over TLS before the server's first message.
     #[error(transparent)]
     Tls(Box<TlsError>),
     /// The system reports that it broke.
     #[error("the connection broke")]
     Io(#[source] io::Error),
     /// Nothing came, not even an answer to an echo.
-    #[error("the server was silent for {} s, an echo unanswered", silence.as_secs_f32())]
+    #[error("the server was silent for {} s and did not answer an echo request", silence.as_secs_f32())]
     Silent {
         /// For how long.
         silence: Duration,
@@ -45,7 +45,7 @@ pub enum SessionError {
         /// For how long.
         after: Duration,
     },
-    /// The server lives, but does not say what it was asked for at the start.
+    /// The server lives, but does not send the initial rows.
     #[error("the rows did not come within {} s", after.as_secs_f32())]
     NoSnapshot {
         /// How long was waited.
@@ -57,7 +57,7 @@ pub enum SessionError {
     /// What came is no JSON-RPC.
     #[error("a message is malformed")]
     Message(#[source] serde_json::Error),
-    /// The server asks faster than it reads the answers.
+    /// The server sends requests faster than it reads the replies.
     #[error("the server leaves {bytes} bytes of answers unread")]
     Unread {
         /// Bytes.
@@ -90,7 +90,7 @@ pub enum SessionError {
     #[error("the server canceled the monitor")]
     MonitorCanceled,
     /// The remotes are others now.
-    #[error("the database is looked for elsewhere now")]
+    #[error("the database's remotes have changed")]
     RemotesChanged,
 }
 
@@ -122,7 +122,7 @@ impl SessionError {
 pub enum UnfitServer {
     /// A member that has lost its cluster, or a relay that has lost its source: what it knows is
     /// old, and it can commit nothing.
-    #[error("{remote} has lost touch with the {model} of database {database}")]
+    #[error("{remote} is disconnected from the {model} of database {database}")]
     Disconnected {
         /// The server.
         remote: Remote,
@@ -145,7 +145,7 @@ pub enum UnfitServer {
         /// The newest place that was seen.
         newest: i64,
     },
-    /// A follower, where only the leader will do.
+    /// A follower, if only the leader will do.
     #[error("{remote} does not lead the cluster of database {database}; only its leader will do")]
     NotLeader {
         /// The server.

@@ -8,15 +8,15 @@ use super::{lock_state::LockState, pending::Shared};
 
 /// A name that no lock can have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{name:?} is no name for a lock: letters, digits and _, no digit first")]
+#[error("{name:?} is not a valid lock name: use letters, digits and _, and no digit first")]
 pub struct LockNameError {
     /// What was given.
     pub name: String,
 }
 
-/// A wish to hold a lock, for as long as this lives. Held by the connection that sends transactions.
+/// A request for a lock, which lasts until this is dropped. Held by the connection that sends transactions.
 ///
-/// A lock is kept by one server: it excludes clients of other members of a cluster only where all
+/// A lock is kept by one server: it excludes clients of other members of a cluster only if all
 /// demand the leader, and for the moments of a change of leader not even then.
 #[derive(Debug)]
 pub struct Lock {
@@ -55,7 +55,7 @@ impl Lock {
     /// Waits for another state than was last returned here. Cancel-safe.
     pub async fn changed(&mut self) -> LockState {
         if self.state.changed().await.is_err() {
-            // The driver has ended: no news will come.
+            // The driver has ended: the state will not change again.
             std::future::pending::<()>().await;
         }
         *self.state.borrow_and_update()

@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::Instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockState {
-    /// Not connected, or not answered yet; it is asked for on every connection anew.
+    /// Not connected, or not answered yet; it is requested again on every connection.
     #[default]
     Unknown,
     /// Another client has it; it is ours when that one gives it up or goes.
@@ -76,7 +76,7 @@ impl WantedLocks {
 pub(crate) struct HeldLocks(BTreeMap<Arc<str>, Option<(u64, Instant)>>);
 
 impl HeldLocks {
-    /// Asks for the wanted locks, and gives up the others. `request` sends.
+    /// Requests the wanted locks, and gives up the others. `request` sends.
     pub(crate) fn reconcile(
         &mut self,
         wanted: &[Arc<str>],
@@ -100,8 +100,8 @@ impl HeldLocks {
     /// Which lock the answer with this id is about.
     pub(crate) fn answered(&mut self, id: u64) -> Option<Arc<str>> {
         let mut locks = self.0.iter_mut();
-        let (name, asked) = locks.find(|(_, asked)| asked.is_some_and(|(it, _)| it == id))?;
-        *asked = None;
+        let (name, request) = locks.find(|(_, request)| request.is_some_and(|(it, _)| it == id))?;
+        *request = None;
         Some(Arc::clone(name))
     }
 
@@ -110,9 +110,9 @@ impl HeldLocks {
         self.0.values().flatten().map(|(_, sent)| *sent)
     }
 
-    /// Whether news of this lock are about our last request for it.
+    /// Whether a notification of this lock is about our last request for it.
     pub(crate) fn knows(&self, name: &str) -> bool {
-        // Asked for, and answered.
+        // Requested, and answered.
         self.0.get(name) == Some(&None)
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lock_that_is_wanted_again_hears_nothing_of_the_first_wish() {
+    fn lock_that_is_wanted_again_ignores_the_reply_to_the_first_request() {
         let mut held = HeldLocks::default();
         let mut sent = Vec::new();
         let mut reconcile = |held: &mut HeldLocks, wanted: &[&str]| {

@@ -9,7 +9,7 @@ use super::{remote::Remote, tls::TlsFiles, wire::monitor::MonitorRequest};
 /// What to connect to, and how.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Servers of the same database, tried in an order left to chance.
+    /// Servers of the same database, tried in random order.
     pub remotes: Vec<Remote>,
     /// The database's name, such as `Open_vSwitch`.
     pub database: Arc<str>,
@@ -21,7 +21,7 @@ pub struct Options {
     pub leader_only: bool,
     /// The rows to follow.
     pub monitor: MonitorRequest,
-    /// After this long without a word from the server it is asked for an echo; after as long again
+    /// After this long without a message the server gets an echo request; after as long again
     /// the connection is given up. Zero: never. `None`: [`Options::PROBE_INTERVAL`], and
     /// [`Options::LOCAL_PROBE_INTERVAL`] on local sockets.
     pub probe_interval: Option<Duration>,
@@ -36,7 +36,7 @@ pub struct Options {
     pub max_message_bytes: usize,
     /// Transactions that may be without an answer; more wait.
     pub max_in_flight: usize,
-    /// Sends transactions over a second connection. A server that has committed a transaction tells
+    /// Sends transactions over a second connection. A server that has committed a transaction sends
     /// the monitors of the same connection what it changed before it answers: with many rows that
     /// doubles the time. Over a connection without a monitor the answer comes at once, and may come
     /// before the changes. The two stand and fall together.

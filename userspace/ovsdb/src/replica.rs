@@ -14,7 +14,7 @@ use super::{
 /// The monitor's name on its connection.
 pub(crate) const MONITOR: &str = "monitor";
 
-/// Conditions, in the order of the request's tables, with the number of the wish for them.
+/// Conditions, in the order of the request's tables, with their generation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) tables: Vec<MonitorCondition>,
@@ -25,7 +25,7 @@ pub(crate) struct Conditions {
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
     pub(crate) cache: Cache,
-    /// The newest transaction in the cache; nil where a snapshot is needed.
+    /// The newest transaction in the cache; nil if a snapshot is needed.
     pub(crate) last_transaction: Uuid,
     /// Those that chose the rows.
     pub(crate) conditions: Conditions,
@@ -34,7 +34,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Connects and brings the cache up to date; `changes` receives what that changed, also where
+    /// Connects and brings the cache up to date; `changes` receives what that changed, also if
     /// it fails half-way.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Replica {
         Ok(connection)
     }
 
-    /// Applies an `update3`; `changes` receives what that changed, also where it fails half-way.
+    /// Applies an `update3`; `changes` receives what that changed, also if it fails half-way.
     ///
     /// # Errors
     /// If it cannot be read or does not fit; a snapshot is needed then.

@@ -36,7 +36,7 @@ pub(crate) struct Transaction {
 /// Serves one connection.
 pub(crate) struct Session<'a> {
     connection: Connection,
-    /// The connection of the transactions, where they have their own.
+    /// The connection of the transactions, if they have their own.
     writer: Option<Connection>,
     replica: &'a mut Replica,
     options: &'a Options,
@@ -83,7 +83,7 @@ impl<'a> Session<'a> {
         self.replica.newest = self.connection.newest();
         let error = Arc::new(served.err()?);
         for (sent, _) in self.in_flight.into_values() {
-            // The receiver is gone where the caller gave up waiting.
+            // The receiver is gone if the caller gave up waiting.
             let _gone = sent.reply.send(Err(TransactError::ConnectionLost {
                 cause: Arc::clone(&error),
             }));
@@ -99,7 +99,7 @@ impl<'a> Session<'a> {
         &mut self,
         transactions: &mut mpsc::Receiver<Transaction>,
     ) -> Result<(), SessionError> {
-        self.follow_wishes()?;
+        self.reconcile()?;
         loop {
             let overdue = self.first_deadline();
             let room = self.in_flight.len() < self.options.max_in_flight.max(1);
@@ -107,7 +107,7 @@ impl<'a> Session<'a> {
                 incoming = self.connection.next() => self.receive(incoming?)?,
                 incoming = next(self.writer.as_mut()) => match incoming? {
                     Incoming::Reply { id, result } => self.settle(id, result),
-                    other => self.lock_news(&other),
+                    other => self.lock_notification(&other),
                 },
                 transaction = transactions.recv(), if room => match transaction {
                     Some(transaction) => self.send(transaction),
@@ -117,13 +117,13 @@ impl<'a> Session<'a> {
                     let after = overdue.unzip().1.unwrap_or_default();
                     return Err(SessionError::Unanswered { after });
                 }
-                () = self.shared.wishes_changed() => self.follow_wishes()?,
+                () = self.shared.wanted_changed() => self.reconcile()?,
             }
         }
     }
 
     /// Asks for the conditions and locks that are wanted, unless other servers are.
-    fn follow_wishes(&mut self) -> Result<(), SessionError> {
+    fn reconcile(&mut self) -> Result<(), SessionError> {
         if *self.shared.wanted_remotes() != *self.remotes {
             return Err(SessionError::RemotesChanged);
         }
@@ -137,14 +137,13 @@ impl<'a> Session<'a> {
     /// When the first request without an answer is overdue, and how long it has waited by then.
     fn first_deadline(&self) -> Option<(Instant, Duration)> {
         // A transaction's caller has given up long before; what is left is its place among those in flight.
-        let patience = self.options.transact_timeout.saturating_mul(2);
-        let transactions = self.in_flight.values().map(|(_, at)| (*at, patience));
+        let timeout = self.options.transact_timeout.saturating_mul(2);
+        let transactions = self.in_flight.values().map(|(_, at)| (*at, timeout));
         let changing = self.changing.as_ref().map(|(.., sent)| *sent);
         let others = self.locks.unanswered().chain(changing);
         let others = others.map(|sent| (sent, self.options.snapshot_timeout));
         let all = transactions.chain(others);
-        all.map(|(sent, patience)| (sent + patience, patience))
-            .min()
+        all.map(|(sent, timeout)| (sent + timeout, timeout)).min()
     }
 
     fn send(&mut self, mut transaction: Transaction) {
@@ -177,12 +176,12 @@ impl<'a> Session<'a> {
                 // The ids of the two connections have nothing to do with each other.
                 match self.writer {
                     None => self.settle(id, result),
-                    Some(_) => tracing::debug!(id, "reply to nothing that was asked"),
+                    Some(_) => tracing::debug!(id, "ignoring a reply with an unknown id"),
                 }
                 Ok(())
             }
             other => {
-                self.lock_news(&other);
+                self.lock_notification(&other);
                 Ok(())
             }
         }
@@ -206,15 +205,15 @@ impl<'a> Session<'a> {
     }
 
     /// A lock that came or went without our doing.
-    fn lock_news(&self, news: &Incoming) {
-        let (state, params) = match news {
+    fn lock_notification(&self, message: &Incoming) {
+        let (state, params) = match message {
             Incoming::Notification { method, params } if method == "locked" => {
                 (LockState::Held, params)
             }
             Incoming::Notification { method, params } if method == "stolen" => {
                 (LockState::Stolen, params)
             }
-            _ => return tracing::debug!(?news, "message passed over"),
+            _ => return tracing::debug!(incoming = ?message, "ignoring an unexpected message"),
         };
         if let Ok((name,)) = serde_json::from_slice::<(String,)>(params)
             && self.locks.knows(&name)
@@ -228,7 +227,7 @@ impl<'a> Session<'a> {
         let Some((sent, _)) = self.in_flight.remove(&id) else {
             return match self.locks.answered(id) {
                 Some(name) => self.locked(&name, result),
-                None => tracing::debug!(id, "reply to nothing that was asked"),
+                None => tracing::debug!(id, "ignoring a reply with an unknown id"),
             };
         };
         let outcome = match result {
@@ -257,7 +256,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Asks for the wanted conditions, unless a request is on its way: its answer comes back here.
+    /// Requests the wanted conditions, unless a request is on its way: its answer comes back here.
     fn change_conditions(&mut self) {
         if self.changing.is_some()
             || self.shared.wanted_generation() == self.replica.conditions.generation

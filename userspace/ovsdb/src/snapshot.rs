@@ -14,7 +14,7 @@ use super::{
 /// The rows of some tables at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// By table; every table that was asked for has its entry.
+    /// By table; every requested table has its entry.
     pub tables: HashMap<Arc<str>, Vec<(Uuid, Row)>>,
 }
 
@@ -100,7 +100,7 @@ impl Snapshot {
         })
     }
 
-    /// The rows of a table; none where it was not asked for.
+    /// The rows of a table; none if it was not requested.
     pub fn rows(&self, table: &str) -> impl Iterator<Item = (Uuid, &Row)> {
         self.tables
             .get(table)

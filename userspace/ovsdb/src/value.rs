@@ -289,7 +289,7 @@ impl Row {
         }
     }
 
-    /// A column of one value, or of at most one: `None` where it is empty.
+    /// A column of one value, or of at most one: `None` if it is empty.
     fn optional<T>(
         &self,
         column: &str,

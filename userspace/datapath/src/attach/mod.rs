@@ -108,7 +108,7 @@ pub enum Warning {
         interface: String,
     },
     /// The feature could not be read.
-    #[error("whether rx-vlan-offload is on could not be told: {reason}")]
+    #[error("cannot read whether rx-vlan-offload is on: {reason}")]
     RxVlanOffloadUnknown {
         /// Why.
         reason: String,

@@ -1,4 +1,4 @@
-//! tc ingress and egress: TCX, and clsact where the kernel has no TCX (before 6.6).
+//! tc ingress and egress: TCX, and clsact if the kernel has no TCX (before 6.6).
 
 use aya::{
     Ebpf,
@@ -35,7 +35,7 @@ impl Attempt<'_> {
         let program_id = program.info().map_err(load::refused)?.id();
         self.begin(|pin| program.pin(pin))?;
 
-        // The program tells by the frame which way it goes.
+        // The program reads the direction from the frame.
         let (mode, former) = self.one_way(program, earlier, TcAttachType::Ingress)?;
         // An `ingress` qdisc, such as Open vSwitch makes for hardware offload, has no place for what leaves.
         let former_leaving = match self.one_way(program, leaving, TcAttachType::Egress) {
@@ -80,7 +80,7 @@ impl Attempt<'_> {
         Ok((mode, former))
     }
 
-    /// Removes our filter, where an earlier process left one.
+    /// Removes our filter, if an earlier process left one.
     pub(super) fn take_off_filter(
         &self,
         earlier: &Earlier,

@@ -1,4 +1,4 @@
-//! XDP: in the driver, and in the network stack where the driver refuses.
+//! XDP: in the driver, and in the network stack if the driver refuses.
 
 use aya::{
     Ebpf,

@@ -5,8 +5,9 @@ use std::io;
 use nix::sys::socket::SockProtocol;
 
 use super::{
-    ask, malformed,
+    malformed,
     message::{Request, attribute, attributes, read_text, read_u16},
+    query,
 };
 
 /// `GENL_ID_CTRL`.
@@ -41,7 +42,7 @@ pub(crate) fn rx_vlan_offload(interface: &str) -> io::Result<bool> {
     let request = Request::new(family()?)
         .header(&[&GET_FEATURES])
         .nested(FEATURES_HEADER, &[(DEVICE_NAME, &name)]);
-    let bodies = ask(SockProtocol::NetlinkGeneric, &request)?;
+    let bodies = query(SockProtocol::NetlinkGeneric, &request)?;
     let active = bodies
         .iter()
         .find_map(|body| is_active(body, RX_VLAN_OFFLOAD));
@@ -52,7 +53,7 @@ fn family() -> io::Result<u16> {
     let request = Request::new(CONTROL)
         .header(&[&GET_FAMILY])
         .attribute(FAMILY_NAME, b"ethtool\0");
-    let bodies = ask(SockProtocol::NetlinkGeneric, &request)?;
+    let bodies = query(SockProtocol::NetlinkGeneric, &request)?;
     let id = |body: &Vec<u8>| read_u16(attribute(body.get(GENERIC_HEADER..)?, FAMILY_ID)?);
     bodies.iter().find_map(id).ok_or_else(malformed)
 }

@@ -12,8 +12,8 @@ use neighsteer_common::abi;
 use nix::sys::socket::SockProtocol;
 
 use super::{
-    ask,
     message::{Request, attribute, read_text, read_u32},
+    query,
 };
 
 /// Before those that tc numbers itself (49152 and down).
@@ -38,7 +38,7 @@ const BPF_NAME: u16 = 7;
 /// `TCA_BPF_ID`.
 const BPF_ID: u16 = 11;
 
-/// The ID of the program that our filter on an interface runs; `None` where there is no such filter, or no
+/// The ID of the program that our filter on an interface runs; `None` if there is no such filter, or no
 /// clsact qdisc.
 pub(crate) fn program_id(interface_index: u32, way: TcAttachType) -> io::Result<Option<u32>> {
     let parent = match way {
@@ -52,7 +52,7 @@ pub(crate) fn program_id(interface_index: u32, way: TcAttachType) -> io::Result<
         &parent.to_ne_bytes(),
         &[0; 4],
     ]);
-    let bodies = ask(SockProtocol::NetlinkRoute, &request)?;
+    let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let program = |body: &Vec<u8>| {
         let attributes = body.get(TRAFFIC_HEADER..)?;
         let options = attribute(attributes, OPTIONS)?;

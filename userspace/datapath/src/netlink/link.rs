@@ -6,8 +6,8 @@ use neighsteer_common::ids::Mac;
 use nix::sys::socket::SockProtocol;
 
 use super::{
-    ask,
     message::{Request, attribute, read_text, read_u32},
+    query,
 };
 use crate::attach::Mode;
 
@@ -23,7 +23,7 @@ const NAME: u16 = 3;
 const XDP: u16 = 43;
 /// `IFLA_XDP_ATTACHED`.
 const XDP_ATTACHED: u16 = 2;
-/// `IFLA_XDP_PROG_ID`, of the one program; where several modes have one each, `IFLA_XDP_DRV_PROG_ID` and
+/// `IFLA_XDP_PROG_ID`, of the one program; if several modes have one each, `IFLA_XDP_DRV_PROG_ID` and
 /// the same for the other modes.
 const XDP_PROGRAMS: [u16; 4] = [4, 5, 6, 7];
 
@@ -32,7 +32,7 @@ const XDP_PROGRAMS: [u16; 4] = [4, 5, 6, 7];
 pub struct Link {
     /// Its name.
     pub name: Arc<str>,
-    /// Its Ethernet address, where it has one.
+    /// Its Ethernet address, if it has one.
     pub mac: Option<Mac>,
 }
 
@@ -42,7 +42,7 @@ pub type LinkTable = BTreeMap<u32, Link>;
 /// The interfaces now.
 pub(super) fn links() -> io::Result<LinkTable> {
     let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER]]);
-    let bodies = ask(SockProtocol::NetlinkRoute, &request)?;
+    let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     Ok(bodies.iter().filter_map(|body| read_link(body)).collect())
 }
 
@@ -61,7 +61,7 @@ fn read_link(body: &[u8]) -> Option<(u32, Link)> {
 pub(crate) fn xdp(interface_index: u32) -> io::Result<Option<(Mode, Vec<u32>)>> {
     let request =
         Request::new(GET_LINK).header(&[&[0; 4], &interface_index.to_ne_bytes(), &[0; 8]]);
-    let bodies = ask(SockProtocol::NetlinkRoute, &request)?;
+    let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     Ok(bodies.iter().find_map(|body| read_xdp(body)))
 }
 

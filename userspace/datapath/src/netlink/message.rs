@@ -37,7 +37,7 @@ impl Request {
         }
     }
 
-    /// Asks for every object that matches.
+    /// Requests every object that matches.
     pub(super) fn dump(mut self) -> Self {
         self.flags |= DUMP;
         self
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_errors_and_ends_are_told_apart() {
+    fn acknowledgements_errors_and_ends_are_distinguished() {
         let message = |kind, body: &[u8]| Request::new(kind).header(&[body]).bytes();
         let objects = [message(NOOP, &[]), message(16, &[8, 8, 8, 8])].concat();
         let bodies = vec![vec![8, 8, 8, 8]];

@@ -27,14 +27,14 @@ pub use neighbour::neighbours;
 pub use watch::{LinkWatch, LinkWatchEnded};
 
 /// More than the kernel puts into one datagram of a dump (32 KiB).
-const BUFFER: usize = 65536;
+const RECEIVE_BUFFER_BYTES: usize = 65536;
 
 /// The bodies that answer one request, without their netlink headers.
-fn ask(protocol: SockProtocol, request: &Request) -> io::Result<Vec<Vec<u8>>> {
+fn query(protocol: SockProtocol, request: &Request) -> io::Result<Vec<Vec<u8>>> {
     let socket = open(protocol, SockFlag::empty())?;
     send(socket.as_raw_fd(), &request.bytes(), MsgFlags::empty())?;
     let mut bodies = Vec::new();
-    let mut buffer = vec![0; BUFFER];
+    let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
     loop {
         let length = match recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
             Err(Errno::EINTR) => continue,

@@ -6,8 +6,8 @@ use neighsteer_common::ids::Mac;
 use nix::{net::if_::if_nametoindex, sys::socket::SockProtocol};
 
 use super::{
-    ask,
     message::{Request, attribute, read_u16, read_u32},
+    query,
 };
 
 /// `RTM_GETNEIGH`.
@@ -20,7 +20,7 @@ const DESTINATION: u16 = 1;
 const LINK_ADDRESS: u16 = 2;
 /// `NDA_IFINDEX`.
 const INTERFACE: u16 = 8;
-/// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: the kernel sends to this address. It asks before it
+/// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: the kernel sends to this address. It probes before it
 /// uses a stale one.
 const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
 
@@ -34,7 +34,7 @@ pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
         .dump()
         .header(&[&[0; HEADER]])
         .attribute(INTERFACE, &interface_index.to_ne_bytes());
-    let bodies = ask(SockProtocol::NetlinkRoute, &request)?;
+    let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let neighbours = bodies.iter().filter_map(|body| {
         let is_here = read_u32(body.get(4..)?)? == interface_index;
         let is_in_use = read_u16(body.get(8..)?)? & IN_USE != 0;

@@ -16,7 +16,7 @@ use super::{LinkTable, link::links, open};
 const LINK_GROUP: u32 = 1;
 /// The pause between a notification and the next list of interfaces, which answers all notifications until
 /// then. A list takes the kernel's lock on interfaces.
-const PAUSE: Duration = Duration::from_millis(50);
+const MIN_LIST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The interfaces of this network namespace, always the newest. Its task ends with it.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct LinkWatch {
     task: JoinHandle<()>,
 }
 
-/// No more news of interfaces will come.
+/// No more link notifications will come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the task that follows the interfaces has ended")]
 pub struct LinkWatchEnded;
@@ -39,9 +39,9 @@ impl LinkWatch {
         let socket = open(SockProtocol::NetlinkRoute, SockFlag::SOCK_NONBLOCK)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, LINK_GROUP))?;
         // tokio waits for a pipe's bytes as for a socket's datagrams.
-        let news = pipe::Receiver::from_owned_fd_unchecked(socket)?;
+        let notifications = pipe::Receiver::from_owned_fd_unchecked(socket)?;
         let (sender, table) = watch::channel(spawn_blocking(links).await??);
-        let task = tokio::spawn(follow(news, sender));
+        let task = tokio::spawn(follow(notifications, sender));
         Ok(Self { table, task })
     }
 
@@ -68,15 +68,18 @@ impl Drop for LinkWatch {
 
 /// Lists the interfaces after any notification. Its content does not matter, and neither do lost
 /// notifications.
-async fn follow(news: pipe::Receiver, sender: watch::Sender<LinkTable>) {
+async fn follow(notifications: pipe::Receiver, sender: watch::Sender<LinkTable>) {
     let mut is_known = true;
     loop {
-        if is_known && let Err(error) = news.readable().await {
-            tracing::error!(%error, "no news of interfaces");
+        if is_known && let Err(error) = notifications.readable().await {
+            tracing::error!(%error, "cannot read link notifications from netlink");
             return;
         }
-        sleep(PAUSE).await;
-        while news.try_read(&mut [0; 16]).is_ok_and(|length| length > 0) {}
+        sleep(MIN_LIST_INTERVAL).await;
+        while notifications
+            .try_read(&mut [0; 16])
+            .is_ok_and(|length| length > 0)
+        {}
         let listed = spawn_blocking(links).await.map_err(io::Error::other);
         is_known = match listed.flatten() {
             Ok(links) => {

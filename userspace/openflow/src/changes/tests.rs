@@ -12,13 +12,13 @@ fn flow(text: &str) -> Flow {
 }
 
 #[test]
-fn equal_flows_ask_for_nothing() {
+fn equal_flows_need_no_change() {
     let flows = [flow("cookie=7,priority=52,arp actions=NORMAL")];
     assert!(diff(OURS, &flows, &flows).is_empty());
 }
 
 #[test]
-fn missing_changed_and_surplus_flows_are_told_apart() {
+fn missing_changed_and_surplus_flows_are_distinguished() {
     let desired = [
         flow("cookie=7,priority=52,arp actions=output:2,NORMAL"),
         flow("cookie=7,priority=52,in_port=1,arp actions=NORMAL"),

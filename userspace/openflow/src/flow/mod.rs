@@ -18,9 +18,9 @@ pub enum Action {
     Normal,
     /// To every port but the ingress and the no-flood ones.
     Flood,
-    /// A copy to the connections that ask for it by this ID ([`Switch::watch_frames`](crate::Switch::watch_frames)).
+    /// A packet-in to the connections with this controller ID ([`Switch::watch_frames`](crate::Switch::watch_frames)).
     Controller {
-        /// The ID; 0 is that of connections that ask for none, and cannot be written here.
+        /// The ID; 0 is that of connections that set none, and cannot be written here.
         id: u16,
         /// How many bytes of the frame are wanted. Open vSwitch may copy more.
         max_len: u16,
@@ -76,7 +76,7 @@ pub struct Flow {
     pub actions: Vec<Action>,
 }
 
-/// What tells one flow from another (ovs-ofctl(8): adding a flow with the same table, priority and
+/// What identifies a flow (ovs-ofctl(8): adding a flow with the same table, priority and
 /// match replaces the one that is there, whatever its cookie).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FlowKey {

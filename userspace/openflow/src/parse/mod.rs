@@ -36,7 +36,7 @@ pub fn parse_dump(text: &str) -> Result<Vec<InstalledFlow>, ParseFlowError> {
 impl FromStr for Flow {
     type Err = ParseFlowError;
 
-    /// Reads one flow, as [`Flow`] displays it. An error where it has no actions, or a cookie, table or
+    /// Reads one flow, as [`Flow`] displays it. An error if it has no actions, or a cookie, table or
     /// priority that is no number in range.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         parse_line(text).map(|installed| installed.flow)

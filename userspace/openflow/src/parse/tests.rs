@@ -65,7 +65,7 @@ fn different_spellings_of_one_flow_are_one_flow() {
 }
 
 #[test]
-fn fields_that_are_not_typed_are_kept_and_tell_flows_apart() {
+fn fields_that_are_not_typed_are_kept_and_distinguish_flows() {
     let plain: Flow = "dl_dst=01:00:00:00:00:00 actions=drop".parse().unwrap();
     let masked: Flow = "dl_dst=01:00:00:00:00:00/01:00:00:00:00:00 actions=drop"
         .parse()

@@ -24,8 +24,8 @@ const READ_SIZE: usize = 64 << 10;
 /// Entries of one answer in parts: many times the flows of the largest node, and some hundred MB.
 const MAX_ENTRIES: usize = 500_000;
 
-/// Silence after which the other side is asked whether it is there.
-const PROBE_AFTER: Duration = Duration::from_secs(5);
+/// Idle time before an echo request.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A connection for one operation, with the version agreed upon.
 ///
@@ -42,7 +42,7 @@ pub(crate) struct Session {
     next_xid: u32,
     timeout: Duration,
     deadline: Instant,
-    last_heard: Instant,
+    last_received: Instant,
     probe_sent: Option<Instant>,
 }
 
@@ -91,7 +91,7 @@ impl Session {
             next_xid: 1,
             timeout,
             deadline,
-            last_heard: now,
+            last_received: now,
             probe_sent: None,
         };
         session.send(Request::Hello)?;
@@ -162,20 +162,23 @@ impl Session {
         loop {
             let until = match self.probe_sent {
                 Some(sent) => sent + self.timeout,
-                None => self.last_heard + PROBE_AFTER,
+                None => self.last_received + PROBE_INTERVAL,
             };
             if let Ok(next) = timeout_at(until, self.next()).await {
                 return next;
             }
-            if self.probe_sent.is_some_and(|sent| sent >= self.last_heard) {
+            if self
+                .probe_sent
+                .is_some_and(|sent| sent >= self.last_received)
+            {
                 if looked_again {
                     return Err(self.timed_out());
                 }
-                // The owner may not have asked for a long time, and the answer be there already.
+                // The owner may not have polled for a long time: the reply may be in the socket already.
                 looked_again = true;
                 tokio::task::yield_now().await;
-            } else if self.last_heard.elapsed() < PROBE_AFTER {
-                // Something was heard meanwhile that is no event.
+            } else if self.last_received.elapsed() < PROBE_INTERVAL {
+                // A message other than an event arrived meanwhile.
                 self.probe_sent = None;
             } else {
                 self.send(Request::Probe)?;
@@ -184,7 +187,7 @@ impl Session {
         }
     }
 
-    /// Asks for a list and returns all messages up to its end: its parts, and events between them.
+    /// Requests a list and returns all messages up to its end: its parts, and events between them.
     pub(crate) async fn list(&mut self, request: Request<'_>) -> Result<Vec<Message>, SwitchError> {
         let xid = self.send(request)?;
         let mut messages = Vec::new();
@@ -243,14 +246,14 @@ impl Session {
             read = reader.read_buf(&mut self.received) => match read {
                 Ok(0) => Err(io::ErrorKind::BrokenPipe.into()),
                 Ok(_) => {
-                    self.last_heard = Instant::now();
+                    self.last_received = Instant::now();
                     Ok(())
                 }
                 Err(error) => Err(error),
             },
             written = writer.write_buf(&mut self.outgoing), if !self.outgoing.is_empty() => {
                 match written {
-                    // It may have said why before it hung up: read on to the end.
+                    // It may have sent an error before it hung up: read on to the end.
                     Err(error) if is_hang_up(&error) => {
                         self.outgoing.clear();
                         Ok(())

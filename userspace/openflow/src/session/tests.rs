@@ -89,25 +89,25 @@ async fn a_list_ends_with_the_last_part_of_its_own_answer() {
 }
 
 #[tokio::test]
-async fn a_silent_bridge_is_asked_for_an_echo_and_then_given_up() {
+async fn a_silent_bridge_gets_an_echo_request_and_then_times_out() {
     let (_directory, mut session, mut bridge) = connected().await;
     tokio::time::pause();
     let begun = Instant::now();
     let error = session.next_event().await.unwrap_err();
     assert!(matches!(error, SwitchError::Timeout { .. }), "{error:?}");
-    assert!(begun.elapsed() >= PROBE_AFTER + TIMEOUT);
+    assert!(begun.elapsed() >= PROBE_INTERVAL + TIMEOUT);
     assert_eq!(receive(&mut bridge).await[1], 2);
 }
 
 #[tokio::test]
-async fn a_bridge_that_hangs_up_while_we_write_is_still_heard() {
+async fn the_error_of_a_bridge_that_hangs_up_while_we_write_is_still_read() {
     let (_directory, mut session, mut bridge) = connected().await;
     let error = message(1, 0, &[0, 1, 0, 5]);
     bridge.write_all(&error).await.unwrap();
     drop(bridge);
     session.send(Request::Barrier).unwrap();
-    let heard = session.next().await.unwrap().message;
-    assert_eq!(heard, Message::Error("OFPBRC_EPERM".to_owned()));
+    let received = session.next().await.unwrap().message;
+    assert_eq!(received, Message::Error("OFPBRC_EPERM".to_owned()));
     let end = session.next().await.unwrap_err();
     assert!(matches!(end, SwitchError::Closed { .. }), "{end:?}");
 }

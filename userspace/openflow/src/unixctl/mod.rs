@@ -21,9 +21,9 @@ use crate::{Mac, OfPort, Port};
 
 /// A reply larger than this (bytes) is refused: the longest that was measured is a trace of some
 /// 4,000 lookups, below 1 MiB.
-const REPLY_LIMIT: usize = 64 << 20;
+const MAX_REPLY_BYTES: usize = 64 << 20;
 /// A number and the end of its line are shorter, bytes.
-const PID_LIMIT: u64 = 64;
+const MAX_PIDFILE_BYTES: u64 = 64;
 
 /// Why a command to a control socket failed.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub enum UnixCtlError {
     Connection {
         /// The path.
         socket: PathBuf,
-        /// What the system said.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -85,7 +85,7 @@ pub enum UnixCtlError {
     Command {
         /// The command with its arguments.
         command: String,
-        /// What the daemon said.
+        /// The daemon's error.
         message: String,
     },
 }
@@ -151,21 +151,21 @@ impl UnixCtl {
     }
 
     /// A daemon's socket in a run directory: `<name>.<pid>.ctl`, with the process id out of
-    /// `<name>.pid`; or `<name>.ctl`, where the daemon was told to use that.
+    /// `<name>.pid`; or `<name>.ctl`, if the daemon was configured to use that.
     ///
     /// # Errors
     /// If the pid file cannot be read or holds no number.
     pub fn of_daemon(rundir: &Path, name: &str) -> Result<Self, UnixCtlError> {
         let path = rundir.join(format!("{name}.pid"));
-        let pid = plain_file::read_text(&path, PID_LIMIT).and_then(|content| {
+        let pid = plain_file::read_text(&path, MAX_PIDFILE_BYTES).and_then(|content| {
             let pid = content.trim().parse::<u32>();
             pid.map_err(|_| io::Error::other(format!("{content:?} is no process id")))
         });
         let pid = pid.map_err(|source| UnixCtlError::PidFile { path, source })?;
         let usual = rundir.join(format!("{name}.{pid}.ctl"));
-        let told = rundir.join(format!("{name}.ctl"));
-        let is_told = !usual.exists() && told.exists();
-        Ok(Self::new(if is_told { told } else { usual }))
+        let named = rundir.join(format!("{name}.ctl"));
+        let is_named = !usual.exists() && named.exists();
+        Ok(Self::new(if is_named { named } else { usual }))
     }
 
     /// The same socket with another time limit for each command.
@@ -286,14 +286,14 @@ impl UnixCtlSession {
                     command: command.to_owned(),
                 });
             }
-            // A part of a reply hardly ever ends like a whole one: it is not read in vain.
+            // A part of a reply hardly ever ends like a whole one: this avoids parsing it.
             if received.trim_ascii_end().ends_with(b"}") {
                 match serde_json::from_slice(&received) {
                     Err(error) if error.is_eof() => {}
                     reply => return reply.map_err(|e| self.control.malformed(command, e)),
                 }
             }
-            if received.len() > REPLY_LIMIT {
+            if received.len() > MAX_REPLY_BYTES {
                 return Err(self.control.malformed(command, "more than 64 MiB"));
             }
         }
@@ -320,7 +320,7 @@ impl UnixCtlSession {
     /// `fdb/del`: removes a static entry (OVS ≥ 2.17).
     ///
     /// # Errors
-    /// As [`UnixCtlSession::call`]; also where there is no such entry.
+    /// As [`UnixCtlSession::call`]; also if there is no such entry.
     pub async fn fdb_del(&mut self, bridge: &str, vlan: u16, mac: Mac) -> Result<(), UnixCtlError> {
         let (vlan, mac) = (vlan.to_string(), mac.to_string());
         self.call("fdb/del", &[bridge, &vlan, &mac]).await.map(drop)
@@ -329,7 +329,7 @@ impl UnixCtlSession {
     /// `fdb/show`: the learned and static addresses of a bridge.
     ///
     /// # Errors
-    /// As [`UnixCtlSession::call`], and where a line has another shape than expected.
+    /// As [`UnixCtlSession::call`], and if a line has another shape than expected.
     pub async fn fdb_show(&mut self, bridge: &str) -> Result<Vec<FdbEntry>, UnixCtlError> {
         const COMMAND: &str = "fdb/show";
         let text = self.call(COMMAND, &[bridge]).await?;
@@ -341,7 +341,7 @@ impl UnixCtlSession {
     /// what is meant for a controller is sent there.
     ///
     /// # Errors
-    /// As [`UnixCtlSession::call`]; also where a field or its value is not known there.
+    /// As [`UnixCtlSession::call`]; also if a field or its value is not known there.
     pub async fn trace(&mut self, bridge: &str, fields: &str) -> Result<String, UnixCtlError> {
         self.call("ofproto/trace", &[bridge, fields]).await
     }

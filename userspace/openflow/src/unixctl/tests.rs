@@ -40,7 +40,7 @@ async fn a_reply_in_several_pieces_is_put_together() {
 }
 
 #[tokio::test]
-async fn a_refused_command_says_what_was_asked_and_what_the_daemon_answered() {
+async fn a_refused_command_names_the_command_and_the_daemons_error() {
     let (_directory, ctl, _server) =
         socket_that_sends(&[r#"{"id":0,"error":"no such bridge\n"}"#]).await;
     let error = ctl.call("fdb/show", &["br-no"]).await.unwrap_err();
@@ -72,7 +72,7 @@ async fn a_silent_daemon_is_given_up_after_the_time_limit() {
 }
 
 #[tokio::test]
-async fn a_missing_and_a_dead_socket_are_told_apart() {
+async fn a_missing_and_a_dead_socket_are_distinguished() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("x.ctl");
     let error = UnixCtl::new(&path).connect().await.unwrap_err();

@@ -97,7 +97,7 @@ pub(super) fn put_actions(actions: &[Action], to: &mut BytesMut) -> Result<(), U
 }
 
 /// Reads instructions up to the end of a flow, as one list of actions. What [`Action`] has no variant
-/// for becomes text: in the syntax of ovs-ofctl(8) where it is well known, else numbers and bytes.
+/// for becomes text: in the syntax of ovs-ofctl(8) if it is well known, else numbers and bytes.
 pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireError> {
     let mut actions = Vec::new();
     while !reader.rest().is_empty() {

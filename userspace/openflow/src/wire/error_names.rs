@@ -9,7 +9,7 @@ use super::{
 const EXPERIMENTER: u16 = 0xffff;
 
 /// The name of the error that the body of an ERROR holds, for example `OFPBAC_BAD_OUT_PORT`; its
-/// numbers where it has none here.
+/// numbers if it has none here.
 pub(super) fn name(version: Version, mut body: Reader<'_>) -> Result<String, WireError> {
     let (kind, code) = (body.u16()?, body.u16()?);
     if kind == EXPERIMENTER && version == Version::V1_3 {

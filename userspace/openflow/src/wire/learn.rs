@@ -7,12 +7,12 @@ use crate::{Cookie, LearnReply, Request};
 
 /// Nicira's action that makes flows.
 const LEARN: u16 = 16;
-/// The priority that ovs-ofctl gives where none is named.
+/// The priority that ovs-ofctl gives if none is named.
 const PRIORITY: u16 = 0x8000;
 /// The new flows go with the last flow that makes them.
 const DELETE_LEARNED: u16 = 2;
 
-/// An ARP reply from the address that is asked for, to the ingress port.
+/// An ARP reply from the request's target, to the ingress port.
 const ARP: [u8; 48] = [
     0x20, 0x10, 0x08, 0x06, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x10, 0, 2, 0, 0, 0x1e, 0x02, 0, 0, // ARP operation

@@ -34,7 +34,7 @@ const FLOW_MONITOR_RESUMED: u32 = 1872;
 /// A message of a bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
-    /// The number of the request that it answers; 0 or the bridge's own where it answers none.
+    /// The number of the request that it answers; 0 or the bridge's own if it answers none.
     pub xid: u32,
     /// Whether the next message with this number continues the answer.
     pub more: bool,
@@ -213,7 +213,7 @@ fn installed(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
 /// An entry of the ONF's extension 187; `None` for one without a flow.
 fn flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
     let length = reader.u16()?;
-    let mut reader = reader.inner("news of a flow", length, 2)?;
+    let mut reader = reader.inner("a flow update", length, 2)?;
     let event = match reader.u16()? {
         0 => FlowEvent::Added,
         1 => FlowEvent::Deleted,

@@ -1,4 +1,4 @@
-//! What a bridge sends, out of bytes; and what is asked of it, as bytes. No I/O.
+//! Decodes a bridge's messages, and encodes requests to it. No I/O.
 //!
 //! OpenFlow 1.0 serves for ports, since only it has no-flood, and 1.3 for flows. Both are spoken as far
 //! as [`Switch`](crate::Switch) needs them, with the extensions of Open vSwitch.

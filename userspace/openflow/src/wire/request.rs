@@ -1,4 +1,4 @@
-//! What is asked of a bridge.
+//! Encodes requests to a bridge.
 
 use bytes::{BufMut, BytesMut};
 
@@ -33,9 +33,9 @@ const CONTROLLER: u16 = 0xfffd;
 pub(crate) enum Request<'a> {
     /// The offer of the connection's version, and no other (both).
     Hello,
-    /// Are you there? (Both.)
+    /// An echo request (both).
     Probe,
-    /// The answer to the bridge's own question (both).
+    /// The reply to the bridge's echo request (both).
     EchoReply(&'a [u8]),
     /// Finish all that came before, then answer (both).
     Barrier,
@@ -73,11 +73,11 @@ pub(crate) enum Request<'a> {
     Add(&'a Flow),
     /// Delete a flow if the cookie is right too: part of the bundle (1.3).
     Delete(&'a Flow),
-    /// Carry the bundle out (1.3).
+    /// Commit the bundle (1.3).
     CommitBundle,
 }
 
-/// What a connection is told of.
+/// The asynchronous messages that a connection subscribes to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Events {
     /// Ports that are added, deleted or modified.
@@ -212,7 +212,7 @@ impl Request<'_> {
             Self::SendEvents => {
                 to.put_u16(0);
                 // How much of a frame a controller gets. Open vSwitch takes any number but 0 on a
-                // management connection for the wish to have events.
+                // management connection as a subscription to events.
                 to.put_u16(1);
             }
             Self::Switch { from, frame } => put_frame(from.get(), NORMAL, frame, to),
@@ -270,7 +270,7 @@ fn put_bundle_control(step: u16, to: &mut BytesMut) {
 
 /// A request of the ONF's extension 187 for all about the flows that a match covers.
 fn put_flow_monitor(id: u32, matches: &Match, to: &mut BytesMut) -> Result<(), Unwritable> {
-    // List what is there; tell of additions, deletions and modifications, with actions, whatever
+    // List what is there; report additions, deletions and modifications, with actions, whatever
     // their cause.
     const EVERYTHING: u16 = 0b11_1111;
     to.put_u32(id);

@@ -67,7 +67,7 @@ fn a_bundle_is_committed_as_ovs_ofctl_commits_it() {
 }
 
 #[test]
-fn a_flow_monitor_is_asked_for_as_ovs_ofctl_asks() {
+fn a_flow_monitor_request_is_that_of_ovs_ofctl() {
     is_written(
         Request::FlowEvents(&[Match::default()]),
         Version::V1_3,
@@ -77,7 +77,7 @@ fn a_flow_monitor_is_asked_for_as_ovs_ofctl_asks() {
 }
 
 #[test]
-fn flows_are_asked_for_as_ovs_ofctl_asks() {
+fn a_flow_dump_request_is_that_of_ovs_ofctl() {
     is_written(
         Request::Flows(None),
         Version::V1_3,
@@ -140,7 +140,7 @@ fn ports_of_open_vswitch_read_with_their_flags_and_without_the_local_one() {
 }
 
 #[test]
-fn news_of_a_port_read_with_what_became_of_it() {
+fn a_port_status_is_read_with_its_reason() {
     let port = "aa55aa55000f 70310000000000000000000000000000 00000010 00000000
                 00000000 00000000 00000000 00000000";
     for (head, expected) in [
@@ -324,7 +324,7 @@ fn any_actions() -> impl Strategy<Value = Vec<Action>> {
     vec(action, 0..6)
 }
 
-/// A reply of one of the lists, or news of flows: with a plausible beginning and any bytes behind.
+/// A reply of one of the lists, or flow updates: with a plausible beginning and any bytes behind.
 fn nearly_a_message() -> impl Strategy<Value = Vec<u8>> {
     let head = prop_oneof![
         Just("04130000 00000001 0001 0000 00000000"),

@@ -5,9 +5,9 @@ use std::{collections::HashSet, sync::Arc};
 use crate::value::{Atom, Datum};
 
 /// Longer texts are rarely equal.
-const LONGEST: usize = 128;
+const MAX_INTERNED_BYTES: usize = 128;
 /// Below this number of texts a sweep is not worth its time.
-const FEWEST: usize = 1024;
+const MIN_TEXTS_TO_SWEEP: usize = 1024;
 
 /// Keeps one shared copy of equal texts: rows repeat names, addresses and keys.
 #[derive(Debug, Default)]
@@ -36,14 +36,14 @@ impl Interner {
         let Atom::String(text) = atom else {
             return;
         };
-        if text.len() > LONGEST {
+        if text.len() > MAX_INTERNED_BYTES {
             return;
         }
         if let Some(shared) = self.texts.get(text) {
             *text = Arc::clone(shared);
             return;
         }
-        if self.texts.len() >= self.sweep_at.max(FEWEST) {
+        if self.texts.len() >= self.sweep_at.max(MIN_TEXTS_TO_SWEEP) {
             self.texts.retain(|text| Arc::strong_count(text) > 1);
             self.sweep_at = 2 * self.texts.len();
         }
@@ -83,7 +83,7 @@ mod tests {
             shared(&mut interner, &number.to_string());
         }
         let held = interner.texts.len();
-        assert!(held <= FEWEST + 1, "{held}");
+        assert!(held <= MIN_TEXTS_TO_SWEEP + 1, "{held}");
         assert!(Arc::ptr_eq(&kept, &shared(&mut interner, "kept")));
     }
 }

@@ -68,7 +68,7 @@ enum RowUpdate<'a> {
 
 impl Cache {
     /// Takes over the layouts of a new connection, for the same tables in the same order. Rows
-    /// stay, so that the next snapshot yields only differences. `false` where the layouts are the
+    /// stay, so that the next snapshot yields only differences. `false` if the layouts are the
     /// ones it had.
     pub fn set_layouts(&mut self, layouts: Vec<Layout>) -> bool {
         if self.layouts().eq(&layouts) {
@@ -103,11 +103,11 @@ impl Cache {
     }
 
     /// Takes the result of `monitor_cond_since`: a snapshot, or the differences since the transaction that
-    /// was named. Returns the newest transaction; nil where the server keeps none. `changes` receives
+    /// was named. Returns the newest transaction; nil if the server keeps none. `changes` receives
     /// only what differs.
     ///
     /// # Errors
-    /// If it is malformed or does not fit the rows: a snapshot is needed then. `changes` tells what
+    /// If it is malformed or does not fit the rows: a snapshot is needed then. `changes` holds what
     /// was done so far.
     pub fn monitor_reply(
         &mut self,
@@ -120,7 +120,7 @@ impl Cache {
         Ok(transaction)
     }
 
-    /// Takes the params of an `update3` and returns its transaction; `None` where it belongs to another
+    /// Takes the params of an `update3` and returns its transaction; `None` if it belongs to another
     /// monitor.
     ///
     /// # Errors
@@ -140,7 +140,7 @@ impl Cache {
         Ok(Some(transaction))
     }
 
-    /// Tables and columns that were not asked for are passed over.
+    /// Tables and columns that were not requested are skipped.
     fn apply(
         &mut self,
         updates: &Updates<'_>,

@@ -287,7 +287,7 @@ fn columns_that_an_insert_omits_have_their_default() {
 }
 
 #[test]
-fn tables_and_columns_that_were_not_asked_for_are_passed_over() {
+fn tables_and_columns_that_were_not_requested_are_skipped() {
     let mut cache = cache();
     let params = format!(r#"["m","{NIL}",{{"U":{{"x":[1]}}}}]"#);
     let mut changes = Vec::new();
@@ -311,10 +311,10 @@ fn updates_of_another_monitor_are_left_alone() {
 fn value_of_the_wrong_type_is_named() {
     let row = r#"{"insert":{"name":["set",["a","b"]]}}"#;
     let error = update(&mut cache(), 1, row, &mut Vec::new()).unwrap_err();
-    let said = error.to_string();
+    let message = error.to_string();
     assert!(
-        said.contains("column name of table T: not exactly one value"),
-        "{said}"
+        message.contains("column name of table T: not exactly one value"),
+        "{message}"
     );
 }
 

@@ -24,7 +24,7 @@ use super::{
 /// Room that is made for each read.
 const READ_BYTES: usize = 64 * 1024;
 /// Answers that a server may leave unread.
-const UNREAD_BYTES: usize = 1024 * 1024;
+const MAX_UNREAD_BYTES: usize = 1024 * 1024;
 
 /// A connection. All its state is in here, so that [`Connection::next`] may be dropped at any
 /// await and called again.
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     probe: Option<Probe>,
     /// Bytes were handed to the writer that it may still hold: TLS does.
     unflushed: bool,
-    /// Nothing was heard yet over TLS, so that the server may still refuse our certificate.
+    /// Nothing was received yet over TLS, so that the server may still refuse our certificate.
     unheard_tls: bool,
 }
 
@@ -51,12 +51,12 @@ struct Probe {
     interval: Duration,
     /// When to act next.
     deadline: Instant,
-    /// Whether an echo was sent since the server was last heard.
-    asked: bool,
+    /// Whether an echo was sent since the last bytes were received.
+    echo_sent: bool,
 }
 
 impl Connection {
-    /// Connects, and asks the server what it is. To follow rows, it must not be behind `newest`.
+    /// Connects, and reads the server's `_Server` database. To follow rows, it must not be behind `newest`.
     ///
     /// # Errors
     /// When the connection could not be made, has ended or must, or the server is of no use now.
@@ -85,7 +85,7 @@ impl Connection {
             schema => schema?,
         };
         let mut served = Served::new(&schema, remote, options, newest)?;
-        // Then the server cancels monitors where it would end the connection otherwise.
+        // Then the server cancels monitors instead of ending the connection.
         this.request("set_db_change_aware", b"[true]");
         let params = served.monitor_params();
         let reply = this.call("monitor_cond_since", served::DATABASE, &params);
@@ -114,7 +114,7 @@ impl Connection {
             probe: probe_interval.map(|interval| Probe {
                 interval,
                 deadline: Instant::now() + interval,
-                asked: false,
+                echo_sent: false,
             }),
             unflushed: false,
             unheard_tls: is_tls,
@@ -182,7 +182,7 @@ impl Connection {
         }
     }
 
-    /// Answers what the server asks and takes what it says of itself; hands on the rest.
+    /// Handles the server's requests and the updates of `_Server`; returns other messages.
     fn sort(&mut self, message: Incoming) -> Result<Option<Incoming>, SessionError> {
         if let Incoming::Notification { method, params } = &message
             && method == "update3"
@@ -200,7 +200,7 @@ impl Connection {
                     write_refusal(&mut self.output, &id);
                 }
                 self.answers += self.output.len() - before;
-                if self.answers > UNREAD_BYTES {
+                if self.answers > MAX_UNREAD_BYTES {
                     return Err(SessionError::Unread {
                         bytes: self.answers,
                     });
@@ -241,14 +241,14 @@ impl Connection {
                 match read {
                     Ok(0) => return Err(self.closed()),
                     Ok(_) => self.unheard_tls = false,
-                    // TLS that ends without a farewell, as ovsdb-server leaves.
+                    // TLS that ends without `close_notify`, as ovsdb-server does.
                     Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                         return Err(self.closed());
                     }
                     Err(error) => return Err(self.broken(error)),
                 }
                 if let Some(probe) = &mut self.probe {
-                    probe.asked = false;
+                    probe.echo_sent = false;
                     probe.deadline = Instant::now() + probe.interval;
                 }
             }
@@ -277,12 +277,12 @@ impl Connection {
         let Some(probe) = &mut self.probe else {
             return Ok(());
         };
-        if probe.asked {
+        if probe.echo_sent {
             return Err(SessionError::Silent {
                 silence: probe.interval * 2,
             });
         }
-        probe.asked = true;
+        probe.echo_sent = true;
         probe.deadline = Instant::now() + probe.interval;
         write_request(&mut self.output, 0, "echo", b"[]");
         Ok(())

@@ -17,7 +17,7 @@ use super::{
     wire::monitor::MonitorCondition,
 };
 
-/// News of the monitored tables.
+/// An event of the monitored tables.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A connection is up and every table's rows are known: the first such event is the first at
@@ -50,10 +50,10 @@ pub struct Batch {
 #[derive(Debug)]
 pub(crate) struct Shared {
     state: Mutex<State>,
-    /// Something for the consumer.
-    news: Notify,
-    /// Something for the driver: other conditions, locks or servers are wanted.
-    wishes: Notify,
+    /// Wakes the consumer: an event waits.
+    consumer: Notify,
+    /// Wakes the driver: other conditions, locks or servers are wanted.
+    driver: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -140,7 +140,7 @@ impl Queue {
         self.due = false;
         self.places = HashMap::new();
         let mut changes = std::mem::take(&mut self.changes);
-        // A row that is again what the consumer knows is no news.
+        // A row that is again what the consumer knows is no change.
         changes.retain(|change| change.old != change.new);
         Batch {
             changes,
@@ -159,8 +159,8 @@ impl Shared {
                 },
                 ..State::default()
             }),
-            news: Notify::new(),
-            wishes: Notify::new(),
+            consumer: Notify::new(),
+            driver: Notify::new(),
         }
     }
 
@@ -180,7 +180,7 @@ impl Shared {
             state.queue.conditions = conditions;
         }
         drop(state);
-        self.news.notify_one();
+        self.consumer.notify_one();
     }
 
     /// Rows changed.
@@ -193,7 +193,7 @@ impl Shared {
             state.queue.add(changes);
         }
         drop(state);
-        self.news.notify_one();
+        self.consumer.notify_one();
     }
 
     /// Rows changed, but their connection ended before all were known: they wait for the next.
@@ -211,20 +211,20 @@ impl Shared {
         state.queue.conditions = conditions;
         state.queue.due = true;
         drop(state);
-        self.news.notify_one();
+        self.consumer.notify_one();
     }
 
     /// The connection ended, or none was made.
     pub(crate) fn disconnected(&self, error: Arc<SessionError>) {
         let mut state = self.lock();
         if !state.queue.primed {
-            // What was not seen under one connection is part of the next one's news.
+            // What was not seen under one connection is part of the next one's changes.
             state.queue.synced = false;
         }
         state.queue.disconnected = Some(error);
         state.locks.forget();
         drop(state);
-        self.news.notify_one();
+        self.consumer.notify_one();
     }
 
     /// The driver has ended.
@@ -233,7 +233,7 @@ impl Shared {
         state.closed = true;
         state.locks.forget();
         drop(state);
-        self.news.notify_one();
+        self.consumer.notify_one();
     }
 
     /// The consumer has gone.
@@ -255,11 +255,11 @@ impl Shared {
                     return None;
                 }
             }
-            self.news.notified().await;
+            self.consumer.notified().await;
         }
     }
 
-    /// Wants another condition for a table; returns the number of this wish.
+    /// Wants another condition for a table; returns the new generation.
     pub(crate) fn want_condition(&self, table: usize, condition: MonitorCondition) -> u64 {
         let mut state = self.lock();
         let wanted = &mut state.wanted;
@@ -271,7 +271,7 @@ impl Shared {
         }
         let generation = wanted.generation;
         drop(state);
-        self.wishes.notify_one();
+        self.driver.notify_one();
         generation
     }
 
@@ -280,7 +280,7 @@ impl Shared {
         self.lock().wanted.clone()
     }
 
-    /// The number of the last wish.
+    /// The generation of the wanted conditions.
     pub(crate) fn wanted_generation(&self) -> u64 {
         self.lock().wanted.generation
     }
@@ -288,14 +288,14 @@ impl Shared {
     /// Wants a lock once more.
     pub(crate) fn want_lock(&self, name: &Arc<str>) -> watch::Receiver<LockState> {
         let state = self.lock().locks.add(name);
-        self.wishes.notify_one();
+        self.driver.notify_one();
         state
     }
 
     /// Wants a lock once less.
     pub(crate) fn unwant_lock(&self, name: &str) {
         self.lock().locks.remove(name);
-        self.wishes.notify_one();
+        self.driver.notify_one();
     }
 
     /// The names of the locks that are wanted.
@@ -311,7 +311,7 @@ impl Shared {
     /// Wants other servers.
     pub(crate) fn want_remotes(&self, remotes: Vec<Remote>) {
         self.lock().remotes = remotes.into();
-        self.wishes.notify_one();
+        self.driver.notify_one();
     }
 
     /// The servers that are wanted.
@@ -322,13 +322,13 @@ impl Shared {
     /// Waits until other servers are wanted than these.
     pub(crate) async fn other_remotes(&self, present: &[Remote]) {
         while *self.wanted_remotes() == *present {
-            self.wishes_changed().await;
+            self.wanted_changed().await;
         }
     }
 
     /// Waits until other conditions, locks or servers may be wanted.
-    pub(crate) async fn wishes_changed(&self) {
-        self.wishes.notified().await;
+    pub(crate) async fn wanted_changed(&self) {
+        self.driver.notified().await;
     }
 }
 

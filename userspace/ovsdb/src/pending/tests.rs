@@ -51,7 +51,7 @@ fn changes_of_one_row_become_one() {
 }
 
 #[test]
-fn row_that_is_what_it_was_is_no_news() {
+fn row_that_is_what_it_was_is_no_change() {
     let shared = synced();
     shared.changed(vec![change(1, None, Some(1))]);
     shared.changed(vec![change(1, Some(1), None)]);
@@ -59,7 +59,7 @@ fn row_that_is_what_it_was_is_no_news() {
 }
 
 #[test]
-fn nothing_is_told_before_everything_is_known() {
+fn nothing_is_reported_before_everything_is_known() {
     let shared = Shared::new(Vec::new());
     shared.changed_unsynced(vec![change(1, None, Some(1))]);
     assert!(next(&shared).is_none());
@@ -91,7 +91,7 @@ fn first_snapshot_that_nobody_saw_is_part_of_the_next() {
 }
 
 #[test]
-fn changes_before_a_loss_are_told_before_it() {
+fn changes_before_a_loss_are_reported_before_it() {
     let shared = synced();
     shared.changed(vec![change(1, None, Some(1))]);
     shared.disconnected(lost());
@@ -100,7 +100,7 @@ fn changes_before_a_loss_are_told_before_it() {
 }
 
 #[test]
-fn loss_that_is_over_is_not_told() {
+fn loss_that_is_over_is_not_reported() {
     let shared = synced();
     shared.disconnected(lost());
     shared.synced(Vec::new(), 0);

@@ -24,7 +24,7 @@ const MONITOR: &str = "server";
 /// The newest place in a cluster's log that any member has shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Newest {
-    /// A database that was made anew starts anew.
+    /// A recreated database starts a new log.
     cluster: Option<Uuid>,
     index: i64,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    /// Reads what `get_schema` says of `_Server`. Where `newest` is given, the server's place in the log is
+    /// Reads what `get_schema` says of `_Server`. If `newest` is given, the server's place in the log is
     /// followed, which changes with every transaction, and one that is behind is of no use.
     ///
     /// # Errors
@@ -102,7 +102,7 @@ impl Served {
     }
 
     fn check(&mut self) -> Result<(), UnfitServer> {
-        // A database that is not served at all is told by the answer to its own requests.
+        // A database that is not served at all shows in the replies to its own requests.
         let Some((_, row)) = self.cache.rows(0).next() else {
             return Ok(());
         };
@@ -146,7 +146,7 @@ impl Served {
     }
 }
 
-/// Whether the params of an `update3` belong to the monitor of `_Server`; tells without reading the
+/// Whether the params of an `update3` belong to the monitor of `_Server`; decides without reading the
 /// rows.
 pub(crate) fn concerns_server(params: &[u8]) -> bool {
     params

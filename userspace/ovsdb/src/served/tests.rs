@@ -73,7 +73,7 @@ fn follower_is_fit_unless_only_the_leader_will_do() {
 fn leader_that_loses_the_lead_and_member_that_loses_its_cluster_cease_to_be_fit() {
     for (change, expected) in [
         (r#"{"leader":false}"#, "does not lead the cluster"),
-        (r#"{"connected":false}"#, "has lost touch with the cluster"),
+        (r#"{"connected":false}"#, "is disconnected from the cluster"),
     ] {
         let mut served = served(true, Newest::default());
         let row = columns("clustered", true, true, CLUSTER, 7);
@@ -114,14 +114,14 @@ fn member_that_is_behind_is_not_fit_until_it_has_caught_up() {
     served(false, newest)
         .reply(at(CLUSTER, 9).as_bytes())
         .unwrap();
-    // A cluster that was made anew counts from the start.
+    // A cluster that was recreated counts from the start.
     served(false, newest)
         .reply(at(OTHER_CLUSTER, 1).as_bytes())
         .unwrap();
 }
 
 #[test]
-fn updates_of_the_server_are_told_from_those_of_rows() {
+fn updates_of_the_server_are_distinguished_from_those_of_rows() {
     assert!(concerns_server(update("{}").as_bytes()));
     assert!(concerns_server(br#" [ "server", 1]"#));
     assert!(!concerns_server(br#"["monitor","server"]"#));

@@ -49,7 +49,7 @@ pub enum TlsError {
         /// In the words of its alert.
         reason: &'static str,
     },
-    /// The server left right after the handshake, before a word of its own.
+    /// The server left right after the handshake, before its first message.
     #[error(
         "the server closed the connection after the TLS handshake: it may not accept our certificate"
     )]
@@ -96,7 +96,7 @@ impl TlsError {
         }
     }
 
-    /// What it means that a connection broke on which nothing was heard yet: with TLS 1.3 the
+    /// What it means that a connection broke on which nothing was received yet: with TLS 1.3 the
     /// server judges our certificate when the handshake is over for us.
     pub(crate) fn of_first_read(source: io::Error) -> Self {
         match source.downcast() {

@@ -21,10 +21,10 @@ pub use error::TlsError;
 pub use paths::TlsFiles;
 use verify::AuthorityVerifier;
 
-/// Threads that read files. Where a file system hangs, each attempt to connect leaves one behind.
+/// Threads that read files. If a file system hangs, each attempt to connect leaves one behind.
 static READERS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
 
-/// Shakes hands with the server at the other end of `stream`, which was reached as `host`.
+/// Runs the TLS handshake with the server at the other end of `stream`, which was reached as `host`.
 ///
 /// # Errors
 /// If a file cannot be used, or one side refuses the other.

@@ -1,4 +1,4 @@
-//! Whether a server is the one that was asked for.
+//! Verifies a server's certificate and name.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{
 
 /// Demands a certificate of one of the authorities, in every case. The name comes second: `ovs-pki`
 /// writes what the certificate is for (`server`), not the host, and Open vSwitch looks at no name.
-/// So a name is held against the server where the certificate has one of the kind by which the
+/// So a name is held against the server if the certificate has one of the kind by which the
 /// server was reached:
 ///
 /// * an address: the addresses among the alternative names;

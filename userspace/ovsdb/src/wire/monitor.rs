@@ -1,4 +1,4 @@
-//! What a client asks to be told about (`monitor_cond_since` in ovsdb-server(7)).
+//! What a client monitors (`monitor_cond_since` in ovsdb-server(7)).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -68,7 +68,7 @@ impl TableRequest {
         }
     }
 
-    /// Adds a column that rows have only where the database's schema has it.
+    /// Adds a column that rows have only if the database's schema has it.
     #[must_use]
     pub fn optional_column(mut self, column: impl Into<Arc<str>>) -> Self {
         self.columns.push((column.into(), false));

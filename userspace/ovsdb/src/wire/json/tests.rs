@@ -90,7 +90,7 @@ proptest! {
 
     #[test]
     fn order_of_atoms_is_total(mut atoms in proptest::collection::vec(atom(), 0..20)) {
-        // The standard library panics, or leaves it unsorted, where it is not.
+        // The standard library panics, or leaves it unsorted, if it is not.
         atoms.sort();
         prop_assert!(atoms.is_sorted());
     }

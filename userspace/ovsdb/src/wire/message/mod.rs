@@ -18,16 +18,16 @@ pub enum Incoming {
         /// The result as JSON, or why there is none.
         result: Result<Bytes, ServerError>,
     },
-    /// A question of the server's, to be answered with the same id.
+    /// A request from the server, to be answered with the same id.
     Request {
         /// JSON.
         id: Bytes,
-        /// What is asked.
+        /// The method.
         method: String,
         /// JSON.
         params: Bytes,
     },
-    /// News that need no answer.
+    /// A notification, which needs no reply.
     Notification {
         /// What kind.
         method: String,

@@ -7,7 +7,7 @@ fn parse(text: &'static str) -> Result<Incoming, serde_json::Error> {
 }
 
 #[test]
-fn replies_requests_and_notifications_are_told_apart() {
+fn replies_requests_and_notifications_are_distinguished() {
     for (text, expected) in [
         (
             r#"{"id":7,"result":[1, 2],"error":null}"#,

@@ -24,7 +24,7 @@ pub enum Operation {
     Select(Select),
     /// Changes columns of rows in place.
     Mutate(Mutate),
-    /// Fails the transaction unless rows are as said.
+    /// Fails the transaction unless rows match.
     Wait(Wait),
     /// A text for the database's log.
     Comment {

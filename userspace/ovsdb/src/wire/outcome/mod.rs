@@ -54,7 +54,7 @@ pub struct ServerError {
     pub details: Option<String>,
 }
 
-/// The kinds of error that callers tell apart (RFC 7047, 5.2 and ovsdb-server(7)).
+/// The kinds of error that callers distinguish (RFC 7047, 5.2 and ovsdb-server(7)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
     /// An index, a limit on rows or a column's constraint would be violated.
@@ -71,7 +71,7 @@ pub enum ErrorKind {
     NotLeader,
     /// A lock that was asserted is not held.
     NotOwner,
-    /// The client asked for the abort.
+    /// The client requested the abort.
     Aborted,
     /// Two inserts chose one identity, or a row has it already.
     DuplicateUuid,

@@ -51,7 +51,7 @@ pub struct Layout {
     pub types: Vec<ColumnType>,
 }
 
-/// The `<monitor-cond-requests>` of one connection: what was asked for, as far as the schema has it.
+/// The `<monitor-cond-requests>` of one connection: the requested columns, as far as the schema has it.
 /// Conditions are in the order of the layouts.
 pub(crate) fn monitor_requests<'a>(
     layouts: impl Iterator<Item = &'a Layout>,
@@ -69,7 +69,7 @@ pub(crate) fn monitor_requests<'a>(
     requests.collect::<BTreeMap<_, _>>()
 }
 
-/// A schema that cannot be read, or lacks what the monitor asks for.
+/// A schema that cannot be read, or lacks what the monitor needs.
 #[derive(Debug, thiserror::Error)]
 pub enum SchemaError {
     /// Not a schema at all.
@@ -97,7 +97,7 @@ pub enum SchemaError {
 }
 
 impl AtomicType {
-    /// The atom that stands where none was given (RFC 7047, 5.2.1).
+    /// The atom that stands if none was given (RFC 7047, 5.2.1).
     fn default_atom(self) -> Atom {
         match self {
             Self::Integer => Atom::Integer(0),
@@ -275,7 +275,7 @@ impl From<WrittenType> for ColumnType {
 ///
 /// # Errors
 /// If the schema is malformed or lacks a table or a column that is not optional. Tables that
-/// were not asked for may hold anything.
+/// were not requested may hold anything.
 pub fn layouts(
     schema: &[u8],
     database: &str,

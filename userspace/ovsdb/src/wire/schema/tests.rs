@@ -76,7 +76,7 @@ fn every_type_of_the_rfc_is_read() {
 }
 
 #[test]
-fn unknown_types_are_refused_only_where_they_are_asked_for() {
+fn unknown_types_are_refused_only_if_they_are_requested() {
     let columns = serde_json::json!({
         "a": {"type": "string"},
         "b": {"type": {"key": "string", "max": "many"}},
@@ -84,7 +84,7 @@ fn unknown_types_are_refused_only_where_they_are_asked_for() {
         "d": {"type": {"key": {"type": "date"}}},
     });
     assert!(read(columns.clone(), TableRequest::new("T", ["a"])).is_ok());
-    for (column, said) in [
+    for (column, message) in [
         ("b", r#"{"key":"string","max":"many"}"#),
         ("c", r#"{"value":"string"}"#),
         ("d", r#"{"key":{"type":"date"}}"#),
@@ -93,7 +93,7 @@ fn unknown_types_are_refused_only_where_they_are_asked_for() {
         let SchemaError::UnknownType { kind, .. } = error else {
             panic!("{error:?}");
         };
-        assert_eq!(kind, said);
+        assert_eq!(kind, message);
     }
 }
 
