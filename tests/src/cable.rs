@@ -25,7 +25,7 @@ impl Cable {
     /// Lays a cable.
     ///
     /// # Errors
-    /// Without root, or where a tool fails.
+    /// Without root, or if a tool fails.
     pub fn lay() -> Result<Self, LabError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);

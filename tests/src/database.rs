@@ -346,7 +346,7 @@ impl DatabaseServer {
         Remote::Unix(self.socket())
     }
 
-    /// The same server over TCP, or over TLS where it was made so.
+    /// The same server over TCP, or over TLS if it was made so.
     #[must_use]
     pub fn tcp_remote(&self) -> Remote {
         let (host, port) = (self.host.to_string(), self.port);

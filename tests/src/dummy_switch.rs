@@ -109,7 +109,7 @@ impl DummySwitch {
     }
 
     /// As [`DummySwitch::start`], reading two VLAN tags as ovn-controller has it. `None`, said as
-    /// a skipped test says it, where Open vSwitch is not installed.
+    /// a skipped test says it, if Open vSwitch is not installed.
     ///
     /// # Errors
     /// If it is installed and does not start.

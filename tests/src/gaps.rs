@@ -1,4 +1,4 @@
-//! For how long flows of ours were away, as the bridge itself tells.
+//! For how long flows of ours were away, as the bridge's flow monitor reports.
 
 use std::{
     collections::HashMap,
@@ -56,7 +56,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// The gap that `share` of all are not longer than; zero where there was none.
+    /// The gap that `share` of all are not longer than; zero if there was none.
     #[must_use]
     pub fn part(&self, share: f64) -> Duration {
         let last = self.gaps.len().saturating_sub(1);
@@ -172,7 +172,7 @@ async fn collect(
             FlowEvent::Added(flow) if flow.cookie == COOKIE => {
                 match lost.remove(&flow.key()) {
                     Some(since) => report.gaps.push(now - since),
-                    // A flow that takes another's place is told as an added one.
+                    // A flow that takes another's place is reported as added.
                     None => report.replaced.push(now),
                 }
                 if lost.is_empty()

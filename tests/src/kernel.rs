@@ -29,7 +29,7 @@ const MARK: std::ops::Range<usize> = 8..12;
 const INGRESS_INTERFACE: std::ops::Range<usize> = 36..40;
 
 /// Whether `BPF_PROG_TEST_RUN` takes a frame: it wants an Ethernet header, and a whole IP header
-/// where that one announces it.
+/// if that one announces it.
 #[must_use]
 pub fn can_run(frame: &[u8]) -> bool {
     let least = match frame.get(12..14) {
@@ -55,7 +55,7 @@ pub fn missing() -> Option<String> {
     (!nix::unistd::geteuid().is_root()).then(|| "loading eBPF programs needs root".to_owned())
 }
 
-/// One object with its settings, its programs loaded as they are asked for.
+/// One object with its settings, its programs loaded on demand.
 pub struct Programs(Ebpf);
 
 impl Programs {

@@ -1,4 +1,4 @@
-//! What the chart's monitoring asks Prometheus, and what an HTTP port answers.
+//! The queries of the chart's monitoring, and what an HTTP port answers.
 
 use std::{
     fs,

@@ -60,7 +60,7 @@ pub struct Times {
 }
 
 impl Times {
-    /// A summary of samples; no number where there is none.
+    /// A summary of samples; no number if there is none.
     #[must_use]
     pub fn of(mut samples: Vec<Duration>) -> Self {
         samples.sort_unstable();

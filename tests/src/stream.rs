@@ -10,14 +10,14 @@ use neighsteer::datapath::packet::PacketSocket;
 
 use crate::lab::{EXTERNAL_INTERFACE, Lab, wait_until};
 
-/// Between two frames of a stream: 1,000 a second, less where sleeping takes longer.
+/// Between two frames of a stream: 1,000 a second, less if sleeping takes longer.
 const PACE: Duration = Duration::from_millis(1);
 /// How many frames come before something happens, and after it.
 const MORE: u64 = 500;
 /// How long they may take on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs `stream` until `middle` has ended, also where that panics: the test then fails, and does not hang.
+/// Runs `stream` until `middle` has ended, also if that panics: the test then fails, and does not hang.
 /// `stream` has to return once its flag is set.
 ///
 /// # Panics

@@ -248,7 +248,7 @@ fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
 }
 
 #[test]
-fn the_mark_is_the_tag_and_the_decision_where_it_is_asked_for() {
+fn the_mark_is_the_tag_and_the_decision_if_tagging_is_enabled() {
     if skipped() {
         return;
     }
@@ -303,7 +303,7 @@ fn an_object_without_settings_counts_kinds_and_decides_nothing() {
 }
 
 #[test]
-fn only_invalid_frames_are_dropped_where_that_was_asked_for_and_each_check_is_counted() {
+fn only_invalid_frames_are_dropped_if_so_configured_and_each_check_is_counted() {
     if skipped() {
         return;
     }
@@ -351,7 +351,7 @@ fn only_invalid_frames_are_dropped_where_that_was_asked_for_and_each_check_is_co
 }
 
 #[test]
-fn every_program_takes_the_verifier_a_tenth_at_most_of_what_it_is_willing_to_look_at() {
+fn every_program_uses_at_most_a_tenth_of_the_verifiers_instruction_limit() {
     if skipped() {
         return;
     }

@@ -134,7 +134,7 @@ fn outputs(trace: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_plan_that_was_carried_out_asks_for_nothing_more() {
+async fn an_applied_plan_needs_no_further_change() {
     for vlan in [None, Some(1024)] {
         let (vswitch, switch) = bridge();
         let plan = desired(vlan);
@@ -190,7 +190,7 @@ async fn deletion_takes_a_flow_with_our_cookie_only() {
         .await
         .unwrap();
     assert_eq!(left.len(), 1);
-    // And the comparison does not ask for ours to be written over it.
+    // And the comparison does not overwrite it with ours.
     let installed = switch.dump_flows(BRIDGE, None).await.unwrap();
     let changes = diff(std::slice::from_ref(&ours), &installed);
     assert_eq!(changes.foreign, [theirs]);

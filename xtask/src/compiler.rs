@@ -41,7 +41,7 @@ impl Compiler {
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new(self.rustc.with_file_name("cargo"));
         cargo.env("RUSTC", &self.rustc);
-        // `-Z build-std` is for nightly compilers, or for those told to behave like one.
+        // `-Z build-std` is for nightly compilers, or for those set to behave like one.
         cargo.env("RUSTC_BOOTSTRAP", "1");
         // `cargo clippy` looks for its other half in PATH, where rustup's would be found.
         if let Some(folder) = self.rustc.parent() {
@@ -83,11 +83,11 @@ fn rustup_toolchains(listed: &str) -> Vec<(String, PathBuf)> {
 }
 
 fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
-    let ask = |argument| exec::stdout(Command::new(&rustc).arg(argument)).ok();
-    let library = Path::new(ask("--print=sysroot")?.trim()).join("lib/rustlib/src/rust/library");
+    let query = |argument| exec::stdout(Command::new(&rustc).arg(argument)).ok();
+    let library = Path::new(query("--print=sysroot")?.trim()).join("lib/rustlib/src/rust/library");
     let compiler = Compiler {
         origin,
-        llvm: llvm_major(&ask("-vV")?)?,
+        llvm: llvm_major(&query("-vV")?)?,
         rustc,
         library,
     };

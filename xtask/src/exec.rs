@@ -28,7 +28,7 @@ pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
 /// Runs a program and returns what it wrote to standard output.
 ///
 /// # Errors
-/// When it cannot be started or fails; the message ends with its standard error.
+/// If it cannot be started or fails; the message ends with its standard error.
 pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
     let output = command
         .stdin(Stdio::null())
@@ -53,7 +53,7 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
 /// Runs a program behind a progress step, which shows its latest line.
 ///
 /// # Errors
-/// When it cannot be started or fails; the message holds the last lines that it printed.
+/// If it cannot be started or fails; the message holds the last lines that it printed.
 pub(crate) fn watched(command: &mut Command, step: &Step) -> anyhow::Result<()> {
     let mut said = String::new();
     let status = each_line(command, |line| {
@@ -75,7 +75,7 @@ pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Re
 /// come.
 ///
 /// # Errors
-/// When it cannot be started or its output cannot be read. A failure of the program is in the
+/// If it cannot be started or its output cannot be read. A failure of the program is in the
 /// status.
 pub(crate) fn each_line(
     command: &mut Command,
@@ -111,8 +111,10 @@ fn check(command: &Command, status: ExitStatus, said: &str) -> anyhow::Result<()
 }
 
 /// The last lines of a text, each on a new line and indented.
-pub(crate) fn tail(text: &str, most: usize) -> String {
-    let last = text.lines().skip(text.lines().count().saturating_sub(most));
+pub(crate) fn tail(text: &str, max_lines: usize) -> String {
+    let last = text
+        .lines()
+        .skip(text.lines().count().saturating_sub(max_lines));
     last.map(|line| format!("\n  {}", line.trim_end()))
         .collect()
 }

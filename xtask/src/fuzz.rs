@@ -7,7 +7,7 @@ use anyhow::ensure;
 
 use crate::{exec, files, workspace::Workspace};
 
-/// What is asked for with `rustup toolchain install`.
+/// The argument of `rustup toolchain install`.
 const TOOLCHAIN: &str = "nightly";
 
 /// Arguments of `fuzz`.
@@ -23,7 +23,7 @@ pub(crate) struct Args {
 /// Runs the verb: every target, even after one has failed.
 ///
 /// # Errors
-/// When something is missing, a build fails or there is no such target; inputs at which a target
+/// If something is missing, a build fails or there is no such target; inputs at which a target
 /// panicked are in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let targets = targets(workspace);

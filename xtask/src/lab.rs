@@ -17,16 +17,16 @@ const AGENT: &str = "neighsteer";
 pub(crate) const LAB: &str = "neighsteer-lab";
 /// The cargo profile that is there within minutes; benches take `release`.
 const PROFILE: &str = "lab";
-/// What it takes for `--ovn` where that is not given.
+/// What it takes for `--ovn` if that is not given.
 pub(crate) const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 
 /// Runs the lab's binary with these arguments; returns only with an error.
 pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     let binary = workspace.target.join(PROFILE).join(LAB);
     // Help needs no set-up; without the binary nothing could print it yet.
-    let asks_for_help = arguments.iter().any(|it| it == "--help" || it == "-h");
-    if !(asks_for_help && binary.exists()) {
-        if asks_for_help {
+    let wants_help = arguments.iter().any(|it| it == "--help" || it == "-h");
+    if !(wants_help && binary.exists()) {
+        if wants_help {
             eprintln!("the lab's own program prints this help; it is built first, once");
         }
         build(workspace, PROFILE, LAB)?;

@@ -46,14 +46,14 @@ enum Check {
 /// Runs the verb: every check, even after one has failed.
 ///
 /// # Errors
-/// When a check cannot be made; faults found are in the exit code.
+/// If a check cannot be made; faults found are in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    let asked = match args.check.as_slice() {
+    let selected = match args.check.as_slice() {
         [] => Check::value_variants(),
-        asked => asked,
+        selected => selected,
     };
     // These compile into folders of their own: cargo keeps no other check waiting for them.
-    let (apart, others) = asked
+    let (apart, others) = selected
         .iter()
         .partition(|it| matches!(it, Check::Deny | Check::Ebpf));
     let failed = thread::scope(|scope| {
@@ -64,7 +64,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         failed
     });
     if failed.is_empty() {
-        eprintln!("✓ {} checks passed", asked.len());
+        eprintln!("✓ {} checks passed", selected.len());
         return Ok(ExitCode::SUCCESS);
     }
     eprintln!("✗ failed: {}", failed.join(", "));

@@ -39,7 +39,7 @@ enum Verb {
     Setup(setup::Args),
     /// Run the demo on a plain Debian, made for it below the target folder
     Fresh(setup::fresh::Args),
-    /// Build the eBPF objects anew, which are committed in ebpf/objects
+    /// Build the eBPF objects again, which are committed in ebpf/objects
     BuildEbpf(build_ebpf::Args),
     /// Build the agent for nodes and DPUs of arm64
     Arm64(arm64::Args),

@@ -62,7 +62,7 @@ impl Target {
 }
 
 impl Workspace {
-    /// Asks cargo about the workspace that holds this crate.
+    /// Reads cargo's metadata of the workspace that holds this crate.
     pub(crate) fn discover() -> anyhow::Result<Self> {
         let xtask = env::var_os("CARGO_MANIFEST_DIR")
             .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
@@ -86,7 +86,7 @@ impl Workspace {
         let mut cargo = Command::new(cargo());
         cargo.current_dir(&self.root);
         // What `cargo run` says of this crate. Build scripts watch it, such as ring's: all that depends on
-        // them would be built anew after each change between `cargo xtask test` and `cargo test`.
+        // them would be rebuilt after each change between `cargo xtask test` and `cargo test`.
         for (name, _) in env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

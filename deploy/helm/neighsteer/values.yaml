@@ -1,4 +1,4 @@
-# The agents observe. values-steer.yaml has them steer, too.
+# The agents observe. With values-steer.yaml they also steer.
 
 # Which nodes get an agent: ordinary ones, DPUs (k8s.ovn.org/dpu), and hosts of DPUs (k8s.ovn.org/dpu-host).
 tags:
@@ -8,13 +8,13 @@ tags:
 
 # In the chart of OVN-Kubernetes, these values are in its own `global`.
 global:
-  # The agent's image, where this chart is installed alone. In the chart of OVN-Kubernetes it is the image of ovnkube.
+  # The agent's image, if this chart is installed alone. In the chart of OVN-Kubernetes it is the image of ovnkube.
   # image:
   #   repository: neighsteer
   #   tag: "" # the chart's appVersion
   #   pullPolicy: IfNotPresent
   neighsteer:
-    # The same keys. They go before those of `global.image`, and count in a subchart, too.
+    # The same keys. They override those of `global.image`, and also apply in a subchart.
     image: {}
     # Settings of all agents, by the names of flags: see `neighsteer agent --help`.
     settings:
@@ -23,9 +23,9 @@ global:
       node-bindings: asked
       # A meter of its own for the router of a tenant that scans. It writes a column that ovnkube owns.
       # scan-limit: true
-    # ["DAC_OVERRIDE"] where Open vSwitch runs as a user of its own, as on OpenShift.
+    # ["DAC_OVERRIDE"] if Open vSwitch runs as a user of its own, as on OpenShift.
     addedCapabilities: []
-    # Where all can read the metrics: "[::]" in a cluster that has only IPv6.
+    # The address that metrics are served on: "[::]" in a cluster that has only IPv6.
     metricsAddress: 0.0.0.0
     metricsPort: 9478
     # Who can read them, such as ["10.0.0.7/32"]; empty = all. A pod of OVN-Kubernetes has its node's address on other nodes.

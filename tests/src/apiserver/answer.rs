@@ -31,7 +31,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: 
         io::Result::Ok(())
     };
     tokio::select! {
-        // Where it is cut, nothing is said to the client: that is what breaking off means.
+        // The stream is cut without notice to the client.
         () = is_cut => {}
         _gone = served => {}
     }

@@ -55,7 +55,7 @@ pub struct Recorded {
 pub enum Fault {
     /// This HTTP status.
     Status(u16),
-    /// 503, and not to be asked again for so many seconds.
+    /// 503, with a `Retry-After` of so many seconds.
     Later(u64),
     /// The connection is closed before the answer.
     Close,

@@ -29,7 +29,7 @@ const PROMETHEUS: &str = "monitoring.coreos.com/v1";
 pub(super) struct Objects(pub(super) BTreeMap<String, Value>);
 
 impl Objects {
-    /// The status and body of an answer, where there is something to say.
+    /// The status and body of an answer, if there is something to say.
     pub(super) fn answer(&mut self, request: &Request) -> Option<(u16, Value)> {
         let path = &*request.path;
         match &*request.method {

@@ -27,7 +27,7 @@ pub(super) struct Store {
 struct Collection {
     is_served: Option<bool>,
     objects: BTreeMap<String, Value>,
-    /// By version: what a watch is told.
+    /// By version: the events of a watch.
     events: Vec<(u64, Value)>,
 }
 
@@ -48,7 +48,7 @@ impl Store {
         let collection = self.collections.entry(path).or_default();
         let known = collection.objects.insert(name, object.clone());
         let kind = if known.is_some() { "MODIFIED" } else { "ADDED" };
-        collection.tell(self.version, kind, path, object);
+        collection.record(self.version, kind, path, object);
     }
 
     pub(super) fn remove(&mut self, path: &'static str, name: &str) {
@@ -57,7 +57,7 @@ impl Store {
         let removed = collection.objects.remove(name);
         let mut object = removed.unwrap_or_else(|| panic!("{path} has no {name}"));
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
-        collection.tell(self.version, "DELETED", path, object);
+        collection.record(self.version, "DELETED", path, object);
     }
 
     pub(super) fn forget(&mut self, path: &'static str, name: &str) {
@@ -75,7 +75,7 @@ impl Store {
         self.bookmarks.len()
     }
 
-    /// A bookmark as a watch of a kind is told it, with the version of its number.
+    /// A bookmark as a watch of a kind receives it, with the version of its number.
     pub(super) fn bookmark_event(&self, number: usize, path: &str) -> (u64, Value) {
         let version = self.bookmarks[number];
         let (api, kind) = kind(path);
@@ -97,10 +97,11 @@ impl Store {
         self.collections.entry(path).or_default().is_served = Some(serves);
     }
 
-    /// Nodes unless it was told otherwise, the others only then.
+    /// Nodes unless configured otherwise, the others only then.
     pub(super) fn serves(&self, path: &str) -> bool {
-        let told = self.collections.get(path);
-        told.and_then(|collection| collection.is_served)
+        let configured = self.collections.get(path);
+        configured
+            .and_then(|collection| collection.is_served)
             .unwrap_or(path == NODES)
     }
 
@@ -151,7 +152,7 @@ impl Store {
 }
 
 impl Collection {
-    fn tell(&mut self, version: u64, what: &str, path: &str, mut object: Value) {
+    fn record(&mut self, version: u64, what: &str, path: &str, mut object: Value) {
         // Items of lists do not say what they are; those of events do.
         let (api, kind) = kind(path);
         object["apiVersion"] = json!(api);

@@ -1,4 +1,4 @@
-//! What the demo asks the agent.
+//! What the demo reads from the agent.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const STEERING: u16 = 52;
 pub(crate) enum Measure {
     /// From a source row seen to the last follower's row committed.
     Mirrored,
-    /// From a question to the row of the router that asks.
+    /// From a router's ARP request or NS to its row.
     Answered,
 }
 

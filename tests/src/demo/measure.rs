@@ -92,8 +92,8 @@ pub(crate) fn advertisement(lab: &Lab, addresses: &Addresses) -> Result<Translat
 /// How often a broadcast request for the node's address is answered.
 pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
     let capture = lab.capture_outside()?;
-    let question = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
-    lab.send_from_outside(&[question], Duration::ZERO)?;
+    let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+    lab.send_from_outside(&[request], Duration::ZERO)?;
     let is_answer = |frame: &[u8]| {
         // ARP (EtherType at 12), operation reply (at 20), sender address (at 28).
         frame.get(12..14) == Some(&[8, 6])
@@ -125,7 +125,7 @@ pub struct Neighbours {
 /// Sends unicast ARP replies of as many new neighbours, and waits until OVN has done with them.
 ///
 /// Not all of them need to be learned: ovn-controller has a queue of limited length for bindings
-/// that it was asked to write, and drops the rest.
+/// that it has to write, and drops the rest.
 ///
 /// # Errors
 /// When OVN learns none of them.

@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 /// The bar that is on the terminal.
 static SHOWN: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
-/// Says what is being done within a step: beside the bar where there is one.
+/// Says what is being done within a step: beside the bar if there is one.
 pub fn say(what: impl Display) {
     match &*SHOWN.lock().unwrap_or_else(PoisonError::into_inner) {
         Some(bar) => bar.set_message(what.to_string()),
@@ -28,7 +28,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A bar where standard error is a terminal, lines where it is not.
+    /// A bar if standard error is a terminal, lines if it is not.
     #[must_use]
     pub fn new() -> Self {
         Self {

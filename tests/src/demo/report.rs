@@ -27,7 +27,7 @@ pub struct Translation {
 pub struct FirstPing {
     /// From the request to the answer, ms; `None` when there was no answer.
     pub round_trip_ms: Option<f64>,
-    /// From the question to the row of the gateway router that asked, ms, to 1 ms.
+    /// From a gateway router's ARP request or NS to its row, ms, to 1 ms.
     pub answer_ms: Option<u64>,
 }
 
@@ -160,10 +160,10 @@ impl Report {
             both("first IPv6 ping of the last UDN's pod", &|mode| {
                 ping(mode.ping_ipv6)
             }),
-            both("IPv4: from the router's question to its row", &|mode| {
+            both("IPv4: from the router's request to its row", &|mode| {
                 answer(mode.ping_ipv4)
             }),
-            both("IPv6: from the router's question to its row", &|mode| {
+            both("IPv6: from the router's request to its row", &|mode| {
                 answer(mode.ping_ipv6)
             }),
         ]

@@ -88,7 +88,7 @@ pub struct Snap {
 }
 
 impl Snap {
-    /// What RFC 1042 asks for.
+    /// What RFC 1042 requires.
     #[must_use]
     pub const fn new(ethertype: u16) -> Self {
         Self {

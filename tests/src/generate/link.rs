@@ -9,7 +9,7 @@ use crate::frames::{
     ndp,
 };
 
-/// The VLAN ID that policies ask for.
+/// The VLAN ID that policies match.
 pub(super) const VLAN: u16 = 5;
 
 /// What a frame's payload calls for.

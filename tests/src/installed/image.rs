@@ -32,7 +32,7 @@ impl<'a> Pod<'a> {
     /// Loads `/packages/new.oci.tar` and starts it.
     pub(super) fn start(lab: &Lab, machine: &'a Machine, root: &Path) -> Result<Self> {
         let api = serve(lab)?;
-        // No cluster is without nodes: the agent would ask again.
+        // No cluster is without nodes: the agent would retry.
         api.put(NODES, json!({"metadata": {"name": "node"}}));
         let account = root.join("pod/account");
         api.write_account(&account)

@@ -152,14 +152,14 @@ impl Service<'_> {
         expect("the unit", &active.trim(), &"active")
     }
 
-    fn ask(&self, what: &str) -> Result<Value> {
+    fn query(&self, what: &str) -> Result<Value> {
         let Self(machine, enter) = self;
         let said = machine.run(&format!("{enter} neighsteer {what} --output json || true"))?;
         Ok(serde_json::from_str(&said).unwrap_or_default())
     }
 
     fn wait(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Result<()> {
-        wait_until(TIMEOUT, what, || match self.ask("status") {
+        wait_until(TIMEOUT, what, || match self.query("status") {
             Ok(status) if wanted(&status) => Ok(()),
             Ok(status) => Err(status.to_string()),
             Err(error) => Err(error.to_string()),
@@ -222,7 +222,7 @@ impl Service<'_> {
 
     /// Steered ARP replies that the program has counted.
     fn counted(&self) -> Result<u64> {
-        let stats = self.ask("stats")?;
+        let stats = self.query("stats")?;
         let counters = stats.as_array().into_iter().flatten();
         let counters = counters
             .filter_map(|it| it["counters"].as_array())

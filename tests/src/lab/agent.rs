@@ -110,7 +110,7 @@ impl Lab {
         self.directory().join("state")
     }
 
-    /// What `neighsteer status --output json` prints. It asks the agent itself: waits ask often, and to start the program
+    /// What `neighsteer status --output json` prints. It queries the socket itself: waits poll often, and to start the program
     /// costs more than the answer.
     ///
     /// # Errors
@@ -213,7 +213,7 @@ impl AgentProcess {
         status?.ok_or_else(|| LabError::Choice("the agent is another process's child".to_owned()))
     }
 
-    /// Asks it to end (SIGTERM) and waits for that.
+    /// Sends SIGTERM and waits for its exit.
     ///
     /// # Errors
     /// When it has not ended at the deadline.

@@ -1,4 +1,4 @@
-//! The lab's daemons: starting and stopping them, asking them, waiting for OVN.
+//! The lab's daemons: starting and stopping them, querying them, waiting for OVN.
 
 use std::os::unix::net::UnixStream;
 use std::process::Command;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::vm;
 
-/// Why the lab could not do what it was asked for.
+/// Why an operation of the lab failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LabError {

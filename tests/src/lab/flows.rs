@@ -2,7 +2,7 @@
 //!
 //! Only what ARP, NDP and a pod's way to the outside need; services, egress IPs and the like are
 //! left out. The order of outputs is the newer one: default network first, `NORMAL` or `FLOOD`
-//! before the UDNs where it delivers to the default network itself.
+//! before the UDNs if it delivers to the default network itself.
 
 use std::fmt::Write as _;
 

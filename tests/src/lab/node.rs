@@ -119,7 +119,7 @@ impl Lab {
         arguments.extend(settings.map(|setting| format!("external_ids:{setting}")));
         arguments.push("other_config:vlan-limit=0".to_owned());
         // As it does, too: ovn-controller sends its flows as one bundle, and is busy with something else
-        // for more than the 10 s of the default where there are some hundred thousand.
+        // for more than the 10 s of the default if there are some hundred thousand.
         arguments.push("other_config:bundle-idle-timeout=180".to_owned());
         self.vsctl(arguments).map(drop)
     }
@@ -143,7 +143,7 @@ impl Lab {
         self.configure_bridge_interface()
     }
 
-    /// Gives the bridge's own interface the node's addresses, where it has not got them.
+    /// Gives the bridge's own interface the node's addresses, if it has not got them.
     pub(super) fn configure_bridge_interface(&self) -> Result<()> {
         for (key, value) in [
             ("ipv4/conf/{}/arp_ignore", "0"),

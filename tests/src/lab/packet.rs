@@ -43,7 +43,7 @@ impl Lab {
             let start = Instant::now();
             for (due, frame) in (0_u32..).map(|nth| pace * nth).zip(frames) {
                 check_interrupted()?;
-                // The rate that was asked for, not a wait for something to be true.
+                // The requested rate, not a wait for something to be true.
                 thread::sleep(due.saturating_sub(start.elapsed()));
                 sendto(socket.as_raw_fd(), frame, &address, MsgFlags::empty())
                     .map_err(LabError::errno("send on", interface))?;
@@ -77,7 +77,7 @@ impl Lab {
     }
 
     /// One echo request from a network's pod, with no second try: the time until the answer, or
-    /// `None` when there is none within `patience`. To an address that the router has not
+    /// `None` when there is none within `timeout`. To an address that the router has not
     /// resolved, it is the packet that OVN buffered that is answered.
     ///
     /// # Errors
@@ -86,10 +86,10 @@ impl Lab {
         &self,
         network: Network,
         address: IpAddr,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Duration>> {
         let mut command = self.pod_netns(network).command("ping");
-        let seconds = patience.as_secs().max(1).to_string();
+        let seconds = timeout.as_secs().max(1).to_string();
         command.args(["-n", "-c", "1", "-W", &seconds, &address.to_string()]);
         let output = output(&mut command, "")?;
         let text = String::from_utf8_lossy(&output.stdout);
@@ -124,7 +124,7 @@ pub struct Capture {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What a capture has collected, and the news of more.
+/// What a capture has collected, and the notification of more.
 #[derive(Debug, Default)]
 struct Frames {
     list: Mutex<Vec<Vec<u8>>>,

@@ -30,7 +30,7 @@ pub struct PeerNode {
 }
 
 impl Lab {
-    /// Puts another node on the wire; `number` tells it apart.
+    /// Puts another node on the wire; `number` identifies it.
     ///
     /// # Errors
     /// When it is there already.
@@ -97,7 +97,7 @@ impl PeerNode {
         self.mac
     }
 
-    /// Gives it another MAC. It announces nothing: only a manifest tells of it.
+    /// Gives it another MAC. It announces nothing: only a manifest has it.
     ///
     /// # Errors
     /// When its interface is gone.

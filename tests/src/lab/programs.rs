@@ -12,9 +12,9 @@ use super::daemon::Daemon;
 use super::error::{LabError, Result};
 use crate::schema::Schema;
 
-/// Names a lab's versions where its [`super::Builder`] does not.
+/// Names a lab's versions if its [`super::Builder`] does not.
 pub const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
-/// The folder of trees, where it is not `trees` in the target directory.
+/// The folder of trees, if it is not `trees` in the target directory.
 const TREES: &str = "NEIGHSTEER_TREES";
 /// The folder of a tree that has a script for each program; `.cargo/run` knows it too.
 const WRAPPERS: &str = "wrappers";
@@ -76,7 +76,7 @@ impl OvnVersion {
         )))
     }
 
-    /// What the environment asks for, or else the default.
+    /// What the environment selects, or else the default.
     pub(crate) fn of_environment() -> Result<Self> {
         std::env::var(VERSION_VARIABLE).map_or(Ok(Self::default()), |name| name.parse())
     }
@@ -143,12 +143,12 @@ pub struct Versions {
 }
 
 impl Lab {
-    /// Asks the running daemons for their versions.
+    /// Queries the running daemons for their versions.
     ///
     /// # Errors
     /// When one does not answer.
     pub fn versions(&self) -> Result<Versions> {
-        let ask = |daemon| -> Result<String> {
+        let query = |daemon| -> Result<String> {
             let text = self.appctl(daemon, &["version"])?;
             // `ovs-vswitchd (Open vSwitch) 3.1.0`, and perhaps lines on libraries.
             let first = text.lines().next().unwrap_or_default();
@@ -161,8 +161,8 @@ impl Lab {
             }
         };
         Ok(Versions {
-            ovn: ask(Daemon::Controller)?,
-            open_vswitch: ask(Daemon::Vswitchd)?,
+            ovn: query(Daemon::Controller)?,
+            open_vswitch: query(Daemon::Vswitchd)?,
         })
     }
 }

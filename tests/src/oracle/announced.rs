@@ -14,7 +14,7 @@ pub(super) struct Announced {
 }
 
 impl Announced {
-    /// The sender of ARP that tells an operation of its own (RFC 826; RFC 5227, 1.1).
+    /// The sender of ARP that has an operation of its own (RFC 826; RFC 5227, 1.1).
     pub(super) fn by_arp(kind: Kind, body: &[u8]) -> Option<Self> {
         if !matches!(
             kind,

@@ -4,7 +4,7 @@ use etherparse::ArpPacketSlice;
 use neighsteer_common::{Kind, Notes};
 
 /// Any frame of the type is ARP to the flows, whatever its body. What the body says counts only
-/// where it is that of Ethernet and IPv4, as for Open vSwitch.
+/// if it is that of Ethernet and IPv4, as for Open vSwitch.
 pub(super) fn read(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
     let mut notes = Notes::default();
     if body.len() < 28 {

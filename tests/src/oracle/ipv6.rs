@@ -11,7 +11,7 @@ use super::Datapath;
 
 const NOT_NDP: Kind = Kind::NotNeighbour;
 
-/// What the packet is, and the message where it is NDP.
+/// What the packet is, and the message if it is NDP.
 pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
     if packet.len() < 40 {
         return (NOT_NDP, Notes::TRUNCATED, &[]);

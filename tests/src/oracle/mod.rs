@@ -1,6 +1,6 @@
 //! What a frame's verdict should be, worked out a second time and in another way.
 //!
-//! Headers are taken apart by etherparse's slices. Where Open vSwitch departs from the standards that
+//! Headers are taken apart by etherparse's slices. If Open vSwitch departs from the standards that
 //! etherparse follows, the rule is spelled out here, from what `ofproto/trace` showed (OVS 3.1) and what the
 //! kernel's datapath does. No code comes from the classifier, because this module checks it.
 

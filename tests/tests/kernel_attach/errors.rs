@@ -128,7 +128,7 @@ fn another_users_lock_on_bpffs_keeps_no_program_out() {
 const WITHOUT_CAPABILITIES: &str = "NEIGHSTEER_TEST_WITHOUT_CAPABILITIES";
 
 #[test]
-fn a_process_without_capabilities_is_told_which_it_lacks() {
+fn a_process_without_capabilities_gets_an_error_that_names_them() {
     if env::var_os(WITHOUT_CAPABILITIES).is_some() {
         let options = AttachOptions {
             interface: "lo".to_owned(),
@@ -160,7 +160,7 @@ fn a_process_without_capabilities_is_told_which_it_lacks() {
         .arg(env::current_exe().unwrap())
         .args([
             "--exact",
-            "errors::a_process_without_capabilities_is_told_which_it_lacks",
+            "errors::a_process_without_capabilities_gets_an_error_that_names_them",
         ])
         .env(WITHOUT_CAPABILITIES, "1")
         .output()

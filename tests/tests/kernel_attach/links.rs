@@ -8,12 +8,12 @@ use tokio::time::timeout;
 
 use crate::rig::{DEADLINE, Rig, ip};
 
-/// News of a pair take some ten thousand bytes of a socket, which holds twenty times as much by default.
+/// The link notifications of a veth pair take some ten thousand bytes of a socket, which holds twenty times as much by default.
 /// No more than it needs: each takes the kernel's lock on interfaces, for which all others wait.
 const PAIRS: usize = 100;
 
 #[test]
-fn news_that_the_socket_could_not_hold_are_listed_again() {
+fn links_are_listed_again_after_the_socket_has_overflowed() {
     let Some(_rig) = Rig::new() else { return };
     // One thread alone: while it is busy here, the socket is not read.
     let runtime = tokio::runtime::Builder::new_current_thread()

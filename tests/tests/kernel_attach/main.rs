@@ -1,6 +1,6 @@
 //! The datapath on real interfaces: veth pairs in a network namespace of each test's own.
 //!
-//! Needs root and a kernel with BPF; where there is none, each test says so and is skipped.
+//! Needs root and a kernel with BPF; if there is none, each test says so and is skipped.
 
 mod capabilities;
 mod errors;

@@ -68,7 +68,7 @@ fn another_hook_than_that_of_the_other_version_leaves_one_program() {
 }
 
 #[test]
-fn counters_of_another_shape_are_begun_anew_without_a_moment_without_a_program() {
+fn counters_of_another_shape_restart_from_zero_and_a_program_is_always_attached() {
     let Some(rig) = Rig::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         rig.attach(hook);

@@ -116,7 +116,7 @@ fn attach_and_count(bpffs: &Path, names: &[&str], hook: Hook) {
 }
 
 #[test]
-fn pins_go_round_with_the_names_and_the_counters_go_on() {
+fn pins_and_counters_follow_cyclic_renames() {
     let Some(rig) = Rig::new() else { return };
     let bpffs = rig.bpffs();
     for hook in hooks() {
@@ -147,7 +147,7 @@ fn pins_go_round_with_the_names_and_the_counters_go_on() {
 }
 
 #[test]
-fn what_went_round_is_detached_without_being_attached_again() {
+fn a_cyclically_renamed_interface_is_detached_without_being_attached_again() {
     let Some(rig) = Rig::new() else { return };
     let bpffs = rig.bpffs();
     for hook in hooks() {
@@ -283,7 +283,7 @@ fn what_cannot_give_way_is_named_and_keeps_no_other_from_being_attached_or_detac
 }
 
 #[test]
-fn three_capabilities_are_enough_where_names_went_round() {
+fn three_capabilities_are_enough_after_cyclic_renames() {
     if let Some(bpffs) = bpffs_of_three_capabilities() {
         for hook in hooks() {
             let names = NAMES.map(|name| format!("{name}-{hook}"));
@@ -309,7 +309,7 @@ fn three_capabilities_are_enough_where_names_went_round() {
         rotate(&names);
     }
     again_with_three_capabilities(
-        "renamed::three_capabilities_are_enough_where_names_went_round",
+        "renamed::three_capabilities_are_enough_after_cyclic_renames",
         &bpffs,
     );
     for name in &all {

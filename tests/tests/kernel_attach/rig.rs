@@ -44,7 +44,7 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// A fresh pair of interfaces, or `None` where this machine cannot have one.
+    /// A fresh pair of interfaces, or `None` if this machine cannot have one.
     pub fn new() -> Option<Self> {
         if let Some(reason) = kernel::missing() {
             println!("SKIPPED: {reason}");
@@ -244,7 +244,7 @@ pub fn sent_while(frame: &[u8], middle: impl FnOnce()) -> u64 {
     beside(stream, middle).0
 }
 
-/// How many entries a directory has; 0 where it is missing.
+/// How many entries a directory has; 0 if it is missing.
 pub fn entries(directory: &Path) -> usize {
     fs::read_dir(directory).map_or(0, Iterator::count)
 }

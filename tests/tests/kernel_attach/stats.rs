@@ -1,4 +1,4 @@
-//! `neighsteer stats` where pins of one interface cannot be read.
+//! `neighsteer stats` if pins of one interface cannot be read.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Invalid frames on a real interface: dropped where that was asked for, so that no receiver sees them.
+//! Invalid frames on a real interface: dropped if so configured, so that no receiver sees them.
 
 use std::{io, os::fd::AsRawFd as _, os::fd::OwnedFd};
 
@@ -86,9 +86,9 @@ impl Receiver {
     fn open(interface: &str) -> Self {
         let (family, kind) = (AddressFamily::Packet, SockType::Raw);
         let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, SockProtocol::EthIpv6).unwrap();
-        let patience = TimeVal::new(vm::patience(DEADLINE).as_secs().cast_signed(), 0);
-        setsockopt(&socket, sockopt::ReceiveTimeout, &patience).unwrap();
-        // Frames keep their order only where one processor sends them.
+        let timeout = TimeVal::new(vm::patience(DEADLINE).as_secs().cast_signed(), 0);
+        setsockopt(&socket, sockopt::ReceiveTimeout, &timeout).unwrap();
+        // Frames keep their order only if one processor sends them.
         let mut this = CpuSet::new();
         this.set(sched_getcpu().unwrap()).unwrap();
         sched_setaffinity(Pid::from_raw(0), &this).unwrap();
@@ -98,7 +98,7 @@ impl Receiver {
         }
     }
 
-    /// The next frame; an error where none comes in time.
+    /// The next frame; an error if none comes in time.
     fn next(&self) -> io::Result<Vec<u8>> {
         let mut frame = vec![0; 65_536];
         loop {
@@ -168,7 +168,7 @@ fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
 }
 
 #[test]
-fn counts_go_on_where_a_program_with_another_setting_takes_the_place() {
+fn counters_are_kept_if_a_program_with_another_setting_replaces_it() {
     let Some(rig) = Rig::new() else { return };
     let mut options = rig.options(Hook::Tc);
     for (index, validate) in (1..).zip([Validate::Count, Validate::Drop, Validate::Count]) {

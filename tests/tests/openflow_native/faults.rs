@@ -52,7 +52,7 @@ async fn a_bridge_that_does_not_speak_the_version_says_what_to_do() {
     assert!(error.to_string().contains("protocols"), "{error}");
 }
 
-/// A bridge that agrees on 1.3 and then does as it is told.
+/// A bridge that agrees on 1.3 and then follows a script.
 async fn bridge<F: Future<Output = ()> + Send>(
     behave: impl FnOnce(UnixStream) -> F + Send + 'static,
 ) -> (tempfile::TempDir, Switch) {
@@ -106,7 +106,7 @@ async fn bytes_that_are_no_message_end_the_connection() {
 }
 
 #[tokio::test]
-async fn nothing_to_change_asks_nothing_of_the_bridge() {
+async fn an_empty_change_sends_nothing_to_the_bridge() {
     let switch = Switch::new("/nonexistent");
     switch
         .change_flows(BRIDGE, &Default::default())

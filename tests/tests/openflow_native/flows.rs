@@ -118,7 +118,7 @@ async fn every_combination_of_fields_dumps_as_ovs_ofctl_installs_it() {
 }
 
 #[tokio::test]
-async fn flows_are_listed_as_they_were_asked_for_and_as_through_ovs_ofctl() {
+async fn flows_are_listed_as_they_were_added_and_as_through_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     let native = native(&ovs);
@@ -348,15 +348,15 @@ async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages()
 async fn requests_for_endless_addresses_leave_a_bounded_number_of_flows() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1);
-    let question = "priority=1, in_port=1, arp, arp_op=1, actions=learn(table=52,hard_timeout=600,\
+    let learn = "priority=1, in_port=1, arp, arp_op=1, actions=learn(table=52,hard_timeout=600,\
                     delete_learned,cookie=0x7,eth_type=0x806,arp_op=2,\
                     NXM_OF_ARP_SPA[0..9]=NXM_OF_ARP_TPA[0..9],output:NXM_OF_IN_PORT[])";
-    let question: Flow = question.parse().unwrap();
+    let learn: Flow = learn.parse().unwrap();
     native(&ovs)
-        .add_flows(BRIDGE, std::slice::from_ref(&question))
+        .add_flows(BRIDGE, std::slice::from_ref(&learn))
         .await
         .unwrap();
-    assert!(ovs.flows().contains(&question), "it reads back the same");
+    assert!(ovs.flows().contains(&learn), "it reads back the same");
     let requests = (0..2_048).map(|target| {
         format!(
             "ffffffffffff0242ac120003080600010800060400010242ac120003ac120003000000000000ac12{target:04x}"

@@ -65,7 +65,7 @@ async fn a_flow_watch_sees_what_is_there_and_what_others_and_we_do() {
 }
 
 #[tokio::test]
-async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_tells() {
+async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_reports_it() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let native = native(&ovs);
@@ -88,20 +88,23 @@ async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_tells() {
     for _ in 0..20 {
         ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
         assert_eq!(next(&mut watch).await, FlowEvent::Deleted(ours.clone()));
-        let told = Instant::now();
+        let reported = Instant::now();
         native
             .add_flows(BRIDGE, std::slice::from_ref(&ours))
             .await
             .unwrap();
-        gaps.push(told.elapsed());
+        gaps.push(reported.elapsed());
         assert_eq!(next(&mut watch).await, FlowEvent::Added(ours.clone()));
     }
     gaps.sort();
-    println!("from the news to the flow's return, median: {:?}", gaps[10]);
+    println!(
+        "from the event to the flow's return, median: {:?}",
+        gaps[10]
+    );
 }
 
 #[tokio::test]
-async fn a_flow_watch_tells_only_of_what_its_matches_cover() {
+async fn a_flow_watch_reports_only_what_its_matches_cover() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let native = native(&ovs);
@@ -224,7 +227,7 @@ async fn a_port_watch_gets_no_frames() {
 }
 
 #[tokio::test]
-async fn a_flow_hands_copies_to_who_asks_by_its_id_and_the_frame_goes_on() {
+async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_forwarded() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
     let native = native(&ovs);

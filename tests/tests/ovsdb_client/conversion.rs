@@ -11,7 +11,7 @@ use crate::{
     writer::{self, Writer},
 };
 
-/// The southbound schema with another version, and a column more in `MAC_Binding` if asked for.
+/// The southbound schema with another version, and a column more in `MAC_Binding` on request.
 fn schema(directory: &TempDir, version: &str, with_column: bool) -> PathBuf {
     let text = fs::read_to_string(DatabaseServer::SOUTHBOUND).unwrap();
     let mut schema: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -36,7 +36,7 @@ fn convert(server: &DatabaseServer, schema: &std::path::Path) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Follows the column where there is one.
+/// Follows the column if there is one.
 fn options(options: Options) -> Options {
     Options {
         monitor: MonitorRequest::new().table(bindings().optional_column("neighsteer_added")),
@@ -74,13 +74,13 @@ async fn survives_conversions(server: &DatabaseServer, other: Options) {
 }
 
 #[tokio::test]
-async fn converted_database_is_read_anew_under_its_new_schema() {
+async fn converted_database_is_read_again_under_its_new_schema() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     survives_conversions(&server, southbound(&server)).await;
 }
 
 #[tokio::test]
-async fn converted_cluster_is_read_anew_under_its_new_schema() {
+async fn converted_cluster_is_read_again_under_its_new_schema() {
     let cluster = Cluster::start(DatabaseServer::SOUTHBOUND, "OVN_Southbound", 3).unwrap();
     let leader = &cluster.members[cluster.leader().unwrap()];
     let other = Options {

@@ -58,7 +58,7 @@ impl Puppet {
         }
     }
 
-    /// A connection whose client knows one row; returns the params with which it asked for rows.
+    /// A connection whose client knows one row; returns the params of its monitor request.
     async fn serve(&self, reply: String) -> (Strings, serde_json::Value) {
         let mut strings = self.accept().await;
         // Like a server from before `_Server`.
@@ -193,7 +193,7 @@ async fn every_bad_message_ends_the_connection_with_its_own_error() {
             puppet.serve(snapshot()),
             peer.until(|peer| peer.synced > round)
         );
-        // What is known may be wrong, or not: a snapshot is asked for unless it is certain.
+        // What is known may be wrong, or not: a snapshot is requested unless it is certain.
         let certain = !matches!(round, 4..=6);
         let last = params[3].as_str().unwrap();
         assert_eq!(
@@ -302,7 +302,7 @@ async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
     options.snapshot_timeout = Duration::from_secs(2);
     let mut peer = Peer::connect(options);
     let (mut stream, _) = chatty.accept().await.unwrap();
-    // Asks for echoes all the time: to the probe it is alive.
+    // Sends echo requests all the time: to the probe it is alive.
     let chat = async {
         loop {
             let echo = br#"{"id":"echo","method":"echo","params":[]}"#;

@@ -78,7 +78,7 @@ async fn lock_that_is_dropped_goes_to_the_next_and_can_be_wanted_again() {
 }
 
 #[tokio::test]
-async fn lock_is_asked_for_again_after_a_reconnect() {
+async fn lock_is_requested_again_after_a_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();

@@ -1,4 +1,4 @@
-//! A client that checks what it is told.
+//! A client that checks the updates that it receives.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -19,7 +19,7 @@ async fn restart_of_the_server_shows_only_what_differs() {
     peer.until(|peer| !peer.errors.is_empty()).await;
     let error = peer
         .client
-        .transact(&[Operation::comment("nobody hears this")])
+        .transact(&[Operation::comment("never sent")])
         .await
         .unwrap_err();
     assert!(
@@ -194,7 +194,7 @@ async fn database_that_moves_is_followed_to_its_new_server() {
     peer.until(|peer| peer.rows.len() == 1).await;
     assert_eq!(peer.texts("logical_port"), "c");
     assert!(matches!(*peer.errors[0], SessionError::RemotesChanged));
-    // The same again is no news.
+    // The same again is no change.
     peer.client.set_remotes(vec![next.remote()]);
     peer.bind(peer.datapath().await, &["d"]).await;
     peer.until(|peer| peer.rows.len() == 2).await;

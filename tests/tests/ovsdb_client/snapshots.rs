@@ -24,7 +24,7 @@ fn cause(error: &SnapshotError) -> &SessionError {
 }
 
 #[tokio::test]
-async fn snapshot_reads_every_table_that_was_asked_for() {
+async fn snapshot_reads_every_requested_table() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;

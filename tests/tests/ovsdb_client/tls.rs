@@ -97,7 +97,7 @@ async fn every_form_of_key_makes_a_connection() {
 }
 
 #[tokio::test]
-async fn name_counts_where_the_certificate_has_one_of_its_kind() {
+async fn name_counts_if_the_certificate_has_one_of_its_kind() {
     let authority = Authority::new("authority").unwrap();
     let ours = valid(&authority, "client");
     let named = |common_name, alternatives, by_address, by_name| Named {
@@ -155,7 +155,7 @@ async fn name_counts_where_the_certificate_has_one_of_its_kind() {
 }
 
 #[tokio::test]
-async fn who_is_not_trusted_is_told_why() {
+async fn an_untrusted_peer_gives_an_error_with_the_reason() {
     let authority = Authority::new("authority").unwrap();
     let stranger = Authority::new("stranger").unwrap();
     let namesake = Authority::new("authority").unwrap();
@@ -203,7 +203,7 @@ async fn who_is_not_trusted_is_told_why() {
     }
 }
 
-/// The server's reason may be lost where it leaves with our first request unread.
+/// The server's reason may be lost if it leaves with our first request unread.
 fn is_refused(error: &TlsError) -> bool {
     matches!(error, TlsError::Refused { .. } | TlsError::Dropped(_))
 }

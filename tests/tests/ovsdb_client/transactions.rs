@@ -230,7 +230,7 @@ async fn malformed_operation_fails_alone_and_not_the_connection() {
 }
 
 #[tokio::test]
-async fn transactions_have_a_connection_of_their_own_where_wanted() {
+async fn transactions_have_a_connection_of_their_own_if_configured() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(Options {
         dedicated_writer: true,

@@ -1,4 +1,4 @@
-//! Every type that a column can have, changed at random, as the server itself tells the changes.
+//! Every type that a column can have, changed at random, as the server itself reports the changes.
 
 use std::{collections::BTreeMap, fs};
 
@@ -74,8 +74,8 @@ fn datum(column: &str, random: &mut fastrand::Rng) -> Datum {
         ("set", None) => Datum::set((0..random.usize(..4)).map(|_| atom(key, random))),
         (_, None) => Datum::set((0..random.usize(1..4)).map(|_| atom(key, random))),
         (value, Some(shape)) => {
-            let most = if shape == "pair" { 2 } else { 4 };
-            Datum::map((0..random.usize(..most)).map(|_| (atom(key, random), atom(value, random))))
+            let bound = if shape == "pair" { 2 } else { 4 };
+            Datum::map((0..random.usize(..bound)).map(|_| (atom(key, random), atom(value, random))))
         }
     }
 }

@@ -53,7 +53,7 @@ pub trait Subject {
 /// On one server, or on a cluster of them.
 pub struct Rig<T, S = DatabaseServer> {
     pub server: S,
-    /// Where to look what is in the database.
+    /// The remotes that the test reads the database from.
     pub readers: Vec<Remote>,
     /// Another client.
     pub writer: Client,
@@ -121,8 +121,8 @@ impl<T: Subject, S> Rig<T, S> {
     /// Every row there is, read by a client of its own.
     pub async fn rows(&self) -> Vec<T::Row> {
         let request = MonitorRequest::new().table(T::table());
-        let patience = Duration::from_secs(20);
-        let snapshot = Snapshot::fetch(&self.readers, T::DATABASE, request, patience);
+        let timeout = Duration::from_secs(20);
+        let snapshot = Snapshot::fetch(&self.readers, T::DATABASE, request, timeout);
         let snapshot = snapshot.await.unwrap();
         let rows = snapshot.rows(T::TABLE);
         rows.map(|(uuid, row)| T::read(uuid, row)).collect()

@@ -21,7 +21,7 @@ use crate::{
 /// Little-endian eBPF: every machine that the agent is built for.
 const TARGET: &str = "bpfel-unknown-none";
 
-/// What the compiler is told of the code. Debug information is asked for here and not in a profile, so
+/// The compiler's flags. Debug information is enabled here and not in a profile, so
 /// that `core` has it too: BTF of functions whose types are missing is refused by the kernel.
 pub(super) const FLAGS: [&str; 2] = ["-Cdebuginfo=2", "-Clink-arg=--btf"];
 
@@ -31,7 +31,7 @@ const LINK: &str = "#!/bin/sh\ncd \"${0%/*}\" && exec \"$BPF_LINKER\" \"$@\"\n";
 
 /// What a build has given.
 pub(super) struct Build {
-    /// The objects, in the order in which they were asked for.
+    /// The objects, in the order in which they were requested.
     pub(super) objects: Vec<Vec<u8>>,
     /// The files of this clone that went in.
     pub(super) sources: BTreeSet<PathBuf>,

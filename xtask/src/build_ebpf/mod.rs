@@ -32,7 +32,7 @@ pub(crate) struct Args {
     /// Build neighsteer-log.bpf.o into target/bpf instead, which `--features log` embeds
     #[arg(long, value_parser = [LOG])]
     features: Option<String>,
-    /// Write nothing: fail where the sources give other objects than the committed ones
+    /// Write nothing: fail if the sources give other objects than the committed ones
     #[arg(long, conflicts_with = "features")]
     check: bool,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Args {
 /// Runs the verb.
 ///
 /// # Errors
-/// When the tools are missing, the build fails, or `--check` finds a difference.
+/// If the tools are missing, the build fails, or `--check` finds a difference.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     if args.check {
         return check(workspace);
@@ -56,8 +56,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the committed objects anew where their sources have changed since: what is run, tested and
-/// measured is what the sources say. Needs no compiler of eBPF where they have not.
+/// Builds the committed objects again if their sources have changed since: what is run, tested and
+/// measured is what the sources say. Needs no compiler of eBPF if they have not.
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
     match changed(workspace)?.is_empty() {
         true => Ok(()),
@@ -133,7 +133,7 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
 /// The compilers that the committed objects were built with.
 ///
 /// # Errors
-/// When they are not to be had, or have moved on.
+/// If they are not to be had, or have moved on.
 pub(crate) fn stamped_toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
     let toolchain = setup::toolchain(workspace)?;
     let stamped = stamp::compilers(&stamp(workspace))?;

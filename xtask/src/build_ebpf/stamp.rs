@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_changed_or_went_other_flags_and_no_stamp_are_told() {
+    fn files_that_changed_or_went_other_flags_and_no_stamp_are_reported() {
         let root = std::env::temp_dir().join(format!("xtask-stamp-{}", std::process::id()));
         let (stamp, sources) = (root.join("STAMP"), ["a.rs", "b.rs", "c.rs"]);
         let sources = sources.map(|name| root.join(name));
@@ -79,10 +79,10 @@ mod tests {
         assert_eq!(changed("-Ca"), [""; 0]);
         files::write(&sources[0], "otherwise").unwrap();
         std::fs::remove_file(&sources[1]).unwrap();
-        let told = changed("-Cb");
-        assert_eq!(told.len(), 3, "{told:?}");
-        assert!(told[0].starts_with("a.rs has changed"), "{told:?}");
-        assert!(told[1].starts_with("b.rs has changed"), "{told:?}");
+        let reasons = changed("-Cb");
+        assert_eq!(reasons.len(), 3, "{reasons:?}");
+        assert!(reasons[0].starts_with("a.rs has changed"), "{reasons:?}");
+        assert!(reasons[1].starts_with("b.rs has changed"), "{reasons:?}");
         files::write(&stamp, "").unwrap();
         assert_eq!(changed("-Ca").len(), 1, "an empty one");
         files::remove(&root).unwrap();

@@ -22,7 +22,7 @@ pub(crate) struct Args {
 /// Runs the verb.
 ///
 /// # Errors
-/// When the chart has a fault, or with `--check` when a manifest differs.
+/// If the chart has a fault, or with `--check` when a manifest differs.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     match args.check {
         true => check(workspace)?,
@@ -34,7 +34,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// Lints the chart, and compares what it renders with the manifests.
 ///
 /// # Errors
-/// When the chart has a fault, or a manifest differs.
+/// If the chart has a fault, or a manifest differs.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let rendered = workspace.target.join("chart/manifests");
     files::remove(&rendered)?;

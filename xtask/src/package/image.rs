@@ -142,8 +142,9 @@ fn starts(root: &Path) -> anyhow::Result<()> {
     enter
         .args(["--user", "--map-root-user", "--root"])
         .arg(root);
-    let said = exec::stdout(enter.args(["/usr/bin/neighsteer", "version"]));
-    said.map(drop)
+    let output = exec::stdout(enter.args(["/usr/bin/neighsteer", "version"]));
+    output
+        .map(drop)
         .context("the agent does not start in its image")
 }
 

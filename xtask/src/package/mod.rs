@@ -47,7 +47,7 @@ struct Agent {
 /// Runs the verb.
 ///
 /// # Errors
-/// When something cannot be built or written, or when the agent does not start in its own image.
+/// If something cannot be built or written, or when the agent does not start in its own image.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let own = build(workspace, &args.profile, args.install.is_some())?;
     let agent = match args.arm64 {

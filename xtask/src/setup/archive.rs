@@ -125,9 +125,9 @@ impl Suite {
 
     /// The first package that one depends on and that can be had.
     pub(super) fn dependency(&self, package: &str) -> anyhow::Result<String> {
-        let said = exec::stdout(self.command("apt-cache").args(["depends", package]))?;
-        let named = first_dependency(&said)
-            .with_context(|| format!("{package} depends on nothing:\n{said}"))?;
+        let output = exec::stdout(self.command("apt-cache").args(["depends", package]))?;
+        let named = first_dependency(&output)
+            .with_context(|| format!("{package} depends on nothing:\n{output}"))?;
         // The signed image may come hours later.
         let unsigned = format!("{named}-unsigned");
         for candidate in [named, &unsigned] {
@@ -185,8 +185,9 @@ fn installed(package: &str, architecture: &str) -> String {
 }
 
 /// Of what `apt-cache depends` prints.
-fn first_dependency(said: &str) -> Option<&str> {
-    said.lines()
+fn first_dependency(output: &str) -> Option<&str> {
+    output
+        .lines()
         .find_map(|line| line.trim().strip_prefix("Depends: "))
 }
 
@@ -235,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn archives_of_main_packages_are_told_from_those_of_security_updates() {
+    fn archives_of_main_packages_are_distinguished_from_those_of_security_updates() {
         let known = "'http://localhost/a/dists/bookworm/InRelease' a 0\n\
                      'http://localhost/b/dists/bookworm/contrib/binary-amd64/Packages.xz' b 0\n\
                      'http://localhost/c/dists/bookworm/main/binary-amd64/Packages.xz' c 0\n\
@@ -247,8 +248,8 @@ mod tests {
 
     #[test]
     fn the_image_is_what_the_metapackage_depends_on() {
-        let said = "linux-image-amd64\n  Depends: linux-image-6.1.0-57-amd64\n";
-        assert_eq!(first_dependency(said), Some("linux-image-6.1.0-57-amd64"));
+        let output = "linux-image-amd64\n  Depends: linux-image-6.1.0-57-amd64\n";
+        assert_eq!(first_dependency(output), Some("linux-image-6.1.0-57-amd64"));
         assert_eq!(first_dependency("linux-image-amd64\n"), None);
     }
 }

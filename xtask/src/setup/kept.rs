@@ -20,7 +20,7 @@ const STAMP: &str = ".neighsteer";
 pub(super) struct Kept {
     /// Where it is.
     pub(super) folder: PathBuf,
-    /// What it was made of; another one is made anew.
+    /// What it was made of; a folder of another recipe is rebuilt.
     pub(super) recipe: String,
 }
 
@@ -30,7 +30,7 @@ impl Kept {
         fs::read_to_string(self.folder.join(STAMP)).is_ok_and(|text| text == self.recipe)
     }
 
-    /// Fetches it where it is missing; says nothing when it is there. `make` fills a folder that is
+    /// Fetches it if it is missing; says nothing when it is there. `make` fills a folder that is
     /// there and empty.
     pub(super) fn ensure(
         &self,

@@ -91,7 +91,7 @@ pub(crate) struct Unpacked {
     pub(crate) release: String,
 }
 
-/// Fetches and unpacks a kernel where it is missing; says nothing when it is there.
+/// Fetches and unpacks a kernel if it is missing; says nothing when it is there.
 pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Unpacked> {
     // It has depmod, and what starts the machine.
     trees::MACHINES.ensure(workspace)?;
@@ -105,7 +105,7 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
     Ok(Unpacked { folder, release })
 }
 
-/// What is missing, where one is.
+/// Its description, if a kernel is missing.
 pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
     let mut all = Kernel::value_variants().iter();
     let are_there = all.all(|&kernel| kept(workspace, kernel).is_there());

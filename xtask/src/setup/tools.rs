@@ -25,7 +25,7 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     install(workspace, "cargo-deny", CARGO_DENY, None)
 }
 
-/// The folder of a tool in the user's cache (XDG Base Directory Specification), or in the target folder where there is no
+/// The folder of a tool in the user's cache (XDG Base Directory Specification), or in the target folder if there is no
 /// such cache. Other clones wait until the returned lock is dropped.
 pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
     let absolute =
@@ -42,7 +42,7 @@ pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathB
     }
 }
 
-/// Builds a tool where it is missing. `llvm` is the feature and the folder of the LLVM to build it against.
+/// Builds a tool if it is missing. `llvm` is the feature and the folder of the LLVM to build it against.
 pub(super) fn install(
     workspace: &Workspace,
     name: &str,

@@ -29,11 +29,11 @@ pub(crate) struct Tree {
     what: &'static str,
     suite: &'static str,
     packages: &'static [&'static str],
-    /// The programs to be started from it; those whose names begin so, where a dash ends it.
+    /// The programs to be started from it; those whose names begin so, if a dash ends it.
     programs: &'static [&'static str],
 }
 
-/// What the lab and the tests run where they ask for nothing else. Each virtual machine gets a copy.
+/// What the lab and the tests run by default. Each virtual machine gets a copy.
 pub(crate) const LAB: Tree = Tree {
     name: "bookworm",
     what: "Open vSwitch 3.1 with OVN 23.03, and network tools",
@@ -162,12 +162,12 @@ impl Tree {
     /// The version of its OVN, such as `26.03.1`.
     pub(crate) fn ovn_version(&self, workspace: &Workspace) -> anyhow::Result<String> {
         let program = self.kept(workspace).folder.join("wrappers/ovn-controller");
-        let said = exec::stdout(Command::new(program).arg("--version"))?;
-        let version = said.split_whitespace().nth(1).map(str::to_owned);
-        version.with_context(|| format!("ovn-controller names no version: {said}"))
+        let output = exec::stdout(Command::new(program).arg("--version"))?;
+        let version = output.split_whitespace().nth(1).map(str::to_owned);
+        version.with_context(|| format!("ovn-controller names no version: {output}"))
     }
 
-    /// Fetches the tree where it is missing; says nothing when it is there.
+    /// Fetches the tree if it is missing; says nothing when it is there.
     pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<()> {
         self.kept(workspace)
             .ensure(workspace, self.what, |tree, step| {
@@ -180,7 +180,7 @@ impl Tree {
             })
     }
 
-    /// What is missing, where it is.
+    /// Its description, if it is missing.
     pub(super) fn missing(&self, workspace: &Workspace) -> Option<&'static str> {
         (!self.kept(workspace).is_there()).then_some(self.what)
     }

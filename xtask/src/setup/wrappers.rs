@@ -106,7 +106,7 @@ fn script(
     ))
 }
 
-/// What of the tree a program has to be told of: variables, and arguments.
+/// The variables and arguments that point a program to the tree.
 fn settings(program: &str) -> (&'static str, &'static str) {
     match program {
         "openssl" => (

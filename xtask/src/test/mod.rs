@@ -30,7 +30,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// What the test that runs something on arm64 is called: what it needs is built where it is asked for.
+/// What the test that runs something on arm64 is called: what it needs is built if it is selected.
 const ARM64: &str = "the_classifier_says_on_arm64_of_the_corpus_what_it_says_here";
 
 /// How many tests run at once on a machine of two cores. Labs mostly wait, for OVN to follow.
@@ -71,7 +71,7 @@ impl Row {
 /// Runs the verb.
 ///
 /// # Errors
-/// When the set-up or a build fails; failed tests are in the exit code.
+/// If the set-up or a build fails; failed tests are in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     for tree in [trees::LAB, trees::NEWER, trees::OTHERS] {
         tree.ensure(workspace)?;
@@ -140,7 +140,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         }
         anyhow::Ok(())
     })?;
-    ensure!(!rows.is_empty(), "no test of the tiers asked for exists");
+    ensure!(!rows.is_empty(), "the selected tiers have no test");
     Ok(sum_up(&rows))
 }
 

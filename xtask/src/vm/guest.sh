@@ -11,7 +11,7 @@ export NEIGHSTEER_LAB_OVN=23.03
 release=$(uname -r)
 mkdir -p /lib/modules
 ln -sfn "$TREE/lib/modules/$release" "/lib/modules/$release"
-# The kernel asks for modules by itself.
+# The kernel loads modules by itself.
 command -v modprobe >/proc/sys/kernel/modprobe
 mount -t bpf bpf /sys/fs/bpf
 mkdir -p /dev/pts /dev/shm

@@ -60,8 +60,9 @@ fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
     for module in MODULES {
         let mut modprobe = Command::new("modprobe");
         modprobe.arg("-d").arg(&kernel.folder);
-        let said = exec::stdout(modprobe.args(["-S", &kernel.release, "--show-depends", module]))?;
-        for file in needed(&said) {
+        let output =
+            exec::stdout(modprobe.args(["-S", &kernel.release, "--show-depends", module]))?;
+        for file in needed(&output) {
             if !files.iter().any(|known| known == file) {
                 files.push(file.to_owned());
             }
@@ -71,8 +72,9 @@ fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
 }
 
 /// Of lines `insmod FILE OPTIONS`, others being what the kernel has built in.
-fn needed(said: &str) -> impl Iterator<Item = &str> {
-    said.lines()
+fn needed(output: &str) -> impl Iterator<Item = &str> {
+    output
+        .lines()
         .filter_map(|line| line.strip_prefix("insmod ")?.split_whitespace().next())
 }
 
@@ -109,8 +111,8 @@ mod tests {
 
     #[test]
     fn what_the_kernel_has_built_in_is_no_file() {
-        let said = "builtin virtio\ninsmod /k/virtio_ring.ko \ninsmod /k/virtio_pci.ko opt=1\n";
-        let files: Vec<_> = needed(said).collect();
+        let output = "builtin virtio\ninsmod /k/virtio_ring.ko \ninsmod /k/virtio_pci.ko opt=1\n";
+        let files: Vec<_> = needed(output).collect();
         assert_eq!(files, ["/k/virtio_ring.ko", "/k/virtio_pci.ko"]);
     }
 }

@@ -32,7 +32,7 @@ const TAIL_LINES: usize = 40;
 /// A kernel that has found a fault of its own ends at once. On a busy machine the first ticks of the
 /// timer come too late for the kernel's check of it, which would end it as well. The rest of them spares what is
 /// slow to emulate: another clock than the processor's, memory that is zeroed twice, `rep`, programs at new
-/// addresses, which QEMU translates anew, self-tests of ciphers, and all messages but warnings on the serial port.
+/// addresses, which QEMU translates again, self-tests of ciphers, and all messages but warnings on the serial port.
 const KERNEL: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr no_timer_check \
                       tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps cryptomgr.notests loglevel=5";
 
@@ -127,7 +127,7 @@ fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
         .args(["timeout", TOTAL, "qemu-system-x86_64"])
         .args(["-nodefaults", "-no-user-config", "-no-reboot"])
         .args(["-display", "none", "-m", &MEMORY.to_string()])
-        // Where /dev/kvm exists it may still not work: emulation does everywhere.
+        // /dev/kvm may exist and still not work: emulation does everywhere.
         .args(["-accel", ACCELERATOR, "-cpu", PROCESSOR, "-smp", PROCESSORS])
         .arg("-kernel")
         .arg(image)
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guest_reads_back_what_it_was_told() {
+    fn the_guest_reads_back_its_settings() {
         assert_eq!(quoted("/it's here"), r"'/it'\''s here'");
     }
 

@@ -30,7 +30,7 @@ use crate::{
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Verb {
-    /// Run the tests of the kernel on other kernels, side by side where there is room
+    /// Run the tests of the kernel on other kernels, side by side if there is room
     Run {
         /// Run only these kernels
         #[arg(long, value_enum, value_delimiter = ',')]
@@ -47,7 +47,7 @@ pub(crate) enum Verb {
 /// Runs the verb.
 ///
 /// # Errors
-/// When the set-up or a build fails, or QEMU cannot be run; failed tests are in the exit code.
+/// If the set-up or a build fails, or QEMU cannot be run; failed tests are in the exit code.
 pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode> {
     let Verb::Run {
         kernel,

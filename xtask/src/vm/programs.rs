@@ -47,13 +47,13 @@ pub(super) fn lay_out(
         .args(["build", "--workspace", "--locked", "--quiet"])
         .args(["--message-format=json", "--bin", AGENT])
         .args(tests);
-    let said = exec::stdout(&mut cargo)?;
+    let output = exec::stdout(&mut cargo)?;
 
     // Tests look for the agent relative to their own executable.
     let agent = workspace.target.join("debug").join(AGENT);
     files::copy_stripped("strip", &agent, &share.join(AGENT))?;
     let mut names = Vec::new();
-    for line in said.lines() {
+    for line in output.lines() {
         let built = serde_json::from_str::<Built>(line).ok();
         let built = built.filter(|built| is_ours(&built.target));
         if let Some((program, name)) = built.and_then(|it| Some((it.executable?, it.target.name))) {

@@ -120,7 +120,7 @@ impl Mirror {
         self.mirroring.status().unwrap()
     }
 
-    /// Tells the mirror of the group as it is now.
+    /// Passes the current group to the mirror.
     pub fn regroup(&mut self) {
         self.mirroring.regroup(&self.group);
     }

@@ -31,7 +31,7 @@ async fn followers_rows_that_are_deleted_under_a_live_source_come_back() {
 async fn a_datapath_that_goes_between_plan_and_commit_costs_its_own_row_alone() {
     const FOLLOWERS: usize = 30;
     let mut rig = Rig::start(FOLLOWERS).await;
-    // northd deletes a router's datapath with its port; the agent has not heard of it yet.
+    // northd deletes a router's datapath with its port; the agent has not received the update yet.
     let gone = rig.datapaths[7];
     let datapath = Operation::delete("Datapath_Binding").by_uuid(gone).into();
     rig.write(&[datapath]).await;
@@ -48,7 +48,7 @@ async fn a_datapath_that_goes_between_plan_and_commit_costs_its_own_row_alone() 
             rows = rig.rows().await;
         }
     }
-    // Then the news arrives, and nothing is left to do.
+    // Then the update arrives, and nothing is left to do.
     let port = follower_port(7);
     rig.group.followers.retain(|it| *it.external_port != *port);
     rig.regroup();

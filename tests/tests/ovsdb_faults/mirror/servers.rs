@@ -52,7 +52,7 @@ async fn a_server_that_hangs_past_the_probe_gets_the_newest_state_when_it_goes_o
     let mut rig = Rig::start(FOLLOWERS).await;
     rig.learn(&["10.0.0.1", "10.0.0.2"]).await;
     rig.converge().await;
-    // A change that it may or may not have heard of when it stops.
+    // A change that it may or may not have received when it stops.
     rig.write(&[relearn("10.0.0.1", "02:00:00:00:00:11")]).await;
     rig.server.pause().unwrap();
     let lost = rig.lost;

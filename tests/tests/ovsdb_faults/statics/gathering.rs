@@ -1,4 +1,4 @@
-//! How seldom northd is made to compute everything anew.
+//! How seldom northd has to recompute everything.
 
 use neighsteer::{agent::databases::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _};
 use neighsteer_tests::static_rows::StaticWriter;

@@ -28,7 +28,7 @@ async fn a_router_that_goes_between_plan_and_commit_gets_no_row_and_the_others_a
     let status = rig.status();
     assert!(status.counters.errors.guard_failed >= 2, "{status:?}");
     for gateway in [3, 7] {
-        rig.hear_of_loss(gateway);
+        rig.report_router_loss(gateway);
     }
     rig.finish().await;
     for gateway in [3, 7] {
@@ -48,7 +48,7 @@ async fn a_router_that_goes_amid_writes_loses_the_rows_that_it_had_at_once() {
     rig.lose(5).await;
     let barred = |rig: &Rig| rig.status().counters.errors.guard_failed > 0;
     rig.run_until("refusal", barred).await;
-    rig.hear_of_loss(5);
+    rig.report_router_loss(5);
     let rows = rig.converge().await;
     let port = Arc::clone(&rig.gateways[5].port);
     assert_eq!(rig.of_port(&rows, &port), Vec::<&_>::new());
@@ -58,7 +58,7 @@ async fn a_router_that_goes_amid_writes_loses_the_rows_that_it_had_at_once() {
 }
 
 #[tokio::test]
-async fn a_router_that_is_made_anew_under_its_name_gets_its_rows_once_that_is_known() {
+async fn a_router_that_is_recreated_under_its_name_gets_its_rows_once_that_is_known() {
     let mut rig = Rig::start(FOLLOWERS, NODES).await;
     rig.plan();
     rig.lose(2).await;

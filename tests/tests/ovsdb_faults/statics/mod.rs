@@ -194,7 +194,7 @@ impl<S> Rig<S> {
         another
     }
 
-    /// The database loses a gateway router. Our static rows do not hear of it yet.
+    /// The database loses a gateway router. Our static rows get no update yet.
     pub async fn lose(&self, gateway: usize) {
         self.write(&[northbound::remove(&self.gateways[gateway])])
             .await;
@@ -232,7 +232,7 @@ impl Statics {
         }
     }
 
-    /// Tells the rows of all that is wanted now.
+    /// Passes the current desired state to the static rows.
     pub fn plan(&mut self) {
         let remembered = self.statics.rows.remembered();
         let mut targets = self.targets.clone();
@@ -247,8 +247,8 @@ impl Statics {
         self.plan();
     }
 
-    /// Our static rows hear that a gateway router is gone.
-    pub fn hear_of_loss(&mut self, gateway: usize) {
+    /// Reports to the static rows that a gateway router is gone.
+    pub fn report_router_loss(&mut self, gateway: usize) {
         let target = &mut self.targets[gateway];
         target.port_row = None;
         target.bridge = None;

@@ -19,7 +19,7 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
     const NODES: u16 = 40;
     let mut rig = Rig::start_with(FOLLOWERS, NODES, long_windows()).await;
     rig.plan();
-    // The rows are not told of it before the transaction is put together.
+    // The static rows get no update before the transaction is built.
     rig.until_due().await;
     let (port, ip) = (&rig.gateways[2].port, node_ip(2).to_string());
     let theirs = northbound::insert(port, &ip, STRANGE_MAC, false);
@@ -74,7 +74,7 @@ fn any_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) -> Op
     let node = random.u16(1..=nodes + 3);
     let mut ip = node_ip(node).to_string();
     match random.u8(..20) {
-        // Another spelling of the address, where it has letters.
+        // Another spelling of the address, if it has letters.
         0..4 => ip = ip.to_uppercase(),
         4 => ip = "no address".to_owned(),
         _ => {}

@@ -89,14 +89,14 @@ async fn what_nodes_do_while_the_server_is_away_is_written_as_differences_alone(
 }
 
 #[tokio::test]
-async fn a_follower_that_leaves_and_comes_back_while_the_server_hangs_is_not_filled_anew() {
+async fn a_follower_that_leaves_and_comes_back_while_the_server_hangs_is_not_filled_again() {
     let mut rig = Rig::start(FOLLOWERS, NODES).await;
     rig.plan();
     rig.converge().await;
     let before = rig.status().counters;
     let target = rig.targets.pop().unwrap();
     rig.plan();
-    // Long enough for the monitor to cease to cover it, which the rows are not told yet.
+    // Long enough for the monitor to cease to cover it, which is not reported to the rows yet.
     rig.rows().await;
     rig.server.pause().unwrap();
     rig.targets.push(target);

@@ -9,7 +9,7 @@ async fn rows_come_and_go_without_a_state_directory() {
     rig.plan();
     rig.finish().await;
     rig.lose(0).await;
-    rig.hear_of_loss(0);
+    rig.report_router_loss(0);
     rig.finish().await;
     assert_eq!(rig.status().counters.writes.deleted_urgently, 20);
 }

@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// Install newer versions of QEMU and Open vSwitch there before (bookworm)
     #[arg(long)]
     with_newer: bool,
-    /// Keep what the last run has compiled in its clone, and fetch the rest anew
+    /// Keep what the last run has compiled in its clone, and fetch the rest again
     #[arg(long)]
     again: bool,
     /// What to run in the clone [default: cargo xtask demo --udns 5]
@@ -84,7 +84,7 @@ impl fmt::Display for Release {
 /// Runs the verb.
 ///
 /// # Errors
-/// When the machine cannot be made; a command that fails there is in the exit code.
+/// If the machine cannot be made; a command that fails there is in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let plain = plain(workspace, args.release)?;
     let folder = workspace.target.join("fresh");
@@ -148,7 +148,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// The root of a plain Debian, made where it is missing.
+/// The root of a plain Debian, made if it is missing.
 pub(crate) fn plain(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     debian(workspace, release, ("", "a plain"), &PACKAGES)
 }
