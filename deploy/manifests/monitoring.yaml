@@ -1,133 +1,4 @@
 apiVersion: v1
-kind: Service
-metadata:
-  name: neighsteer-prometheus-discovery
-  namespace: ovn-kubernetes
-  labels:
-    k8s-app: neighsteer
-spec:
-  selector:
-    k8s-app: neighsteer
-  clusterIP: None
-  publishNotReadyAddresses: true
-  ports:
-    - name: http-metrics
-      port: 9478
----
-apiVersion: monitoring.coreos.com/v1
-kind: ServiceMonitor
-metadata:
-  name: monitor-neighsteer
-  namespace: ovn-kubernetes
-  labels:
-    k8s-app: neighsteer
-spec:
-  endpoints:
-    - interval: 30s
-      port: http-metrics
-      path: /metrics
-  jobLabel: k8s-app
-  namespaceSelector:
-    matchNames: [ovn-kubernetes]
-  selector:
-    matchLabels:
-      k8s-app: neighsteer
----
-apiVersion: monitoring.coreos.com/v1
-kind: PrometheusRule
-metadata:
-  name: neighsteer
-  namespace: ovn-kubernetes
-spec:
-  groups:
-  - name: neighsteer
-    rules:
-    - alert: NeighsteerNodeAtRisk
-      annotations:
-        description: Networks of this node lose neighbours. `neighsteer incidents` on
-          the node says which, and what to do.
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
-          $labels.cause }}
-        summary: '{{ $labels.instance }}: {{ $labels.cause }}'
-      expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"}
-        > 0
-      for: 1m
-      labels:
-        severity: critical
-    - alert: NeighsteerIncident
-      annotations:
-        description: '`neighsteer incidents` on the node says what is wrong, and what
-          to do.'
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
-          $labels.cause }}
-        summary: '{{ $labels.instance }}: {{ $labels.cause }}'
-      expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"}
-        > 0
-      for: 15m
-      labels:
-        severity: warning
-    - alert: NeighsteerNotConverged
-      annotations:
-        description: '`neighsteer status` on the node says why.'
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotconverged
-        summary: '{{ $labels.instance }}: bridge {{ $labels.bridge }} is not as the
-          agent wants it'
-      expr: neighsteer_converged == 0
-      for: 5m
-      labels:
-        severity: critical
-    - alert: NeighsteerDisconnected
-      annotations:
-        description: New neighbours do not reach all networks of the node until the
-          agent is connected again.
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerdisconnected
-        summary: '{{ $labels.instance }}: database {{ $labels.database }} is disconnected'
-      expr: neighsteer_database_connected == 0
-      for: 5m
-      labels:
-        severity: critical
-    - alert: NeighsteerNotAttached
-      annotations:
-        description: Steering goes on. Frames are not counted, and incidents on the
-          wire are not found.
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotattached
-        summary: '{{ $labels.instance }}: no eBPF program on {{ $labels.interface }}'
-      expr: neighsteer_datapath_attached == 0
-      for: 15m
-      labels:
-        severity: warning
-    - alert: NeighsteerMirrorLags
-      annotations:
-        description: The southbound database or ovn-controller is slow.
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteermirrorlags
-        summary: '{{ $labels.instance }}: new neighbours of {{ $labels.bridge }} wait
-          {{ $value | humanizeDuration }}'
-      expr: neighsteer_mirror_lag_seconds > 10
-      for: 5m
-      labels:
-        severity: warning
-    - alert: NeighsteerContended
-      annotations:
-        description: Find that program; the agent restores the flows each time.
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteercontended
-        summary: '{{ $labels.instance }}: another program removes flows from {{ $labels.bridge
-          }}'
-      expr: neighsteer_contended == 1
-      for: 5m
-      labels:
-        severity: warning
-    - alert: NeighsteerSilent
-      annotations:
-        description: Without an agent, the fan-out of ARP and NDP is back within 15
-          s.
-        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent
-        summary: '{{ $labels.instance }}: the agent does not answer'
-      expr: up == 0 and on (instance) last_over_time(neighsteer_build_info[1d])
-      for: 5m
-      labels:
-        severity: critical
----
-apiVersion: v1
 kind: ConfigMap
 metadata:
   name: neighsteer-dashboard
@@ -435,3 +306,132 @@ data:
         }
       ]
     }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: neighsteer-prometheus-discovery
+  namespace: ovn-kubernetes
+  labels:
+    k8s-app: neighsteer
+spec:
+  selector:
+    k8s-app: neighsteer
+  clusterIP: None
+  publishNotReadyAddresses: true
+  ports:
+    - name: http-metrics
+      port: 9478
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: neighsteer
+  namespace: ovn-kubernetes
+spec:
+  groups:
+  - name: neighsteer
+    rules:
+    - alert: NeighsteerNodeAtRisk
+      annotations:
+        description: Networks of this node lose neighbours. `neighsteer incidents` on
+          the node says which, and what to do.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
+          $labels.cause }}
+        summary: '{{ $labels.instance }}: {{ $labels.cause }}'
+      expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"}
+        > 0
+      for: 1m
+      labels:
+        severity: critical
+    - alert: NeighsteerIncident
+      annotations:
+        description: '`neighsteer incidents` on the node says what is wrong, and what
+          to do.'
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
+          $labels.cause }}
+        summary: '{{ $labels.instance }}: {{ $labels.cause }}'
+      expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"}
+        > 0
+      for: 15m
+      labels:
+        severity: warning
+    - alert: NeighsteerNotConverged
+      annotations:
+        description: '`neighsteer status` on the node says why.'
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotconverged
+        summary: '{{ $labels.instance }}: bridge {{ $labels.bridge }} is not as the
+          agent wants it'
+      expr: neighsteer_converged == 0
+      for: 5m
+      labels:
+        severity: critical
+    - alert: NeighsteerDisconnected
+      annotations:
+        description: New neighbours do not reach all networks of the node until the
+          agent is connected again.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerdisconnected
+        summary: '{{ $labels.instance }}: database {{ $labels.database }} is disconnected'
+      expr: neighsteer_database_connected == 0
+      for: 5m
+      labels:
+        severity: critical
+    - alert: NeighsteerNotAttached
+      annotations:
+        description: Steering goes on. Frames are not counted, and incidents on the
+          wire are not found.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotattached
+        summary: '{{ $labels.instance }}: no eBPF program on {{ $labels.interface }}'
+      expr: neighsteer_datapath_attached == 0
+      for: 15m
+      labels:
+        severity: warning
+    - alert: NeighsteerMirrorLags
+      annotations:
+        description: The southbound database or ovn-controller is slow.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteermirrorlags
+        summary: '{{ $labels.instance }}: new neighbours of {{ $labels.bridge }} wait
+          {{ $value | humanizeDuration }}'
+      expr: neighsteer_mirror_lag_seconds > 10
+      for: 5m
+      labels:
+        severity: warning
+    - alert: NeighsteerContended
+      annotations:
+        description: Find that program; the agent restores the flows each time.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteercontended
+        summary: '{{ $labels.instance }}: another program removes flows from {{ $labels.bridge
+          }}'
+      expr: neighsteer_contended == 1
+      for: 5m
+      labels:
+        severity: warning
+    - alert: NeighsteerSilent
+      annotations:
+        description: Without an agent, the fan-out of ARP and NDP is back within 15
+          s.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent
+        summary: '{{ $labels.instance }}: the agent does not answer'
+      expr: up == 0 and on (instance) last_over_time(neighsteer_build_info[1d])
+      for: 5m
+      labels:
+        severity: critical
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: monitor-neighsteer
+  namespace: ovn-kubernetes
+  labels:
+    k8s-app: neighsteer
+spec:
+  endpoints:
+    - interval: 30s
+      port: http-metrics
+      path: /metrics
+  jobLabel: k8s-app
+  namespaceSelector:
+    matchNames: [ovn-kubernetes]
+  selector:
+    matchLabels:
+      k8s-app: neighsteer

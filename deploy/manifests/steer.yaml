@@ -61,14 +61,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-          # It fails only where the agent hangs, not where the agent has found something.
+          # These probes fail only if the agent hangs, not because of an incident.
           startupProbe:
             # On a full disk, the agent waits for room before it listens.
             httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
             periodSeconds: 5
             failureThreshold: 720
           livenessProbe:
-            # After 30 s of silence the agent logs where it stood, and aborts. The probe leaves it the time for that.
+            # After 30 s of silence the watchdog logs the agent's state and aborts it. The probe leaves time for that.
             httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
             periodSeconds: 5
             timeoutSeconds: 5
