@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
+use super::diagnoses::{Diagnoses, diagnose};
 use super::generate::generate;
 use super::history::History;
 use super::judge::{Difference, Verdict, judge};
@@ -39,6 +40,15 @@ impl Case {
         Self {
             name: format!("seed {seed}"),
             history: generate(seed),
+        }
+    }
+
+    /// The same on a healthy network.
+    #[must_use]
+    pub fn without_faults(&self) -> Self {
+        Self {
+            name: format!("{} without faults", self.name),
+            history: self.history.without_faults(),
         }
     }
 }
@@ -86,6 +96,43 @@ impl Campaign {
         Ok(Summary {
             outcomes: outcomes.unwrap_or_else(PoisonError::into_inner),
         })
+    }
+
+    /// Holds the diagnoses of one mode against each case. A false one counts if a rerun has it at the same step.
+    ///
+    /// # Errors
+    /// As [`Campaign::run`].
+    pub fn diagnose(
+        &self,
+        mode: Mode,
+        cases: &[Case],
+        report: impl Fn(&Case, &Diagnoses) + Sync,
+    ) -> Result<Diagnoses> {
+        let next = AtomicUsize::new(0);
+        let sums = at_once(0..self.jobs.min(cases.len()), |_| {
+            let mut node = Node::start(self.version, mode)?.with_program();
+            let mut sum = Diagnoses::default();
+            while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let mut play = || {
+                    diagnose(&mut node, &case.history)
+                        .with_context(|| format!("{}: {}", case.name, case.history))
+                };
+                let mut found = play()?;
+                if !found.false_ones.is_empty() {
+                    let again = play()?.false_ones;
+                    let unconfirmed = found
+                        .false_ones
+                        .extract_if(.., |(step, _)| again.iter().all(|(it, _)| it != step));
+                    found.unconfirmed = unconfirmed.count();
+                }
+                report(case, &found);
+                sum += found;
+            }
+            Ok(sum)
+        })?;
+        let mut all = Diagnoses::default();
+        sums.into_iter().for_each(|it| all += it);
+        Ok(all)
     }
 
     /// The first of the nodes has no agent.

@@ -32,7 +32,7 @@ pub struct Options {
         default_value = "25.03"
     )]
     ovn: Vec<OvnVersion>,
-    /// Values of the agent's --mirror
+    /// Values of the agent's --mirror, or an agent that observes, or none
     #[arg(long, value_enum, value_delimiter = ',', default_value = "auto")]
     mirror: Vec<Mode>,
     /// Histories at once; each takes a lab without the agent, and one for each value of --mirror
@@ -41,6 +41,10 @@ pub struct Options {
     /// How long each difference is shrunk at most [default: 120, and 0 with --replay]
     #[arg(long, value_name = "SECONDS")]
     shrink: Option<u64>,
+    /// Compare no labs: hold `why` and the incidents against the pods' pings, in each history and in its variant without
+    /// faults
+    #[arg(long)]
+    diagnoses: bool,
     /// Print every history with what each step did
     #[arg(long)]
     verbose: bool,
@@ -67,10 +71,17 @@ impl Options {
             return ExitCode::SUCCESS;
         }
         let start = Instant::now();
-        match self.play(&cases) {
-            Ok(summary) => {
-                println!("\n{summary}{} s", start.elapsed().as_secs());
-                ExitCode::from(u8::from(summary.differences().next().is_some()))
+        let has_found = match self.diagnoses {
+            true => self.diagnose(cases),
+            false => self.play(&cases).map(|summary| {
+                print!("\n{summary}");
+                summary.differences().next().is_some()
+            }),
+        };
+        match has_found {
+            Ok(has_found) => {
+                println!("{} s", start.elapsed().as_secs());
+                ExitCode::from(u8::from(has_found))
             }
             Err(error) => {
                 eprintln!("neighsteer-lab: {error:#}");
@@ -89,6 +100,42 @@ impl Options {
             history: history.clone(),
         };
         (1..).zip(&self.replay).map(case).collect()
+    }
+
+    /// Returns whether a diagnosis was false.
+    fn diagnose(&self, mut cases: Vec<Case>) -> Result<bool> {
+        if self.replay.is_empty() {
+            cases = cases
+                .into_iter()
+                .flat_map(|it| [it.without_faults(), it])
+                .collect();
+        }
+        let mut has_found = false;
+        for (&version, &mode) in self
+            .ovn
+            .iter()
+            .flat_map(|it| self.mirror.iter().map(move |mode| (it, mode)))
+        {
+            let campaign = Campaign {
+                version,
+                modes: Vec::new(),
+                jobs: self.jobs.into(),
+                shrink: Duration::ZERO,
+            };
+            let sum = campaign.diagnose(mode, &cases, |case, found| {
+                println!("{}: {found}", case.name);
+                for (step, text) in &found.false_ones {
+                    println!("  FALSE at step {}: {text}", step + 1);
+                }
+                if !found.false_ones.is_empty() {
+                    let history = &case.history;
+                    println!("  cargo xtask twins --diagnoses --ovn {version} --mirror {mode} --replay '{history}'");
+                }
+            })?;
+            println!("OVN {version}, {mode}, {} histories: {sum}", cases.len());
+            has_found |= !sum.false_ones.is_empty();
+        }
+        Ok(has_found)
     }
 
     fn play(&self, cases: &[Case]) -> Result<Summary> {

@@ -5,6 +5,8 @@
 
 mod campaign;
 mod command;
+mod diagnoses;
+mod faults;
 mod generate;
 mod history;
 mod hosts;
@@ -22,6 +24,7 @@ mod wire;
 
 pub use self::campaign::{Campaign, Case};
 pub use self::command::Options;
+pub use self::diagnoses::{Diagnoses, diagnose};
 pub use self::generate::generate;
 pub use self::history::History;
 pub use self::judge::{Difference, Kind, Setting, Verdict, judge};

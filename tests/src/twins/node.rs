@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
 use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ use super::history::{
 };
 use super::judge::Setting;
 use super::load::Threads;
+use super::packets::Numbering;
 use super::pods::{Pace, Pods};
 use super::record::{Record, Seen};
 use super::text::word;
@@ -49,6 +50,8 @@ pub enum Mode {
     All,
     /// Followers get the rows that they use
     Asked,
+    /// The agent has no gates on
+    Observe,
     /// No agent: any difference is the harness's own
     NoAgent,
 }
@@ -69,6 +72,8 @@ pub struct Node {
     /// Whether an agent has run since the last `cleanup`.
     touched: bool,
     on_demand: bool,
+    /// Whether every agent attaches its eBPF program.
+    attaches: bool,
     manifests: Manifests,
     pods: Pods,
     wire: Wire,
@@ -105,6 +110,7 @@ impl Node {
             agent: None,
             touched: false,
             on_demand: false,
+            attaches: false,
             manifests: lab.manifests()?,
             pods: Pods::open(&lab)?,
             wire: Wire::attach(&lab)?,
@@ -121,6 +127,35 @@ impl Node {
             })?;
         }
         Ok(node)
+    }
+
+    /// Has every agent attach its eBPF program, which incidents need.
+    #[must_use]
+    pub fn with_program(mut self) -> Self {
+        self.attaches = true;
+        self
+    }
+
+    pub(super) fn numbering(&self) -> Numbering {
+        self.wire.state().numbering
+    }
+
+    pub(super) fn has_agent(&self) -> bool {
+        self.agent.is_some()
+    }
+
+    /// What a command prints as JSON, or else its error; and its exit code.
+    pub(super) fn json(&self, arguments: &[&str]) -> Result<(Value, usize)> {
+        let mut command = self.lab.neighsteer(arguments)?;
+        command.envs(self.lab.shell_environment());
+        let output = command.args(["--output", "json"]).output()?;
+        let error = |_| String::from_utf8_lossy(&output.stderr).into();
+        let value = serde_json::from_slice(&output.stdout).unwrap_or_else(error);
+        let code = output
+            .status
+            .code()
+            .context("a signal has ended the command")?;
+        Ok((value, code.try_into()?))
     }
 
     /// What the judge has to know of this lab.
@@ -145,7 +180,7 @@ impl Node {
     }
 
     /// Leaves the node as ovnkube would have it, without rows, and gives the hosts new addresses.
-    fn reset(&mut self, threshold: u32) -> Result<()> {
+    pub(super) fn reset(&mut self, threshold: u32) -> Result<()> {
         self.agent = None;
         if mem::take(&mut self.touched) {
             let mut cleanup = self.lab.neighsteer(&["cleanup"])?;
@@ -180,7 +215,7 @@ impl Node {
         Ok(())
     }
 
-    fn step(&mut self, step: &Step, has_peer: bool) -> Result<Seen> {
+    pub(super) fn step(&mut self, step: &Step, has_peer: bool) -> Result<Seen> {
         check_interrupted()?;
         let mut seen = Seen::default();
         let numbering = self.wire.state().numbering;
@@ -285,11 +320,14 @@ impl Node {
         }
         let mut command = self.lab.neighsteer(&["agent"])?;
         command.envs(self.lab.shell_environment());
-        command.args([
-            "--enable-network-segmentation",
-            "--disable-udn-arp-ndp-flood",
-        ]);
-        command.arg(format!("--mirror={}", self.mode));
+        let steers = self.mode != Mode::Observe;
+        if steers {
+            command.args([
+                "--enable-network-segmentation",
+                "--disable-udn-arp-ndp-flood",
+            ]);
+            command.arg(format!("--mirror={}", self.mode));
+        }
         let numbering = self.wire.state().numbering;
         let (ipv4, ipv6) = (
             numbering.ipv4(Address::Peer4),
@@ -299,6 +337,8 @@ impl Node {
             let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
             self.manifests.write(PEER, &manifest)?;
             command.arg("--nodes").arg(self.manifests.directory());
+        }
+        if has_peer || self.attaches {
             bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
         } else {
             // Only the probes of nodes depend on the eBPF program, which doubles the agent's CPU time here.
@@ -311,8 +351,15 @@ impl Node {
                 return Ok(Err(error));
             }
             let status = self.lab.status()?;
-            ensure!(is_ready(&status), "{status}");
-            if has_peer && first {
+            ensure!(
+                if steers {
+                    is_ready(&status)
+                } else {
+                    status["settled"] == true
+                },
+                "{status}"
+            );
+            if steers && has_peer && first {
                 let rows = self.lab.static_bindings()?;
                 ensure!(
                     rows.iter().any(|it| it.ip == ipv4.to_string()),

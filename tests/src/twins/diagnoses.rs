@@ -1,0 +1,212 @@
+//! Holds `why` and the incidents against what pods really reach, and against the faults of a history.
+
+use std::fmt;
+use std::ops::AddAssign;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+
+use super::faults::{Fault, Faults};
+use super::history::{Address, AgentStep, History, Networks, Step};
+use super::node::Node;
+use crate::lab::Network;
+
+/// How soon a lasting loss must be an incident.
+const INCIDENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an incident may take to appear after the last step.
+const LAST_LOOK: u8 = 5;
+const ALL: [Fault; 4] = [
+    Fault::NoOwner,
+    Fault::TwoOwners,
+    Fault::OldMac,
+    Fault::UselessReplies,
+];
+
+/// What was checked, and what was false.
+#[derive(Debug, Clone, Default)]
+pub struct Diagnoses {
+    /// How often `why` ended with 0, 1 and 2.
+    pub answers: [usize; 3],
+    /// Losses that an incident named in time.
+    pub named_losses: usize,
+    /// Each statement that was false or missing, with its step's index.
+    pub false_ones: Vec<(usize, String)>,
+    /// False ones that a rerun did not show.
+    pub unconfirmed: usize,
+}
+
+impl AddAssign for Diagnoses {
+    fn add_assign(&mut self, other: Self) {
+        for (sum, count) in self.answers.iter_mut().zip(other.answers) {
+            *sum += count;
+        }
+        self.named_losses += other.named_losses;
+        self.unconfirmed += other.unconfirmed;
+        self.false_ones.extend(other.false_ones);
+    }
+}
+
+impl fmt::Display for Diagnoses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ([right, wrong, unknown], named) = (self.answers, self.named_losses);
+        let count = self.false_ones.len();
+        write!(
+            f,
+            "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; false: {count}, and {} not confirmed",
+            self.unconfirmed
+        )
+    }
+}
+
+/// Plays a history on one lab.
+///
+/// # Errors
+/// If the lab fails, or the agent does not start or ends by itself.
+pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
+    node.reset(history.threshold)?;
+    let mut play = Play {
+        node,
+        addresses: history.addresses().into_iter().collect(),
+        faults: Faults::default(),
+        index: 0,
+        result: Diagnoses::default(),
+    };
+    let end = [Step::Wait(LAST_LOOK), Step::Agent(AgentStep::Stop)];
+    for (index, step) in history.steps.iter().chain(&end).enumerate() {
+        play.index = index;
+        play.faults.note(step);
+        match step {
+            Step::Ping(address, networks) => play.ping(*address, networks)?,
+            Step::Agent(AgentStep::Kill | AgentStep::Stop) => {
+                play.check_incidents()?;
+                play.step(step)?;
+            }
+            _ => drop(play.step(step)?),
+        }
+    }
+    Ok(play.result)
+}
+
+struct Play<'a> {
+    node: &'a mut Node,
+    addresses: Vec<Address>,
+    faults: Faults,
+    index: usize,
+    result: Diagnoses,
+}
+
+impl Play<'_> {
+    /// Returns the networks that got no reply.
+    fn step(&mut self, step: &Step) -> Result<Networks> {
+        let has_peer = self.addresses.iter().any(|it| it.is_peer());
+        let seen = self.node.step(step, has_peer)?;
+        let networks = seen.echoes.keys().copied();
+        Ok(networks
+            .filter(|it| seen.first_reply(*it).is_none())
+            .collect())
+    }
+
+    fn is_false(&mut self, text: String) {
+        self.result.false_ones.push((self.index, text));
+    }
+
+    /// The probe of `why` may heal a loss, and a ping makes the rows that `why` reads: they take turns at going first.
+    fn ping(&mut self, address: Address, networks: &Networks) -> Result<()> {
+        let mut lost = Networks::new();
+        if self.index.is_multiple_of(2) {
+            lost = self.ping_until_named(address, networks)?;
+        }
+        let network = *lost.first().or(networks.last()).context("no network")?;
+        let destination = self.node.numbering().destination(address).to_string();
+        let (answer, code) =
+            self.node
+                .json(&["why", &Network(network.into()).name(), &destination])?;
+        let is_lost = self.ping_until_named(address, networks)?.contains(&network);
+        *self
+            .result
+            .answers
+            .get_mut(code)
+            .context("an exit code above 2")? += 1;
+        let is_true = match code {
+            0 => !is_lost,
+            1 => {
+                is_lost
+                    || lost.contains(&network)
+                    || self.faults.has(address, named_faults(&answer))
+            }
+            _ => true,
+        };
+        if !is_true {
+            self.is_false(format!(
+                "why ends with {code} for network {network}, whose ping says otherwise: {answer}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Pings, and goes on with the networks that get no reply until an incident names the address. Returns those that
+    /// got none at first.
+    fn ping_until_named(&mut self, address: Address, networks: &Networks) -> Result<Networks> {
+        let start = Instant::now();
+        let first = self.step(&Step::Ping(address, networks.clone()))?;
+        let ip = self.node.numbering().ip(address).to_string();
+        let mut lost = first.clone();
+        while !lost.is_empty() && self.node.has_agent() {
+            let (incidents, _) = self.node.json(&["incidents"])?;
+            let mut open = incidents["open"].as_array().into_iter().flatten();
+            if open.any(|it| it["subject"] == ip) {
+                self.result.named_losses += 1;
+                break;
+            }
+            if start.elapsed() > INCIDENT_TIMEOUT {
+                let has_owner = !self.faults.is_vacant(address);
+                self.is_false(format!("no incident names {address} (has an owner: {has_owner}), which networks {lost:?} do not reach: {incidents}"));
+                break;
+            }
+            lost = self.step(&Step::Talk(address, lost, 1))?;
+        }
+        Ok(first)
+    }
+
+    /// Each incident so far must be about an address with a fault.
+    fn check_incidents(&mut self) -> Result<()> {
+        if !self.node.has_agent() {
+            return Ok(());
+        }
+        let (incidents, _) = self.node.json(&["incidents", "--all"])?;
+        let all = ["open", "over"].map(|key| {
+            incidents[key]
+                .as_array()
+                .with_context(|| format!("{incidents}"))
+        });
+        for incident in all
+            .into_iter()
+            .collect::<Result<Vec<_>>>()?
+            .into_iter()
+            .flatten()
+        {
+            let numbering = self.node.numbering();
+            let mut faulty = self
+                .addresses
+                .iter()
+                .filter(|it| self.faults.has(**it, &ALL));
+            if !faulty.any(|it| incident["subject"] == numbering.ip(*it).to_string()) {
+                self.is_false(format!("an incident without a fault: {incident}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The faults that the first wrong step of an answer can mean.
+fn named_faults(answer: &Value) -> &'static [Fault] {
+    let mut steps = answer["steps"].as_array().into_iter().flatten();
+    let wrong = steps.find(|it| it["is_right"] == false);
+    match wrong.and_then(|it| it["part"].as_str()) {
+        Some("wire") => &[Fault::NoOwner, Fault::TwoOwners, Fault::UselessReplies],
+        Some("binding") => &[Fault::OldMac],
+        Some("incident") => &ALL,
+        _ => &[],
+    }
+}

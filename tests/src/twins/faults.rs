@@ -1,0 +1,172 @@
+//! Which faults a history has injected so far. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::history::{Address, AgentStep, Form, History, Owner, Reply, Step};
+use super::hosts::Hosts;
+
+/// Failovers of one address that are still ordinary in the few seconds of a history.
+const ORDINARY_MOVES: u8 = 2;
+
+/// What can be wrong with an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fault {
+    /// No host has it while pods send to it.
+    NoOwner,
+    /// Two hosts have or claim it, or it changes hands again and again.
+    TwoOwners,
+    /// It has another MAC than routers were last given, or than its Node object has.
+    OldMac,
+    /// Its owner's replies lack the MAC.
+    UselessReplies,
+}
+
+/// The faults of each address.
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    hosts: Hosts,
+    injected: BTreeSet<(Address, Fault)>,
+    /// Addresses that have had an owner, and how often they got another.
+    moves: BTreeMap<Address, u8>,
+    /// Addresses whose new owner has not announced itself yet.
+    silent: BTreeSet<Address>,
+    is_agent_dead: bool,
+}
+
+impl Faults {
+    /// Takes note of the next step.
+    pub(super) fn note(&mut self, step: &Step) {
+        if let Step::Send(address, _, Form::Announcement) = step
+            && !self.is_agent_dead
+        {
+            self.silent.remove(address);
+        }
+        let silent = std::mem::take(&mut self.silent).into_iter();
+        self.injected.extend(silent.map(|it| (it, Fault::OldMac)));
+        match *step {
+            Step::Agent(step) => self.is_agent_dead = step != AgentStep::Start,
+            Step::Move(address, owner) => {
+                if self.moves.contains_key(&address) || address.first_owner().is_some() {
+                    self.silent.insert(address);
+                    *self.moves.entry(address).or_default() += 1;
+                }
+                let moves = *self.moves.entry(address).or_default();
+                self.inject(moves > ORDINARY_MOVES, address, Fault::TwoOwners);
+                self.inject(address.is_peer(), address, Fault::OldMac);
+                self.inject(
+                    owner.reply == Reply::BareReplies,
+                    address,
+                    Fault::UselessReplies,
+                );
+            }
+            Step::Share(address, _) | Step::Dispute(address, ..) => {
+                self.inject(true, address, Fault::TwoOwners);
+                self.inject(true, address, Fault::OldMac);
+            }
+            Step::Leave(address, _) => self.inject(true, address, Fault::NoOwner),
+            Step::Ping(address, _) | Step::Talk(address, ..) => {
+                self.inject(
+                    self.hosts.owners(address).is_empty(),
+                    address,
+                    Fault::NoOwner,
+                );
+            }
+            Step::ReplaceFlows | Step::Send(..) | Step::Age(..) | Step::Wait(_) => {}
+        }
+        self.hosts.apply(step);
+    }
+
+    fn inject(&mut self, is_so: bool, address: Address, fault: Fault) {
+        self.injected.extend(is_so.then_some((address, fault)));
+    }
+
+    /// Whether no host has an address now.
+    pub(super) fn is_vacant(&self, address: Address) -> bool {
+        self.hosts.owners(address).is_empty()
+    }
+
+    /// Whether one of these faults was injected for an address.
+    pub(super) fn has(&self, address: Address, faults: &[Fault]) -> bool {
+        faults
+            .iter()
+            .any(|it| self.injected.contains(&(address, *it)))
+    }
+}
+
+impl History {
+    /// The same history on a healthy network: hosts come, pods send, rows age, the agent restarts, and an address fails
+    /// over to a new host that announces it.
+    #[must_use]
+    pub fn without_faults(&self) -> Self {
+        let (mut steps, mut hosts) = (Vec::new(), Hosts::default());
+        let mut owners = BTreeMap::<Address, Vec<u8>>::new();
+        for step in &self.steps {
+            let kept = match *step {
+                Step::Agent(AgentStep::Start)
+                | Step::ReplaceFlows
+                | Step::Age(..)
+                | Step::Wait(_) => vec![step.clone()],
+                Step::Agent(_) => vec![step.clone(), Step::Agent(AgentStep::Start)],
+                Step::Move(address, owner) if !address.is_peer() => {
+                    let first = address.first_owner().map(|it| it.0);
+                    let former = owners
+                        .entry(address)
+                        .or_insert_with(|| Vec::from_iter(first));
+                    if former.contains(&owner.host.0) || former.len() > usize::from(ORDINARY_MOVES)
+                    {
+                        continue;
+                    }
+                    former.push(owner.host.0);
+                    let owner = Owner::plain(owner.host);
+                    vec![
+                        Step::Move(address, owner),
+                        Step::Send(address, owner.host, Form::Announcement),
+                    ]
+                }
+                Step::Send(address, host, _) if hosts.owner(address, host).is_some() => {
+                    vec![step.clone()]
+                }
+                Step::Ping(address, _) | Step::Talk(address, ..)
+                    if !hosts.owners(address).is_empty() =>
+                {
+                    vec![step.clone()]
+                }
+                _ => continue,
+            };
+            kept.iter().for_each(|it| hosts.apply(it));
+            steps.extend(kept);
+        }
+        Self {
+            threshold: self.threshold,
+            steps,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::twins::generate;
+
+    fn of(history: &History) -> BTreeSet<(Address, Fault)> {
+        let mut faults = Faults::default();
+        history.steps.iter().for_each(|it| faults.note(it));
+        faults.injected
+    }
+
+    #[test]
+    fn a_failover_is_a_fault_only_if_it_is_not_announced_at_once() {
+        let moved = |end: &str| of(&format!("move a4 h1; move a4 h2; {end}").parse().unwrap());
+        assert_eq!(moved("send a4 h2 announcement; ping a4 1"), [].into());
+        assert_eq!(moved("ping a4 1"), [(Address::A4, Fault::OldMac)].into());
+    }
+
+    #[test]
+    fn most_histories_have_a_fault_and_none_has_one_once_they_are_taken_out() {
+        let histories = || (0..200).map(generate);
+        assert!(histories().filter(|it| !of(it).is_empty()).count() > 100);
+        for history in histories().map(|it| it.without_faults()) {
+            assert_eq!(of(&history), [].into(), "{history}");
+        }
+    }
+}
