@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 pub mod apiserver;
+pub mod browser;
 pub mod cable;
 pub mod certificates;
 pub mod chart;
@@ -26,6 +27,7 @@ pub mod performance;
 pub mod raw_database;
 pub mod report;
 pub mod schema;
+pub mod soak;
 pub mod southbound;
 pub mod static_rows;
 pub mod stream;

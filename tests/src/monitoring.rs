@@ -5,12 +5,13 @@ use std::{
     io::{self, Read as _, Write as _},
     net::TcpStream,
     path::{Path, PathBuf},
+    process::Child,
 };
 
 use anyhow::Context as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::lab::Namespace;
+use crate::lab::{Lab, Namespace};
 
 /// The folder.
 #[must_use]
@@ -53,4 +54,61 @@ pub fn http_get(namespace: &Namespace, port: &str, path: &str) -> io::Result<Str
         Ok(answer)
     });
     answer.map_err(io::Error::other)?
+}
+
+/// A real Prometheus in a lab's node, which scrapes the agent each second and evaluates the chart's alert rules.
+#[derive(Debug)]
+pub struct Prometheus {
+    child: Child,
+    namespace: Namespace,
+}
+
+impl Prometheus {
+    const PORT: &str = "127.0.0.1:9490";
+
+    /// Starts it for the agent's `--http` address.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub fn start(lab: &Lab, agent: &str) -> anyhow::Result<Self> {
+        let data = lab.directory().join("prometheus");
+        fs::create_dir(&data)?;
+        let config = json!({
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": [folder().join("rules.yaml")],
+            "scrape_configs": [{"job_name": "neighsteer", "static_configs": [{"targets": [agent]}]}],
+        });
+        let file = data.join("prometheus.yml");
+        fs::write(&file, config.to_string())?;
+        let mut command = lab.node_netns().command("prometheus");
+        command.arg(format!("--config.file={}", file.display()));
+        command.arg(format!("--storage.tsdb.path={}", data.display()));
+        command.arg(format!("--web.listen-address={}", Self::PORT));
+        command.stderr(fs::File::create(data.join("log"))?);
+        Ok(Self {
+            child: command.spawn().context("cannot start Prometheus")?,
+            namespace: lab.node_netns().clone(),
+        })
+    }
+
+    /// The series of an instant query.
+    ///
+    /// # Errors
+    /// If Prometheus does not answer, or refuses the query.
+    pub fn query(&self, text: &str) -> anyhow::Result<Vec<Value>> {
+        let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        let path = format!("/api/v1/query?query={encoded}");
+        let answer = http_get(&self.namespace, Self::PORT, &path)?;
+        let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+        let mut body: Value = serde_json::from_str(body).with_context(|| answer.clone())?;
+        serde_json::from_value(body["data"]["result"].take())
+            .with_context(|| format!("{text}: {answer}"))
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _already_gone = self.child.kill();
+        let _already_gone = self.child.wait();
+    }
 }

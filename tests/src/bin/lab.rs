@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::thread;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use neighsteer_tests::demo::{self, Progress};
@@ -11,6 +13,7 @@ use neighsteer_tests::lab::{
     remove_labs,
 };
 use neighsteer_tests::report::Output;
+use neighsteer_tests::soak;
 
 /// A node with real OVN and N UDNs in network namespaces of this machine.
 #[derive(Debug, Parser)]
@@ -34,6 +37,8 @@ enum Verb {
     /// Play histories on labs with and without the agent, and compare them
     #[command(override_usage = "cargo xtask twins [OPTIONS]")]
     Twins(neighsteer_tests::twins::Options),
+    /// Keep two healthy labs busy, one observed and one steered, and report each alarm
+    Soak(Soak),
     /// Install the packages of a Debian's root in it, beside a lab
     #[command(hide = true)]
     Installed {
@@ -70,6 +75,15 @@ struct Demo {
     /// How to print the figures
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
+    #[command(flatten)]
+    versions: Versions,
+}
+
+#[derive(Debug, Args)]
+struct Soak {
+    /// How long
+    #[arg(long, default_value_t = 30)]
+    minutes: u16,
     #[command(flatten)]
     versions: Versions,
 }
@@ -117,6 +131,7 @@ fn main() -> ExitCode {
         Verb::Shell(shell) => open_shell(&shell),
         Verb::Demo(demo) => show(&demo),
         Verb::Twins(options) => Ok(options.run()),
+        Verb::Soak(soak) => Ok(keep_busy(&soak)),
         Verb::Installed { root } => {
             installed::run(&root, &mut Progress::new()).map(|()| ExitCode::SUCCESS)
         }
@@ -125,6 +140,26 @@ fn main() -> ExitCode {
         eprintln!("neighsteer-lab: {error}");
         ExitCode::FAILURE
     })
+}
+
+fn keep_busy(soak: &Soak) -> ExitCode {
+    let time = Duration::from_mins(soak.minutes.into());
+    let run = |(steers, name): (bool, &str)| {
+        let report = soak::run(soak.versions.ovn, steers, time, |it| {
+            println!("{name}, {it}")
+        });
+        let report = report.inspect_err(|error| eprintln!("neighsteer-lab: {name}: {error:#}"));
+        report.is_ok_and(|it| {
+            let (rounds, pings, alarms) = (it.rounds, it.pings, it.alarms.len());
+            println!("{name}: {rounds} rounds of commands, {pings} pings, {alarms} alarms");
+            alarms == 0
+        })
+    };
+    let is_quiet = thread::scope(|scope| {
+        let observed = scope.spawn(|| run((false, "observing")));
+        run((true, "steering")) & observed.join().unwrap_or_default()
+    });
+    ExitCode::from(u8::from(!is_quiet))
 }
 
 fn bring_up(up: &Up) -> Result<ExitCode, LabError> {

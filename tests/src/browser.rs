@@ -1,0 +1,112 @@
+//! Headless Chromium, driven by the Chrome DevTools protocol over a pipe.
+
+use std::{
+    io::{BufRead as _, BufReader, Write as _},
+    process::{Child, ChildStdin, ChildStdout, Stdio},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::lab::Namespace;
+
+/// Chromium reads commands from descriptor 3, and answers on 4. It does not start as root with its sandbox.
+const START: &str = "exec chromium-headless-shell --no-sandbox --no-zygote --disable-gpu \
+    --disable-background-networking --remote-debugging-pipe about:blank 3<&0 4>&1 >&2";
+
+/// A browser with one tab.
+#[derive(Debug)]
+pub struct Browser {
+    child: Child,
+    commands: ChildStdin,
+    answers: BufReader<ChildStdout>,
+    session: Option<Value>,
+    last_id: u64,
+}
+
+impl Browser {
+    /// Starts it in a network namespace, and opens a page there.
+    ///
+    /// # Errors
+    /// If Chromium does not start. `cargo xtask setup` fetches it.
+    pub fn open(netns: &Namespace, url: &str) -> Result<Self> {
+        let mut command = netns.command("sh");
+        command.args(["-c", START]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().context("cannot start Chromium")?;
+        let mut browser = Self {
+            commands: child.stdin.take().context("no pipe to Chromium")?,
+            answers: BufReader::new(child.stdout.take().context("no pipe from Chromium")?),
+            child,
+            session: None,
+            last_id: 0,
+        };
+        let tab = browser.call("Target.createTarget", &json!({"url": url}))?;
+        let tab = json!({"targetId": tab["targetId"], "flatten": true});
+        browser.session = Some(browser.call("Target.attachToTarget", &tab)?["sessionId"].take());
+        Ok(browser)
+    }
+
+    /// Sets the size of the window, in CSS pixels.
+    ///
+    /// # Errors
+    /// If Chromium has ended.
+    pub fn resize(&mut self, width: u32, height: u32) -> Result<()> {
+        let size =
+            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", &size)
+            .map(drop)
+    }
+
+    /// The value of a JavaScript expression on the page.
+    ///
+    /// # Errors
+    /// If it throws, or Chromium has ended.
+    pub fn evaluate(&mut self, expression: &str) -> Result<Value> {
+        let parameters = json!({"expression": expression, "returnByValue": true});
+        let mut result = self.call("Runtime.evaluate", &parameters)?;
+        ensure!(
+            result["exceptionDetails"].is_null(),
+            "{expression}: {result}"
+        );
+        Ok(result["result"]["value"].take())
+    }
+
+    /// The whole page as a PNG, in base64.
+    ///
+    /// # Errors
+    /// If Chromium has ended.
+    pub fn screenshot(&mut self) -> Result<String> {
+        let picture = self.call(
+            "Page.captureScreenshot",
+            &json!({"captureBeyondViewport": true}),
+        )?;
+        Ok(picture["data"].as_str().context("no picture")?.to_owned())
+    }
+
+    fn call(&mut self, method: &str, parameters: &Value) -> Result<Value> {
+        self.last_id += 1;
+        let mut command = json!({"id": self.last_id, "method": method, "params": parameters});
+        if let Some(session) = &self.session {
+            command["sessionId"] = session.clone();
+        }
+        write!(self.commands, "{command}\0").context("Chromium has ended")?;
+        loop {
+            let mut message = Vec::new();
+            self.answers.read_until(0, &mut message)?;
+            ensure!(message.pop() == Some(0), "Chromium has ended in {method}");
+            let mut message: Value = serde_json::from_slice(&message)?;
+            if message["id"] == self.last_id {
+                ensure!(message["error"].is_null(), "{method}: {message}");
+                return Ok(message["result"].take());
+            }
+        }
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        let _already_gone = self.child.kill();
+        let _already_gone = self.child.wait();
+    }
+}

@@ -1,0 +1,176 @@
+//! `cargo xtask lab soak`: a healthy, busy node must raise no alarm, whether its agent observes or steers.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use fastrand::Rng;
+
+use crate::{
+    frames::{Mac, arp_announcement, who_has},
+    lab::{
+        FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network, OvnVersion,
+        check_interrupted, wait_until,
+    },
+    monitoring::Prometheus,
+};
+
+const GATES: [&str; 2] = [
+    "--enable-network-segmentation",
+    "--disable-udn-arp-ndp-flood",
+];
+/// The commands that must end with 0.
+const COMMANDS: [&str; 5] = ["status", "incidents", "audit", "bindings", "doctor"];
+const HTTP: &str = "127.0.0.1:9477";
+/// Few enough for the fan-out of an observed node to stay within OVN's meter.
+const UDNS: u16 = 8;
+/// The networks below this number have a pod.
+const PODS: u16 = 5;
+/// External hosts of each family.
+const HOSTS: u8 = 40;
+/// A fifth of ovnkube's, so that rows are probed and age many times in a run.
+const AGE_THRESHOLD: u32 = 60;
+/// The time between two events on the network.
+const PACE: Duration = Duration::from_millis(500);
+/// The time between two rounds of commands.
+const ROUND: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// An address that fails over between two hosts.
+const VIRTUAL: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
+
+/// What a run did, and what alarmed.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Rounds of all commands.
+    pub rounds: usize,
+    /// Pings that were answered.
+    pub pings: usize,
+    /// Each command that did not end with 0, with its output, and each alert.
+    pub alarms: Vec<String>,
+}
+
+/// Runs one lab for some time. `alarm` gets each alarm at once.
+///
+/// # Errors
+/// If the lab, the agent or Prometheus fails.
+pub fn run(
+    version: OvnVersion,
+    steers: bool,
+    time: Duration,
+    alarm: impl Fn(&str),
+) -> Result<Report> {
+    let builder = Lab::builder().version(version).age_threshold(AGE_THRESHOLD);
+    let mut lab = builder
+        .udns(UDNS)
+        .pods(0..PODS)
+        .flows(FlowSet::Legacy)
+        .start()?;
+    for host in (1..=HOSTS).flat_map(addresses) {
+        lab.add_external_host(host)?;
+    }
+    let flags = if steers { &GATES[..] } else { &[] };
+    let command = |name: &str| {
+        let mut command = lab.neighsteer(&[name])?;
+        command.envs(lab.shell_environment());
+        if ["agent", "doctor"].contains(&name) {
+            command.args(flags);
+        }
+        anyhow::Ok(command)
+    };
+    let mut agent = command("agent")?;
+    agent.args(["--http", HTTP]);
+    let _agent = lab.start_agent(agent)?;
+    let mut commands = COMMANDS
+        .map(command)
+        .into_iter()
+        .collect::<Result<Vec<_>>>()?;
+    let prometheus = Prometheus::start(&lab, HTTP)?;
+    wait_until(
+        TIMEOUT,
+        "an agent that has settled, and a first scrape",
+        || {
+            let status = lab.status()?;
+            ensure!(status["settled"] == true, "{status}");
+            ensure!(!prometheus.query("neighsteer_build_info")?.is_empty());
+            Ok(())
+        },
+    )?;
+
+    let start = Instant::now();
+    let is_running = || start.elapsed() < time && check_interrupted().is_ok();
+    let mut report = Report::default();
+    thread::scope(|scope| {
+        let traffic = scope.spawn(|| keep_busy(&mut lab, is_running));
+        while is_running() && !traffic.is_finished() {
+            let mut alarms = Vec::new();
+            for (name, command) in COMMANDS.iter().zip(&mut commands) {
+                let output = command.output()?;
+                if !output.status.success() {
+                    let text = [output.stdout, output.stderr].concat();
+                    alarms.push(format!(
+                        "{name}: {}\n{}",
+                        output.status,
+                        String::from_utf8_lossy(&text)
+                    ));
+                }
+            }
+            let alerts = prometheus.query(r#"ALERTS{alertstate="firing"}"#)?;
+            alarms.extend(alerts.iter().map(|it| format!("alert {}", it["metric"])));
+            for text in alarms {
+                let text = format!("after {} s: {text}", start.elapsed().as_secs());
+                alarm(&text);
+                report.alarms.push(text);
+            }
+            report.rounds += 1;
+            thread::sleep(ROUND);
+        }
+        report.pings = traffic.join().ok().context("the traffic has panicked")??;
+        Ok(report)
+    })
+}
+
+fn addresses(host: u8) -> [IpAddr; 2] {
+    let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host.into());
+    [Ipv4Addr::new(172, 18, 7, host).into(), ipv6.into()]
+}
+
+/// Pods ping hosts and gateways, hosts resolve the node and each other, an address fails over, and a network comes and
+/// goes. Returns the number of answered pings.
+fn keep_busy(lab: &mut Lab, is_running: impl Fn() -> bool) -> Result<usize> {
+    let (mut rng, mut pings) = (Rng::with_seed(0), 0);
+    for event in (0_u32..).take_while(|_| is_running()) {
+        let host = rng.u8(1..=HOSTS);
+        let targets = match rng.u8(..4) {
+            0 => [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()],
+            _ => addresses(host),
+        };
+        let (network, target) = (Network(rng.u16(..PODS)), targets[usize::from(rng.bool())]);
+        pings += usize::from(lab.ping(network, target, Duration::from_secs(2))?.is_some());
+        let (mac, ip) = (Mac([2, 0, 0, 0, 8, host]), Ipv4Addr::new(172, 18, 8, host));
+        let mut frames = vec![who_has(mac, ip, GATEWAY_IPV4)];
+        if event % 200 == 0 {
+            let mac = Mac([2, 0, 0, 0, 5, u8::from(event % 400 == 0)]);
+            frames.extend(vec![arp_announcement(mac, VIRTUAL); 3]);
+        }
+        lab.send_from_outside(&frames, Duration::ZERO)?;
+        if event % 20 == 0 {
+            let mut ping = lab.external_netns().command("ping");
+            ping.args(["-c", "1", "-W", "2", &NODE_IPV4.to_string()])
+                .output()?;
+        }
+        match event % 240 {
+            20 => drop(lab.add_udn(UDNS + 1)?),
+            140 => lab.remove_udn(UDNS + 1)?,
+            _ => {}
+        }
+        if [20, 140].contains(&(event % 240)) {
+            // As ovnkube-node does for each network.
+            lab.set_flows(FlowSet::Legacy)?;
+        }
+        thread::sleep(PACE);
+    }
+    Ok(pings)
+}
