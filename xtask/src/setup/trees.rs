@@ -105,6 +105,15 @@ pub(crate) const OTHERS: Tree = Tree {
     ],
 };
 
+/// Opens the agent's page in its test.
+pub(crate) const BROWSER: Tree = Tree {
+    name: "browser",
+    what: "headless Chromium",
+    suite: "trixie",
+    packages: &["chromium-headless-shell", "fonts-dejavu-core"],
+    programs: &[wrappers::CHROMIUM],
+};
+
 /// Compiles the eBPF program in C that the benches measure ours beside.
 pub(crate) const CLANG: Tree = Tree {
     name: "clang",
@@ -134,7 +143,7 @@ pub(crate) const ARM64: Tree = Tree {
 };
 
 /// All of them.
-pub(super) const ALL: [Tree; 6] = [LAB, NEWER, NEWEST, OTHERS, MACHINES, ARM64];
+pub(super) const ALL: [Tree; 7] = [LAB, NEWER, NEWEST, OTHERS, BROWSER, MACHINES, ARM64];
 
 /// Fetches the tree that may have a release of OVN, as `--ovn` names it. The lab refuses a release that none has.
 pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result<()> {

@@ -18,6 +18,20 @@ const FOLDERS: [&str; 5] = [
     "usr/lib/openvswitch-switch",
 ];
 
+/// The one program that runs with its tree as the root folder, and so needs root: it starts itself again by
+/// `/proc/self/exe`, which would be the loader.
+pub(super) const CHROMIUM: &str = "chromium-headless-shell";
+const CHROMIUM_SCRIPT: &str = r#"#!/bin/sh
+tree=${0%/*/*}
+exec unshare --mount sh -ec '
+    mkdir -p "$0/dev" "$0/proc" "$0/tmp"
+    for link in lib lib64; do [ -L "$0/$link" ] || ln -s "usr/$link" "$0/$link"; done
+    mount --rbind /dev "$0/dev"
+    mount --rbind /proc "$0/proc"
+    mount -t tmpfs tmp "$0/tmp"
+    HOME=/tmp TMPDIR=/tmp exec chroot "$0" /usr/lib/chromium/chromium-headless-shell "$@"' "$tree" "$@"
+"#;
+
 /// Writes a script for each program that one of `wanted` names (see [`super::trees::Tree`]), and removes
 /// all others.
 ///
@@ -78,6 +92,9 @@ fn script(
     loader: Option<&str>,
     libraries: &[String],
 ) -> Option<String> {
+    if name == CHROMIUM {
+        return Some(CHROMIUM_SCRIPT.to_owned());
+    }
     let mut start = [0; 4096];
     let read = fs::File::open(tree.join(program))
         .and_then(|mut file| file.read(&mut start))

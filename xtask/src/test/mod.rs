@@ -73,7 +73,7 @@ impl Row {
 /// # Errors
 /// If the set-up or a build fails; failed tests are in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    for tree in [trees::LAB, trees::NEWER, trees::OTHERS] {
+    for tree in [trees::LAB, trees::NEWER, trees::OTHERS, trees::BROWSER] {
         tree.ensure(workspace)?;
     }
     let mut tiers = Tier::value_variants().to_vec();
