@@ -9,6 +9,7 @@ pub mod fixtures;
 pub mod frames;
 pub mod gateway;
 pub mod incidents;
+pub mod lenient;
 pub mod mirror;
 pub mod nodes;
 pub mod plan;

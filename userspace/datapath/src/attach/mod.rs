@@ -9,7 +9,7 @@ use neighsteer_common::{
     abi::{self, Direction, Settings},
 };
 use nix::net::if_::if_nametoindex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     bpffs,
@@ -48,7 +48,7 @@ impl fmt::Display for Hook {
 }
 
 /// How the kernel runs the program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
     /// A TCX link (Linux 6.6 and newer).

@@ -2,12 +2,12 @@
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{plan::Gates, representor::Configured};
 
 /// What kind of node this is, as ovnkube-node tells them (`ovnkube-node-mode`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeMode {
     /// Host, Open vSwitch and OVN are on one machine.

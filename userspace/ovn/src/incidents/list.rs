@@ -6,13 +6,13 @@ use std::{
     sync::Arc,
 };
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Evidence, VlanAddress};
 use crate::{ids::Mac, mirror::Now};
 
 /// A neighbour: what hosts say, and what the gateway routers believe.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
     /// The bridge.
     pub bridge: Arc<str>,
@@ -21,8 +21,10 @@ pub struct Listed {
     /// The address.
     pub address: IpAddr,
     /// What it is beside a neighbour.
+    #[serde(default, deserialize_with = "crate::lenient::or_default")]
     pub role: Option<Role>,
     /// The MAC addresses that claim it, the last one first; empty where no frame of it was seen.
+    #[serde(default)]
     pub claims: Vec<ListedClaim>,
     /// Whether several hosts claim it in turn.
     pub is_disputed: bool,
@@ -39,11 +41,12 @@ pub struct Listed {
     /// How many have another one.
     pub others: usize,
     /// The networks whose routers ask for it now.
+    #[serde(default)]
     pub asked_by: Vec<Arc<str>>,
 }
 
 /// What an address is for this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// This node has it.
@@ -67,7 +70,7 @@ impl Role {
 }
 
 /// A MAC address that claims a neighbour's address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedClaim {
     /// The MAC address.
     pub mac: Mac,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::mirror::{Millis, Now};
 
@@ -19,7 +19,20 @@ const MAX_OVER: usize = 20;
 const QUIET_MS: u64 = 10_000;
 
 /// What is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, ValueEnum)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    ValueEnum,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
     /// Another host claims an address of this node.
@@ -50,6 +63,11 @@ pub enum Cause {
     MirrorFull,
     /// The host's own neighbour table is nearly full.
     KernelTableFull,
+    /// A cause that only a newer agent knows. This version never reports it.
+    #[default]
+    #[serde(other)]
+    #[value(skip)]
+    Unknown,
 }
 
 impl Cause {
@@ -69,7 +87,8 @@ impl fmt::Display for Cause {
 }
 
 /// What was found at one moment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Diagnosis {
     /// What is wrong.
     pub cause: Cause,
@@ -86,7 +105,8 @@ pub struct Diagnosis {
 }
 
 /// An issue over time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Incident {
     /// As it was found last.
     #[serde(flatten)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use super::batch::{Reason, Skip};
 use crate::writer::Errors;
@@ -15,6 +15,12 @@ pub struct Counts<K: Ord>(BTreeMap<K, u64>);
 impl<K: Ord> Default for Counts<K> {
     fn default() -> Self {
         Self(BTreeMap::new())
+    }
+}
+
+impl<'de, K: Ord + DeserializeOwned> Deserialize<'de> for Counts<K> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        crate::lenient::known_keys(deserializer).map(Self)
     }
 }
 
@@ -37,14 +43,16 @@ impl<K: Ord> Counts<K> {
 }
 
 /// Rows that told nothing, by reason.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct BadRows {
     /// Source rows with a mac that is empty or no address.
     pub bad_mac: u64,
 }
 
 /// Everything that the mirror counts, from its start.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Counters {
     /// Rows committed, by reason.
     pub writes: Counts<Reason>,
@@ -73,29 +81,36 @@ const BUCKETS: [u64; 24] = [
 ];
 
 /// A histogram of fixed size.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "HistogramJson", into = "HistogramJson")]
 pub struct Histogram {
     counts: [u64; BUCKETS.len() + 1],
     /// The newest sample.
     pub(super) last: u64,
     max: u64,
+    sum: u64,
 }
 
 impl Histogram {
     /// Adds a sample.
     pub fn record(&mut self, sample: u64) {
-        let bucket = BUCKETS.partition_point(|bound| *bound < sample);
-        if let Some(count) = self.counts.get_mut(bucket) {
-            *count += 1;
-        }
+        self.add_to_bucket(sample, 1);
         self.last = sample;
         self.max = self.max.max(sample);
+        self.sum = self.sum.saturating_add(sample);
+    }
+
+    fn add_to_bucket(&mut self, sample: u64, times: u64) {
+        let bucket = BUCKETS.partition_point(|bound| *bound < sample);
+        if let Some(count) = self.counts.get_mut(bucket) {
+            *count = count.saturating_add(times);
+        }
     }
 
     /// The number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.counts.iter().sum()
+        self.counts.into_iter().fold(0, u64::saturating_add)
     }
 
     /// An upper bound for the sample that `percent` of them do not exceed; `None` without samples.
@@ -108,7 +123,7 @@ impl Histogram {
         let rank = count.saturating_mul(percent).div_ceil(100).max(1);
         let mut seen = 0;
         let reached = self.counts.iter().position(|samples| {
-            seen += samples;
+            seen = samples.saturating_add(seen);
             seen >= rank
         });
         let bound = reached.and_then(|bucket| BUCKETS.get(bucket));
@@ -116,24 +131,63 @@ impl Histogram {
     }
 }
 
-impl Serialize for Histogram {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct View {
-            count: u64,
-            last: u64,
-            max: u64,
-            p50: Option<u64>,
-            p99: Option<u64>,
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct HistogramJson {
+    count: u64,
+    sum: u64,
+    last: u64,
+    max: u64,
+    p50: Option<u64>,
+    p99: Option<u64>,
+    /// Only those that have samples.
+    buckets: Vec<Bucket>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Bucket {
+    /// `None` for the last one.
+    at_most: Option<u64>,
+    count: u64,
+}
+
+impl From<Histogram> for HistogramJson {
+    fn from(histogram: Histogram) -> Self {
+        let counts = histogram.counts.into_iter().enumerate();
+        let bucket = |(index, count)| Bucket {
+            at_most: BUCKETS.get(index).copied(),
+            count,
+        };
+        Self {
+            count: histogram.count(),
+            sum: histogram.sum,
+            last: histogram.last,
+            max: histogram.max,
+            p50: histogram.percentile(50),
+            p99: histogram.percentile(99),
+            buckets: counts.filter(|(_, count)| *count > 0).map(bucket).collect(),
         }
-        View {
-            count: self.count(),
-            last: self.last,
-            max: self.max,
-            p50: self.percentile(50),
-            p99: self.percentile(99),
+    }
+}
+
+impl From<HistogramJson> for Histogram {
+    fn from(json: HistogramJson) -> Self {
+        let mut histogram = Self {
+            last: json.last,
+            max: json.max,
+            sum: json.sum,
+            ..Self::default()
+        };
+        for bucket in &json.buckets {
+            histogram.add_to_bucket(bucket.at_most.unwrap_or(u64::MAX), bucket.count);
         }
-        .serialize(serializer)
+        // One release sends no buckets: these give the same count and percentiles.
+        if let ([], Some(p50), Some(p99)) = (&*json.buckets, json.p50, json.p99) {
+            histogram.add_to_bucket(p50, json.count.div_ceil(2));
+            histogram.add_to_bucket(p99, json.count / 2);
+        }
+        histogram
     }
 }
 
@@ -156,5 +210,17 @@ mod tests {
         let mut one = Histogram::default();
         one.record(12);
         assert_eq!(one.percentile(99), Some(12));
+    }
+
+    #[test]
+    fn a_histogram_is_read_back_and_keeps_its_percentiles_without_buckets() {
+        let mut histogram = Histogram::default();
+        (1..=200).for_each(|sample| histogram.record(sample * sample * 2));
+        let mut json = serde_json::to_value(&histogram).unwrap();
+        assert_eq!(Histogram::deserialize(&json).unwrap(), histogram);
+        json.as_object_mut().unwrap().remove("buckets");
+        let summary = |it: &Histogram| (it.count(), it.percentile(50), it.percentile(99));
+        let read = Histogram::deserialize(&json).unwrap();
+        assert_eq!(summary(&read), summary(&histogram));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{clock::Millis, group::Recipients};
 use crate::incidents::MeterDrops;
@@ -17,7 +17,7 @@ const DROPS_HOLD_MS: u64 = 60_000;
 const PROBES_FOR_A_ROW: usize = 5;
 
 /// Which followers get a new neighbour.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum MirrorTo {
     /// All.
@@ -75,11 +75,14 @@ impl RequestDrops {
 }
 
 /// The mode in use, for people.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ModeStatus {
     /// `--mirror`.
+    #[serde(deserialize_with = "crate::lenient::or_default")]
     pub setting: MirrorTo,
     /// `all` or `asked`.
+    #[serde(deserialize_with = "crate::lenient::or_default")]
     pub in_use: MirrorTo,
     /// The reason.
     pub why: String,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::clock::Millis;
 use crate::{ids::Mac, writer::Retry};
@@ -37,7 +37,7 @@ struct Mover {
 }
 
 /// A neighbour that moves between MACs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moving {
     /// The neighbour.
     pub ip: IpAddr,

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, ops::RangeInclusive};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{batch::Reason, clock::Millis, group::Slot};
 
@@ -101,7 +101,8 @@ pub(super) struct Waiting {
 }
 
 /// How many neighbours wait.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct QueueDepth {
     /// New ones, and those with another MAC.
     pub urgent: usize,

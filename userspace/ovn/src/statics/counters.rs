@@ -1,12 +1,13 @@
 //! What was done, as plain numbers.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::batch::{Reason, RowWrite};
 use crate::writer::Errors;
 
 /// Rows written and committed, by what was done.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Writes {
     /// Rows inserted.
     pub inserted: u64,
@@ -42,7 +43,8 @@ impl Writes {
 }
 
 /// From the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Counters {
     /// Transactions committed.
     pub transactions: u64,

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Context as _;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{UnixListener, UnixStream},
@@ -19,10 +19,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::agent::process::{
-    lock::{LockError, NodeLock, is_full},
-    systemd::Heartbeat,
-    watchdog::Activity,
+use crate::{
+    agent::process::{
+        lock::{LockError, NodeLock, is_full},
+        systemd::Heartbeat,
+        watchdog::Activity,
+    },
+    incidents::Incident,
 };
 
 /// The longest request that is read.
@@ -60,6 +63,27 @@ pub enum Command {
     Rates,
     /// The last frames of note, behind the one with this number.
     Events(u64),
+}
+
+/// The answer to [`Command::Pause`] and [`Command::Resume`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PauseAnswer {
+    pub(crate) paused: bool,
+    pub(crate) changed: bool,
+    /// Why the new state could not be saved for the next start.
+    pub(crate) warning: Option<String>,
+}
+
+/// The answer to [`Command::Incidents`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct IncidentsAnswer {
+    pub(crate) open: Vec<Incident>,
+    /// The latest first.
+    pub(crate) over: Vec<Incident>,
+    /// How many are not tracked, because too many are open.
+    pub(crate) left_out: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -333,6 +357,14 @@ pub async fn request(
     state_directory: &Path,
     command: Command,
 ) -> Result<serde_json::Value, ControlError> {
+    request_as(state_directory, command).await
+}
+
+/// Like [`request`], and reads the answer as a `T`.
+pub(crate) async fn request_as<T: DeserializeOwned>(
+    state_directory: &Path,
+    command: Command,
+) -> Result<T, ControlError> {
     let path = socket_path(state_directory);
     let mut stream = match UnixStream::connect(&path).await {
         Ok(stream) => stream,
@@ -354,7 +386,10 @@ pub async fn request(
                 path,
                 reason: reason.to_owned(),
             }),
-            None => Ok(value),
+            None => T::deserialize(value).map_err(|error| ControlError::Answer {
+                path,
+                source: error.into(),
+            }),
         },
         Err(source) => Err(ControlError::Answer { path, source }),
     }

@@ -1,25 +1,49 @@
-//! The agent's status.
+//! The agent's status: one structure for the agent, its commands, `/readyz` and the page.
+//!
+//! A command may be older or newer than the agent. So a missing field is read as its default, and an unknown field
+//! or enum value is no error.
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use neighsteer_ovn::lenient::or_default;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
+use super::{
+    retired,
+    word::{self, Word},
+};
 use crate::{
-    agent::{bindings::node_ips::NodeBindingsStatus, mode::NodeMode, steering::BridgeSteering},
+    agent::{
+        bindings::{
+            mirrors::Mirrors,
+            node_ips::{NodeBindings, NodeBindingsStatus},
+        },
+        config::AgentConfig,
+        ebpf::drop_support::drops_in_vain,
+        mode::NodeMode,
+        steering::{BridgeSteering, Desired, Statuses},
+    },
     datapath::Mode,
-    incidents::Incident,
+    ids::Mac,
+    incidents::{Incident, Incidents},
     mirror,
     ovsdb::LockState,
     scans::Routers,
-    topology::{BridgeGroup, Skipped},
+    topology::{BridgeGroup, Skipped, Topology},
 };
 
 /// The whole status, as `neighsteer status --output json` prints it.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct AgentStatus {
     /// The agent's version.
-    pub version: &'static str,
+    #[serde(deserialize_with = "word::one")]
+    pub version: Word,
+    /// The node's name: `--node-name`, else that of its Node object, else the host name.
+    pub node: String,
     /// What kind of node this is.
+    #[serde(deserialize_with = "or_default")]
     pub mode: NodeMode,
     /// The agent's process.
     pub pid: u32,
@@ -30,7 +54,8 @@ pub struct AgentStatus {
     /// Whether every bridge matches its plan now, or the agent stands down there.
     pub settled: bool,
     /// The databases by name.
-    pub databases: BTreeMap<&'static str, DatabaseStatus>,
+    #[serde(deserialize_with = "word::keys")]
+    pub databases: BTreeMap<Word, DatabaseStatus>,
     /// Groups of gateway routers by bridge.
     pub groups: Vec<GroupStatus>,
     /// Objects that are left out because they are incomplete or foreign, with the reason.
@@ -42,6 +67,7 @@ pub struct AgentStatus {
     /// Bindings seen since the start with an address or MAC that is empty or cannot be read.
     pub bad_bindings: u64,
     /// The lock of the agent that mirrors for this chassis; `None` = nothing is mirrored.
+    #[serde(deserialize_with = "or_default")]
     pub mirror_lock: Option<LockState>,
     /// The mirrors by bridge.
     pub mirror: BTreeMap<String, mirror::Status>,
@@ -64,10 +90,107 @@ impl AgentStatus {
             ..Self::default()
         }
     }
+
+    /// The status of an agent on the host of a DPU, which only runs the eBPF program.
+    pub(crate) fn of_dpu_host(config: &AgentConfig, datapath: Vec<DatapathStatus>) -> Self {
+        Self {
+            node: config.nodes.name.clone().unwrap_or_else(host_name),
+            settled: true,
+            datapath,
+            ..Self::new(config.connection.host.mode)
+        }
+    }
+
+    /// The status of an agent on a node with OVS and OVN.
+    pub(crate) fn of(parts: Parts<'_>) -> Self {
+        let (config, topology, mirrors) = (parts.config, parts.topology, parts.mirrors);
+        let settled = parts.desired.iter().all(|(bridge, desired)| {
+            let status = parts.steering.get(bridge);
+            status.is_some_and(|it| it.converged && it.done.as_ref() == Some(desired))
+        });
+        // Idle bridges without gateway routers, such as br-int, are not listed.
+        let has_routers = |bridge: &str| {
+            let mut left_out = topology.skipped.iter();
+            topology.group(bridge).is_some() || left_out.any(|it| *it.object == *bridge)
+        };
+        let node_object = || Some(parts.nodes?.own_name(topology)?.to_string());
+        let node = config.nodes.name.clone().or_else(node_object);
+        Self {
+            node: node.unwrap_or_else(host_name),
+            paused: parts.paused,
+            settled,
+            steering_gate: config.gates.steering(),
+            databases: parts.databases.clone(),
+            groups: (topology.groups.iter())
+                .map(|group| GroupStatus::new(group, drops_in_vain(group, config)))
+                .collect(),
+            skipped: topology.skipped.clone(),
+            datapath: parts.datapath,
+            steering: (parts.steering.values())
+                .filter(|it| !it.is_idle() || has_routers(&it.bridge))
+                .cloned()
+                .collect(),
+            bad_bindings: mirrors.map_or(0, |it| it.bad_rows),
+            mirror_lock: mirrors.and_then(Mirrors::lock_state),
+            mirror: mirrors.map(Mirrors::status).unwrap_or_default(),
+            limited_routers: parts.limited_routers,
+            nodes: parts.nodes.map(NodeBindings::status),
+            incidents: parts.incidents.open().cloned().collect(),
+            ..Self::new(config.connection.host.mode)
+        }
+    }
+
+    /// The JSON that the agent sends, which also has the fields of earlier releases.
+    pub(crate) fn to_json(&self) -> serde_json::Result<Value> {
+        let mut json = serde_json::to_value(self)?;
+        retired::add_to_status(&mut json);
+        Ok(json)
+    }
+
+    /// Whether the gate is on and the agent is not paused.
+    pub(crate) const fn should_steer(&self) -> bool {
+        self.steering_gate && !self.paused
+    }
+
+    /// Why the node is not ready; `None` if it is. A status that lacks `settled` is not ready.
+    pub(crate) fn not_ready(&self) -> Option<String> {
+        if let Some((name, _)) = self.databases.iter().find(|(_, it)| !it.connected) {
+            return Some(format!("database {name} is disconnected"));
+        }
+        if let ([], [skipped, ..]) = (&*self.groups, &*self.skipped) {
+            return Some(format!("all bridges are left out; {skipped}"));
+        }
+        if let Some(it) = self.steering.iter().find(|it| it.waits_for_manager) {
+            let reason = it.last_error.as_deref().unwrap_or_default();
+            return Some(format!("bridge {}: {reason}", it.bridge));
+        }
+        (!self.settled).then(|| "a bridge has not converged".to_owned())
+    }
+}
+
+/// The parts of the agent that its status is built from.
+pub(crate) struct Parts<'a> {
+    pub(crate) config: &'a AgentConfig,
+    pub(crate) topology: &'a Topology,
+    pub(crate) paused: bool,
+    pub(crate) databases: &'a BTreeMap<Word, DatabaseStatus>,
+    pub(crate) desired: &'a Desired,
+    pub(crate) steering: &'a Statuses,
+    pub(crate) datapath: Vec<DatapathStatus>,
+    pub(crate) mirrors: Option<&'a Mirrors>,
+    pub(crate) nodes: Option<&'a NodeBindings>,
+    pub(crate) limited_routers: Routers,
+    pub(crate) incidents: &'a Incidents,
+}
+
+fn host_name() -> String {
+    let name = nix::unistd::gethostname().unwrap_or_default();
+    name.to_string_lossy().into_owned()
 }
 
 /// One database connection.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct DatabaseStatus {
     /// Whether the first snapshot has arrived, ever.
     pub synced: bool,
@@ -79,16 +202,18 @@ pub struct DatabaseStatus {
     pub disconnects: u64,
     /// How often it was made anew or tried again, by the cause that ended it or the attempt
     /// ([`SessionError::cause`](crate::ovsdb::SessionError::cause)).
-    pub reconnects: BTreeMap<&'static str, u64>,
+    #[serde(deserialize_with = "word::keys")]
+    pub reconnects: BTreeMap<Word, u64>,
 }
 
 /// One group of gateway routers.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupStatus {
     /// The bridge that they share.
     pub bridge: String,
     /// The MAC address that they share.
-    pub bridge_mac: crate::ids::Mac,
+    pub bridge_mac: Mac,
     /// What is wrong where the bridge's own port has another address, and what to do.
     pub mac_trouble: Option<String>,
     /// The port that the host is behind: `LOCAL`, or on a DPU the representor's name.
@@ -96,17 +221,33 @@ pub struct GroupStatus {
     /// The external-ingress ports' names, the uplink first.
     pub external_ingress_ports: Vec<String>,
     /// Why invalid frames reach the bridge though they are to be dropped.
-    pub no_drop: Option<&'static str>,
+    #[serde(deserialize_with = "word::option")]
+    pub no_drop: Option<Word>,
     /// The gateway router that sees neighbour traffic.
     pub source: String,
     /// The gateway routers that get copies of its bindings.
     pub followers: Vec<String>,
 }
 
+impl Default for GroupStatus {
+    fn default() -> Self {
+        Self {
+            bridge: String::new(),
+            bridge_mac: Mac([0; 6]),
+            mac_trouble: None,
+            host: String::new(),
+            external_ingress_ports: Vec::new(),
+            no_drop: None,
+            source: String::new(),
+            followers: Vec::new(),
+        }
+    }
+}
+
 impl GroupStatus {
     /// A group, and why nothing is dropped before it.
     #[must_use]
-    pub fn new(group: &BridgeGroup, no_drop: Option<&'static str>) -> Self {
+    pub fn new(group: &BridgeGroup, no_drop: Option<Word>) -> Self {
         Self {
             no_drop,
             bridge: group.bridge.to_string(),
@@ -128,18 +269,108 @@ impl GroupStatus {
 }
 
 /// The datapath on one interface.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct DatapathStatus {
     /// The interface.
     pub interface: String,
     /// The direction of the frames that it counts.
-    pub direction: &'static str,
+    #[serde(deserialize_with = "word::one")]
+    pub direction: Word,
     /// How the program runs; `None` = it is not attached.
+    #[serde(deserialize_with = "or_default")]
     pub mode: Option<Mode>,
     /// What the program does with frames that every receiver must discard: `off`, `count` or `drop`.
-    pub validate: &'static str,
+    #[serde(deserialize_with = "word::one")]
+    pub validate: Word,
     /// Why it is not attached.
     pub error: Option<String>,
     /// What its counters cannot see.
     pub warnings: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::incidents::Cause;
+
+    fn read(json: &Value) -> AgentStatus {
+        AgentStatus::deserialize(json).unwrap()
+    }
+
+    #[test]
+    fn a_lost_database_or_a_bridge_that_has_not_converged_is_not_ready() {
+        let not_ready = |connected, settled| {
+            let databases = json!({ "OVN_Southbound": { "connected": connected } });
+            read(&json!({ "settled": settled, "databases": databases })).not_ready()
+        };
+        assert_eq!(not_ready(true, true), None);
+        assert!(not_ready(false, true).unwrap().contains("OVN_Southbound"));
+        assert!(not_ready(true, false).is_some());
+    }
+
+    #[test]
+    fn a_status_that_lacks_a_field_is_not_ready() {
+        assert!(read(&json!({ "converged": true })).not_ready().is_some());
+        let status = json!({ "settled": true, "databases": { "OVN_Southbound": { "up": true } } });
+        assert!(read(&status).not_ready().is_some());
+    }
+
+    #[test]
+    fn unknown_fields_and_enum_values_of_a_newer_agent_are_no_error() {
+        let status = read(&json!({
+            "version": "9.0.0", "mode": "new", "new": 1, "paused": true, "mirror_lock": "new",
+            "databases": { "New": { "connected": true, "reconnects": { "new": 2 } } },
+            "datapath": [{ "interface": "eth1", "mode": "new", "validate": "new" }],
+            "mirror": { "br-ex": {
+                "bindings": 3, "recipients": "new", "clock": { "state": "new" },
+                "mode": { "setting": "new", "in_use": "new", "why": "a reason" },
+                "counters": { "writes": { "new": 1, "refresh": 2 }, "skips": { "new": 1 } },
+            } },
+            "nodes": { "strategy": "new", "lock": "new",
+                "static_rows": { "ours": 4, "mode": "new", "targets": { "new": 1, "follower": 2 } } },
+            "incidents": [{ "cause": "new", "what": "something is wrong" }],
+        }));
+        assert_eq!((status.version, status.paused), ("9.0.0", true));
+        assert_eq!(status.databases["New"].reconnects["new"], 2);
+        assert_eq!(status.datapath[0].interface, "eth1");
+        let mirror = &status.mirror["br-ex"];
+        assert_eq!((mirror.bindings, mirror.counters.writes.total()), (3, 2));
+        assert_eq!(status.nodes.unwrap().static_rows.ours, 4);
+        let issue = &status.incidents[0].issue;
+        assert_eq!(issue.cause, Cause::Unknown);
+        assert_eq!(issue.what, "something is wrong");
+    }
+
+    #[test]
+    fn the_json_is_read_back_whole_and_has_the_fields_of_the_first_release() {
+        let status = AgentStatus {
+            groups: vec![GroupStatus::default()],
+            datapath: vec![DatapathStatus::default()],
+            steering: vec![BridgeSteering::default()],
+            mirror: [("br-ex".to_owned(), mirror::Status::default())].into(),
+            nodes: Some(NodeBindingsStatus::default()),
+            incidents: vec![Incident::default()],
+            ..AgentStatus::new(NodeMode::Dpu)
+        };
+        let json = status.to_json().unwrap();
+        assert_eq!(read(&json).to_json().unwrap(), json);
+        for path in ["/groups/0/no_mark", "/datapath/0/steering_mark"] {
+            assert_eq!(json.pointer(path), Some(&Value::Null), "{path}");
+        }
+        for path in [
+            "pinned",
+            "counters/writes/drift",
+            "counters/node_writes/fill",
+            "counters/skips/fresh",
+            "counters/bad_rows/no_port",
+            "counters/latency/sum",
+            "counters/transaction_rows/count",
+        ] {
+            let found = json["mirror"]["br-ex"].pointer(&format!("/{path}"));
+            assert_eq!(found, Some(&json!(0)), "{path}");
+        }
+    }
 }

@@ -72,11 +72,13 @@ pub struct NodeIps {
 }
 
 /// The status of node IPs.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct NodeBindingsStatus {
     /// The state of the source of nodes.
     pub source: Option<SourceStatus>,
     /// How followers know node IPs; `None` while nodes are not known.
+    #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub strategy: Option<Strategy>,
     /// Why this strategy is in force.
     pub why: Option<String>,
@@ -87,6 +89,7 @@ pub struct NodeBindingsStatus {
     /// Whether rows of an earlier run go, since no source is configured.
     pub withdraws: bool,
     /// The lock under which static rows are written for this chassis.
+    #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub lock: LockState,
     /// The northbound rows.
     pub static_rows: statics::Status,

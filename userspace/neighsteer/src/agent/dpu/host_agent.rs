@@ -116,7 +116,7 @@ pub(crate) async fn run(
                 continue;
             }
             call = control.next() => {
-                call?.answer(|command| answer(command, host, &attachments));
+                call?.answer(|command| answer(command, &config, &attachments));
                 continue;
             }
             _ = check.tick() => {}
@@ -146,16 +146,13 @@ fn present(interfaces: &[Arc<str>], links: &LinkTable) -> impl Iterator<Item = (
 
 fn answer(
     command: Command,
-    host: &HostConfig,
+    config: &AgentConfig,
     attachments: &Attachments,
 ) -> anyhow::Result<serde_json::Value> {
-    let status = || AgentStatus {
-        settled: true,
-        datapath: attachments.status(&interfaces(host).unwrap_or_default()),
-        ..AgentStatus::new(host.mode)
-    };
+    let expected = interfaces(&config.connection.host).unwrap_or_default();
+    let status = || AgentStatus::of_dpu_host(config, attachments.status(&expected));
     Ok(match command {
-        Command::Status => serde_json::to_value(status())?,
+        Command::Status => status().to_json()?,
         Command::Metrics => Samples::of_agent(&status()).text()?.into(),
         Command::Nodes => serde_json::json!({}),
         Command::Pause

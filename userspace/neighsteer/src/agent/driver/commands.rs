@@ -6,20 +6,18 @@ use super::Driver;
 use crate::agent::{
     api::{
         metrics::Samples,
-        socket::Command,
-        status::{AgentStatus, GroupStatus},
+        socket::{Command, IncidentsAnswer, PauseAnswer},
+        status::{AgentStatus, Parts},
     },
-    bindings::{mirrors::Mirrors, node_ips::NodeBindings},
-    ebpf::drop_support::drops_in_vain,
     monitor::Known,
 };
 
 impl Driver {
     pub(super) fn call(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
         Ok(match command {
-            Command::Status => serde_json::to_value(self.status())?,
-            Command::Pause => self.pause(true),
-            Command::Resume => self.pause(false),
+            Command::Status => self.status().to_json()?,
+            Command::Pause => serde_json::to_value(self.pause(true))?,
+            Command::Resume => serde_json::to_value(self.pause(false))?,
             Command::Nodes => {
                 let groups = self.model.topology().groups.iter();
                 let known = groups.filter_map(|group| {
@@ -37,11 +35,11 @@ impl Driver {
             }
             Command::Incidents => {
                 let incidents = &self.neighbours.incidents;
-                serde_json::json!({
-                    "open": Vec::from_iter(incidents.open()),
-                    "over": Vec::from_iter(incidents.over()),
-                    "left_out": incidents.left_out(),
-                })
+                serde_json::to_value(IncidentsAnswer {
+                    open: incidents.open().cloned().collect(),
+                    over: incidents.over().cloned().collect(),
+                    left_out: incidents.left_out(),
+                })?
             }
             Command::Events(number) => serde_json::to_value(self.neighbours.events(number))?,
             Command::Rates => serde_json::to_value(&self.neighbours.rates)?,
@@ -54,7 +52,7 @@ impl Driver {
     }
 
     /// Pauses or resumes. Where that cannot be kept for later runs, the answer has a `warning`.
-    fn pause(&mut self, paused: bool) -> serde_json::Value {
+    fn pause(&mut self, paused: bool) -> PauseAnswer {
         let changed = self.state.paused() != paused;
         let kept = self.state.set_paused(paused);
         let warning = kept
@@ -67,47 +65,27 @@ impl Driver {
             note_pause(paused);
             self.carry_out();
         }
-        serde_json::json!({ "paused": paused, "changed": changed, "warning": warning })
+        PauseAnswer {
+            paused,
+            changed,
+            warning,
+        }
     }
 
     fn status(&self) -> AgentStatus {
-        let topology = self.model.topology();
-        let statuses = self.steering.borrow();
-        let desired = self.desired.borrow();
-        let settled = desired.iter().all(|(bridge, desired)| {
-            let status = statuses.get(bridge);
-            status.is_some_and(|it| it.converged && it.done.as_ref() == Some(desired))
-        });
-        // br-int and the like have no gateway routers: where nothing is done there is nothing to tell.
-        let has_routers = |bridge: &str| {
-            let mut left_out = topology.skipped.iter();
-            topology.group(bridge).is_some() || left_out.any(|it| *it.object == *bridge)
-        };
-        let mirrors = self.mirrors.as_ref();
-        AgentStatus {
+        AgentStatus::of(Parts {
+            config: &self.config,
+            topology: self.model.topology(),
             paused: self.state.paused(),
-            settled,
-            steering_gate: self.config.gates.steering(),
-            databases: self.statuses.clone(),
-            groups: topology
-                .groups
-                .iter()
-                .map(|group| GroupStatus::new(group, drops_in_vain(group, &self.config)))
-                .collect(),
-            skipped: topology.skipped.clone(),
+            databases: &self.statuses,
+            desired: &self.desired.borrow(),
+            steering: &self.steering.borrow(),
             datapath: self.attachments.status(&[]),
-            steering: (statuses.values())
-                .filter(|it| !it.is_idle() || has_routers(&it.bridge))
-                .cloned()
-                .collect(),
-            bad_bindings: mirrors.map_or(0, |it| it.bad_rows),
-            mirror_lock: mirrors.and_then(Mirrors::lock_state),
-            mirror: mirrors.map(Mirrors::status).unwrap_or_default(),
+            mirrors: self.mirrors.as_ref(),
+            nodes: self.nodes.as_ref(),
             limited_routers: self.scans.limited(),
-            nodes: self.nodes.as_ref().map(NodeBindings::status),
-            incidents: self.neighbours.incidents.open().cloned().collect(),
-            ..AgentStatus::new(self.config.connection.host.mode)
-        }
+            incidents: &self.neighbours.incidents,
+        })
     }
 }
 

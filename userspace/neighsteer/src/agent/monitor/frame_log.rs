@@ -2,9 +2,10 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
+    agent::api::word::{self, Word},
     datapath::Event,
     mirror::{Millis, Now},
 };
@@ -13,7 +14,8 @@ use crate::{
 const MOST: usize = 2_000;
 
 /// A frame of note, as `neighsteer events --output json` prints it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct KeptEvent {
     /// Its number, from 1 on since the agent's start.
     pub number: u64,
@@ -24,13 +26,17 @@ pub struct KeptEvent {
     /// The interface.
     pub interface: Arc<str>,
     /// Which way it went: `ingress` into the node, `egress` out of it.
-    pub direction: &'static str,
+    #[serde(deserialize_with = "word::one")]
+    pub direction: Word,
     /// What it is.
-    pub kind: &'static str,
+    #[serde(deserialize_with = "word::one")]
+    pub kind: Word,
     /// What the steering flows do with it.
-    pub decision: &'static str,
+    #[serde(deserialize_with = "word::one")]
+    pub decision: Word,
     /// What is odd about it.
-    pub notes: Vec<&'static str>,
+    #[serde(deserialize_with = "word::list")]
+    pub notes: Vec<Word>,
     /// Its length on the wire, bytes.
     pub length: u32,
     /// Frames of note before it that were not kept: there were too many.

@@ -1,7 +1,7 @@
 //! Monitors the ARP and NDP of each bridge, and tracks incidents.
 
 mod counters;
-mod frame_log;
+pub(crate) mod frame_log;
 mod kernel;
 mod poller;
 mod report;

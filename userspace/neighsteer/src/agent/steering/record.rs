@@ -1,6 +1,6 @@
 //! The state of a bridge. Each change is logged once.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::DesiredBridge;
 use crate::agent::{
@@ -9,7 +9,8 @@ use crate::agent::{
 };
 
 /// The state of one bridge.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct BridgeSteering {
     /// The bridge.
     pub bridge: String,

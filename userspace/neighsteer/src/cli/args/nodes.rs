@@ -3,18 +3,20 @@
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 
 use clap::builder::RangedU64ValueParser as Ranged;
-use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::connection::StateArgs;
 use crate::{
     agent::{
         NodeConfig,
-        api::socket::{Command, ControlError, request},
+        api::{
+            socket::{Command, ControlError, request_as},
+            status::AgentStatus,
+        },
         bindings::node_ips::NodeIps,
     },
     cli::client::live,
-    mirror::{GroupMembers, Recipients},
+    mirror::{self, GroupMembers},
     nodes::Inventory,
     sources::{self, SourceConfig},
     statics::{Masquerade, Settings, Strategy},
@@ -104,30 +106,18 @@ pub(crate) struct NotMirrored {
     /// By bridge.
     nodes: BTreeMap<Arc<str>, NodeIps>,
     /// By bridge.
-    mirrors: BTreeMap<String, MirrorStatus>,
-}
-
-/// What counts here of a mirror's status.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-struct MirrorStatus {
-    /// How many neighbours wait because of `--mirror-neighbours`.
-    left_out: u64,
-    recipients: Recipients,
+    mirrors: BTreeMap<String, mirror::Status>,
 }
 
 impl NotMirrored {
     /// Asks the agent.
     pub(crate) async fn ask(state: &StateArgs) -> Self {
-        let ask = async |command| {
-            let answer = request(&state.state_dir, command).await;
-            let log = |error: &ControlError| tracing::debug!(%error, "the agent does not say what it mirrors");
-            answer.inspect_err(log).unwrap_or_default()
-        };
-        let (nodes, mut status) = (ask(Command::Nodes).await, ask(Command::Status).await);
-        let mirrors = status.get_mut("mirror").map(serde_json::Value::take);
+        let log = |error: &ControlError| tracing::debug!(%error, "the agent does not say what it mirrors");
+        let nodes = request_as(&state.state_dir, Command::Nodes).await;
+        let status = request_as::<AgentStatus>(&state.state_dir, Command::Status).await;
         Self {
-            nodes: serde_json::from_value(nodes).unwrap_or_default(),
-            mirrors: serde_json::from_value(mirrors.unwrap_or_default()).unwrap_or_default(),
+            nodes: nodes.inspect_err(log).unwrap_or_default(),
+            mirrors: status.inspect_err(log).unwrap_or_default().mirror,
         }
     }
 
@@ -135,19 +125,16 @@ impl NotMirrored {
     pub(crate) fn members(&self, group: &BridgeGroup, others: &[IpAddr]) -> GroupMembers {
         let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
         known.not_mirrored.extend(others);
+        let mirror = self.mirrors.get(&*group.bridge);
         GroupMembers {
             nodes: Arc::new(known.asked),
-            recipients: self.mirror(&group.bridge).recipients,
+            recipients: mirror.map(|it| it.recipients).unwrap_or_default(),
             ..GroupMembers::of(group, Arc::new(known.not_mirrored))
         }
     }
 
     /// How many neighbours of a bridge are not mirrored because there are too many.
     pub(crate) fn waiting(&self, bridge: &str) -> u64 {
-        self.mirror(bridge).left_out
-    }
-
-    fn mirror(&self, bridge: &str) -> MirrorStatus {
-        self.mirrors.get(bridge).copied().unwrap_or_default()
+        self.mirrors.get(bridge).map_or(0, |it| it.left_out as u64)
     }
 }

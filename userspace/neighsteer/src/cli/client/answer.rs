@@ -1,34 +1,61 @@
-//! Reads the JSON that the running agent answers with. What it lacks is no error.
+//! An answer of the running agent that a command prints.
 
+use std::ops::Deref;
+
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{DeserializeOwned, Error as _},
+};
 use serde_json::Value;
 
-/// The items of a list; none of anything else.
-pub(crate) fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
+/// An answer as a `T`, which is serialized as the agent sent it: with the fields that this version does not know.
+#[derive(Clone, Debug)]
+pub(crate) struct Answer<T> {
+    typed: T,
+    json: Value,
 }
 
-/// The latest claim of a neighbour's address; null where only routers know it.
-pub(crate) fn last_claim(neighbour: &Value) -> &Value {
-    neighbour["claims"].get(0).unwrap_or(&Value::Null)
-}
-
-/// A value for people: a text as it is, the length of a list, `-` where there is none.
-pub(crate) fn shown(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Null => "-".to_owned(),
-        Value::Bool(is_so) => if *is_so { "yes" } else { "no" }.to_owned(),
-        Value::Array(list) => list.len().to_string(),
-        other => other.to_string(),
+impl<T> Answer<T> {
+    /// Leaves a field out of the JSON.
+    pub(crate) fn omit(&mut self, field: &str) {
+        if let Some(object) = self.json.as_object_mut() {
+            object.remove(field);
+        }
     }
 }
 
-/// Puts values in the place of their paths in braces, such as `{counters.questions}`.
-pub(crate) fn fill(template: &str, values: &Value) -> String {
-    let parts = template.split(['{', '}']).enumerate();
-    let parts = parts.map(|(position, part)| match position % 2 {
-        0 => part.to_owned(),
-        _ => shown(part.split('.').fold(values, |value, key| &value[key])),
-    });
-    parts.collect()
+impl<T> Deref for Answer<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.typed
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Answer<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(deserializer)?;
+        let typed = T::deserialize(&json).map_err(D::Error::custom)?;
+        Ok(Self { typed, json })
+    }
+}
+
+impl<T> Serialize for Answer<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.json.serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::agent::api::status::AgentStatus;
+
+    #[test]
+    fn json_output_has_all_that_a_newer_agent_sent() {
+        let sent = serde_json::json!({ "paused": true, "mode": "new", "new": [1] });
+        let answer = Answer::<AgentStatus>::deserialize(&sent).unwrap();
+        assert!(answer.paused);
+        assert_eq!(serde_json::to_value(&answer).unwrap(), sent);
+    }
 }

@@ -5,16 +5,18 @@ use std::{fs::File, io::BufWriter, net::Ipv6Addr, path::PathBuf, pin::pin, time:
 use anyhow::Context as _;
 use jiff::Timestamp;
 use neighsteer_common::{Act, Bytes, Recognised};
-use serde_json::Value;
 use tokio::time::timeout;
 
 use super::bindings::follow::dismissed;
 use crate::{
-    agent::api::socket::{Command, request},
+    agent::{
+        api::socket::{Command, request_as},
+        monitor::frame_log::KeptEvent,
+    },
     cli::{
         args::connection::StateArgs,
         capture::write::Pcapng,
-        client::answer::items,
+        client::answer::Answer,
         output::{Finding, Output, terminal::say},
     },
     ids::Mac,
@@ -54,15 +56,16 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
     let mut dismissed = pin!(dismissed()?);
     let mut last = 0;
     loop {
-        let answer = request(&args.state.state_dir, Command::Events(last)).await?;
-        for event in items(&answer) {
-            last = event["number"].as_u64().unwrap_or(last);
+        let events: Vec<Answer<KeptEvent>> =
+            request_as(&args.state.state_dir, Command::Events(last)).await?;
+        for event in &events {
+            last = event.number;
             let (bytes, text) = describe(event);
             output.record(event, |output| writeln!(output, "{text}"))?;
             if let Some(file) = &mut file {
-                let at_ms = event["at_ms"].as_u64().unwrap_or_default();
-                let length = event["length"].as_u64().unwrap_or_default();
-                let is_leaving = event["direction"] == "egress";
+                let at_ms = u64::try_from(event.at_ms).unwrap_or_default();
+                let length = u64::from(event.length);
+                let is_leaving = event.direction == "egress";
                 file.frame(at_ms, &bytes, length, is_leaving, &text)
                     .context("cannot write the frames")?;
             }
@@ -81,16 +84,15 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
 }
 
 /// The frame's bytes, and a line about it.
-fn describe(event: &Value) -> (Vec<u8>, String) {
-    let text = |key: &str| event[key].as_str().unwrap_or_default();
-    let digits = text("frame").as_bytes().chunks_exact(2);
+fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
+    let digits = event.frame.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let bytes: Vec<u8> = digits.map_while(byte).collect();
-    let at = Timestamp::from_millisecond(event["at_ms"].as_i64().unwrap_or_default());
+    let at = Timestamp::from_millisecond(event.at_ms);
     let at = at.map(|at| at.strftime("%H:%M:%S%.3f").to_string());
     let at = at.unwrap_or_default();
-    let (interface, kind, decision) = (text("interface"), text("kind"), text("decision"));
-    let way = match text("direction") {
+    let (interface, kind, decision) = (&event.interface, event.kind, event.decision);
+    let way = match event.direction {
         "egress" => "out by",
         _ => "in by",
     };
@@ -111,12 +113,10 @@ fn describe(event: &Value) -> (Vec<u8>, String) {
     if decision != "undecided" {
         line += &format!("; {decision}");
     }
-    let notes = items(&event["notes"]).iter();
-    let notes: Vec<&str> = notes.filter_map(Value::as_str).collect();
-    if !notes.is_empty() {
-        line += &format!(" ({})", notes.join(", "));
+    if !event.notes.is_empty() {
+        line += &format!(" ({})", event.notes.join(", "));
     }
-    if let Some(lost @ 1..) = event["lost"].as_u64() {
+    if let lost @ 1.. = event.lost {
         line += &format!("; {lost} frames before it were lost");
     }
     (bytes, line)
@@ -133,7 +133,7 @@ mod tests {
             "notes": ["odd-sender"], "frame": "0242ac12000f5254001234560806000108000604000252540012345\
                 6ac1200010242ac12000fac120003",
         });
-        let (bytes, line) = describe(&event);
+        let (bytes, line) = describe(&serde_json::from_value(event).unwrap());
         assert_eq!(bytes.len(), 42);
         assert_eq!(
             line,

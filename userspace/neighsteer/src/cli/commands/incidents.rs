@@ -2,19 +2,18 @@
 
 use std::io;
 
-use serde_json::Value;
-
 use super::datapath::age_ms;
 use crate::{
     agent::{
-        api::socket::{Command, request},
+        api::socket::{Command, IncidentsAnswer, request_as},
         clock::Clock,
     },
     cli::{
         args::connection::StateArgs,
-        client::answer::{fill, items},
+        client::answer::Answer,
         output::{Finding, Output},
     },
+    incidents::Incident,
 };
 
 /// The flags of `neighsteer incidents`.
@@ -36,23 +35,22 @@ pub(crate) struct IncidentsArgs {
 
 /// Prints the incidents; [`Finding::Found`] while one is open.
 pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let mut report = request(&args.state.state_dir, Command::Incidents).await?;
-    if !args.all
-        && let Some(report) = report.as_object_mut()
-    {
-        report.remove("over");
+    let mut report: Answer<IncidentsAnswer> =
+        request_as(&args.state.state_dir, Command::Incidents).await?;
+    if !args.all {
+        report.omit("over");
     }
-    let report = &report;
-    let is_any_open = !items(&report["open"]).is_empty();
+    let is_any_open = !report.open.is_empty();
     let now_ms = Clock::start().now().wall_ms;
-    output.report(report, |output| {
-        for incident in items(&report["open"]).iter().chain(items(&report["over"])) {
+    output.report(&report, |output| {
+        let over = report.over.iter().filter(|_| args.all);
+        for incident in report.open.iter().chain(over) {
             print(incident, now_ms, output)?;
         }
         if !is_any_open {
             writeln!(output, "no incident is open")?;
         }
-        if let Some(more @ 1..) = report["left_out"].as_u64() {
+        if let more @ 1.. = report.left_out {
             writeln!(
                 output,
                 "{more} more were not followed: there are too many at a time"
@@ -63,26 +61,19 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
     Ok(Finding::if_any(is_any_open))
 }
 
-fn print(incident: &Value, now_ms: i64, output: &mut Output<'_>) -> io::Result<()> {
-    let when = |key: &str| age_ms(now_ms, incident[key].as_i64().unwrap_or(now_ms));
-    let state = match incident["is_over"] == true {
-        true => format!("over since {}", when("last_ms")),
-        false if incident["changed_ms"].is_i64() => {
-            format!("began {}, changed {}", when("since_ms"), when("changed_ms"))
-        }
-        false => format!("began {}", when("since_ms")),
+fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Result<()> {
+    let (issue, began) = (&incident.issue, age_ms(now_ms, incident.since_ms));
+    let state = match incident.changed_ms {
+        _ if incident.is_over => format!("over since {}", age_ms(now_ms, incident.last_ms)),
+        Some(changed_ms) => format!("began {began}, changed {}", age_ms(now_ms, changed_ms)),
+        None => format!("began {began}"),
     };
-    let head = match incident["bridge"].is_string() {
-        true => "{bridge}: {what}",
-        false => "{what}",
-    };
-    let (head, cause) = (fill(head, incident), fill("{cause}", incident));
-    writeln!(output, "{head} ({cause}, {state})")?;
-    let more = ["effect: {effect}", "to do:  {advice}"];
+    let bridge = issue.bridge.as_ref().map(|bridge| format!("{bridge}: "));
+    let bridge = bridge.unwrap_or_default();
+    writeln!(output, "{bridge}{} ({}, {state})", issue.what, issue.cause)?;
+    writeln!(output, "  effect: {}", issue.effect)?;
+    writeln!(output, "  to do:  {}", issue.advice)?;
     // An agent of an earlier release sends no link.
-    let link = incident["runbook"]
-        .is_string()
-        .then_some("see:    {runbook}");
-    let more = more.into_iter().chain(link);
-    output.lines("  ", more.map(|line| fill(line, incident)))
+    let link = Some(&incident.runbook).filter(|it| !it.is_empty());
+    output.lines("  see:    ", link)
 }

@@ -3,21 +3,21 @@
 use std::{collections::BTreeMap, net::IpAddr, pin::pin, time::Duration};
 
 use clap::builder::TypedValueParser as _;
-use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{bindings::follow::dismissed, datapath::age_ms};
 use crate::{
     agent::{
-        api::socket::{Command, request},
+        api::socket::{Command, request_as},
         clock::Clock,
     },
     cli::{
         args::connection::StateArgs,
-        client::answer::{items, last_claim, shown},
+        client::answer::Answer,
         output::{Finding, Output},
     },
     ids::Mac,
+    incidents::{Listed, ListedClaim, Role},
 };
 
 /// How often a watcher looks.
@@ -64,13 +64,11 @@ impl Wanted {
         wanted.map_err(|_| "neither an IP address nor a MAC address")
     }
 
-    fn is(self, neighbour: &Value) -> bool {
+    fn is(self, neighbour: &Listed) -> bool {
         match self {
-            Self::Address(address) => neighbour["address"] == address.to_string(),
+            Self::Address(address) => neighbour.address == address,
             Self::Mac(mac) => {
-                let mac = mac.to_string();
-                let mut claims = items(&neighbour["claims"]).iter();
-                neighbour["source"] == mac || claims.any(|claim| claim["mac"] == mac)
+                neighbour.source == Some(mac) || neighbour.claims.iter().any(|it| it.mac == mac)
             }
         }
     }
@@ -97,15 +95,14 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
     Ok(Finding::Clean)
 }
 
-async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Value>> {
-    let neighbours = request(&args.state.state_dir, Command::Neighbours).await?;
-    let neighbours = items(&neighbours).iter();
-    let is_wanted = |it: &&Value| {
-        let bridge = args.bridge.as_ref();
-        args.only.is_none_or(|only| only.is(it))
-            && bridge.is_none_or(|bridge| it["bridge"] == **bridge)
-    };
-    Ok(neighbours.filter(is_wanted).cloned().collect())
+async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Listed>>> {
+    let mut neighbours: Vec<Answer<Listed>> =
+        request_as(&args.state.state_dir, Command::Neighbours).await?;
+    neighbours.retain(|it| {
+        let bridge = args.bridge.as_deref();
+        args.only.is_none_or(|only| only.is(it)) && bridge.is_none_or(|name| *it.bridge == *name)
+    });
+    Ok(neighbours)
 }
 
 /// Prints neighbours that are new, that get another MAC, and that begin or cease to be in dispute.
@@ -126,7 +123,7 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
             }
             output.writer.flush()?;
         }
-        known = Some(neighbours.iter().map(Seen::of).collect());
+        known = Some(neighbours.iter().map(|it| Seen::of(it)).collect());
         if timeout(PERIOD, &mut dismissed).await.is_ok() {
             return Ok(Finding::Clean);
         }
@@ -142,12 +139,16 @@ struct Seen {
 
 impl Seen {
     /// The neighbour's bridge, VLAN and address, and what is to be remembered.
-    fn of(neighbour: &Value) -> ([String; 3], Self) {
+    fn of(neighbour: &Listed) -> ([String; 3], Self) {
         let seen = Self {
-            mac: last_claim(neighbour)["mac"].as_str().map(str::to_owned),
-            is_disputed: neighbour["is_disputed"] == true,
+            mac: neighbour.claims.first().map(|it| it.mac.to_string()),
+            is_disputed: neighbour.is_disputed,
         };
-        let place = ["bridge", "vlan", "address"].map(|key| shown(&neighbour[key]));
+        let place = [
+            neighbour.bridge.to_string(),
+            neighbour.vlan.to_string(),
+            neighbour.address.to_string(),
+        ];
         (place, seen)
     }
 
@@ -168,42 +169,51 @@ impl Seen {
 }
 
 /// A line for each MAC that claims the address; one without a claim where only routers know it.
-fn rows(neighbour: &Value, now_ms: i64) -> Vec<[String; 12]> {
-    let role = neighbour["role"].as_str().map(|it| it.replace('-', " "));
-    let disputed = (neighbour["is_disputed"] == true).then(|| "disputed".to_owned());
-    let askers = items(&neighbour["asked_by"]).len();
+fn rows(neighbour: &Listed, now_ms: i64) -> Vec<[String; 12]> {
+    let role = neighbour.role.map(|it| role_name(it).to_owned());
+    let disputed = neighbour.is_disputed.then(|| "disputed".to_owned());
+    let askers = neighbour.asked_by.len();
     let asked = (askers > 0).then(|| format!("asked by {askers}"));
     let notes: Vec<_> = role.into_iter().chain(disputed).chain(asked).collect();
-    let row = |(position, claim): (usize, &Value)| {
+    let row = |(position, claim): (usize, Option<&ListedClaim>)| {
         let once = |text| if position == 0 { text } else { String::new() };
-        let (mac, port) = match claim.is_null() {
-            true => (&neighbour["source"], "-"),
-            false => (&claim["mac"], claim["port"].as_str().unwrap_or("this node")),
-        };
+        let port = claim.map_or("-", |it| it.port.as_deref().unwrap_or("this node"));
         [
-            once(shown(&neighbour["bridge"])),
-            once(shown(&neighbour["vlan"])),
-            once(shown(&neighbour["address"])),
-            shown(mac),
+            once(neighbour.bridge.to_string()),
+            once(neighbour.vlan.to_string()),
+            once(neighbour.address.to_string()),
+            or_dash(claim.map(|it| it.mac).or(neighbour.source)),
             port.to_owned(),
-            shown(&claim["asked"]),
-            shown(&claim["answered"]),
-            shown(&claim["announced"]),
+            or_dash(claim.map(|it| it.asked)),
+            or_dash(claim.map(|it| it.answered)),
+            or_dash(claim.map(|it| it.announced)),
             last_seen(claim, now_ms),
-            once(shown(&neighbour["routers"])),
-            once(shown(&neighbour["others"])),
+            once(neighbour.routers.to_string()),
+            once(neighbour.others.to_string()),
             once(notes.join(", ")),
         ]
     };
-    match items(&neighbour["claims"]) {
-        [] => vec![row((0, &Value::Null))],
-        claims => claims.iter().enumerate().map(row).collect(),
+    match &*neighbour.claims {
+        [] => vec![row((0, None))],
+        claims => claims.iter().map(Some).enumerate().map(row).collect(),
     }
 }
 
+pub(crate) const fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Node => "node",
+        role => role.name(),
+    }
+}
+
+/// A table cell: `-` if there is no value.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |it| it.to_string())
+}
+
 /// How long ago the last frame of a claim came.
-pub(crate) fn last_seen(claim: &Value, now_ms: i64) -> String {
-    let last = claim["last_ms"].as_i64();
+pub(crate) fn last_seen(claim: Option<&ListedClaim>, now_ms: i64) -> String {
+    let last = claim.map(|claim| claim.last_ms);
     last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))
 }
 
@@ -213,12 +223,13 @@ mod tests {
 
     #[test]
     fn each_mac_of_an_address_has_a_line() {
-        let claim = |mac: &str| serde_json::json!({ "mac": mac, "port": "eth1", "asked": 1, "answered": 2, "announced": 0, "last_ms": 1_000 });
+        let claim = |mac: &str| serde_json::json!({ "mac": mac, "port": "eth1", "asked": 1, "answered": 2, "announced": 0, "first_ms": 0, "last_ms": 1_000 });
         let neighbour = serde_json::json!({
             "bridge": "br-ex", "vlan": 0, "address": "172.18.0.9", "role": "next-hop", "is_disputed": true,
             "claims": [claim("52:00:00:00:00:0a"), claim("52:00:00:00:00:0b")], "routers": 3, "others": 1,
             "source": "52:00:00:00:00:0a", "asked_by": ["network blue"],
         });
+        let neighbour: Listed = serde_json::from_value(neighbour).unwrap();
         let lines: Vec<String> = rows(&neighbour, 5_000)
             .iter()
             .map(|row| row.join("|"))

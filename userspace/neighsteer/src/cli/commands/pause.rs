@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    agent::api::socket::{Command, request},
+    agent::api::{
+        socket::{Command, PauseAnswer, request_as},
+        status::AgentStatus,
+    },
     cli::{
         args::connection::StateArgs,
         output::{Finding, Output},
     },
+    rows::Database,
 };
 
 /// How long the bridges may take to follow.
@@ -42,7 +45,7 @@ struct Report {
     /// Whether every bridge has followed.
     settled: bool,
     /// Static bindings of node IPs that are still there although the agent is paused.
-    static_bindings_left: u64,
+    static_bindings_left: usize,
     /// Why they are.
     northbound_error: Option<String>,
 }
@@ -62,13 +65,13 @@ pub(crate) async fn run(
         true => Command::Pause,
         false => Command::Resume,
     };
-    let answer = request(directory, command).await?;
-    if let Some(warning) = answer.get("warning").and_then(Value::as_str) {
+    let answer: PauseAnswer = request_as(directory, command).await?;
+    if let Some(warning) = &answer.warning {
         tracing::warn!("{warning}");
     }
     let deadline = Instant::now() + TIMEOUT;
     let report = loop {
-        let report = report(&answer, &request(directory, Command::Status).await?);
+        let report = report(&answer, &request_as(directory, Command::Status).await?);
         if report.is_final() || Instant::now() > deadline {
             break report;
         }
@@ -78,19 +81,19 @@ pub(crate) async fn run(
     Ok(Finding::if_any(!report.is_done()))
 }
 
-fn report(answer: &Value, status: &Value) -> Report {
-    let paused = answer["paused"] == true;
-    let (databases, nodes) = (&status["databases"], &status["nodes"]);
-    let (northbound, rows) = (&databases["OVN_Northbound"], &nodes["static_rows"]);
-    let is_left = paused && nodes["keep_rows"] != true;
-    let ours = rows["ours"].as_u64();
+fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
+    let nodes = status
+        .nodes
+        .as_ref()
+        .filter(|it| answer.paused && !it.keep_rows);
+    let northbound = status.databases.get(Database::Northbound.name());
     Report {
-        paused,
-        changed: answer["changed"] == true,
-        settled: status["settled"] == true,
-        static_bindings_left: ours.filter(|_| is_left).unwrap_or(0),
-        northbound_error: (northbound["connected"] == false).then(|| {
-            let error = northbound["last_error"].as_str();
+        paused: answer.paused,
+        changed: answer.changed,
+        settled: status.settled,
+        static_bindings_left: nodes.map_or(0, |it| it.static_rows.ours),
+        northbound_error: northbound.filter(|it| !it.connected).map(|it| {
+            let error = it.last_error.as_deref();
             error.unwrap_or("it is not connected").to_owned()
         }),
     }
@@ -138,10 +141,14 @@ mod tests {
     #[test]
     fn rows_that_stay_because_the_northbound_database_is_away_are_said() {
         let status = |connected: bool, ours: u64| {
-            json!({"settled": true, "nodes": {"source": {}, "static_rows": {"ours": ours}},
-                "databases": {"OVN_Northbound": {"connected": connected, "last_error": "refused"}}})
+            serde_json::from_value(json!({"settled": true, "nodes": {"source": {}, "static_rows": {"ours": ours}},
+                "databases": {"OVN_Northbound": {"connected": connected, "last_error": "refused"}}})).unwrap()
         };
-        let paused = json!({"paused": true, "changed": true});
+        let paused = PauseAnswer {
+            paused: true,
+            changed: true,
+            warning: None,
+        };
         let left = report(&paused, &status(false, 7));
         assert!(left.is_final() && !left.is_done());
         let text = left.describe();
@@ -149,7 +156,11 @@ mod tests {
         assert!(text.contains("refused"), "{text}");
         assert!(!report(&paused, &status(true, 7)).is_final());
         assert!(report(&paused, &status(false, 0)).is_done());
-        let resumed = json!({"paused": false, "changed": true});
+        let resumed = PauseAnswer {
+            paused: false,
+            changed: true,
+            warning: None,
+        };
         assert!(report(&resumed, &status(true, 7)).is_done());
     }
 }

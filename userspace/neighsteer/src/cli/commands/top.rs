@@ -2,6 +2,7 @@
 
 use std::{
     cmp::Reverse,
+    collections::BTreeMap,
     io::IsTerminal as _,
     path::Path,
     time::{Duration, Instant},
@@ -16,19 +17,21 @@ use ratatui::{
     text::Line,
     widgets::{Block, Paragraph, Row, Sparkline, Table, TableState, Wrap},
 };
-use serde_json::Value;
 
-use super::neighbors::last_seen;
+use super::neighbors::{last_seen, or_dash, role_name};
 use crate::{
     agent::{
-        api::socket::{Command, request},
+        api::{
+            socket::{Command, request_as},
+            status::AgentStatus,
+        },
         clock::Clock,
     },
     cli::{
         args::connection::StateArgs,
-        client::answer::{items, last_claim, shown},
         output::{Finding, Output},
     },
+    incidents::{Incident, Listed},
     one_line::on_one_line,
 };
 
@@ -50,10 +53,10 @@ pub(crate) struct TopArgs {
 /// What is shown.
 #[derive(Debug, Default)]
 struct View {
-    status: Value,
-    neighbours: Vec<Value>,
-    incidents: Vec<Value>,
-    rates: Value,
+    status: AgentStatus,
+    neighbours: Vec<Listed>,
+    /// By bridge: the time in ms, and frames a second.
+    rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
     table: TableState,
 }
@@ -92,28 +95,25 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
     result
 }
 
-fn frames(neighbour: &Value) -> u64 {
-    let claims = items(&neighbour["claims"]).iter();
-    let counts =
-        claims.flat_map(|claim| ["asked", "answered", "announced"].map(|key| claim[key].as_u64()));
-    counts.flatten().sum()
+fn frames(neighbour: &Listed) -> u64 {
+    let claims = neighbour.claims.iter();
+    claims.map(|it| it.asked + it.answered + it.announced).sum()
 }
 
 impl View {
     async fn update(&mut self, directory: &Path) -> anyhow::Result<()> {
-        self.status = request(directory, Command::Status).await?;
-        self.rates = request(directory, Command::Rates).await?;
-        let status = &self.status;
-        self.incidents = items(&status["incidents"]).to_vec();
-        self.neighbours = items(&request(directory, Command::Neighbours).await?).to_vec();
-        let order = |it: &Value| Reverse((it["is_disputed"] == true, frames(it)));
+        self.status = request_as(directory, Command::Status).await?;
+        self.rates = request_as(directory, Command::Rates).await?;
+        self.neighbours = request_as(directory, Command::Neighbours).await?;
+        let order = |it: &Listed| Reverse((it.is_disputed, frames(it)));
         self.neighbours.sort_by_key(order);
         self.now_ms = Clock::start().now().wall_ms;
         Ok(())
     }
 
     fn draw(&mut self, frame: &mut Frame<'_>) {
-        let incidents = u16::try_from(self.incidents.len() * 2).map_or(8, |it| it.clamp(1, 8));
+        let incidents =
+            u16::try_from(self.status.incidents.len() * 2).map_or(8, |it| it.clamp(1, 8));
         let [head, rates, wrong, who] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(4),
@@ -123,11 +123,10 @@ impl View {
         .areas(frame.area());
         frame.render_widget(Paragraph::new(self.head()), head);
 
-        let bridges: Vec<_> = self.rates.as_object().into_iter().flatten().collect();
+        let bridges = &self.rates;
         let areas = Layout::horizontal(bridges.iter().map(|_| Constraint::Fill(1))).split(rates);
-        for ((bridge, points), area) in bridges.into_iter().zip(areas.iter()) {
-            let points = items(points).iter();
-            let points: Vec<u64> = points.filter_map(|point| point[1].as_u64()).collect();
+        for ((bridge, points), area) in bridges.iter().zip(areas.iter()) {
+            let points: Vec<u64> = points.iter().map(|(_, frames)| *frames).collect();
             let width = usize::from(area.width.saturating_sub(2));
             let (_, last) = points.split_at(points.len().saturating_sub(width));
             let now = points.last().copied().unwrap_or_default();
@@ -136,12 +135,12 @@ impl View {
             frame.render_widget(Sparkline::default().data(last).block(block), *area);
         }
 
-        let line = |it: &Value| format!("! {}", on_one_line(&shown(&it["what"]))).into();
-        let lines: Vec<Line<'_>> = match self.incidents.as_slice() {
+        let line = |it: &Incident| format!("! {}", on_one_line(&it.issue.what)).into();
+        let lines: Vec<Line<'_>> = match self.status.incidents.as_slice() {
             [] => vec!["none".into()],
             incidents => incidents.iter().map(line).collect(),
         };
-        let block = Block::bordered().title(format!("Incidents: {}", self.incidents.len()));
+        let block = Block::bordered().title(format!("Incidents: {}", self.status.incidents.len()));
         let paragraph = Paragraph::new(lines).wrap(Wrap { trim: true });
         frame.render_widget(paragraph.block(block), wrong);
 
@@ -164,31 +163,29 @@ impl View {
 
     fn head(&self) -> String {
         let status = &self.status;
-        let doing = match (status["steering_gate"] == false, status["paused"] == true) {
+        let doing = match (!status.steering_gate, status.paused) {
             (true, _) => "observing",
             (false, true) => "paused",
             (false, false) => "steering and mirroring",
         };
-        let lags = status["mirror"].as_object().into_iter().flatten();
-        let lag = lags.filter_map(|(_, it)| it["lag_ms"].as_u64()).max();
+        let lag = status.mirror.values().filter_map(|it| it.lag_ms).max();
         let lag = lag.map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
         format!("neighsteer: {doing}{lag}; q ends")
     }
 
-    fn row(&self, neighbour: &Value) -> Row<'static> {
-        let claim = last_claim(neighbour);
-        let mac = claim.get("mac").unwrap_or(&neighbour["source"]);
-        let note = match (neighbour["is_disputed"] == true, neighbour["role"].as_str()) {
-            (true, _) => "disputed".to_owned(),
-            (false, role) => role.unwrap_or_default().replace('-', " "),
+    fn row(&self, neighbour: &Listed) -> Row<'static> {
+        let claim = neighbour.claims.first();
+        let note = match neighbour.is_disputed {
+            true => "disputed",
+            false => neighbour.role.map_or("", role_name),
         };
         Row::new([
-            shown(&neighbour["address"]),
-            shown(mac),
+            neighbour.address.to_string(),
+            or_dash(claim.map(|it| it.mac).or(neighbour.source)),
             frames(neighbour).to_string(),
             last_seen(claim, self.now_ms),
-            neighbour["routers"].to_string(),
-            note,
+            neighbour.routers.to_string(),
+            note.to_owned(),
         ])
     }
 }
@@ -201,16 +198,19 @@ mod tests {
 
     #[test]
     fn everything_has_room_on_a_small_terminal_without_colour() {
-        let claim = serde_json::json!({ "mac": "52:00:00:00:00:0a", "asked": 1, "answered": 2, "announced": 0, "last_ms": 1_000 });
+        let claim = serde_json::json!({ "mac": "52:00:00:00:00:0a", "asked": 1, "answered": 2, "announced": 0, "first_ms": 0, "last_ms": 1_000 });
+        let status = serde_json::json!({
+            "steering_gate": true, "mirror": { "br-ex": { "lag_ms": 12 } },
+            "incidents": [{ "what": "172.18.0.9 is claimed in turn by \u{1b}[31m two hosts" }],
+        });
+        let neighbour = serde_json::json!({
+            "bridge": "br-ex", "vlan": 0, "address": "172.18.0.9", "claims": [claim], "is_disputed": true,
+            "routers": 4, "others": 0,
+        });
         let mut view = View {
-            status: serde_json::json!({ "steering_gate": true, "mirror": { "br-ex": { "lag_ms": 12 } } }),
-            neighbours: vec![serde_json::json!({
-                "address": "172.18.0.9", "claims": [claim], "is_disputed": true, "routers": 4, "role": null,
-            })],
-            incidents: vec![
-                serde_json::json!({ "what": "172.18.0.9 is claimed in turn by \u{1b}[31m two hosts" }),
-            ],
-            rates: serde_json::json!({ "br-ex": [[0, 1], [1, 8], [2, 3]] }),
+            status: serde_json::from_value(status).unwrap(),
+            neighbours: vec![serde_json::from_value(neighbour).unwrap()],
+            rates: [("br-ex".to_owned(), vec![(0, 1), (1, 8), (2, 3)])].into(),
             now_ms: 5_000,
             table: TableState::default(),
         };

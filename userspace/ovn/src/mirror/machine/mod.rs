@@ -20,7 +20,7 @@ pub use neighbours::NextHopMoved;
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use self::{asked::Pace, transact::Turns};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     admission::Admission,
@@ -160,7 +160,8 @@ pub struct Mirror {
 }
 
 /// The state of the mirror, for people and metrics.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Status {
     /// Whether the rows known are the server's.
     pub synced: bool,
@@ -179,6 +180,7 @@ pub struct Status {
     /// Rows known, those of other bridges included.
     pub rows: usize,
     /// Which followers get rows.
+    #[serde(deserialize_with = "crate::lenient::or_default")]
     pub recipients: Recipients,
     /// Why.
     pub mode: Option<ModeStatus>,
@@ -194,6 +196,7 @@ pub struct Status {
     /// How long the oldest new or changed source row has waited for the followers' rows, ms.
     pub lag_ms: Option<u64>,
     /// How the node's clock compares with the database's timestamps.
+    #[serde(deserialize_with = "crate::lenient::or_default")]
     pub clock: ClockState,
     /// From its start.
     pub counters: Counters,

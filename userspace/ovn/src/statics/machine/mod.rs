@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub use self::foreign::InTheWay;
 use super::{
@@ -61,7 +61,7 @@ impl Default for Settings {
 }
 
 /// How static bindings are treated.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
     /// They are written.
@@ -121,15 +121,18 @@ pub struct StaticBindings {
 }
 
 /// The state at large, for people and metrics.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Status {
     /// Whether the rows known are the server's.
     pub synced: bool,
     /// Whether the nodes are known.
     pub nodes_known: bool,
     /// How static bindings are treated.
+    #[serde(deserialize_with = "crate::lenient::or_default")]
     pub mode: Mode,
     /// Targets, by treatment.
+    #[serde(deserialize_with = "crate::lenient::known_keys")]
     pub targets: BTreeMap<Treatment, usize>,
     /// Rows known, the gateway's own included.
     pub rows: usize,

@@ -17,6 +17,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -25,7 +26,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::socket::{Caller, Command, Control};
+use super::{
+    socket::{Caller, Command, Control},
+    status::AgentStatus,
+};
 use crate::{agent::config::AgentConfig, topology::Prefix};
 
 /// Connections at once. A further one ends the oldest, so that idle ones keep no probe waiting.
@@ -227,9 +231,13 @@ async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) ->
     };
     match (request.uri().path(), value) {
         ("/metrics", Value::String(text)) => (StatusCode::OK, OPENMETRICS, text),
-        ("/readyz", status) => match not_ready(&status) {
-            None => plain(StatusCode::OK, "ok"),
-            Some(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
+        ("/readyz", status) => match AgentStatus::deserialize(status).map(|it| it.not_ready()) {
+            Ok(None) => plain(StatusCode::OK, "ok"),
+            Ok(Some(reason)) => plain(StatusCode::SERVICE_UNAVAILABLE, &reason),
+            Err(error) => plain(
+                StatusCode::SERVICE_UNAVAILABLE,
+                &format!("the status cannot be read: {error}"),
+            ),
         },
         (_, value) => (StatusCode::OK, "application/json", value.to_string()),
     }
@@ -247,27 +255,6 @@ fn is_of_this_machine(host: Option<&header::HeaderValue>) -> bool {
     };
     let address = name.trim_start_matches('[').trim_end_matches(']');
     name == "localhost" || address.parse::<std::net::IpAddr>().is_ok()
-}
-
-/// Why the node is not as the agent wants it.
-fn not_ready(status: &Value) -> Option<String> {
-    let databases = status["databases"].as_object().into_iter().flatten();
-    let mut lost = databases.filter(|(_, it)| it["connected"] == false);
-    if let Some((name, _)) = lost.next() {
-        return Some(format!("database {name} is disconnected"));
-    }
-    if let (None, Some(skipped)) = (status["groups"].get(0), status["skipped"].get(0)) {
-        let [object, reason] =
-            ["object", "reason"].map(|key| skipped[key].as_str().unwrap_or_default());
-        return Some(format!("all bridges are left out; {object}: {reason}"));
-    }
-    let mut bridges = status["steering"].as_array().into_iter().flatten();
-    if let Some(it) = bridges.find(|it| it["waits_for_manager"] == true) {
-        let [bridge, reason] =
-            ["bridge", "last_error"].map(|key| it[key].as_str().unwrap_or_default());
-        return Some(format!("bridge {bridge}: {reason}"));
-    }
-    (status["settled"] == false).then(|| "a bridge has not converged".to_owned())
 }
 
 #[cfg(test)]
@@ -310,21 +297,5 @@ mod tests {
             assert!(!is(client, &networks), "{client}");
             assert!(is(client, &[]), "{client}");
         }
-    }
-
-    #[test]
-    fn a_lost_database_or_a_bridge_on_its_way_is_not_ready() {
-        let status = |connected, settled| {
-            serde_json::json!({
-                "settled": settled, "databases": { "OVN_Southbound": { "connected": connected } },
-            })
-        };
-        assert_eq!(not_ready(&status(true, true)), None);
-        assert!(
-            not_ready(&status(false, true))
-                .unwrap()
-                .contains("OVN_Southbound")
-        );
-        assert!(not_ready(&status(true, false)).is_some());
     }
 }

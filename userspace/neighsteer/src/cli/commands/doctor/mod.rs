@@ -16,7 +16,7 @@ use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
         AgentConfig, Connection, HostConfig, NodeMode,
-        api::socket::{Command, ControlError, request},
+        api::socket::{Command, ControlError, request_as},
         chain,
         model::Model,
         observed_interfaces,
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     let config = flags(&mut report, settings);
     system::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
     let directory = &settings.state.state_dir;
-    let agent = request(directory, Command::Status).await;
+    let agent = request_as(directory, Command::Status).await;
     if connection.host.mode == NodeMode::DpuHost {
         interfaces(&mut report, &connection.host);
     } else {

@@ -2,21 +2,24 @@
 
 use std::path::Path;
 
-use serde_json::Value;
-
 use super::report::Report;
 use crate::{
-    agent::{api::socket::ControlError, chain, process::lock, state::StateFile},
+    agent::{
+        api::{socket::ControlError, status::AgentStatus},
+        chain,
+        process::lock,
+        state::StateFile,
+    },
     cli::{args::agent::AgentSettings, commands::status},
 };
 
 /// The agent's status.
-pub(super) type Answer = Result<Value, ControlError>;
+pub(super) type Answer = Result<AgentStatus, ControlError>;
 
 /// Whether bridges are to be steered now: as the running agent was told, else as was asked.
 pub(super) fn steers(agent: &Answer, directory: &Path, asked: bool) -> bool {
     match agent {
-        Ok(status) => status["steering_gate"] == true && status["paused"] != true,
+        Ok(status) => status.should_steer(),
         Err(_) => asked && !StateFile::open(directory).is_ok_and(|state| state.paused()),
     }
 }
@@ -58,10 +61,10 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
 }
 
 /// How the running agent differs from the one that was asked about, and what is wrong with it.
-fn differences(report: &mut Report, status: &Value, settings: &AgentSettings) {
-    let mode = settings.connection.host.mode.word();
-    let is_on = status["steering_gate"] == true;
-    let other_mode = status["mode"].as_str().filter(|it| *it != mode);
+fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
+    let mode = settings.connection.host.mode;
+    let is_on = status.steering_gate;
+    let other_mode = Some(status.mode).filter(|it| *it != mode);
     let other_gate = settings.gates().is_ok_and(|it| it.steering() != is_on);
     if let Some(mode) = other_mode {
         let found = format!("it runs in mode {mode}");
@@ -74,15 +77,15 @@ fn differences(report: &mut Report, status: &Value, settings: &AgentSettings) {
         let advice = "leave the gates out here, or start the agent with them";
         report.warn("agent", "it runs with the gate off", advice);
     }
-    if status["paused"] == true {
+    if status.paused {
         let found = "paused: it does not steer";
         report.warn("agent", found, "`neighsteer resume` ends that");
     }
     for problem in status::problems(status) {
         report.warn("agent", problem, "see `neighsteer status`");
     }
-    let mirrors = status["mirror"].as_object().into_iter().flatten();
-    for warning in mirrors.filter_map(|(_, it)| it.pointer("/mode/warning")?.as_str()) {
+    let modes = status.mirror.values().filter_map(|it| it.mode.as_ref());
+    for warning in modes.filter_map(|it| it.warning.as_deref()) {
         report.warn("agent", warning, "restart it with --mirror auto");
     }
     if other_mode.is_none() && !other_gate {

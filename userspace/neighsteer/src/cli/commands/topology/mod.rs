@@ -9,13 +9,17 @@ use serde::Serialize;
 
 use super::status::nodes::sentence;
 use crate::{
-    agent::api::socket::{Command, request},
+    agent::api::{
+        socket::{Command, request_as},
+        status::AgentStatus,
+    },
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
         output::{Finding, Output},
     },
     ids::OfPort,
+    statics::Strategy,
     topology::{
         BridgeGroup, GatewayRouter, HostEndpoint, IngressPort, SkipReason, Skipped, Topology,
     },
@@ -46,7 +50,7 @@ struct Report<'a> {
 /// How followers know node IPs.
 #[derive(Serialize)]
 struct NodeIps {
-    strategy: String,
+    strategy: Strategy,
     why: String,
 }
 
@@ -54,10 +58,9 @@ struct NodeIps {
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_of_every_chassis(&connection).await?;
-    let status = request(&args.state.state_dir, Command::Status).await;
-    let status = status.unwrap_or_default();
-    let text = |key: &str| Some(status.get("nodes")?.get(key)?.as_str()?.to_owned());
-    let node_ips = text("strategy").zip(text("why"));
+    let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
+    let nodes = status.ok().and_then(|status| status.nodes);
+    let node_ips = nodes.and_then(|nodes| nodes.strategy.zip(nodes.why));
     let report = Report {
         topology: model.topology(),
         node_ips: node_ips.map(|(strategy, why)| NodeIps { strategy, why }),
@@ -66,7 +69,7 @@ pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow:
         print(report.topology, output)?;
         if let Some(NodeIps { strategy, why }) = &report.node_ips {
             writeln!(output)?;
-            writeln!(output, "{}", sentence(strategy, why))?;
+            writeln!(output, "{}", sentence(*strategy, why))?;
         }
         Ok(())
     })?;

@@ -2,29 +2,22 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{WhyArgs, probe::ask};
 use crate::{
     agent::{
         Connection,
-        api::socket::{Command, request},
+        api::socket::{Command, IncidentsAnswer, request_as},
         chain,
         clock::Clock,
         model::Model,
         monitor::resubmits::translate,
     },
     audit::{DatapathPorts, Fields, Neighbour, PortNames, Translation},
-    cli::{
-        client::{
-            answer::{fill, items, last_claim, shown},
-            live,
-        },
-        output::terminal::say,
-    },
+    cli::{client::live, output::terminal::say},
     ids::Mac,
-    incidents::Cause,
+    incidents::{Cause, Diagnosis, Listed},
     mirror::GroupMembers,
     openflow::{Port, unixctl::FdbEntry},
     rows::Rows,
@@ -156,46 +149,38 @@ pub(super) async fn disturbance(
     router: &GatewayRouter,
     subjects: &[String],
 ) -> Option<Step> {
-    let report = request(&args.state.state_dir, Command::Incidents).await;
-    let report = report.ok()?;
-    let disturbs = |incident: &&Value| {
-        let subject = shown(&incident["subject"]);
-        let is_here = incident["bridge"].is_null() || incident["bridge"] == *group.bridge;
-        let cause = clap::ValueEnum::from_str(&shown(&incident["cause"]), false).ok();
+    let report = request_as::<IncidentsAnswer>(&args.state.state_dir, Command::Incidents).await;
+    let disturbs = |issue: &Diagnosis| {
+        let is_here = issue.bridge.as_ref().is_none_or(|it| *it == group.bridge);
         is_here
-            && match cause {
-                Some(
-                    Cause::NodeAddressTaken
-                    | Cause::Flood
-                    | Cause::ForwardingTableFull
-                    | Cause::KernelTableFull
-                    | Cause::RateLimit,
-                ) => true,
-                Some(Cause::AddressDisputed | Cause::MacMoves | Cause::NotLearnt) => {
-                    subjects.contains(&subject)
+            && match issue.cause {
+                Cause::NodeAddressTaken
+                | Cause::Flood
+                | Cause::ForwardingTableFull
+                | Cause::KernelTableFull
+                | Cause::RateLimit => true,
+                Cause::AddressDisputed | Cause::MacMoves | Cause::NotLearnt => {
+                    subjects.contains(&issue.subject)
                 }
-                Some(Cause::Scan) => *subject == *router.external_port,
+                Cause::Scan => *issue.subject == *router.external_port,
                 _ => false,
             }
     };
-    let incident = items(report.get("open")?).iter().find(disturbs)?;
-    let [what, advice] = ["{what}; {effect}", "{advice}"].map(|it| fill(it, incident));
-    Some(Step::wrong(Part::Incident, what, advice))
+    let open = report.ok()?.open.into_iter();
+    let issue = open.map(|incident| incident.issue).find(disturbs)?;
+    let what = format!("{}; {}", issue.what, issue.effect);
+    Some(Step::wrong(Part::Incident, what, issue.advice))
 }
 
 /// The MAC addresses that the running agent has seen for a neighbour; none without an agent.
 async fn seen(args: &WhyArgs, group: &BridgeGroup, neighbour: IpAddr, since_ms: i64) -> Vec<Mac> {
-    let listed = request(&args.state.state_dir, Command::Neighbours).await;
+    let listed = request_as::<Vec<Listed>>(&args.state.state_dir, Command::Neighbours).await;
     let listed = listed.unwrap_or_default();
     let vlan = group.gateway_vlan.unwrap_or_default();
-    let entry = items(&listed).iter().find(|it| {
-        it["bridge"] == *group.bridge
-            && it["vlan"] == vlan
-            && it["address"] == neighbour.to_string()
-    });
-    let last = entry.map(last_claim);
-    let last = last.filter(|claim| claim["last_ms"].as_i64() >= Some(since_ms));
-    Vec::from_iter(last.and_then(|claim| claim["mac"].as_str()?.parse().ok()))
+    let is_its =
+        |it: &&Listed| it.bridge == group.bridge && it.vlan == vlan && it.address == neighbour;
+    let last = listed.iter().find(is_its).and_then(|it| it.claims.first());
+    Vec::from_iter(last.filter(|it| it.last_ms >= since_ms).map(|it| it.mac))
 }
 
 /// The fields of a ping that a gateway router sends to a neighbour.

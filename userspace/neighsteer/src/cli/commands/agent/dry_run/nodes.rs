@@ -87,7 +87,7 @@ pub(super) async fn plan(
         planned.strategy = Some(strategy);
         planned.why = why.to_string();
         planned.summary = match steering {
-            true => sentence(&strategy.to_string(), &planned.why),
+            true => sentence(strategy, &planned.why),
             false => "node IPs: no bindings, since steering is off or paused".to_owned(),
         };
         planned.warnings = wanted.warnings.iter().map(ToString::to_string).collect();

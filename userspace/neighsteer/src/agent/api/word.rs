@@ -1,0 +1,40 @@
+//! Reads the `&'static str` fields of the agent's answers back from JSON.
+//!
+//! Each distinct word is leaked once. They are constants of the agent's program, so their number is bounded.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, PoisonError},
+};
+
+use serde::{Deserialize, Deserializer};
+
+/// A constant text. Under this name serde does not try to borrow it from the input.
+pub(crate) type Word = &'static str;
+
+fn intern(text: String) -> Word {
+    static WORDS: Mutex<BTreeSet<Word>> = Mutex::new(BTreeSet::new());
+    let mut words = WORDS.lock().unwrap_or_else(PoisonError::into_inner);
+    let word = words.get(&*text).copied().unwrap_or_else(|| text.leak());
+    words.insert(word);
+    word
+}
+
+pub(crate) fn one<'de, D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
+    String::deserialize(input).map(intern)
+}
+
+pub(crate) fn option<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Word>, D::Error> {
+    Ok(Option::deserialize(input)?.map(intern))
+}
+
+pub(crate) fn list<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Word>, D::Error> {
+    Ok(Vec::deserialize(input)?.into_iter().map(intern).collect())
+}
+
+pub(crate) fn keys<'de, D: Deserializer<'de>, V: Deserialize<'de>>(
+    input: D,
+) -> Result<BTreeMap<Word, V>, D::Error> {
+    let entries = BTreeMap::<String, V>::deserialize(input)?.into_iter();
+    Ok(entries.map(|(key, value)| (intern(key), value)).collect())
+}
