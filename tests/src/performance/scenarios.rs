@@ -100,7 +100,8 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Cost of mirroring",
         text: "A tenth of the UDNs send to all neighbours, and the others are idle. Rows are refreshed and age out, but faster \
                than on a node. Writes and CPU time are scaled back to a node's time, which understates the work that a daemon \
-               does on a timer.",
+               does on a timer. A full run has 60 and 500 UDNs with 10 and 50 neighbours each, so the step from 3,000 to 5,000 \
+               comes from the number of UDNs.",
         charts: &[
             lines("rows", "Size of MAC_Binding", PAIRS),
             lines("writes", "Writes of the mirror", PAIRS),
