@@ -74,17 +74,6 @@ pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Takes all policies away.
-///
-/// # Errors
-/// When OVN does not follow.
-pub fn unset(lab: &Lab) -> anyhow::Result<()> {
-    let gone = ["Copp", "Meter"].map(|table| json!({"op": "delete", "table": table, "where": []}));
-    let update = json!({"op": "update", "table": "Logical_Router", "where": [],
-        "row": {"copp": ["set", []]}});
-    write(lab, [update].into_iter().chain(gone).collect())
-}
-
 fn insert(table: &str, name: &str, row: &Value) -> Value {
     json!({"op": "insert", "table": table, "uuid-name": name, "row": row})
 }

@@ -1,20 +1,16 @@
 //! A host on the wire that announces thousands of addresses, and honest neighbours behind it.
 
-use std::time::{Duration, Instant};
-
 use anyhow::Context as _;
 use neighsteer::{
     agent::{clock::Clock, databases::MAC_BINDING},
     mirror::{Settings, Status},
     ovsdb::{Change, Operation, Uuid},
 };
-use serde::Serialize;
 
 use crate::{
     database::DatabaseServer,
     lab::memory_bytes,
     mirroring::{Mirroring, SOURCE, Turn, group},
-    report::Times,
     southbound::{self, NEIGHBOUR_MAC, now},
 };
 
@@ -24,31 +20,25 @@ const AGE: &str = "3600";
 const AT_ONCE: usize = 1_000;
 
 /// What came of a flood.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub struct Flood {
-    /// Gateway routers.
-    pub followers: usize,
-    /// Forged neighbours.
-    pub forged: usize,
     /// Rows of all routers at the end.
     pub rows: usize,
     /// Neighbours that were not mirrored.
     pub left_out: usize,
     /// Resident memory of the process with the mirror, in bytes: while everything waited, and at the end.
     pub resident: [u64; 2],
-    /// From an honest neighbour's row seen to the last follower's committed.
-    pub honest: Times,
-    /// Rows of forged neighbours that were written in one such time, at most.
+    /// The most rows of forged neighbours that were written while an honest neighbour waited for its rows.
     pub before_honest: usize,
 }
 
-struct Bench {
+struct Rig {
     agent: Mirroring,
     datapath: Uuid,
     followers: usize,
 }
 
-impl Bench {
+impl Rig {
     fn status(&self) -> anyhow::Result<Status> {
         self.agent.status().context("nothing is mirrored")
     }
@@ -63,35 +53,31 @@ impl Bench {
             .into()
     }
 
-    /// From an honest neighbour's row seen to the last follower's committed, and the rows of others that
-    /// were written meanwhile.
-    async fn mirrored(&mut self, ip: &str) -> anyhow::Result<(Duration, usize)> {
+    /// Waits until all followers have an honest neighbour's row. Returns how many other rows were written since the
+    /// mirror saw it.
+    async fn mirrored(&mut self, ip: &str) -> anyhow::Result<usize> {
         let is_honest = |change: &Change| {
             let row = change.new.as_ref();
             row.and_then(|row| row.string("ip").ok()).as_deref() == Some(ip)
         };
-        let (mut seen, mut own, mut others) = (None, 0, 0);
+        let (mut seen, mut own, mut others) = (false, 0, 0);
         while own < self.followers {
             match self.agent.turn().await? {
                 Turn::Changes(batch) if batch.changes.iter().any(is_honest) => {
-                    seen.get_or_insert_with(Instant::now);
+                    seen = true;
                 }
                 Turn::Written(operations, result) => {
                     result?;
                     let of_it = operations.iter().filter(|it| it.ip.to_string() == ip);
                     let of_it = of_it.count();
                     own += of_it;
-                    others += if seen.is_some() {
-                        operations.len() - of_it
-                    } else {
-                        0
-                    };
+                    others += if seen { operations.len() - of_it } else { 0 };
                 }
                 _ => {}
             }
         }
-        let seen = seen.context("it was never seen")?;
-        Ok((seen.elapsed(), others))
+        anyhow::ensure!(seen, "the mirror never saw {ip}");
+        Ok(others)
     }
 }
 
@@ -112,7 +98,7 @@ pub async fn flood(
     let (group, remotes) = (group(&datapaths, AGE)?, vec![server.remote()]);
     let clock = Clock::start();
     let agent = Mirroring::start(None, remotes, &group, clock, settings, |it| it).await?;
-    let mut bench = Bench {
+    let mut rig = Rig {
         agent,
         datapath: *datapaths.first().context("no source")?,
         followers,
@@ -128,40 +114,35 @@ pub async fn flood(
         })
         .collect();
     for ips in ips.chunks(AT_ONCE) {
-        let rows: Vec<Operation> = ips.iter().map(|ip| bench.row(ip, NEIGHBOUR_MAC)).collect();
+        let rows: Vec<Operation> = ips.iter().map(|ip| rig.row(ip, NEIGHBOUR_MAC)).collect();
         writer.transact(&rows).await?;
     }
     // No status either before the answer to the new condition.
     let learnt = |status: Status| status.bindings >= forged;
-    while !bench.agent.status().is_some_and(learnt) {
-        bench.agent.turn().await?;
+    while !rig.agent.status().is_some_and(learnt) {
+        rig.agent.turn().await?;
     }
     let waiting = memory_bytes(std::process::id(), "VmRSS")?;
-    let (mut times, mut before_honest) = (Vec::new(), 0);
+    let mut before_honest = 0;
     for number in 0..honest {
         let ip = format!("192.0.2.{number}");
-        let row = bench.row(&ip, &format!("02:00:00:00:01:{number:02x}"));
+        let row = rig.row(&ip, &format!("02:00:00:00:01:{number:02x}"));
         writer.transact(&[row]).await?;
-        let (time, others) = bench.mirrored(&ip).await?;
-        times.push(time);
-        before_honest = before_honest.max(others);
+        before_honest = before_honest.max(rig.mirrored(&ip).await?);
     }
     let is_done = |status: &Status| {
         let mirrored = status.bindings - status.left_out;
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
     // A status looks at every neighbour.
-    while !(bench.agent.is_idle() && is_done(&bench.status()?)) {
-        bench.agent.turn().await?;
+    while !(rig.agent.is_idle() && is_done(&rig.status()?)) {
+        rig.agent.turn().await?;
     }
-    let status = bench.status()?;
+    let status = rig.status()?;
     Ok(Flood {
-        followers,
-        forged,
         rows: status.rows,
         left_out: status.left_out,
         resident: [waiting, memory_bytes(std::process::id(), "VmRSS")?],
-        honest: Times::of(times),
         before_honest,
     })
 }

@@ -24,7 +24,6 @@ pub mod monitoring;
 pub mod northbound;
 pub mod oracle;
 pub mod performance;
-pub mod raw_database;
 pub mod report;
 pub mod schema;
 pub mod soak;

@@ -11,7 +11,6 @@ async fn fifteen_thousand_forged_neighbours_cost_no_memory_and_keep_no_honest_on
         ..Settings::default()
     };
     let flood = flood(FOLLOWERS, 15_000, 5, settings).await.unwrap();
-    println!("{flood:?}");
     // 30 under the forger's MAC and the five others.
     assert_eq!(flood.rows, 15_005 + 35 * FOLLOWERS);
     assert_eq!(flood.left_out, 15_000 - 30);

@@ -1,14 +1,8 @@
 //! The agent's mirror on a database of one's own: no OVN, no switch, no agent process.
 
-mod progress;
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
-
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use neighsteer::{
     agent::{
         clock::Clock,
@@ -22,18 +16,14 @@ use neighsteer::{
     },
     topology::{AgeThreshold, BridgeGroup, GatewayRouter, HostEndpoint, IngressPort, OnLink},
 };
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::task::JoinHandle;
 
 use crate::southbound;
-
-pub use progress::Progress;
 
 /// The source's external port.
 pub const SOURCE: &str = "rtoe-GR_node";
 /// The bridge of the group.
 pub const BRIDGE: &str = "br-ex";
-/// For how long nothing may come of anything.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A follower's external port; the first one's number is 1.
 #[must_use]
@@ -155,29 +145,6 @@ impl Mirroring {
         };
         self.mirrors.pump();
         Ok(turn)
-    }
-
-    /// Turns until the observer is content.
-    ///
-    /// # Errors
-    /// If nothing happens any more, or the client has ended.
-    pub async fn until(
-        &mut self,
-        what: &str,
-        mut content: impl FnMut(&Turn, &Mirrors) -> bool,
-    ) -> anyhow::Result<()> {
-        let turns = timeout(TIMEOUT, async {
-            loop {
-                let turn = self.turn().await?;
-                if content(&turn, &self.mirrors) {
-                    return anyhow::Ok(());
-                }
-            }
-        });
-        match turns.await {
-            Ok(result) => result,
-            Err(_) => bail!("no {what} within {TIMEOUT:?}: {:?}", self.status()),
-        }
     }
 
     /// Whether the mirror has nothing to write.

@@ -1,6 +1,6 @@
 //! What happens on the switch and in OVN, found without the periodic check.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use neighsteer_tests::{
     frames::arp_reply,
@@ -18,18 +18,12 @@ fn what_a_killed_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent()
     let _agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab.kill_daemon(Daemon::Vswitchd).unwrap();
-    let started = Instant::now();
     rig.lab.start_daemon(Daemon::Vswitchd).unwrap();
     wait_until(TIMEOUT, "the flows of ovnkube-node", || {
         rig.lab.set_flows(FlowSet::Base)
     })
     .unwrap();
-    let there = started.elapsed();
     wait_complete(&rig, 1, &[1, 2, 3]);
-    println!(
-        "vswitchd killed: the manager's flows there {there:?} after its start, all of ours after {:?}",
-        started.elapsed()
-    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Beside a manager that replaces all flows, as ovnkube-node does.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use neighsteer_tests::{
     gaps::Gaps,
@@ -34,17 +34,15 @@ fn beside_a_manager(at_least: usize) {
     let theirs = flows_of_others(&rig.lab);
     assert!(theirs.len() >= at_least, "{}", theirs.len());
 
-    let agent = watching_agent(&rig);
+    let _agent = watching_agent(&rig);
     let added = number(&rig, "flows_added");
     let gaps = Gaps::watch(&rig.lab, "br-ex").unwrap();
-    let (cpu, start) = (agent.cpu().unwrap(), Instant::now());
     let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
     rig.wait_for_status("so many rounds", |status| {
         let lost = bridge(status, "br-ex")?["flows_lost"].as_u64()?;
         (lost >= u64::from(ROUNDS) * added).then_some(())
     });
     let rounds = manager.stop().unwrap();
-    let (cpu, elapsed) = (agent.cpu().unwrap() - cpu, start.elapsed());
     let all = u64::from(rounds) * added;
     rig.wait_for_status("all that was lost put back", |status| {
         let bridge = bridge(status, "br-ex")?;
@@ -52,14 +50,8 @@ fn beside_a_manager(at_least: usize) {
     });
     wait_complete(&rig, 1, &[1, 2, 3, 4, 5]);
     let report = gaps.finish().unwrap();
-    println!(
-        "manager with {} flows: {}; agent's CPU (this build): {:.2} %",
-        theirs.len(),
-        report.summary(),
-        100.0 * cpu.as_secs_f64() / elapsed.as_secs_f64()
-    );
     assert_eq!(report.missing, 0);
-    assert_eq!(report.gaps.len() as u64, all);
+    assert_eq!(report.gaps as u64, all);
     assert_eq!(
         flows_of_others(&rig.lab),
         theirs,

@@ -1,9 +1,9 @@
 //! A bridge with an uplink of its own, where one UDN is the source.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use neighsteer_tests::{
-    gaps::{Gaps, Report},
+    gaps::Gaps,
     lab::{Network, UPLINK_BRIDGE, wait_until},
 };
 
@@ -55,23 +55,16 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
     steered_to(&rig, Network(2)).unwrap();
 
     let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
-    let removed = Instant::now();
     rig.lab.remove_udn(2).unwrap();
     wait_until(TIMEOUT, "flows to the next source", || {
         steered_to(&rig, Network(3))
     })
     .unwrap();
-    println!(
-        "source removed: steered to the next one after {:?} (OVN's own work included)",
-        removed.elapsed()
-    );
     let report = gaps.finish().unwrap();
     assert_eq!(
-        report.replaced.len(),
-        4,
+        report.replaced, 4,
         "each flow that outputs to it, once and in place"
     );
-    print_move("network removed", &report);
     assert_eq!(source(&rig), Network(3).gateway_router());
 
     // A router that joins before the source by name moves nothing, and neither does a restart.
@@ -102,24 +95,6 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
         steered_to(&rig, Network(1))
     })
     .unwrap();
-    print_move("port removed", &gaps.finish().unwrap());
+    assert!(gaps.finish().unwrap().replaced > 0);
     assert_eq!(source(&rig), Network(1).gateway_router());
-}
-
-/// How the flows' move and the going of the source's port follow each other.
-fn print_move(what: &str, report: &Report) {
-    let (moved, gone) = (report.replaced[0], report.ports_gone.first());
-    match gone {
-        Some(gone) if *gone <= moved => {
-            println!(
-                "{what}: flows moved {:?} after the source's port went",
-                moved - *gone
-            );
-        }
-        Some(gone) => println!(
-            "{what}: flows moved {:?} before the source's port went",
-            *gone - moved
-        ),
-        None => println!("{what}: flows moved, the source's port is there"),
-    }
 }
