@@ -68,3 +68,7 @@ pub(crate) mod monitor {
         }
     }
 }
+
+pub(crate) mod steering {
+    pub use crate::agent::model::{Desired, DesiredBridge};
+}

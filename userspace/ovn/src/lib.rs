@@ -19,6 +19,8 @@ pub mod representor;
 pub mod rows;
 pub mod scans;
 pub mod statics;
+mod text;
+pub mod time;
 pub mod topology;
 pub mod why;
 pub mod writer;

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{ids::OfPort, mirror::Millis, openflow::PACKET_IN_RATE};
+use crate::{ids::OfPort, openflow::PACKET_IN_RATE, time::Millis};
 
 /// For how long OVN buffers a packet that waits for a binding, ms.
 const BUFFER_TIMEOUT_MS: u64 = 10_000;

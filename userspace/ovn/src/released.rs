@@ -14,3 +14,7 @@ pub(crate) mod incidents {
         SenderCounts as Claimed, VlanAddress as Place,
     };
 }
+
+pub(crate) mod mirror {
+    pub use crate::time::{Millis, Now};
+}

@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     datapath::read::now_ns,
-    mirror::{Millis, Now},
+    time::{Millis, Now},
 };
 
 /// Reads the clocks. The mirror itself is pure: it gets the time as an argument.

@@ -6,7 +6,6 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::steering::{Desired, DesiredBridge};
 use crate::{
     ids::OfPort,
     ovsdb::Change,
@@ -14,6 +13,23 @@ use crate::{
     rows::{Applied, Rows, Table},
     topology::{self, Dpu, Incumbents, Place, SkipReason, Skipped, Topology},
 };
+
+/// The desired state of every bridge of the node, by name. An empty plan removes everything of ours from the
+/// bridge.
+pub type Desired = BTreeMap<Arc<str>, DesiredBridge>;
+
+/// The desired state of one bridge.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DesiredBridge {
+    /// Flows, flags, static FDB.
+    pub plan: BridgePlan,
+    /// Every port of the bridge by its full name, the bridge's own aside.
+    pub ports: BTreeMap<Arc<str>, OfPort>,
+    /// Whether the plan is only for a bridge that OVN-Kubernetes does not manage.
+    pub alone: bool,
+    /// Whether gateway routers are on the bridge: then OVN-Kubernetes may start to steer it at any time.
+    pub has_routers: bool,
+}
 
 /// The rows, and what follows from them.
 #[derive(Debug, Default)]

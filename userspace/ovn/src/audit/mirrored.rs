@@ -11,9 +11,10 @@ use serde::Serialize;
 use super::Finding;
 use crate::{
     ids::Mac,
-    incidents::names,
-    mirror::{BindingRow, GroupMembers, Now, RowState, ServerClock, Settings, compare},
+    mirror::{BindingRow, GroupMembers, RowState, ServerClock, Settings, compare},
     statics::{Masquerade, StaticRow},
+    text::names,
+    time::Now,
     topology::BridgeGroup,
 };
 

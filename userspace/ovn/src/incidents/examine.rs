@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Display,
     net::IpAddr,
     sync::Arc,
 };
@@ -10,8 +9,10 @@ use std::{
 use super::{Cause, Diagnosis, Forwarding, NeighborTable, Neighbour, VlanAddress};
 use crate::{
     ids::Mac,
-    mirror::{Mirror, Moving, Now, Skip},
+    mirror::{Mirror, Moving, Skip},
     statics::{BridgeBindings, Wanted},
+    text::names,
+    time::Now,
     topology::BridgeGroup,
 };
 
@@ -27,8 +28,6 @@ const CLAIM_MS: u64 = 10_000;
 const MANY: usize = 8;
 /// What the host's kernel is called.
 const HOST: &str = "the host";
-/// How many names a sentence has.
-const NAMES: usize = 5;
 
 /// What is known of one bridge.
 #[derive(Clone, Copy, Debug)]
@@ -330,21 +329,5 @@ impl Evidence<'_> {
             advice: "find the pod that scans the external network; an agent with --scan-limit gives its router a meter of its own".to_owned(),
             ..self.issue(Cause::Scan, port)
         }
-    }
-}
-
-/// Names in a sentence: the first ones, and how many there are besides.
-pub(crate) fn names<T: Display>(names: impl IntoIterator<Item = T>) -> String {
-    let mut names = names.into_iter();
-    let first = names.by_ref().take(NAMES).map(|name| name.to_string());
-    let first = first.collect::<Vec<_>>().join(", ");
-    // To make a name may take a search.
-    let more = match names.size_hint() {
-        (least, Some(most)) if least == most => most,
-        _ => names.count(),
-    };
-    match more {
-        0 => first,
-        more => format!("{first} and {more} more"),
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::NeighborTable;
-use crate::{ids::Mac, mirror::Millis};
+use crate::{ids::Mac, time::Millis};
 
 /// An address goes back and forth where it is at two ports in so many looks. After one move, it is in two at most.
 const LOOKS: usize = 3;

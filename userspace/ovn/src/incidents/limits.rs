@@ -1,6 +1,7 @@
 //! Tables that are full, and limits that cut off.
 
-use super::{Cause, Diagnosis, Evidence, Rate, names};
+use super::{Cause, Diagnosis, Evidence, Rate};
+use crate::text::names;
 
 /// So many ARP and NDP frames a second are a flood. Busy networks have some hundred.
 const FLOOD: u64 = 1_000;

@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{Evidence, VlanAddress};
-use crate::{ids::Mac, mirror::Now};
+use crate::{ids::Mac, time::Now};
 
 /// A neighbour: what hosts say, and what the gateway routers believe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 //! believe, and [`Incidents`] follows each finding from its start to its end.
 
 mod examine;
+mod failover;
 mod forwarding;
 mod limits;
 mod list;
@@ -13,7 +14,6 @@ mod tracker;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use examine::names;
 pub use examine::{Evidence, examine};
 pub use forwarding::{FdbKey, FdbSnapshot, Forwarding};
 pub use limits::{KernelTable, MeterDrops};

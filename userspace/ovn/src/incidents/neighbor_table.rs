@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::FdbKey;
-use crate::{ids::Mac, mirror::Millis};
+use crate::{ids::Mac, time::Millis};
 
 /// How many neighbours a book has room for. Of more, those that were here for the shortest time go.
 pub(super) const MAX_NEIGHBOURS: usize = 10_000;

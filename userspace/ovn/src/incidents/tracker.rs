@@ -9,7 +9,7 @@ use std::{
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use crate::mirror::{Millis, Now};
+use crate::time::{Millis, Now};
 
 /// How many incidents are followed at a time.
 const MAX_OPEN: usize = 200;

@@ -9,8 +9,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::clock::Millis;
-use crate::ids::Mac;
+use crate::{ids::Mac, time::Millis};
 
 #[derive(Clone, Copy, Debug)]
 struct Place {

@@ -1,73 +1,18 @@
-//! The rows that the mirror writes, and the reasons to write a row or not.
+//! The rows that the mirror writes, as OVSDB operations.
 
 use std::{net::IpAddr, sync::Arc};
 
-use serde::{Deserialize, Serialize};
-
-use super::{decide::Need, group::Member, rows::TABLE, table::SourceBinding};
+use super::{
+    decide::Need,
+    group::Member,
+    rows::TABLE,
+    types::{Reason, SourceBinding},
+};
 use crate::{
     ids::Mac,
     ovsdb::{Operation, Uuid},
     writer::{self, RowChange},
 };
-
-/// Why a row is written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Reason {
-    /// The router has asked for the neighbour and not learnt it.
-    Asked,
-    /// The source has learnt a neighbour.
-    NewBinding,
-    /// The source has learnt another MAC.
-    MacChange,
-    /// The source's row was refreshed.
-    Refresh,
-    /// The row was missing.
-    Fill,
-    /// The row went away while the source's stays.
-    PutBack,
-    /// The follower is new.
-    Backfill,
-    /// The follower's row had another MAC than the source's.
-    Correction,
-    /// The periodic comparison found a difference that no event had reported.
-    Drift,
-}
-
-/// Why a row is not written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Skip {
-    /// It is right, and will live as long as the source's.
-    Fresh,
-    /// It is right, and was written not long ago.
-    Cooldown,
-    /// What would be written is older than what is there.
-    Newer,
-    /// The source's row has reached its age: it is about to be removed or refreshed.
-    SourceExpiring,
-    /// The source's row is gone.
-    SourceGone,
-    /// The follower is gone.
-    FollowerGone,
-    /// The neighbour is a node: it has a static binding.
-    NodeIp,
-    /// The neighbour is not on the external network.
-    OffLink,
-    /// The source's MAC for the neighbour is all zeros or all ones.
-    BadMac,
-    /// There are more neighbours than followers can have rows for.
-    NoPlace,
-    /// The row is OVN's to make and to refresh: not every follower gets the neighbour.
-    NotAsked,
-    /// The row belongs to a former router with the same port: it blocks its place until it is removed.
-    OtherDatapath,
-    /// It is being written.
-    InFlight,
-    /// It was put back, corrected or failed a moment ago.
-    HeldBack,
-}
 
 /// A change of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]

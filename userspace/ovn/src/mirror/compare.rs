@@ -10,15 +10,15 @@ use std::{
 use serde::Serialize;
 
 use super::{
-    batch::{Reason, RowOperation, RowWrite, Skip},
-    clock::{Now, ServerClock},
+    batch::{RowOperation, RowWrite},
+    clock::ServerClock,
     decide::{Ages, Need, Times, decide},
     group::{GroupMembers, Member},
     machine::Settings,
     rows::BindingRow,
-    table::{SourceBinding, StoredRow},
+    types::{Reason, Skip, SourceBinding, StoredRow},
 };
-use crate::ids::Mac;
+use crate::{ids::Mac, time::Now};
 
 /// The state of a follower's row about a neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
-use super::batch::{Reason, Skip};
+use super::types::{Reason, Skip};
 use crate::writer::Errors;
 
 /// How often what happened.

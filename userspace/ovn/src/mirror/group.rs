@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::batch::Skip;
+use super::types::{Skip, Slot};
 use crate::{
     ids::Mac,
     ovsdb::Uuid,
@@ -119,19 +119,6 @@ impl GroupMembers {
     }
 }
 
-/// A port's number. It is never given to another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Slot(u32);
-
-impl Slot {
-    pub(super) const FIRST: Self = Self(0);
-    pub(super) const LAST: Self = Self(u32::MAX);
-
-    pub(super) const fn next(self) -> Self {
-        Self(self.0.saturating_add(1))
-    }
-}
-
 /// The members with their numbers, and the numbers of all ports with known rows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
@@ -139,7 +126,7 @@ pub(super) struct Group {
     pub(super) source: Option<Slot>,
     pub(super) followers: BTreeMap<Slot, Member>,
     ports: HashMap<Arc<str>, Slot>,
-    next: u32,
+    next: Slot,
 }
 
 /// The changes between the former members and the new ones.
@@ -172,8 +159,8 @@ impl Group {
         if let Some(slot) = self.ports.get(port) {
             return *slot;
         }
-        let slot = Slot(self.next);
-        self.next = self.next.saturating_add(1);
+        let slot = self.next;
+        self.next = slot.next();
         self.ports.insert(Arc::clone(port), slot);
         slot
     }

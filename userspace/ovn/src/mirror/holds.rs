@@ -3,13 +3,10 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
-    batch::Reason,
-    clock::Millis,
     decide::Need,
-    group::Slot,
-    queue::{Key, all},
+    types::{Key, Reason, Slot, all},
 };
-use crate::writer::MEMORY_MS;
+use crate::{time::Millis, writer::MEMORY_MS};
 
 /// From a follower's row vanishing until it is put back, ms: time to learn that the follower or the
 /// source is going away too.

@@ -27,12 +27,13 @@ mod queue;
 mod requests;
 mod rows;
 mod table;
+mod types;
 
 #[cfg(test)]
 mod proptests;
 
-pub use batch::{Batch, Reason, RowOperation, RowWrite, Skip};
-pub use clock::{ClockState, Millis, Now, ServerClock};
+pub use batch::{Batch, RowOperation, RowWrite};
+pub use clock::{ClockState, ServerClock};
 pub use compare::{Compared, RowState, compare, recompute};
 pub use counters::{BadRows, Counters, Counts, Histogram};
 pub use group::{GroupMembers, Member, Recipients};
@@ -42,3 +43,6 @@ pub use moves::Moving;
 pub use queue::QueueDepth;
 pub(crate) use rows::logical_port;
 pub use rows::{BindingRow, COLUMNS, RowSkip, TABLE};
+pub use types::{Reason, Skip};
+
+pub use crate::released::mirror::*;

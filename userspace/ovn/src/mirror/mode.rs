@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{clock::Millis, group::Recipients};
-use crate::incidents::MeterDrops;
+use super::group::Recipients;
+use crate::time::Millis;
 
 /// `--mirror auto` gives every follower every neighbour up to so many rows.
 pub const AUTO_MAX_ROWS: usize = 5_000;
@@ -64,9 +64,9 @@ pub struct RequestDrops {
 }
 
 impl RequestDrops {
-    /// Takes a reading of the meters. Returns whether requests count as dropped now.
-    pub fn read(&mut self, drops: &[MeterDrops], now: Millis) -> bool {
-        let has_drops = drops.iter().any(|it| it.meter.starts_with("arp-resolve"));
+    /// Takes the meters that have dropped packets since the last reading. Returns whether requests count as dropped now.
+    pub fn read<'a>(&mut self, meters: impl IntoIterator<Item = &'a str>, now: Millis) -> bool {
+        let has_drops = meters.into_iter().any(|it| it.starts_with("arp-resolve"));
         if std::mem::replace(&mut self.had_drops, has_drops) && has_drops {
             self.until = now.after(DROPS_HOLD_MS);
         }
@@ -217,18 +217,12 @@ mod tests {
 
     #[test]
     fn auto_is_all_within_its_bound_while_ovn_drops_requests_but_not_for_one_burst() {
-        let drops = |meter: &str| {
-            [MeterDrops {
-                meter: meter.to_owned(),
-                packets: 9,
-            }]
-        };
-        let (shared, other) = (drops("arp-resolve-rate-limiter"), drops("arp-rate-limiter"));
+        let (shared, other) = ("arp-resolve-rate-limiter", "arp-rate-limiter");
         let mut meter = RequestDrops::default();
-        let readings = [&shared, &other, &shared, &shared, &other];
-        let found = readings.map(|drops| meter.read(drops, Millis(1)));
+        let readings = [shared, other, shared, shared, other];
+        let found = readings.map(|name| meter.read([name], Millis(1)));
         assert_eq!(found, [false, false, false, true, true]);
-        assert!(!meter.read(&[], Millis(1 + DROPS_HOLD_MS)));
+        assert!(!meter.read([], Millis(1 + DROPS_HOLD_MS)));
         let mode = Mode {
             drops_requests: true,
             ..mode(MirrorTo::Auto, "26.03.1")

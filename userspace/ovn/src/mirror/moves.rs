@@ -4,8 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::clock::Millis;
-use crate::{ids::Mac, writer::Retry};
+use crate::{ids::Mac, time::Millis, writer::Retry};
 
 /// A neighbour that has not moved for so long is steady, ms.
 const STEADY_MS: u64 = 60_000;

@@ -3,24 +3,12 @@
 //! A neighbour waits once, whatever happens to it meanwhile and however many followers there are: what
 //! each follower's row needs is decided when its turn comes.
 
-use std::{collections::BTreeMap, net::IpAddr, ops::RangeInclusive};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{batch::Reason, clock::Millis, group::Slot};
-
-/// One follower's row about one neighbour.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Key {
-    pub(super) ip: IpAddr,
-    pub(super) slot: Slot,
-}
-
-/// All followers' rows about a neighbour.
-pub(super) const fn all(ip: IpAddr) -> RangeInclusive<Key> {
-    let [first, last] = [Slot::FIRST, Slot::LAST];
-    Key { ip, slot: first }..=Key { ip, slot: last }
-}
+use super::types::{Reason, Slot};
+use crate::time::Millis;
 
 /// Why a neighbour's rows are looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,11 +5,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::{
-    clock::Millis,
-    group::Slot,
-    queue::{Key, all},
-};
+use super::types::{Key, Slot, all};
+use crate::time::Millis;
 
 /// For how long OVN keeps a packet that waits for a binding, ms.
 const TIMEOUT_MS: u64 = 10_000;

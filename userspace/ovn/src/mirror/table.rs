@@ -8,22 +8,10 @@ use std::{
 
 use super::{
     batch::RowWrite,
-    group::Slot,
-    queue::Key,
     rows::{BindingRow, is_elsewhere},
+    types::{Key, Slot, SourceBinding, StoredRow},
 };
 use crate::{ids::Mac, ovsdb::Uuid, writer};
-
-/// What is kept of a row of any port: whether it belongs to a member follows from the datapath.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct StoredRow {
-    pub(super) uuid: Uuid,
-    /// ms since the epoch, 0 where there is none.
-    pub(super) timestamp: i64,
-    /// `None` where the row holds none that can be read.
-    pub(super) mac: Option<Mac>,
-    pub(super) datapath: Uuid,
-}
 
 impl From<&BindingRow> for StoredRow {
     fn from(row: &BindingRow) -> Self {
@@ -40,17 +28,6 @@ impl writer::Identified for StoredRow {
     fn uuid(&self) -> Uuid {
         self.uuid
     }
-}
-
-/// What followers should know about a neighbour.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SourceBinding {
-    /// The source's row.
-    pub(super) row: Uuid,
-    pub(super) mac: Mac,
-    pub(super) timestamp: i64,
-    /// The address as the source spells it.
-    pub(super) text: Arc<str>,
 }
 
 /// All rows that the monitor shows, of members or not. A port has one about a neighbour, but for a table that

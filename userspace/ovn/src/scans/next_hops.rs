@@ -6,7 +6,7 @@
 //! next hops to every follower.
 
 use crate::{
-    audit::{Message, Neighbour},
+    frames::{Message, Neighbour},
     statics::Masquerade,
     topology::BridgeGroup,
 };

@@ -6,8 +6,20 @@ use std::{
     sync::Arc,
 };
 
-use super::wanted::{Wanted, Warning};
+use serde::Serialize;
+
+use super::warning::Warning;
 use crate::ids::Mac;
+
+/// What an address needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Wanted {
+    /// A row with this MAC at every follower.
+    Binding(Mac),
+    /// A node has the address, and its MAC cannot be told now: rows stay as they are.
+    Keep,
+}
 
 /// The claims to the addresses of one bridge's network.
 #[derive(Debug, Default)]

@@ -4,8 +4,9 @@ use std::net::IpAddr;
 
 use super::{
     Mode, Owner, Reason, RowWrite, StaticRow, Treatment,
+    claims::Wanted,
     ports::{Key, PortId},
-    wanted::{BridgeBindings, Wanted},
+    wanted::BridgeBindings,
 };
 use crate::{
     ids::Mac,

@@ -69,9 +69,9 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::{Network, Node},
-        mirror::Millis,
         ovsdb::Uuid,
         statics::{Mode, StaticBindings},
+        time::Millis,
         topology::places,
     };
 

@@ -10,11 +10,7 @@ use std::{
 };
 
 use super::{Wanted, WantedBindings};
-use crate::{
-    ids::Mac,
-    incidents::{Cause, Diagnosis},
-    mirror::Millis,
-};
+use crate::{ids::Mac, time::Millis};
 
 /// From a probe of an address to the one for the next claim, at least.
 const HOLD_OFF_MS: u64 = 2_000;
@@ -107,6 +103,19 @@ impl Probe {
         let silent = first.map_or(candidates, |at| at.min(candidates));
         Step::Send(self.macs.iter().take(silent).copied().collect())
     }
+}
+
+/// A node's address that answers at another MAC than its Node object has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failover {
+    /// The bridge.
+    pub bridge: Arc<str>,
+    /// The node's address.
+    pub ip: IpAddr,
+    /// The MAC in the Node object.
+    pub node: Mac,
+    /// The MAC that answers, and that the static rows have.
+    pub wire: Mac,
 }
 
 /// The MACs of nodes with static rows, as the wire has them. Its size is bounded by the nodes' addresses.
@@ -265,17 +274,14 @@ impl Failovers {
         std::mem::replace(&mut address.wire, wire) != wire
     }
 
-    /// One issue for each address whose rows do not have the MAC of its Node object.
-    pub fn issues(&self) -> impl Iterator<Item = Diagnosis> {
+    /// The addresses whose rows do not have the MAC of their Node object.
+    pub fn active(&self) -> impl Iterator<Item = Failover> {
         self.addresses.iter().filter_map(|((bridge, ip), address)| {
-            let (node, wire) = (address.node, address.wire.filter(|_| !address.is_inherited)?);
-            Some(Diagnosis {
-                cause: Cause::OldMac,
-                bridge: Some(Arc::clone(bridge)),
-                subject: ip.to_string(),
-                what: format!("{ip} answers at {wire}, and not at {node}, which its Node object has"),
-                effect: format!("its static rows have {wire} until {node} answers again or the object changes"),
-                advice: "restart ovnkube-node on that node, which writes k8s.ovn.org/l3-gateway-config; if the node is down, another host has taken its address".to_owned(),
+            Some(Failover {
+                bridge: Arc::clone(bridge),
+                ip: *ip,
+                node: address.node,
+                wire: address.wire.filter(|_| !address.is_inherited)?,
             })
         })
     }
@@ -337,7 +343,7 @@ mod tests {
             planned(&mut failovers, MAC_A, 10_000),
             Wanted::Binding(MAC_A)
         );
-        assert_eq!(failovers.issues().count(), 0);
+        assert_eq!(failovers.active().count(), 0);
     }
 
     #[test]
@@ -348,7 +354,7 @@ mod tests {
             [MAC_A, MAC_A, MAC_A, MAC_B]
         );
         assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_B));
-        assert_eq!(failovers.issues().count(), 1);
+        assert_eq!(failovers.active().count(), 1);
 
         let sent = claim(&mut failovers, FORGED, 3_000, &[MAC_B, FORGED]);
         assert!(!sent.contains(&FORGED), "{sent:?}");
@@ -416,10 +422,10 @@ mod tests {
             let mut failovers = started();
             assert!(failovers.inherit(|_, _, _| Some(MAC_B)));
             assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_B));
-            assert_eq!(failovers.issues().count(), 0);
+            assert_eq!(failovers.active().count(), 0);
             run(&mut failovers, 1, alive);
             assert_eq!(planned(&mut failovers, MAC_A, 2), Wanted::Binding(mac));
-            assert_eq!(failovers.issues().count(), issues);
+            assert_eq!(failovers.active().count(), issues);
             assert_eq!(failovers.next_deadline().is_some(), alive.is_empty());
         }
     }

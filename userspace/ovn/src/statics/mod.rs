@@ -33,6 +33,7 @@ mod rows;
 mod strategy;
 mod targets;
 mod wanted;
+mod warning;
 
 #[cfg(test)]
 mod proptests;
@@ -40,11 +41,12 @@ mod proptests;
 mod tests;
 
 pub use batch::{Batch, Reason, RowOperation, RowWrite};
+pub use claims::Wanted;
 pub use counters::{Counters, Writes};
 #[cfg(test)]
 pub(crate) use decide::Known;
 pub use earlier::claim_earlier;
-pub use failover::{Failovers, Probe, Step};
+pub use failover::{Failover, Failovers, Probe, Step};
 pub use machine::{InTheWay, Mode, Settings, StaticBindings, Status};
 pub use mark::{Owner, marked_mac, marked_uuid};
 pub use masquerade::Masquerade;
@@ -52,4 +54,5 @@ pub use recompute::{in_the_way, recompute};
 pub use rows::{COLUMNS, StaticRow, TABLE};
 pub use strategy::{BOUND, Strategy, Why, northd_version, rows_wanted, strategy};
 pub use targets::{Target, Treatment, targets};
-pub use wanted::{BridgeBindings, OwnNode, Wanted, WantedBindings, Warning, own_node, wanted};
+pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, wanted};
+pub use warning::Warning;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{Owner, Target, Treatment};
-use crate::mirror::Millis;
+use crate::time::Millis;
 
 /// A port's number. It is never given to another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

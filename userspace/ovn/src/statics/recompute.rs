@@ -7,7 +7,7 @@ use super::{
     WantedBindings,
     decide::{Known, decide, rule, wanted_for},
 };
-use crate::mirror::Millis;
+use crate::time::Millis;
 
 /// The operations that would make the rows of all targets what they should be, in order of ports and
 /// addresses.

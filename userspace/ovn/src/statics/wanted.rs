@@ -6,24 +6,16 @@ use std::{
     sync::Arc,
 };
 
-use serde::Serialize;
-
-use super::{Masquerade, Strategy, claims::Claims};
+use super::{
+    Masquerade, Strategy,
+    claims::{Claims, Wanted},
+    warning::Warning,
+};
 use crate::{
     ids::Mac,
     nodes::{Inventory, Node, Problem, UplinkState},
     topology::{Place, Prefix, Topology},
 };
-
-/// What an address needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Wanted {
-    /// A row with this MAC at every follower.
-    Binding(Mac),
-    /// A node has the address, and its MAC cannot be told now: rows stay as they are.
-    Keep,
-}
 
 /// What a bridge's followers need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,110 +76,6 @@ impl WantedBindings {
             bridge.bindings.retain(|ip, _| ip.is_ipv4());
         }
         self
-    }
-}
-
-/// Something about nodes that people should look at.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Warning {
-    /// A node's MAC is not known.
-    #[error("node {node}: {problem}; existing bindings are unchanged")]
-    NodeUntold {
-        /// The node, and its UplinkState where that has the MAC.
-        node: Arc<str>,
-        /// Why.
-        problem: Problem,
-    },
-    /// A part of a node's object is ignored.
-    #[error("node {node}: {problem}; this part is ignored")]
-    NodeProblem {
-        /// The node, and its UplinkState where the part is there.
-        node: Arc<str>,
-        /// What.
-        problem: Problem,
-    },
-    /// Several nodes have one address.
-    #[error(
-        "nodes {} report different MACs for {ip}; existing bindings are unchanged",
-        crate::incidents::names(nodes)
-    )]
-    Conflict {
-        /// The address.
-        ip: IpAddr,
-        /// The nodes.
-        nodes: Vec<Arc<str>>,
-    },
-    /// A node has an address that is the gateway's.
-    #[error(
-        "node {node} has {ip}, which is a masquerade address of the gateway: it gets no binding"
-    )]
-    InMasquerade {
-        /// The address.
-        ip: IpAddr,
-        /// The node.
-        node: Arc<str>,
-    },
-    /// A node has an address that is this node's or no host's, or the MAC of this node's bridge.
-    #[error(
-        "node {node} has {ip}, which is this node's or no host's, or has the MAC of this node's bridge: it gets no binding"
-    )]
-    Unusable {
-        /// The address.
-        ip: IpAddr,
-        /// The node.
-        node: Arc<str>,
-    },
-    /// A node has the address of a router that this node's traffic goes to.
-    #[error(
-        "node {node} has {ip}, which is a next hop of this node: it gets no binding, and is mirrored like any neighbour"
-    )]
-    NextHop {
-        /// The address.
-        ip: IpAddr,
-        /// The node.
-        node: Arc<str>,
-    },
-    /// Several nodes report this node's chassis.
-    #[error(
-        "nodes {} report the chassis of this node, which is taken to be {chosen}",
-        crate::incidents::names(nodes)
-    )]
-    SameChassis {
-        /// The nodes.
-        nodes: Vec<Arc<str>>,
-        /// The one that counts.
-        chosen: Arc<str>,
-    },
-    /// This node is not among the nodes.
-    #[error(
-        "no node has this chassis in k8s.ovn.org/node-chassis-id, and no node has the configured name"
-    )]
-    OwnNodeUnknown,
-    /// This node has no UplinkState for a bridge, or several.
-    #[error("{count} uplinks of this node name bridge {bridge}: the nodes behind it are not known")]
-    UplinkUnknown {
-        /// The bridge.
-        bridge: Arc<str>,
-        /// How many.
-        count: usize,
-    },
-}
-
-impl Warning {
-    /// A short name of its kind, for the log.
-    #[must_use]
-    pub const fn kind(&self) -> &'static str {
-        match self {
-            Self::NodeUntold { .. } => "node_untold",
-            Self::NodeProblem { .. } => "node_problem",
-            Self::Conflict { .. } => "conflict",
-            Self::InMasquerade { .. } => "in_masquerade",
-            Self::Unusable { .. } => "unusable",
-            Self::NextHop { .. } => "next_hop",
-            Self::SameChassis { .. } => "same_chassis",
-            Self::OwnNodeUnknown => "own_node_unknown",
-            Self::UplinkUnknown { .. } => "uplink_unknown",
-        }
     }
 }
 

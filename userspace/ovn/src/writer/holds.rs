@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::mirror::Millis;
+use crate::time::Millis;
 
 /// What happened to a row longer ago than this is forgotten.
 pub(crate) const MEMORY_MS: u64 = 600_000;

@@ -8,7 +8,7 @@ use std::{
 use super::{
     Batch, BatchId, Errors, Failure, FailureKind, Guard, Holds, Retry, RowChange, RowOperation,
 };
-use crate::{mirror::Millis, ovsdb::Uuid};
+use crate::{ovsdb::Uuid, time::Millis};
 
 /// The longest pause after refusals for which no row is at fault, ms.
 const MAX_PAUSE_MS: u64 = 30_000;

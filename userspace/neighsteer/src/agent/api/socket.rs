@@ -20,10 +20,13 @@ use tokio::{
 };
 
 use crate::{
-    agent::process::{
-        lock::{LockError, NodeLock, is_full},
-        systemd::Heartbeat,
-        watchdog::Activity,
+    agent::{
+        errors::chain,
+        process::{
+            lock::{LockError, NodeLock, is_full},
+            systemd::Heartbeat,
+            watchdog::Activity,
+        },
     },
     incidents::Incident,
 };
@@ -108,9 +111,8 @@ impl Call {
     ) {
         if !self.answer.is_closed() {
             let _activity = Activity::begin("answering a command");
-            let value = carry_out(self.command).unwrap_or_else(
-                |error| serde_json::json!({ "error": crate::agent::chain(&*error) }),
-            );
+            let value = carry_out(self.command)
+                .unwrap_or_else(|error| serde_json::json!({ "error": chain(&*error) }));
             // A client that has gone away needs no answer.
             drop(self.answer.send(value));
         }

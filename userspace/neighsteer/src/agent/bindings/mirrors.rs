@@ -5,16 +5,17 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Instant};
 use super::packet_ins::Question;
 use crate::{
     agent::{
-        chain,
         clock::Clock,
         db::transact::{self, Writing},
+        errors::chain,
     },
     ids::Mac,
     mirror::{
-        BindingRow, GroupMembers, Mirror, Mode, NextHopMoved, Now, Reason, RowWrite, Settings,
-        Status, TABLE,
+        BindingRow, GroupMembers, Mirror, Mode, NextHopMoved, Reason, RowWrite, Settings, Status,
+        TABLE,
     },
     ovsdb::{Change, Client, Lock, LockState},
+    time::Now,
 };
 
 /// What the mirrors wait for: transactions by their bridge, and the lock.

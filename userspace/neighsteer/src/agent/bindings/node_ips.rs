@@ -18,14 +18,14 @@ use super::{
 };
 use crate::{
     agent::{
-        Connection, chain,
         clock::Clock,
-        config::{AgentConfig, NodeConfig},
+        config::{AgentConfig, Connection, NodeConfig},
         db::{connect::Databases, locks::lock_name},
-        if_any,
+        errors::chain,
         mode::NodeMode,
         model::Model,
         state::StateFile,
+        tasks::{if_any, pass_on_panic},
     },
     ovsdb::LockState,
     sources::{self, NodeFeed, SourceEnded, SourceStatus},
@@ -184,7 +184,7 @@ impl NodeBindings {
                 Ok(moved.inspect(|ip| self.rows.expedite(*ip)).is_some())
             }
             Some(ended) = self.survey.join_next() => {
-                let Ok(Some(found)) = ended.map_err(crate::agent::pass_on_panic) else {
+                let Ok(Some(found)) = ended.map_err(pass_on_panic) else {
                     return Ok(false);
                 };
                 self.has_inherited |= !found.ports.is_empty();

@@ -12,9 +12,14 @@ use tokio::{
 };
 
 use crate::{
-    agent::{AgentConfig, chain, clock::Clock, if_any},
-    audit::{Message, Neighbour},
+    agent::{
+        clock::Clock,
+        config::AgentConfig,
+        errors::chain,
+        tasks::{if_any, pass_on_panic},
+    },
     datapath::read::{answered, now_ns},
+    frames::{Message, Neighbour},
     ids::{Mac, OfPort},
     openflow::Switch,
     statics::{Failovers, Probe, Step, WantedBindings},
@@ -87,7 +92,7 @@ impl Probes {
             Some(ended) = self.tasks.join_next() => ended,
             () = if_any(due.map(|due| sleep_until(due.into()))) => return None,
         };
-        let (probe, winner) = ended.map_err(crate::agent::pass_on_panic).ok()?;
+        let (probe, winner) = ended.map_err(pass_on_panic).ok()?;
         let (bridge, ip) = (&probe.bridge, probe.ip);
         let winner = winner.unwrap_or_else(|error| {
             // `status` says why a bridge does not answer, or nothing is attached.

@@ -17,12 +17,12 @@ use tokio::{
 };
 
 use crate::{
-    agent::{chain, clock::Clock},
+    agent::{clock::Clock, errors::chain, tasks::pass_on_panic},
     ids::{Mac, OfPort},
-    mirror::Millis,
     openflow::{FrameCopy, FrameWatch, Port, Switch, SwitchError},
     plan::{CONTROLLER_ID, INGRESS_CONTROLLER_ID},
     relay::{Frame, Relay},
+    time::Millis,
 };
 
 /// Addresses that one port can request until the driver takes them, which is within milliseconds.
@@ -176,7 +176,7 @@ impl Questions {
                     }
                     return news;
                 }
-                Some(Err(error)) = self.tasks.join_next() => crate::agent::pass_on_panic(error),
+                Some(Err(error)) = self.tasks.join_next() => pass_on_panic(error),
             }
         }
     }

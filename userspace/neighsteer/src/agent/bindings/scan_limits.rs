@@ -10,7 +10,12 @@ use tokio::{
 };
 
 use crate::{
-    agent::{AgentConfig, Connection, chain, db::oneshot, if_any},
+    agent::{
+        config::{AgentConfig, Connection},
+        db::oneshot,
+        errors::chain,
+        tasks::if_any,
+    },
     openflow::Switch,
     ovsdb::Uuid,
     scans::{RATE, Routers, Scanners, next_hop_requests, policy},

@@ -9,7 +9,10 @@ use tokio::{
 };
 
 use crate::{
-    agent::config::{Connection, in_both_folders},
+    agent::{
+        config::{Connection, in_both_folders},
+        errors::chain,
+    },
     ovsdb::{
         self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest, Options,
         Remote, SessionError, TableRequest, TlsFiles,
@@ -236,7 +239,7 @@ impl Databases {
             let started = async {
                 let chassis = chassis(connection, &ids);
                 if let Err(error) = &chassis {
-                    tracing::warn!(error = %crate::agent::chain(&**error), "waiting up to {patience:?} for a chassis");
+                    tracing::warn!(error = %chain(&**error), "waiting up to {patience:?} for a chassis");
                     sleep(patience).await;
                 }
                 Self::start(connection, (ovs, batch), chassis?, writes_static_rows, true).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    agent::Connection,
+    agent::config::Connection,
     ovsdb::{Client, MonitorRequest, Operation, Options, Snapshot, SnapshotError, TransactError},
     rows::Database,
 };

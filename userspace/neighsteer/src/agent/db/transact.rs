@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 
 use super::conditions::CoveredPorts;
 use crate::{
-    agent::if_any,
+    agent::tasks::{if_any, pass_on_panic},
     ovsdb::{Client, Lock, LockNameError, LockState, OperationResult, TransactError},
     writer::{Batch, RowChange},
 };
@@ -98,7 +98,7 @@ where
             };
             match ended {
                 Ok(finished) => return Done::Batch(Box::new(finished)),
-                Err(error) => crate::agent::pass_on_panic(error),
+                Err(error) => pass_on_panic(error),
             }
         }
     }

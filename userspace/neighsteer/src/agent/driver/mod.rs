@@ -29,15 +29,15 @@ use super::{
         representors::{self, HostSide},
     },
     ebpf::{attach::Attachments, drop_support::warn_of_drops_in_vain},
-    if_any,
     mode::NodeMode,
     model::Model,
     monitor::{Known, Neighbours, event_of},
     process::{lock, systemd, watchdog::Activity},
     state::StateFile,
-    steering::{Desired, Statuses, Steering, reconcile::refuse_managed},
+    steering::{Statuses, Steering, reconcile::refuse_managed},
 };
 use crate::{
+    agent::{errors::chain, model::Desired, tasks::if_any},
     datapath::netlink::LinkWatch,
     mirror::Mode,
     openflow::Switch,
@@ -318,7 +318,7 @@ impl Driver {
             }
             Event::Changes(batch) => self.rows_changed(database, &batch),
             Event::Disconnected { error } => {
-                let text = super::chain(&*error);
+                let text = chain(&*error);
                 if status.connected {
                     tracing::warn!(database = database.name(), error = %text, "disconnected; going on with what is known");
                     status.disconnects += 1;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::Driver;
 use crate::{
     agent::{
-        AgentConfig,
         bindings::{
             node_ips::NodeBindings,
             static_rows::{
@@ -13,7 +12,8 @@ use crate::{
                 survey::{Survey, gates, marked_ports},
             },
         },
-        chain,
+        config::AgentConfig,
+        errors::chain,
         model::Model,
         state::StateFile,
     },

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::Driver;
 use crate::{
     agent::bindings::packet_ins::{Answer, Asked, Claims, News},
-    audit::Neighbour,
+    frames::Neighbour,
     ids::Mac,
     topology::BridgeGroup,
 };

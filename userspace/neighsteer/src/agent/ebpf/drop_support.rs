@@ -3,7 +3,7 @@
 use neighsteer_common::Validate;
 
 use crate::{
-    agent::{AgentConfig, model::Model},
+    agent::{config::AgentConfig, model::Model},
     datapath::Hook,
     topology::BridgeGroup,
 };

@@ -7,7 +7,7 @@ use crate::{
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     ids::Mac,
     incidents::{KernelTable, SenderCounts, VlanAddress},
-    mirror::Millis,
+    time::Millis,
 };
 
 /// The counters at one moment.

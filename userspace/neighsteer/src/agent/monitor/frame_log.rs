@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     agent::api::word::{self, Word},
     datapath::Event,
-    mirror::{Millis, Now},
+    time::{Millis, Now},
 };
 
 /// How many frames are kept.

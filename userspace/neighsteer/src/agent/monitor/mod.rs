@@ -26,20 +26,21 @@ use self::{
 };
 use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
-    chain,
     clock::Clock,
     config::AgentConfig,
 };
 use crate::{
+    agent::errors::chain,
     audit::PortNames,
     datapath::Direction,
     ids::Mac,
     incidents::{
-        Evidence, Forwarding, Incident, Incidents, KernelTable, Listed, MeterDrops, NeighborTable,
-        VlanAddress, examine, list,
+        Diagnosis, Evidence, Forwarding, Incident, Incidents, KernelTable, Listed, MeterDrops,
+        NeighborTable, VlanAddress, examine, list,
     },
-    mirror::{Millis, RequestDrops},
+    mirror::RequestDrops,
     rows::Rows,
+    time::Millis,
     topology::{BridgeGroup, Topology},
 };
 
@@ -189,7 +190,8 @@ impl Neighbours {
                 network.forwarding.take(look, &network.book, now);
             }
         }
-        self.drops_requests = self.request_drops.read(&look.drops, now);
+        let meters = look.drops.iter().map(|it| &*it.meter);
+        self.drops_requests = self.request_drops.read(meters, now);
         (self.dropped, self.drops) = (look.dropped, look.drops);
     }
 
@@ -243,7 +245,8 @@ impl Neighbours {
         let failovers = known
             .nodes
             .iter()
-            .flat_map(|it| it.probes.failovers.issues());
+            .flat_map(|it| it.probes.failovers.active())
+            .map(Diagnosis::from);
         let failovers: Vec<_> = failovers.collect();
         issues.retain(|issue| {
             let key = (issue.cause, &issue.bridge, &issue.subject);

@@ -13,7 +13,7 @@ use super::{
     switch::{self, SwitchStats, integration_bridge},
 };
 use crate::{
-    agent::{chain, config::AgentConfig},
+    agent::{config::AgentConfig, errors::chain},
     audit::PortNames,
     rows::Rows,
     topology::BridgeGroup,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     incidents::{Cause, Diagnosis, Incident},
-    mirror::Millis,
     one_line::on_one_line,
     sources::NodeEvent,
+    time::Millis,
 };
 
 /// How many incidents of one cause are reported in a minute: a tenant can cause many.

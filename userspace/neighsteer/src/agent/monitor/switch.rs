@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use crate::{
-    agent::config::OVN_RUN_DIRECTORIES,
+    agent::{config::OVN_RUN_DIRECTORIES, errors::chain},
     audit::PortNames,
     incidents::{FdbKey, FdbSnapshot, MeterDrops},
     openflow::{
@@ -44,10 +44,10 @@ pub(super) async fn read(
 ) -> SwitchStats {
     let mut found = SwitchStats::default();
     if let Err(error) = tables(run_directory, bridges, &mut found).await {
-        tracing::debug!(error = %super::chain(&*error), "forwarding tables not read");
+        tracing::debug!(error = %chain(&*error), "forwarding tables not read");
     }
     if let Err(error) = meters(run_directory, integration_bridge, dropped, &mut found).await {
-        tracing::debug!(error = %super::chain(&*error), "limits of ovn-controller not read");
+        tracing::debug!(error = %chain(&*error), "limits of ovn-controller not read");
     }
     found
 }

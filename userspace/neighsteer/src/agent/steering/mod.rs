@@ -21,29 +21,14 @@ use tokio::{
 
 pub use record::BridgeSteering;
 
+pub use crate::released::steering::*;
+
 use self::task::BridgeTask;
 use super::{
     process::watchdog,
     state::{BridgeState, StateFile},
 };
-use crate::{ids::OfPort, openflow::Switch, plan::BridgePlan};
-
-/// The desired state of every bridge of the node, by name. An empty plan removes everything of ours from the
-/// bridge.
-pub type Desired = BTreeMap<Arc<str>, DesiredBridge>;
-
-/// The desired state of one bridge.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DesiredBridge {
-    /// Flows, flags, static FDB.
-    pub plan: BridgePlan,
-    /// Every port of the bridge by its full name, the bridge's own aside.
-    pub ports: BTreeMap<Arc<str>, OfPort>,
-    /// Whether the plan is only for a bridge that OVN-Kubernetes does not manage.
-    pub alone: bool,
-    /// Whether gateway routers are on the bridge: then OVN-Kubernetes may start to steer it at any time.
-    pub has_routers: bool,
-}
+use crate::openflow::Switch;
 
 /// The state of every bridge, by name.
 pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;

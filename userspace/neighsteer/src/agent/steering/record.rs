@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::DesiredBridge;
 use crate::agent::{
-    chain,
+    errors::chain,
+    model::DesiredBridge,
     steering::reconcile::{AwaitsManager, Difference, Managed},
 };
 

@@ -8,15 +8,17 @@ use tokio::{
 };
 
 use super::{
-    BridgeSteering, Desired, DesiredBridge, Steering,
+    BridgeSteering, Steering,
     changes::{self, News},
     contention::Contention,
     watches::{Event, Watches},
 };
 use crate::{
     agent::{
-        chain, if_any,
+        errors::chain,
+        model::{Desired, DesiredBridge},
         steering::reconcile::{AwaitsManager, Bridge, Managed},
+        tasks::if_any,
     },
     openflow::{Flow, FlowEvent, FlowKey},
     ovsdb::Backoff,

@@ -4,8 +4,9 @@ use super::Bridge;
 use crate::{
     audit::{Finding, RouterRows, mirrored},
     fixtures::uuid,
-    mirror::{BindingRow, Millis, Now},
+    mirror::BindingRow,
     statics::StaticRow,
+    time::{Millis, Now},
     topology::GatewayRouter,
 };
 

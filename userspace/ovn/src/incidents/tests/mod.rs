@@ -9,7 +9,8 @@ use super::*;
 use crate::{
     fixtures::{Network, Node},
     ids::Mac,
-    mirror::{BindingRow, GroupMembers, Millis, Mirror, Now, Recipients, Settings},
+    mirror::{BindingRow, GroupMembers, Mirror, Recipients, Settings},
+    time::{Millis, Now},
     topology::{BridgeGroup, OnLink},
 };
 

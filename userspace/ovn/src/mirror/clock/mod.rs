@@ -1,4 +1,4 @@
-//! Time as the mirror sees it: handed in, never read.
+//! Estimates the southbound server's clock from the timestamps of its rows.
 //!
 //! Two clocks matter. The monotonic one drives deadlines. The wall clock goes into the rows, and it
 //! has to agree with the clock by which OVN ages them: a row with a timestamp of the future is removed
@@ -9,45 +9,7 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds on a clock that never goes back; where it starts does not matter.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[serde(transparent)]
-pub struct Millis(pub u64);
-
-impl Millis {
-    /// The instant `ms` milliseconds later.
-    #[must_use]
-    pub const fn after(self, ms: u64) -> Self {
-        Self(self.0.saturating_add(ms))
-    }
-
-    /// The milliseconds since an earlier instant; zero where that one is later.
-    #[must_use]
-    pub const fn since(self, earlier: Self) -> u64 {
-        self.0.saturating_sub(earlier.0)
-    }
-
-    fn signed(self) -> i64 {
-        i64::try_from(self.0).unwrap_or(i64::MAX)
-    }
-}
-
-/// One instant on both clocks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
-    /// The monotonic clock.
-    pub at: Millis,
-    /// This node's wall clock, ms since the epoch.
-    pub wall_ms: i64,
-}
-
-impl Now {
-    /// An earlier instant on the wall clock, ms since the epoch.
-    #[must_use]
-    pub fn wall_ms_of(self, at: Millis) -> i64 {
-        self.wall_ms - i64::try_from(self.at.since(at)).unwrap_or(i64::MAX)
-    }
-}
+use crate::time::{Millis, Now};
 
 /// How this node's wall clock relates to the timestamps that others write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,12 +5,11 @@
 mod tests;
 
 use super::{
-    batch::Skip,
-    clock::{Now, ServerClock, believable},
+    clock::{ServerClock, believable},
     rows::is_elsewhere,
-    table::{SourceBinding, StoredRow},
+    types::{Skip, SourceBinding, StoredRow},
 };
-use crate::ovsdb::Uuid;
+use crate::{ovsdb::Uuid, time::Now};
 
 /// The clocks of one decision.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,7 @@
 //! Every combination of what the source says and what the follower has.
 
 use super::*;
-use crate::{ids::Mac, mirror::clock::Millis};
+use crate::{ids::Mac, time::Millis};
 
 const T: u64 = 300_000;
 const NOW: i64 = 1_700_000_000_000;

@@ -5,10 +5,8 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use super::Mirror;
 use crate::{
     ids::Mac,
-    mirror::{
-        clock::{Millis, Now},
-        queue::Key,
-    },
+    mirror::types::Key,
+    time::{Millis, Now},
 };
 
 /// A request of a router whose row is older than this is a probe, ms.

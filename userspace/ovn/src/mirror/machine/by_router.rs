@@ -6,10 +6,10 @@ use super::Mirror;
 use crate::{
     ids::Mac,
     mirror::{
-        batch::Skip,
-        clock::Now,
-        group::{Recipients, Slot},
+        group::Recipients,
+        types::{Skip, Slot},
     },
+    time::Now,
 };
 
 impl Mirror {

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use super::Mirror;
-use crate::mirror::{
-    batch::{Reason, Skip},
-    clock::{Millis, Now},
-    decide::{Ages, Need, Times, decide},
-    queue::{Cause, Key},
-    table::SourceBinding,
+use crate::{
+    mirror::{
+        decide::{Ages, Need, Times, decide},
+        queue::Cause,
+        types::{Key, Reason, Skip, SourceBinding},
+    },
+    time::{Millis, Now},
 };
 
 /// What decides about all followers' rows for one neighbour.

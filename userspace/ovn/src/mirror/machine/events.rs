@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use super::Mirror;
 use crate::{
     mirror::{
-        clock::Now,
-        group::{GroupMembers, Slot},
-        queue::{Cause, Key},
+        group::GroupMembers,
+        queue::Cause,
         rows::BindingRow,
-        table::SourceBinding,
+        types::{Key, Slot, SourceBinding},
     },
     ovsdb::Uuid,
+    time::Now,
     writer,
 };
 

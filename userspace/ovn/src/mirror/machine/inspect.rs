@@ -3,10 +3,12 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use super::{Mirror, evaluate::Judgement};
-use crate::mirror::{
-    batch::Skip,
-    clock::{Now, ServerClock},
-    queue::Key,
+use crate::{
+    mirror::{
+        clock::ServerClock,
+        types::{Key, Skip},
+    },
+    time::Now,
 };
 
 impl Mirror {

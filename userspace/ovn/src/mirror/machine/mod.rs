@@ -24,19 +24,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     admission::Admission,
-    batch::{Reason, RowWrite},
-    clock::{ClockState, Millis, Now, ServerClock},
+    batch::RowWrite,
+    clock::{ClockState, ServerClock},
     counters::Counters,
     group::{Group, Recipients},
     holds::Holds,
     mode::{Mode, ModeStatus},
     moves::{Moves, Moving},
-    queue::{Cause, Key, Lane, Queue, QueueDepth},
+    queue::{Cause, Lane, Queue, QueueDepth},
     requests::Questions,
     table::Table,
+    types::{Key, Reason},
 };
 use crate::{
     ids::Mac,
+    time::{Millis, Now},
     writer::{Retry, Wakes, Writer},
 };
 

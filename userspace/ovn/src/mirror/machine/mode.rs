@@ -2,9 +2,10 @@
 
 use super::Mirror;
 use crate::mirror::{
-    group::{Recipients, Slot},
+    group::Recipients,
     mode::{Mode, ModeStatus},
     queue::Cause,
+    types::Slot,
 };
 
 impl Mirror {

@@ -6,12 +6,12 @@ use super::Mirror;
 use crate::{
     ids::Mac,
     mirror::{
-        batch::Skip,
-        clock::Now,
-        group::{Member, Slot},
+        group::Member,
         moves::Moving,
         queue::Cause,
+        types::{Skip, Slot},
     },
+    time::Now,
 };
 
 /// For how long rows live where they do not age, as far as places are concerned.

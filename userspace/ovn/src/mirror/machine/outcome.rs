@@ -5,10 +5,11 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::Mirror;
 use crate::{
     mirror::{
-        batch::{Reason, RowWrite},
-        clock::Now,
-        queue::{Cause, Key, all},
+        batch::RowWrite,
+        queue::Cause,
+        types::{Key, Reason, all},
     },
+    time::Now,
     writer::{BatchId, Failure},
 };
 

@@ -3,12 +3,14 @@
 use std::net::IpAddr;
 
 use super::{Mirror, evaluate::View};
-use crate::mirror::{
-    batch::{Batch, RowOperation, RowWrite},
-    clock::Now,
-    decide::Need,
-    group::Slot,
-    queue::{Cause, Key, Lane},
+use crate::{
+    mirror::{
+        batch::{Batch, RowOperation, RowWrite},
+        decide::Need,
+        queue::{Cause, Lane},
+        types::{Key, Slot},
+    },
+    time::Now,
 };
 
 /// How many rows are looked at before other events get their turn: some ms.

@@ -1,11 +1,14 @@
 //! The source's rows about neighbours that followers use.
 
 use super::{Mirror, evaluate::View};
-use crate::mirror::{
-    batch::{Reason, RowOperation, RowWrite},
-    clock::{Now, believable},
-    queue::Key,
-    rows::BindingRow,
+use crate::{
+    mirror::{
+        batch::{RowOperation, RowWrite},
+        clock::believable,
+        rows::BindingRow,
+        types::{Key, Reason},
+    },
+    time::Now,
 };
 
 /// A source's row is refreshed when a follower's is newer by this part of its age.

@@ -10,10 +10,11 @@ use crate::{
     fixtures::everywhere,
     ids::Mac,
     mirror::{
-        BindingRow, GroupMembers, Member, Millis, Mirror, Now, Recipients, RowOperation, Settings,
+        BindingRow, GroupMembers, Member, Mirror, Recipients, RowOperation, Settings,
         compare::with_clock,
     },
     ovsdb::Uuid,
+    time::{Millis, Now},
     topology::AgeThreshold,
     writer::FailureKind,
 };

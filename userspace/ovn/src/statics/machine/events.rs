@@ -9,7 +9,6 @@ use std::{
 use super::{Mode, StaticBindings, Window};
 use crate::{
     ids::Mac,
-    mirror::Millis,
     ovsdb::Uuid,
     statics::{
         Owner, StaticRow, Target, Treatment, WantedBindings,
@@ -17,6 +16,7 @@ use crate::{
         ports::{Key, Port, PortId},
         wanted::BridgeBindings,
     },
+    time::Millis,
     writer::News,
 };
 

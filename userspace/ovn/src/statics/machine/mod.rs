@@ -24,8 +24,8 @@ use super::{
 };
 use crate::{
     ids::Mac,
-    mirror::Millis,
     ovsdb::Uuid,
+    time::Millis,
     writer::{Holds, Retry, Table, Wakes, Writer},
 };
 

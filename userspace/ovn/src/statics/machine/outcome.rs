@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::StaticBindings;
 use crate::{
-    mirror::Millis,
     statics::{
         Owner, RowWrite,
         decide::shows,
         ports::{Key, PortId},
     },
+    time::Millis,
     writer::{BatchId, Failure, FailureKind, RowChange as _},
 };
 

@@ -8,12 +8,12 @@ use std::{
 
 use super::StaticBindings;
 use crate::{
-    mirror::Millis,
     statics::{
         Batch, RowOperation, RowWrite, Target, Wanted,
         decide::{Known, Rule, decide, rule, wanted_for},
         ports::{Key, Port, PortId},
     },
+    time::Millis,
     writer::Guard,
 };
 

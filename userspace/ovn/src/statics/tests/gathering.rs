@@ -1,7 +1,7 @@
 use super::{Bench, MAC_A, MAC_B, binding, known, target};
 use crate::{
-    mirror::Millis,
     statics::{Mode, Settings, StaticBindings, Treatment},
+    time::Millis,
 };
 
 const FOUR: &str = "172.18.0.4";

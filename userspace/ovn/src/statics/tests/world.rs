@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use super::server::{Server, Told};
 use crate::{
     ids::Mac,
-    mirror::Millis,
     ovsdb::Uuid,
     statics::{
         Batch, BridgeBindings, Mode, RowOperation, Settings, StaticBindings, Target, Treatment,
         Wanted, WantedBindings, recompute,
     },
+    time::Millis,
 };
 
 pub(in crate::statics) const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);

@@ -30,7 +30,10 @@ use super::{
     socket::{Caller, Command, Control},
     status::AgentStatus,
 };
-use crate::{agent::config::AgentConfig, topology::Prefix};
+use crate::{
+    agent::{config::AgentConfig, errors::chain},
+    topology::Prefix,
+};
 
 /// Connections at once. A further one ends the oldest, so that idle ones keep no probe waiting.
 const CONNECTIONS: usize = 128;
@@ -223,10 +226,7 @@ async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) ->
     let value = match caller.call(command).await {
         Ok(value) => value,
         Err(error) => {
-            return plain(
-                StatusCode::SERVICE_UNAVAILABLE,
-                &crate::agent::chain(&*error),
-            );
+            return plain(StatusCode::SERVICE_UNAVAILABLE, &chain(&*error));
         }
     };
     match (request.uri().path(), value) {

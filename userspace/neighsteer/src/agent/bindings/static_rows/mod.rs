@@ -13,18 +13,18 @@ use std::{
 use self::survey::Survey;
 use crate::{
     agent::{
-        chain,
         clock::Clock,
         db::transact::{self, Writing},
+        errors::chain,
         state::StateFile,
     },
     ids::Mac,
-    mirror::Millis,
     ovsdb::{Change, Client, Lock, LockState, Uuid},
     statics::{
         Failovers, InTheWay, Mode, Owner, Reason, RowWrite, Settings, StaticBindings, StaticRow,
         Status, TABLE, Target, WantedBindings,
     },
+    time::Millis,
 };
 
 /// How many rows that are in the way are named, in the log and in `status`.

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     agent::{
-        Connection,
+        config::Connection,
         db::{connect::STATIC_MAC_BINDING, oneshot},
     },
     ovsdb::{MonitorRequest, SnapshotError, TableRequest},

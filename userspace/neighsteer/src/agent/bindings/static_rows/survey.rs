@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    agent::{Connection, db::oneshot, model::Model},
+    agent::{config::Connection, db::oneshot, model::Model},
     openflow::{Switch, SwitchError},
     ovsdb::{MonitorRequest, Snapshot, SnapshotError, TableRequest},
     plan::{COOKIE, MANAGER_COOKIE, is_steered_by_others},

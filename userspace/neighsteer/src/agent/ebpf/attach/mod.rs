@@ -20,7 +20,7 @@ use tokio::{
 
 use self::survey::Survey;
 use crate::{
-    agent::{api::status::DatapathStatus, config::AgentConfig},
+    agent::{api::status::DatapathStatus, config::AgentConfig, errors::chain},
     datapath::{AttachOptions, Attached, DatapathError, Direction, Hook, attach},
     topology::Topology,
 };
@@ -290,7 +290,7 @@ impl Attachments {
                 attempt.result = Ok(attached);
             }
             Err(error) => {
-                let text = crate::agent::chain(&error);
+                let text = chain(&error);
                 let former = self.attempts.get(&interface);
                 if former.is_none_or(|it| it.result.as_ref().err() != Some(&text)) {
                     tracing::warn!(%interface, error = %text, "datapath not attached; going on without");
@@ -314,7 +314,7 @@ impl Attachments {
         let name = interface.to_owned();
         let task = tokio::spawn(async move {
             let Err(error) = crate::datapath::log::drain(program_id).await;
-            tracing::warn!(interface = %name, error = %crate::agent::chain(&error), "no log of the program");
+            tracing::warn!(interface = %name, error = %chain(&error), "no log of the program");
         });
         let former = self.logs.insert(interface.to_owned(), task.abort_handle());
         if let Some(former) = former {

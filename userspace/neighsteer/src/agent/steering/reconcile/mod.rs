@@ -9,11 +9,10 @@ use anyhow::Context as _;
 
 pub use fdb::FdbWrite;
 
-use super::DesiredBridge;
 use crate::{
     agent::{
-        AgentConfig,
-        model::Model,
+        config::AgentConfig,
+        model::{DesiredBridge, Model},
         state::{BridgeState, StateFile},
     },
     ids::OfPort,

@@ -26,9 +26,8 @@ use crate::{
         output::{Finding, Output},
     },
     ids::Mac,
-    mirror::{
-        BindingRow, Compared, GroupMembers, Now, RowState, ServerClock, Settings, Skip, compare,
-    },
+    mirror::{BindingRow, Compared, GroupMembers, RowState, ServerClock, Settings, Skip, compare},
+    time::Now,
 };
 
 /// The flags of `neighsteer bindings`.

@@ -2,10 +2,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::*;
 use crate::{
-    cli::output::tests as output,
-    fixtures::everywhere,
-    mirror::{Member, Millis},
-    ovsdb::Uuid,
+    cli::output::tests as output, fixtures::everywhere, mirror::Member, ovsdb::Uuid, time::Millis,
     topology::AgeThreshold,
 };
 

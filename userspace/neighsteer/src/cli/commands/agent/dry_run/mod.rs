@@ -16,11 +16,10 @@ use crate::{
         client::live,
         output::{Finding, Output},
     },
-    mirror::{
-        BindingRow, GroupMembers, Mirror, Mode, Now, RowOperation, RowWrite, Settings, Status,
-    },
+    mirror::{BindingRow, GroupMembers, Mirror, Mode, RowOperation, RowWrite, Settings, Status},
     openflow::Switch,
     statics::northd_version,
+    time::Now,
     topology::Skipped,
 };
 
@@ -270,10 +269,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::{
-        fixtures::everywhere,
-        mirror::{Member, Millis},
-        ovsdb::Uuid,
-        topology::AgeThreshold,
+        fixtures::everywhere, mirror::Member, ovsdb::Uuid, time::Millis, topology::AgeThreshold,
     };
 
     #[test]

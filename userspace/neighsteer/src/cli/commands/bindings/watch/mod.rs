@@ -18,8 +18,9 @@ use std::{
 use super::Tally;
 use crate::{
     ids::Mac,
-    mirror::{BindingRow, GroupMembers, Member, Now, ServerClock, Settings, compare},
+    mirror::{BindingRow, GroupMembers, Member, ServerClock, Settings, compare},
     ovsdb::Uuid,
+    time::Now,
 };
 
 /// How a neighbour stands on a bridge.

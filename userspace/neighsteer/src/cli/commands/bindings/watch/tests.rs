@@ -1,5 +1,5 @@
 use super::*;
-use crate::{fixtures::everywhere, mirror::Millis, topology::AgeThreshold};
+use crate::{fixtures::everywhere, time::Millis, topology::AgeThreshold};
 
 const WALL: i64 = 1_700_000_000_000;
 const MAC: &str = "02:42:ac:12:00:01";
