@@ -72,3 +72,7 @@ pub(crate) mod monitor {
 pub(crate) mod steering {
     pub use crate::agent::model::{Desired, DesiredBridge};
 }
+
+pub(crate) mod static_rows {
+    pub use crate::agent::bindings::static_rows::missing_ports as orphans;
+}

@@ -23,6 +23,7 @@ mod holds;
 mod machine;
 mod mode;
 mod moves;
+mod pace;
 mod queue;
 mod requests;
 mod rows;

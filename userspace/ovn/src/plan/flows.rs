@@ -1,11 +1,9 @@
 //! The flows of the design with the gate on (OKEP-6691).
 
-use std::collections::BTreeSet;
-
 use super::COOKIE;
 use crate::{
     ids::{Mac, OfPort},
-    openflow::{Action, Cookie, Flow, LearnReply, Match, Protocol, Request},
+    openflow::{Action, Flow, Match, Protocol},
     topology::{BridgeGroup, IngressPort},
 };
 
@@ -17,14 +15,8 @@ pub const STEERING_PRIORITY: u16 = 52;
 /// 0 between 12 and 50.
 const SHADOW_PRIORITY: u16 = 13;
 
-/// Directly above the shadows.
-const QUESTION_PRIORITY: u16 = 14;
-/// By this ID the agent gets packet-ins of the followers' ARP requests and NS.
-pub const CONTROLLER_ID: u16 = 0x6e73;
 /// By this one it gets those of frames from outside: no host can pass for a follower, or fill the followers' queue.
 pub const INGRESS_CONTROLLER_ID: u16 = 0x6e74;
-/// An NS with a VLAN tag and its option has 90 bytes.
-const COPIED_BYTES: u16 = 128;
 /// A frame from outside is handed on whole, with any options.
 const RELAYED_BYTES: u16 = 1_522;
 /// Bounds the packet-ins of frames from outside to the shared MAC.
@@ -35,12 +27,7 @@ const BROADCAST_METER: u32 = 0x6e74;
 pub const METERS: [u32; 2] = [UNICAST_METER, BROADCAST_METER];
 
 /// Where replies find the gateway router that has asked. OVN-Kubernetes uses no table beyond 11.
-const REPLIES_TABLE: u8 = 52;
-/// Longer than Open vSwitch keeps an idle flow of the datapath (`max-idle`, 10 s): a repeated question makes a
-/// flow only where the datapath has forgotten the last one.
-const REPLY_TIMEOUT: u16 = 12;
-/// Flows for replies have the port of the router that asks in their cookies, below `neig` in ASCII.
-const REPLIES_COOKIE: u64 = 0x6e65_6967 << 32;
+pub(super) const REPLIES_TABLE: u8 = 52;
 
 /// Frames from OVN with the shared address go on.
 const EGRESS_PRIORITY: u16 = 10;
@@ -164,45 +151,6 @@ pub(super) fn announcements(
     let arp = group.ipv4.then(|| arp(&to_all(Mac::BROADCAST)));
     let advertisement = || icmpv6(&to_all(Mac::ALL_NODES), NEIGHBOR_ADVERTISEMENT);
     arp.into_iter().chain(group.ipv6.then(advertisement))
-}
-
-/// ARP requests and NS of followers go on as before. The agent gets a packet-in, and relays the reply. The
-/// switch remembers the last sender for an address, so that followers resolve neighbours without an agent too.
-/// OVN-Kubernetes has no other way for
-/// such frames of user-defined networks.
-pub(super) fn questions(
-    group: &BridgeGroup,
-    followers: &BTreeSet<OfPort>,
-) -> impl Iterator<Item = Flow> {
-    followers.iter().flat_map(|follower| {
-        let from = Match {
-            in_port: Some((*follower).into()),
-            dl_src: Some(group.bridge_mac),
-            ..Match::default()
-        };
-        let question = |request, matches| {
-            let learn = Action::Learn(LearnReply {
-                request,
-                table: REPLIES_TABLE,
-                cookie: Cookie(REPLIES_COOKIE | u64::from(follower.get())),
-                hard_timeout: REPLY_TIMEOUT,
-            });
-            let copy = Action::Controller {
-                id: CONTROLLER_ID,
-                max_len: COPIED_BYTES,
-            };
-            let actions = vec![learn, copy, Action::Normal];
-            flow(QUESTION_PRIORITY, matches, actions)
-        };
-        let arp = group.ipv4.then(|| Match {
-            arp_op: Some(ARP_REQUEST),
-            ..arp(&from)
-        });
-        let ndp = group.ipv6.then(|| icmpv6(&from, NEIGHBOR_SOLICITATION));
-        let arp = arp.map(|matches| question(Request::Arp, matches));
-        arp.into_iter()
-            .chain(ndp.map(|matches| question(Request::Ndp, matches)))
-    })
 }
 
 /// From a gateway router only frames with the shared address go on. Secondary localnet networks are

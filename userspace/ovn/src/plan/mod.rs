@@ -2,6 +2,7 @@
 //! group and the gates in, flows, port flags and a forwarding entry out.
 
 mod flows;
+mod learn_flows;
 mod legacy;
 mod others;
 mod ports;
@@ -14,7 +15,8 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use flows::is_for_followers;
-pub use flows::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
+pub use flows::{INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
+pub use learn_flows::CONTROLLER_ID;
 pub use others::{
     MANAGER_COOKIE, awaits_manager, foreign_gate, is_steered_by_others, manager_flows,
 };
@@ -143,7 +145,7 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     let mut flows: Vec<Flow> = if is_steered {
         let steering = ingress().flat_map(|ingress| flows::steering(group, ingress));
         steering
-            .chain(flows::questions(group, &followers))
+            .chain(learn_flows::learn_flows(group, &followers))
             .collect()
     } else {
         legacy::fan_out(group, &followers)

@@ -21,9 +21,9 @@
 mod batch;
 mod claims;
 mod counters;
-mod decide;
 mod earlier;
 mod failover;
+mod keep_or_delete;
 mod machine;
 mod mark;
 mod masquerade;
@@ -43,10 +43,10 @@ mod tests;
 pub use batch::{Batch, Reason, RowOperation, RowWrite};
 pub use claims::Wanted;
 pub use counters::{Counters, Writes};
-#[cfg(test)]
-pub(crate) use decide::Known;
 pub use earlier::claim_earlier;
 pub use failover::{Failover, Failovers, Probe, Step};
+#[cfg(test)]
+pub(crate) use keep_or_delete::Known;
 pub use machine::{InTheWay, Mode, Settings, StaticBindings, Status};
 pub use mark::{Owner, marked_mac, marked_uuid};
 pub use masquerade::Masquerade;

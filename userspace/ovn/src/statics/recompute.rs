@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use super::{
     InTheWay, Masquerade, Mode, RowOperation, Settings, StaticBindings, StaticRow, Target,
     WantedBindings,
-    decide::{Known, decide, rule, wanted_for},
+    keep_or_delete::{Known, decide, rule, wanted_for},
 };
 use crate::time::Millis;
 

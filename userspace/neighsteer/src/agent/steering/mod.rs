@@ -5,8 +5,8 @@
 //! differences. It also watches flows and ports, and restores at once what other programs remove. The order
 //! of its writes is in docs/architecture.md.
 
-mod changes;
 mod contention;
+mod damage;
 pub mod reconcile;
 mod record;
 mod task;

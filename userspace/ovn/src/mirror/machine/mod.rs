@@ -3,7 +3,6 @@
 #[cfg(test)]
 mod tests;
 
-mod asked;
 mod by_router;
 mod evaluate;
 mod events;
@@ -12,6 +11,7 @@ mod inspect;
 mod mode;
 mod neighbours;
 mod outcome;
+mod requests;
 mod transact;
 mod used;
 
@@ -19,28 +19,11 @@ pub use neighbours::NextHopMoved;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use self::{asked::Pace, transact::Turns};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    admission::Admission,
-    batch::RowWrite,
-    clock::{ClockState, ServerClock},
-    counters::Counters,
-    group::{Group, Recipients},
-    holds::Holds,
-    mode::{Mode, ModeStatus},
-    moves::{Moves, Moving},
-    queue::{Cause, Lane, Queue, QueueDepth},
-    requests::Questions,
-    table::Table,
-    types::{Key, Reason},
-};
-use crate::{
-    ids::Mac,
-    time::{Millis, Now},
-    writer::{Retry, Wakes, Writer},
-};
+use self::transact::Turns;
+use super::{admission::Admission, batch::RowWrite, clock::{ClockState, ServerClock}, counters::Counters, group::{Group, Recipients}, holds::Holds, mode::{Mode, ModeStatus}, moves::{Moves, Moving}, queue::{Cause, Lane, Queue, QueueDepth}, requests::Questions, table::Table, types::{Key, Reason}, pace::Pace};
+use crate::{ids::Mac, time::{Millis, Now}, writer::{Retry, Wakes, Writer}};
 
 /// How the mirror behaves. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

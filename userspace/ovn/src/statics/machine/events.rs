@@ -12,7 +12,7 @@ use crate::{
     ovsdb::Uuid,
     statics::{
         Owner, StaticRow, Target, Treatment, WantedBindings,
-        decide::{Known, shows},
+        keep_or_delete::{Known, shows},
         ports::{Key, Port, PortId},
         wanted::BridgeBindings,
     },

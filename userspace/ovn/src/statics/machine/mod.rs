@@ -17,7 +17,7 @@ pub use self::foreign::InTheWay;
 use super::{
     Owner, Reason, RowWrite, Treatment,
     counters::Counters,
-    decide::Known,
+    keep_or_delete::Known,
     masquerade::Masquerade,
     ports::{Key, Port, PortId, Ports},
     wanted::BridgeBindings,

@@ -6,7 +6,7 @@ use super::StaticBindings;
 use crate::{
     statics::{
         Owner, RowWrite,
-        decide::shows,
+        keep_or_delete::shows,
         ports::{Key, PortId},
     },
     time::Millis,

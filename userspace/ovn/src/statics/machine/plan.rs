@@ -10,7 +10,7 @@ use super::StaticBindings;
 use crate::{
     statics::{
         Batch, RowOperation, RowWrite, Target, Wanted,
-        decide::{Known, Rule, decide, rule, wanted_for},
+        keep_or_delete::{Known, Rule, decide, rule, wanted_for},
         ports::{Key, Port, PortId},
     },
     time::Millis,

@@ -1,6 +1,6 @@
 //! Writes the static rows for node IPs to the northbound database.
 
-pub mod orphans;
+pub mod missing_ports;
 pub(crate) mod survey;
 
 use std::{
@@ -9,6 +9,8 @@ use std::{
     sync::Arc,
     time::Instant,
 };
+
+pub use crate::released::static_rows::*;
 
 use self::survey::Survey;
 use crate::{

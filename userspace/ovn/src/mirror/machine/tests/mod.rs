@@ -1,10 +1,10 @@
 //! The mirror's behaviour, event by event.
 
 mod aging;
-mod asked;
 mod learning;
 mod members;
 mod neighbours;
+mod requests;
 mod transactions;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};

@@ -3,52 +3,10 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::Mirror;
-use crate::{
-    ids::Mac,
-    mirror::types::Key,
-    time::{Millis, Now},
-};
+use crate::{ids::Mac, mirror::types::Key, time::Now};
 
 /// A request of a router whose row is older than this is a probe, ms.
 const PROBE_AFTER_MS: i64 = 1_000;
-/// After a question of a router, rows that no packet waits for are held back so long, ms.
-const QUIET_MS: u64 = 100;
-/// Rows that nobody has asked for wait this long at most, ms, while routers ask. Then they are written for as long.
-const MAX_PAUSE_MS: u64 = 1_000;
-
-/// When rows are written that no packet waits for. ovn-controller takes changes in their order: a router that
-/// asks would wait for hundreds of rows that were written just before.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Pace {
-    /// After the last question.
-    quiet_from: Millis,
-    /// Since when rows wait.
-    held_since: Option<Millis>,
-    /// Until when no question keeps them back, since one did for long.
-    free_until: Millis,
-}
-
-impl Pace {
-    /// When to ask again whether rows have to wait.
-    pub(super) fn until(self) -> Millis {
-        self.held_since.map_or_else(Millis::default, |since| {
-            self.quiet_from.min(since.after(MAX_PAUSE_MS))
-        })
-    }
-
-    /// Whether rows have to wait.
-    pub(super) fn holds_back(&mut self, now: Millis) -> bool {
-        if now < self.quiet_from && now >= self.free_until {
-            let since = *self.held_since.get_or_insert(now);
-            if now.since(since) < MAX_PAUSE_MS {
-                return true;
-            }
-            self.free_until = now.after(MAX_PAUSE_MS);
-        }
-        self.held_since = None;
-        false
-    }
-}
 
 impl Mirror {
     /// A follower has sent an ARP request or NS. The reply is relayed to it, and OVN makes the row: the mirror writes
@@ -74,7 +32,7 @@ impl Mirror {
         let until = self.questions.ask(key, now.at)?;
         // One for a neighbour that does not answer keeps nobody waiting after that.
         if now.at < until {
-            self.pace.quiet_from = now.at.after(QUIET_MS);
+            self.pace.request(now.at);
             self.wakes.no_later(ip, until);
         }
         known.filter(|_| is_new)

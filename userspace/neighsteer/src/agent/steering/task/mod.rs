@@ -1,5 +1,7 @@
 //! Keeps one bridge at its plan.
 
+mod repair_flows;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::{
@@ -7,31 +9,11 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{
-    BridgeSteering, Steering,
-    changes::{self, News},
-    contention::Contention,
-    watches::{Event, Watches},
-};
-use crate::{
-    agent::{
-        errors::chain,
-        model::{Desired, DesiredBridge},
-        steering::reconcile::{AwaitsManager, Bridge, Managed},
-        tasks::if_any,
-    },
-    openflow::{Flow, FlowEvent, FlowKey},
-    ovsdb::Backoff,
-    plan::COOKIE,
-};
+use super::{BridgeSteering, Steering, damage, contention::Contention, watches::Watches};
+use crate::{agent::{model::{Desired, DesiredBridge}, steering::reconcile::{AwaitsManager, Bridge, Managed}, tasks::if_any}, openflow::{Flow, FlowKey}, ovsdb::Backoff};
 
-/// How long after a quick repair the bridge is compared as a whole: repairs in between share one
-/// comparison.
-const VERIFY_AFTER: Duration = Duration::from_millis(250);
 /// How often a bridge is compared that awaits its manager. It has one flow, and no watch covers those that are to come.
 const MANAGER_POLL: Duration = Duration::from_millis(250);
-/// How many events are read before the task acts on them.
-const NEWS_AT_ONCE: usize = 4096;
 
 /// A bridge's task, with the bridge's desired state and present state.
 #[derive(Debug)]
@@ -116,73 +98,12 @@ impl BridgeTask {
         let flows = &self.desired.plan.flows;
         self.wanted = flows.iter().map(|it| (it.key(), it.clone())).collect();
         self.watches
-            .want((!flows.is_empty()).then(|| changes::cover(flows)));
+            .want((!flows.is_empty()).then(|| damage::cover(flows)));
         self.due = Some(Instant::now());
     }
 
     fn due_at(&mut self, time: Instant) {
         self.due = Some(self.due.map_or(time, |due| due.min(time)));
-    }
-
-    /// Takes in an event and all that came with it.
-    async fn take_in(&mut self, first: Event) -> News {
-        let mut news = News::default();
-        let mut next = Some(first);
-        for _ in 0..NEWS_AT_ONCE {
-            let Some(event) = next else { break };
-            match event {
-                Event::Flow(FlowEvent::Deleted(flow))
-                    if self.withdrawn && flow.cookie == COOKIE => {}
-                Event::Flow(event) => news.flow(&self.wanted, &event),
-                Event::Port(event) => news.port(&self.desired.plan, &event),
-                // That is no disturbance, but nothing is known either.
-                Event::Connected => self.due_at(Instant::now()),
-                Event::Ended(error) => {
-                    let (bridge, error) = (&self.bridge, chain(&error));
-                    if self.record.watched {
-                        tracing::warn!(%bridge, %error, "bridge is not watched any more; connecting again");
-                    } else {
-                        tracing::debug!(%bridge, %error, "bridge is not watched yet");
-                    }
-                }
-            }
-            next = self.watches.try_next().await;
-        }
-        news
-    }
-
-    /// Puts back exactly what was lost, or has the bridge compared as a whole.
-    async fn answer(&mut self, news: News) {
-        self.record.flows_lost += news.losses;
-        if news.is_empty() && news.losses == 0 {
-            return;
-        }
-        let time = Instant::now();
-        if let Some(later) = self.contention.disturbed(time.into_std()) {
-            // An earlier pass, such as the one for a new plan, may go on.
-            self.due_at(Instant::from_std(later).max(time));
-            return;
-        }
-        if news.compare || !self.record.converged || self.record.standing_down {
-            self.due_at(time);
-            return;
-        }
-        if news.lost.is_empty() {
-            return;
-        }
-        let lost: Vec<Flow> = news.lost.into_values().collect();
-        let bridge = &self.bridge;
-        match self.steering.switch.add_flows(bridge, &lost).await {
-            Ok(()) => {
-                tracing::debug!(%bridge, flows = lost.len(), "flows put back");
-                self.record.flows_added += lost.len() as u64;
-                self.due_at(time + VERIFY_AFTER);
-            }
-            Err(error) => {
-                tracing::debug!(%bridge, %error, "flows not put back");
-                self.due_at(time);
-            }
-        }
     }
 
     async fn pass(&mut self) {

@@ -1,0 +1,91 @@
+//! Applies the events of the three databases.
+
+use std::collections::BTreeSet;
+
+use super::Driver;
+use crate::{
+    agent::{dpu::representors, errors::chain, process::watchdog::Activity},
+    ovsdb::{Batch, Clause, Event, MonitorCondition, Uuid},
+    rows::{Database, Table},
+};
+
+impl Driver {
+    pub(super) fn event(&mut self, database: Database, event: Event) {
+        let _activity = Activity::begin("applying a database update");
+        let status = self.statuses.entry(database.name()).or_default();
+        match event {
+            Event::Synced(batch) => {
+                if !status.connected {
+                    tracing::info!(
+                        database = database.name(),
+                        changes = batch.changes.len(),
+                        "connected again"
+                    );
+                }
+                (status.connected, status.synced) = (true, true);
+                self.rows_changed(database, &batch);
+                match (database, &mut self.mirrors, &mut self.nodes) {
+                    (Database::Southbound, Some(mirrors), _) => mirrors.synced(),
+                    (Database::Northbound, _, Some(nodes)) => nodes.rows.synced(),
+                    _ => {}
+                }
+            }
+            Event::Changes(batch) => self.rows_changed(database, &batch),
+            Event::Disconnected { error } => {
+                let text = chain(&*error);
+                if status.connected {
+                    tracing::warn!(database = database.name(), error = %text, "disconnected; going on with what is known");
+                    status.disconnects += 1;
+                }
+                *status.reconnects.entry(error.cause()).or_default() += 1;
+                status.connected = false;
+                status.last_error = Some(text);
+                match (database, &mut self.mirrors, &mut self.nodes) {
+                    (Database::Southbound, Some(mirrors), _) => mirrors.disconnected(),
+                    (Database::Northbound, _, Some(nodes)) => nodes.rows.disconnected(),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn rows_changed(&mut self, database: Database, batch: &Batch) {
+        match (database, &mut self.mirrors, &mut self.nodes) {
+            (Database::Southbound, Some(mirrors), _) => {
+                mirrors.apply(&batch.changes, batch.conditions);
+            }
+            (Database::Northbound, _, Some(nodes)) => {
+                nodes.rows.apply(&batch.changes, batch.conditions);
+            }
+            (Database::OpenVSwitch, ..) => self.databases.follow_ovn_remote(&batch.changes),
+            _ => {}
+        }
+        if !self.model.apply(&batch.changes) {
+            return;
+        }
+        if database == Database::Southbound {
+            self.cover_datapaths();
+        }
+        if representors::rebuild(&mut self.model, self.host.as_mut()) {
+            self.groups_changed();
+        } else if self.nodes.is_some() || self.mirrors.is_some() {
+            // Ports and northd's version count for rows, whatever the groups.
+            self.carry_out();
+        }
+    }
+
+    /// Follows the datapaths that our ports are on.
+    pub(super) fn cover_datapaths(&mut self) {
+        let bindings = self.model.rows().port_bindings.values();
+        let datapaths: BTreeSet<Uuid> = bindings.map(|binding| binding.datapath).collect();
+        if datapaths != self.datapaths {
+            let clauses = datapaths.iter().map(|it| Clause::equal("_uuid", *it));
+            let condition = MonitorCondition::AnyOf(clauses.collect());
+            let client = &self.databases.southbound.client;
+            match client.set_condition(Table::DatapathBinding.name(), condition) {
+                Ok(_) => self.datapaths = datapaths,
+                Err(error) => tracing::error!(%error, "datapaths are not followed"),
+            }
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Acts on what the neighbour monitor finds.
+
+use super::Driver;
+use crate::agent::{
+    monitor::{Known, event_of},
+    process::watchdog::Activity,
+};
+
+impl Driver {
+    /// Updates the monitor, and acts on what it has found.
+    pub(super) fn update_monitor(&mut self) {
+        let _activity = Activity::begin("looking for incidents");
+        let topology = self.model.topology();
+        let known = Known {
+            topology,
+            mirrors: self.mirrors.as_ref(),
+            nodes: self.nodes.as_ref(),
+        };
+        let steering = self.config.gates.steering() && !self.state.paused();
+        // At the start a bridge is about to be steered: it has no incident for what the first frames cost.
+        let is_steered = |bridge: &str| {
+            let statuses = self.steering.borrow();
+            steering && statuses.get(bridge).is_none_or(|it| !it.standing_down)
+        };
+        let update = self.neighbours.update(known, self.model.rows(), is_steered);
+        if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
+            && !update.incidents.is_empty()
+            && let Some(node) = nodes.own_name(topology)
+        {
+            for incident in &update.incidents {
+                reporter.report(event_of(incident, &node));
+            }
+        }
+        if update.has_new_counters {
+            self.check_node_macs();
+            self.forward_missed_claims();
+        }
+        if update.have_drops_changed {
+            self.carry_out();
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Starts the agent: takes its locks, reads the first snapshots, and builds the parts that the loop drives.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use tokio::sync::watch;
+
+use super::{Driver, Sources, commands, host, nodes, reconcile::desired_of};
+use crate::{
+    agent::{
+        api::{http, socket::Control, status::DatabaseStatus},
+        bindings::{
+            mirrors::Mirrors, node_ips::NodeBindings, packet_ins::Questions, scan_limits::Scans,
+        },
+        clock::Clock,
+        config::AgentConfig,
+        db::{connect::Databases, locks::lock_name},
+        dpu::{
+            host_agent,
+            representors::{self, HostSide},
+        },
+        ebpf::{attach::Attachments, drop_support::warn_of_drops_in_vain},
+        mode::NodeMode,
+        model::Model,
+        monitor::Neighbours,
+        process::systemd,
+        state::StateFile,
+        steering::{Statuses, Steering, reconcile::refuse_managed},
+    },
+    openflow::Switch,
+    sources,
+};
+
+/// Runs the agent until `shutdown` is ready. Flows, flags, rows and pins stay.
+///
+/// # Errors
+/// If it cannot start, or a task behind it has ended.
+pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
+    let node = &config.connection.host;
+    node.mode.check(config.gates)?;
+    if node.mode == NodeMode::DpuHost {
+        return host_agent::run(config, shutdown).await;
+    }
+    config.nodes.check()?;
+    tokio::pin!(shutdown);
+    let ovs_run_directory = &config.connection.ovs_run_directory;
+    let mut control = tokio::select! {
+        control = Control::start(&config.state_directory, Some(ovs_run_directory)) => control?,
+        () = &mut shutdown => return Ok(()),
+    };
+    let state = StateFile::open(&config.state_directory)?;
+    if let Some(damage) = state.put_aside() {
+        tracing::warn!(%damage, "starting with a damaged state file, which is kept as state.json.damaged");
+    }
+    let minds_static_rows = config.nodes.source.is_some()
+        || config.nodes.keep_rows
+        || config.gates.steering()
+        || !state.static_ports().is_empty();
+    let mut host = HostSide::of(node);
+    http::start(&config, &mut control);
+    systemd::ready();
+    let switch = Switch::new(ovs_run_directory);
+    let start = async {
+        let links = match &mut host {
+            Some(host) => Some(host::watch_links(host).await?),
+            None => None,
+        };
+        let (databases, batches) =
+            Databases::connect(&config.connection, minds_static_rows).await?;
+        let mut model = Model::default();
+        model.incumbents = state.sources();
+        for batch in batches {
+            model.apply(&batch.changes);
+        }
+        representors::read_and_rebuild(&mut model, host.as_mut()).await?;
+        if let Err(error) = model.check_bridges() {
+            tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
+        }
+        let inherited = nodes::inherited(&config, &model, &state).await;
+        refuse_managed(&model, &config, &switch).await?;
+        warn_of_drops_in_vain(&model, &config);
+        let mut attachments = Attachments::new(&config);
+        attachments.want(model.topology());
+        attachments.attach_first().await;
+        anyhow::Ok((databases, model, attachments, links, inherited))
+    };
+    // Probes and signals are answered meanwhile.
+    let (databases, model, attachments, links, inherited) = tokio::select! {
+        started = start => started?,
+        () = &mut shutdown => return Ok(()),
+        error = control.put_off() => return Err(error),
+    };
+
+    let questions = Questions::new(&switch);
+    let wanted = desired_of(&model, &config, state.paused());
+    let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
+    let (statuses, steering) = watch::channel(Statuses::new());
+    let task = Steering {
+        switch,
+        state: state.clone(),
+        check_interval: config.check_interval,
+        desired: desired_receiver,
+        statuses,
+    };
+    let steering_task = tokio::spawn(task.run());
+
+    let clock = Clock::start();
+    let mirrors = match config.gates.steering() {
+        true => {
+            let client = databases.southbound.client.clone();
+            let lock = client.lock(lock_name("mirror", &databases.chassis))?;
+            let mut mirrors = Mirrors::new(client, Some(lock), clock.clone(), config.mirror);
+            mirrors.ipv4_only = host.is_some();
+            Some(mirrors)
+        }
+        false => None,
+    };
+    let neighbours = Neighbours::new(&config, clock.clone());
+    let reporter = (config.nodes.source.as_ref()).map(sources::reporter);
+    let reporter = reporter.transpose()?.flatten();
+    let minds_static_rows = minds_static_rows || !inherited.ports.is_empty();
+    let start_nodes = || NodeBindings::start(&config, &databases, &state, clock, inherited);
+    let nodes = minds_static_rows.then(start_nodes).transpose()?;
+    let followed = [&databases.ovs, &databases.northbound, &databases.southbound];
+    let connected = DatabaseStatus {
+        synced: true,
+        connected: true,
+        ..DatabaseStatus::default()
+    };
+    let statuses = followed.map(|it| (it.database.name(), connected.clone()));
+    let mut driver = Driver {
+        scans: Scans::start(&config, &databases.chassis),
+        config,
+        databases,
+        model,
+        datapaths: BTreeSet::new(),
+        host,
+        links,
+        mirrors,
+        nodes,
+        neighbours,
+        reporter,
+        questions,
+        attachments,
+        desired,
+        steering,
+        statuses: statuses.into(),
+        sources: Sources::new(),
+        control,
+        state,
+        silenced: BTreeSet::new(),
+    };
+    if driver.state.paused() {
+        commands::note_pause(true);
+    }
+    driver.cover_datapaths();
+    driver.groups_changed();
+    driver.drive(shutdown, steering_task).await
+}

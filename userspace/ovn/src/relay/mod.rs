@@ -1,0 +1,5 @@
+//! Relays ARP replies, NAs and announcements from outside to the followers that need them.
+
+mod recipients;
+
+pub use recipients::{Frame, Relay};
