@@ -5,13 +5,89 @@ pub(crate) mod root {
 }
 
 pub(crate) mod agent {
+    /// Packet-ins under their released names.
+    pub mod questions {
+        use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+        pub use crate::relay::{NeighborRequest as Question, RequestsByPort as Asked};
+        use crate::{
+            agent::bindings::packet_ins::{PacketInEvent, PacketIns},
+            ids::OfPort,
+            openflow::Switch,
+            relay::Offer,
+        };
+
+        /// A reply made from the source's row.
+        #[derive(Debug)]
+        pub struct Answer {
+            /// Ignored: every follower that waits gets the reply.
+            pub to: OfPort,
+            /// The neighbour.
+            pub ip: IpAddr,
+            /// The ARP reply or NA.
+            pub frame: Vec<u8>,
+        }
+
+        /// An event of a bridge.
+        #[derive(Debug)]
+        pub enum News {
+            /// Followers have sent ARP requests or NS.
+            Asked(Arc<str>, Asked),
+            /// Whether the bridge sends packet-ins.
+            Heard(Arc<str>, bool),
+        }
+
+        /// The packet-in connections of all bridges.
+        #[derive(Debug)]
+        pub struct Questions(PacketIns);
+
+        impl Questions {
+            /// No connections yet.
+            #[must_use]
+            pub fn new(switch: &Switch) -> Self {
+                Self(PacketIns::new(switch))
+            }
+
+            /// Listens on these bridges and no others.
+            pub fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
+                self.0.listen(bridges);
+            }
+
+            /// Offers a reply as [`Offer::Known`].
+            pub fn answer(&self, bridge: &str, answer: Answer) {
+                self.0
+                    .offer(bridge, [Offer::Known(answer.ip, answer.frame.into())]);
+            }
+
+            /// Whether a bridge sends packet-ins.
+            #[must_use]
+            pub fn are_heard(&self, bridge: &str) -> bool {
+                self.0.is_connected(bridge)
+            }
+
+            /// The next event. Cancel-safe.
+            pub async fn next(&mut self) -> News {
+                loop {
+                    match self.0.next().await {
+                        PacketInEvent::Requests(bridge, requests) => {
+                            return News::Asked(bridge, requests);
+                        }
+                        PacketInEvent::Connected(bridge, is_up) => {
+                            return News::Heard(bridge, is_up);
+                        }
+                        PacketInEvent::Claims(..) => {}
+                    }
+                }
+            }
+        }
+    }
+
     pub use crate::agent::{
         api::metrics, api::socket as control, api::status, bindings::mirrors as mirroring,
-        bindings::node_ips as node_bindings, bindings::packet_ins as questions,
-        bindings::static_rows, db::conditions as covered, db::connect as databases,
-        db::locks as database_locks, dpu::representors as host_side, ebpf::attach as attachments,
-        ebpf::drop_support as dropping, monitor as neighbours, process::lock, process::watchdog,
-        steering::reconcile as converge,
+        bindings::node_ips as node_bindings, bindings::static_rows, db::conditions as covered,
+        db::connect as databases, db::locks as database_locks, dpu::representors as host_side,
+        ebpf::attach as attachments, ebpf::drop_support as dropping, monitor as neighbours,
+        process::lock, process::watchdog, steering::reconcile as converge,
     };
 }
 
@@ -75,4 +151,19 @@ pub(crate) mod steering {
 
 pub(crate) mod static_rows {
     pub use crate::agent::bindings::static_rows::missing_ports as orphans;
+}
+
+impl crate::agent::bindings::mirrors::Mirrors {
+    /// Passes a follower's request to the mirror of a bridge.
+    #[deprecated(note = "use `relay::serve_requests`")]
+    pub fn ask(
+        &mut self,
+        bridge: &str,
+        port: &str,
+        request: crate::relay::NeighborRequest,
+    ) -> Option<crate::ids::Mac> {
+        let now = self.now();
+        self.of_bridge_mut(bridge)?
+            .ask(port, request.ip, request.is_probe, now)
+    }
 }

@@ -18,6 +18,7 @@ mod released;
 pub mod representor;
 pub mod rows;
 pub mod scans;
+pub mod stand_down;
 pub mod statics;
 mod text;
 pub mod time;

@@ -1,7 +1,4 @@
 //! Which followers get a reply from outside: all that wait for it.
-//!
-//! Steering delivers a frame to the source alone. The bridge sends packet-ins of the followers' ARP requests and NS,
-//! and of the replies. OVN makes a follower's row from the relayed reply, as it does without steering.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Instant};
 
-use super::packet_ins::Question;
 use crate::{
     agent::{
         clock::Clock,
@@ -58,13 +57,6 @@ impl Mirrors {
         }
     }
 
-    /// The gateway router with this external port asks for a neighbour. Returns the MAC address where it is known.
-    pub fn ask(&mut self, bridge: &str, port: &str, question: Question) -> Option<Mac> {
-        let Question { ip, is_probe } = question;
-        let now = self.clock.now();
-        self.mirrors.get_mut(bridge)?.ask(port, ip, is_probe, now)
-    }
-
     /// This instant on the mirrors' clock.
     pub(crate) fn now(&self) -> Now {
         self.clock.now()
@@ -81,6 +73,10 @@ impl Mirrors {
     #[must_use]
     pub fn of_bridge(&self, bridge: &str) -> Option<&Mirror> {
         self.mirrors.get(bridge)
+    }
+
+    pub(crate) fn of_bridge_mut(&mut self, bridge: &str) -> Option<&mut Mirror> {
+        self.mirrors.get_mut(bridge)
     }
 
     /// What is known of the lock.

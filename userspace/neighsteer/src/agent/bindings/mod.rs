@@ -3,6 +3,6 @@
 pub mod mirrors;
 pub mod node_ips;
 pub(crate) mod node_probes;
-pub mod packet_ins;
+pub(crate) mod packet_ins;
 pub(crate) mod scan_limits;
 pub mod static_rows;

@@ -25,7 +25,7 @@ use tokio::{
 use super::{
     api::{socket::Control, status::DatabaseStatus},
     bindings::{
-        mirrors::Mirrors, node_ips::NodeBindings, packet_ins::Questions, scan_limits::Scans,
+        mirrors::Mirrors, node_ips::NodeBindings, packet_ins::PacketIns, scan_limits::Scans,
     },
     config::AgentConfig,
     db::connect::Databases,
@@ -42,6 +42,7 @@ use crate::{
     datapath::netlink::LinkWatch,
     ovsdb::Uuid,
     sources::Reporter,
+    stand_down::Duties,
 };
 
 /// By bridge: the source's name and the number of followers.
@@ -64,7 +65,7 @@ struct Driver {
     neighbours: Neighbours,
     /// `None` without an API server.
     reporter: Option<Reporter>,
-    questions: Questions,
+    packet_ins: PacketIns,
     scans: Scans,
     attachments: Attachments,
     desired: watch::Sender<Arc<Desired>>,
@@ -74,8 +75,8 @@ struct Driver {
     sources: Sources,
     control: Control,
     state: StateFile,
-    /// Bridges that another program steers, or may steer: nothing is mirrored for them.
-    silenced: BTreeSet<Arc<str>>,
+    /// As of the last reconciliation.
+    duties: Duties,
 }
 
 impl Driver {
@@ -101,7 +102,7 @@ impl Driver {
                     let (database, event) = event?;
                     self.event(database, event);
                 }
-                news = self.questions.next() => self.packet_ins(news),
+                event = self.packet_ins.next() => self.packet_in_event(event),
                 done = if_any(self.mirrors.as_mut().map(Mirrors::finished)) => {
                     if let Some(mirrors) = &mut self.mirrors {
                         mirrors.settle(done);
@@ -127,7 +128,7 @@ impl Driver {
                     self.scans.resolve_next_hops(self.model.topology());
                 }
                 call = self.control.next() => call?.answer(|command| self.call(command)),
-                Ok(()) = self.steering.changed() => if self.silenced != self.silenced() {
+                Ok(()) = self.steering.changed() => if self.duties != self.duties() {
                     self.carry_out();
                 },
                 _ = check.tick() => {

@@ -16,12 +16,8 @@ impl Driver {
             mirrors: self.mirrors.as_ref(),
             nodes: self.nodes.as_ref(),
         };
-        let steering = self.config.gates.steering() && !self.state.paused();
-        // At the start a bridge is about to be steered: it has no incident for what the first frames cost.
-        let is_steered = |bridge: &str| {
-            let statuses = self.steering.borrow();
-            steering && statuses.get(bridge).is_none_or(|it| !it.standing_down)
-        };
+        let duties = self.duties();
+        let is_steered = |bridge: &str| duties.expects_steering(bridge);
         let update = self.neighbours.update(known, self.model.rows(), is_steered);
         if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
             && !update.incidents.is_empty()

@@ -1,16 +1,18 @@
 //! Hands the desired state to the mirrors, the static rows and the bridges.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use super::{Driver, Sources, nodes};
 use crate::{
     agent::{
         config::AgentConfig,
         model::{Desired, Model},
+        state::StateFile,
+        steering::Statuses,
     },
     mirror::Mode,
+    stand_down::{Duties, Steerer},
     statics::northd_version,
-    topology::BridgeGroup,
 };
 
 /// Reasons that are logged when a group goes; `status` has them all.
@@ -54,30 +56,31 @@ impl Driver {
 
     /// Hands the desired state to mirrors, static rows and bridges.
     pub(super) fn carry_out(&mut self) {
-        self.silenced = self.silenced();
-        let paused = self.state.paused();
-        let steering = self.config.gates.steering() && !paused;
+        let duties = self.duties();
         if let Some(nodes) = &mut self.nodes {
-            let active = |bridge: &str| !self.silenced.contains(bridge);
-            nodes.plan(&self.model, steering, active);
+            nodes.plan(&self.model, duties.is_steering(), |bridge| {
+                duties.may_change_rows(bridge)
+            });
         }
         self.check_node_macs();
-        let bridges = self.mirrored().map(|group| Arc::clone(&group.bridge));
+        let groups = &self.model.topology().groups;
+        let mirrored = || groups.iter().filter(|group| duties.mirrors(&group.bridge));
+        let bridges = mirrored().map(|group| Arc::clone(&group.bridge));
         let bridges = bridges.collect();
-        self.questions.listen(&bridges);
-        let followers = self.mirrored().flat_map(|group| &group.followers);
+        self.packet_ins.listen(&bridges);
+        let followers = mirrored().flat_map(|group| &group.followers);
         let followers = followers.map(|router| Arc::clone(&router.name)).collect();
         self.scans.scanners.retain(&followers);
-        let members = self.mirrored().map(|group| {
+        let members = mirrored().map(|group| {
             let members = nodes::members(group, &self.config, self.nodes.as_ref());
             (Arc::clone(&group.bridge), members)
         });
         let members = members.collect();
-        let modes = self.mirrored().map(|group| {
+        let modes = mirrored().map(|group| {
             let mode = Mode {
                 setting: self.config.mirror_to,
                 ovn_version: northd_version(self.model.rows()).cloned(),
-                has_packet_ins: self.questions.are_heard(&group.bridge),
+                has_packet_ins: self.packet_ins.is_connected(&group.bridge),
                 drops_requests: self.neighbours.drops_requests,
             };
             (Arc::clone(&group.bridge), mode)
@@ -87,35 +90,45 @@ impl Driver {
             mirrors.set_modes(modes);
             mirrors.regroup(members);
         }
-        let wanted = desired_of(&self.model, &self.config, paused);
+        let wanted = desired_of(&self.model, &duties);
         if **self.desired.borrow() != wanted {
             self.desired.send_replace(Arc::new(wanted));
         }
+        self.duties = duties;
     }
 
-    /// The groups whose source's bindings the followers get.
-    fn mirrored(&self) -> impl Iterator<Item = &BridgeGroup> {
-        let is_on = self.mirrors.is_some() && !self.state.paused();
-        let groups = self.model.topology().groups.iter();
-        groups.filter(move |group| is_on && !self.silenced.contains(&group.bridge))
-    }
-
-    /// The bridges that another program steers, and those at which steering has not looked yet.
-    pub(super) fn silenced(&self) -> BTreeSet<Arc<str>> {
-        let statuses = self.steering.borrow();
-        let is_silenced = |bridge: &&Arc<str>| {
-            let status = statuses.get(*bridge);
-            status.is_none_or(|it| it.standing_down || it.checks == 0)
-        };
-        let bridges = self.model.bridges_with_routers().into_iter();
-        bridges.filter(is_silenced).cloned().collect()
+    /// The agent's duties by the bridges' latest statuses.
+    pub(super) fn duties(&self) -> Duties {
+        duties_of(
+            &self.model,
+            &self.config,
+            &self.state,
+            &self.steering.borrow(),
+        )
     }
 }
 
-pub(super) fn desired_of(model: &Model, config: &AgentConfig, paused: bool) -> Desired {
-    if paused {
-        model.unsteered()
-    } else {
-        model.desired(config.gates, config.install)
+pub(super) fn duties_of(
+    model: &Model,
+    config: &AgentConfig,
+    state: &StateFile,
+    statuses: &Statuses,
+) -> Duties {
+    let steerers = model.bridges_with_routers().into_iter().map(|bridge| {
+        let steerer = statuses
+            .get(bridge)
+            .map(|it| Steerer::of(it.checks, it.standing_down));
+        (Arc::clone(bridge), steerer.unwrap_or(Steerer::Unknown))
+    });
+    Duties {
+        gates: config.gates,
+        install: config.install,
+        paused: state.paused(),
+        steerers: steerers.collect(),
     }
+}
+
+pub(super) fn desired_of(model: &Model, duties: &Duties) -> Desired {
+    let (gates, install) = duties.flows();
+    model.desired(gates, install)
 }

@@ -4,12 +4,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::sync::watch;
 
-use super::{Driver, Sources, commands, host, nodes, reconcile::desired_of};
+use super::{
+    Driver, Sources, commands, host, nodes,
+    reconcile::{desired_of, duties_of},
+};
 use crate::{
     agent::{
         api::{http, socket::Control, status::DatabaseStatus},
         bindings::{
-            mirrors::Mirrors, node_ips::NodeBindings, packet_ins::Questions, scan_limits::Scans,
+            mirrors::Mirrors, node_ips::NodeBindings, packet_ins::PacketIns, scan_limits::Scans,
         },
         clock::Clock,
         config::AgentConfig,
@@ -90,8 +93,9 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         error = control.put_off() => return Err(error),
     };
 
-    let questions = Questions::new(&switch);
-    let wanted = desired_of(&model, &config, state.paused());
+    let packet_ins = PacketIns::new(&switch);
+    let duties = duties_of(&model, &config, &state, &Statuses::new());
+    let wanted = desired_of(&model, &duties);
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
     let (statuses, steering) = watch::channel(Statuses::new());
     let task = Steering {
@@ -139,7 +143,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         nodes,
         neighbours,
         reporter,
-        questions,
+        packet_ins,
         attachments,
         desired,
         steering,
@@ -147,7 +151,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         sources: Sources::new(),
         control,
         state,
-        silenced: BTreeSet::new(),
+        duties,
     };
     if driver.state.paused() {
         commands::note_pause(true);

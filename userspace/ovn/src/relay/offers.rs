@@ -1,0 +1,93 @@
+//! Joins packet-ins with the mirror's rows: replies made from the source's row, and announcements that correct a follower.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::{
+    packet_ins::{Claims, NeighborRequest, Offer, RequestsByPort},
+    recipients::Frame,
+};
+use crate::{
+    frames::Neighbour,
+    ids::Mac,
+    mirror::Mirror,
+    scans::Scanners,
+    time::{Millis, Now},
+    topology::BridgeGroup,
+};
+
+/// Passes the followers' requests to the bridge's mirror and, if scans are limited, to `scanners`. Returns a reply for
+/// each new request whose target the source knows.
+pub fn serve_requests(
+    group: &BridgeGroup,
+    requests: &RequestsByPort,
+    mut mirror: Option<&mut Mirror>,
+    mut scanners: Option<&mut Scanners>,
+    now: Now,
+) -> Vec<Offer> {
+    let mut offers = Vec::new();
+    for router in &group.followers {
+        for &NeighborRequest { ip, is_probe } in requests.get(&router.ofport).into_iter().flatten()
+        {
+            // A next hop that is down is not a tenant's fault.
+            if let Some(scanners) = &mut scanners
+                && !is_probe
+                && !group.on_link.is_next_hop(ip)
+            {
+                scanners.ask(&router.name, ip);
+            }
+            if let Some(mirror) = &mut mirror
+                && let Some(mac) = mirror.ask(&router.external_port, ip, is_probe, now)
+            {
+                offers.extend(reply(group, ip, mac).map(|frame| Offer::Known(ip, frame)));
+            }
+        }
+    }
+    offers
+}
+
+/// A reply for the followers that still wait for a neighbour that the source has just learnt.
+#[must_use]
+pub fn resolved(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Offer> {
+    Some(Offer::Resolved(ip, reply(group, ip, mac)?))
+}
+
+/// The frames that would have corrected a follower's row without steering, and that the source ignores.
+pub fn corrections(
+    group: &BridgeGroup,
+    mirror: &Mirror,
+    claims: Claims,
+) -> impl Iterator<Item = Offer> {
+    claims.into_iter().filter_map(|(ip, (mac, frame))| {
+        let wrong: BTreeSet<_> = mirror.contradicted(ip, mac).collect();
+        let routers = group
+            .followers
+            .iter()
+            .filter(|it| wrong.contains(&it.external_port));
+        (!wrong.is_empty()).then(|| Offer::Forward(routers.map(|it| it.ofport).collect(), frame))
+    })
+}
+
+/// Stands in for announcements that made no packet-in: those of a broadcast storm, and those from before the agent's
+/// start. `counted` gives the MACs that the eBPF program has seen for an address, each with its last time.
+pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
+    group: &BridgeGroup,
+    mirror: &Mirror,
+    counted: impl Fn(IpAddr) -> I,
+    now: Now,
+) -> Claims {
+    let claims = mirror.unknown_to_source().filter_map(|(ip, stamped)| {
+        let (mac, at) = counted(ip).max_by_key(|(_, at)| *at)?;
+        // A newer row may come from a frame on a port that no program counts.
+        let mac = (now.wall_ms_of(at) > stamped).then_some(mac)?;
+        Some((ip, (mac, reply(group, ip, mac)?)))
+    });
+    claims.collect()
+}
+
+/// The reply that a neighbour with this MAC sends.
+fn reply(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Frame> {
+    Neighbour::answer(group, ip, mac)
+        .to_frame()
+        .ok()
+        .map(Frame::from)
+}
