@@ -164,6 +164,28 @@ impl crate::agent::bindings::mirrors::Mirrors {
     ) -> Option<crate::ids::Mac> {
         let now = self.now();
         self.of_bridge_mut(bridge)?
-            .ask(port, request.ip, request.is_probe, now)
+            .request(port, request.ip, request.is_probe, now)
     }
+
+    /// See [`Self::source_knows`].
+    #[deprecated(note = "renamed to `source_knows`")]
+    #[must_use]
+    pub fn know(&self, ip: std::net::IpAddr) -> bool {
+        self.source_knows(ip)
+    }
+}
+
+impl crate::agent::model::Model {
+    /// See [`Self::local_routers`].
+    #[deprecated(note = "renamed to `local_routers`")]
+    #[must_use]
+    pub fn places(&self) -> &[crate::topology::LocalRouter] {
+        self.local_routers()
+    }
+}
+
+pub(crate) mod drop_support {
+    pub use crate::agent::ebpf::drop_support::{
+        warn_if_tc_cannot_drop as warn_of_drops_in_vain, why_tc_cannot_drop as drops_in_vain,
+    };
 }

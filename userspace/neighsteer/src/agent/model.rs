@@ -11,7 +11,7 @@ use crate::{
     ovsdb::Change,
     plan::{BridgePlan, Gates, Install, plan},
     rows::{Applied, Rows, Table},
-    topology::{self, Dpu, Incumbents, Place, SkipReason, Skipped, Topology},
+    topology::{self, Dpu, Incumbents, LocalRouter, SkipReason, Skipped, Topology},
 };
 
 /// The desired state of every bridge of the node, by name. An empty plan removes everything of ours from the
@@ -37,7 +37,7 @@ pub struct Model {
     rows: Rows,
     topology: Topology,
     /// Found when they are asked for.
-    places: OnceLock<Vec<Place>>,
+    local_routers: OnceLock<Vec<LocalRouter>>,
     /// What is known of the host, where this is its DPU. The next [`Model::rebuild`] goes by it.
     pub(super) dpu: Option<Dpu>,
     /// The source that each bridge's group had last. A group that is gone for a while, as while
@@ -60,14 +60,19 @@ impl Model {
 
     /// This chassis' gateway routers.
     #[must_use]
-    pub fn places(&self) -> &[Place] {
-        self.places.get_or_init(|| topology::places(&self.rows))
+    pub fn local_routers(&self) -> &[LocalRouter] {
+        self.local_routers
+            .get_or_init(|| topology::local_routers(&self.rows))
     }
 
     /// The bridges of this chassis' gateway routers, whether or not they have a group.
     #[must_use]
     pub fn bridges_with_routers(&self) -> BTreeSet<&Arc<str>> {
-        let mapped: BTreeSet<_> = self.places().iter().flat_map(|it| &it.bridge).collect();
+        let mapped: BTreeSet<_> = self
+            .local_routers()
+            .iter()
+            .flat_map(|it| &it.bridge)
+            .collect();
         let bridges = self.rows.bridges.values().map(|bridge| &bridge.name);
         bridges.filter(|name| mapped.contains(name)).collect()
     }
@@ -90,7 +95,7 @@ impl Model {
             }
         }
         if changed {
-            self.places = OnceLock::new();
+            self.local_routers = OnceLock::new();
         }
         changed
     }

@@ -214,7 +214,9 @@ impl Evidence<'_> {
         if learnt_ms.is_some_and(|at| at > claimed_ms + 1_000) {
             return None;
         }
-        let routers = mirror.iter().flat_map(|mirror| mirror.beliefs(address));
+        let routers = mirror
+            .iter()
+            .flat_map(|mirror| mirror.macs_by_router(address));
         let routers: Vec<_> = routers.filter(|(_, it)| is_old(*it)).collect();
         let refused = mirror.and_then(|mirror| mirror.refuses(address, now));
         let (effect, advice) = match (routers.is_empty(), beside.first()) {
@@ -270,7 +272,7 @@ impl Evidence<'_> {
                 alone.entry(Arc::clone(port)).or_default().push(*address);
             }
         }
-        let excess = mirror.ask_too_much();
+        let excess = mirror.ignored_requests();
         alone.retain(|port, asked| asked.len() > MANY || excess.contains_key(port));
         found.extend(alone.iter().map(|(port, asked)| self.scan(port, asked)));
         for (address, asked) in by_address {

@@ -113,7 +113,11 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
         let is_own = vlan == own_vlan;
         let neighbour = book.get(place);
         let mirror = mirror.filter(|_| is_own);
-        let beliefs = || mirror.iter().flat_map(|mirror| mirror.beliefs(address));
+        let beliefs = || {
+            mirror
+                .iter()
+                .flat_map(|mirror| mirror.macs_by_router(address))
+        };
         let source = beliefs().find(|(port, _)| **port == group.source.external_port);
         let source = source.map(|(_, mac)| mac);
         let mac = neighbour.and_then(|it| it.mac()).or(source);

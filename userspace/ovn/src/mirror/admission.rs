@@ -51,7 +51,7 @@ impl Admission {
     }
 
     /// The source knows a neighbour; whether it has a place now. A next hop has one in any case.
-    pub(super) fn ask(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
+    pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
         let has = is_next_hop || self.has(ip) || self.has_room_for(mac);
         if has {
             self.waiting.remove(&ip);
@@ -92,7 +92,7 @@ impl Admission {
             }
         }
         let waiting = self.waiting.clone().into_iter();
-        let placed = waiting.filter(|(ip, mac)| self.ask(*ip, *mac, false));
+        let placed = waiting.filter(|(ip, mac)| self.admit(*ip, *mac, false));
         placed.map(|(ip, _)| ip).collect()
     }
 
@@ -156,9 +156,9 @@ mod tests {
             }
         }
 
-        fn ask(&mut self, ip: IpAddr, mac: Mac) -> bool {
+        fn admit(&mut self, ip: IpAddr, mac: Mac) -> bool {
             let is_next_hop = self.next_hop == Some(ip);
-            self.places.ask(ip, mac, is_next_hop)
+            self.places.admit(ip, mac, is_next_hop)
         }
 
         fn pass_a_minute(&mut self) -> Vec<IpAddr> {
@@ -175,20 +175,20 @@ mod tests {
     #[test]
     fn a_flood_under_one_mac_leaves_places_to_others_at_once() {
         let mut bench = Bench::new();
-        let flood = (1_000..16_000).filter(|number| bench.ask(ip(*number), mac(0)));
+        let flood = (1_000..16_000).filter(|number| bench.admit(ip(*number), mac(0)));
         assert_eq!(flood.count(), 75);
         assert_eq!(bench.places.waiting(), 14_925);
-        assert!((1..=25).all(|number| bench.ask(ip(number), mac(number))));
-        assert!(!bench.ask(ip(26), mac(26)));
+        assert!((1..=25).all(|number| bench.admit(ip(number), mac(number))));
+        assert!(!bench.admit(ip(26), mac(26)));
     }
 
     #[test]
     fn a_flood_under_many_macs_takes_no_place_from_those_known_before() {
         let mut bench = Bench::new();
-        assert!((1..=50).all(|number| bench.ask(ip(number), mac(number))));
+        assert!((1..=50).all(|number| bench.admit(ip(number), mac(number))));
         for _ in 0..20 {
             for number in 1_000..1_500 {
-                bench.ask(ip(number), mac(number));
+                bench.admit(ip(number), mac(number));
             }
             assert_eq!(bench.pass_a_minute(), [] as [IpAddr; 0]);
             assert!((1..=50).all(|number| bench.places.has(ip(number))));
@@ -199,10 +199,10 @@ mod tests {
     fn a_next_hop_has_a_place_when_there_is_none_and_never_loses_it() {
         let mut bench = Bench::new();
         for number in 0..200 {
-            bench.ask(ip(number), mac(number));
+            bench.admit(ip(number), mac(number));
         }
         bench.next_hop = Some(ip(500));
-        assert!(bench.ask(ip(500), mac(500)));
+        assert!(bench.admit(ip(500), mac(500)));
         for _ in 0..20 {
             bench.pass_a_minute();
             assert!(bench.places.has(ip(500)));
@@ -212,13 +212,13 @@ mod tests {
     #[test]
     fn a_neighbour_that_the_source_forgets_can_come_back_until_its_followers_rows_are_gone() {
         let mut bench = Bench::new();
-        bench.ask(ip(1), mac(1));
+        bench.admit(ip(1), mac(1));
         bench.places.forget(ip(1), bench.now.after(LIFE));
         for number in 100..300 {
-            bench.ask(ip(number), mac(number));
+            bench.admit(ip(number), mac(number));
         }
         bench.pass_a_minute();
-        assert!(bench.ask(ip(1), mac(1)));
+        assert!(bench.admit(ip(1), mac(1)));
         bench.places.forget(ip(1), bench.now.after(LIFE));
         (0..5).for_each(|_| drop(bench.pass_a_minute()));
         assert!(!bench.places.has(ip(1)));
@@ -229,7 +229,7 @@ mod tests {
         let mut bench = Bench::new();
         for number in 0..60 {
             bench.now = bench.now.after(1);
-            bench.ask(ip(number), mac(number));
+            bench.admit(ip(number), mac(number));
         }
         bench.places.most = 20;
         bench.pass_a_minute();

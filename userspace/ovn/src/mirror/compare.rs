@@ -94,7 +94,7 @@ pub fn compare<'a>(
             };
             let stored = row.map(StoredRow::from);
             let mut need = decide(&truth, stored.as_ref(), follower.datapath, ages, times);
-            if matches!(need, Need::Insert | Need::Refresh(_)) && !members.are_all_told(ip) {
+            if matches!(need, Need::Insert | Need::Refresh(_)) && !members.is_for_all(ip) {
                 need = Need::Nothing(Skip::NotAsked, None);
             }
             compared.push(Compared {

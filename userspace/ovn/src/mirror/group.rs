@@ -98,7 +98,7 @@ impl GroupMembers {
 
     /// Whether every follower gets a row for a neighbour.
     #[must_use]
-    pub fn are_all_told(&self, ip: IpAddr) -> bool {
+    pub fn is_for_all(&self, ip: IpAddr) -> bool {
         let is_for_all = self.recipients != Recipients::Askers || self.on_link.is_next_hop(ip);
         is_for_all && !self.nodes.contains(&ip)
     }

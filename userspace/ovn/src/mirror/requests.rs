@@ -43,7 +43,7 @@ pub(super) struct Questions {
 impl Questions {
     /// A router asks for a neighbour. Returns until when OVN should have made the router's
     /// row; `None` where the router asks too much.
-    pub(super) fn ask(&mut self, key: Key, now: Millis) -> Option<Millis> {
+    pub(super) fn request(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(question) = self.waiting.get_mut(&key)
             && now.since(question.last) < TIMEOUT_MS
         {
@@ -152,7 +152,7 @@ mod tests {
         let mut taken = 0;
         for number in 0..100_000 {
             now = Millis(1 + u64::from(number) / 10);
-            taken += usize::from(questions.ask(key(number, scanner), now).is_some());
+            taken += usize::from(questions.request(key(number, scanner), now).is_some());
         }
         // Ten seconds at 10,000 a second.
         assert_eq!(taken, 200 + 10 * 20 - 1);
@@ -161,7 +161,7 @@ mod tests {
             questions.excess().collect::<Vec<_>>(),
             [(scanner, 100_000 - taken as u64)]
         );
-        assert!(questions.ask(key(7, other), now).is_some());
+        assert!(questions.request(key(7, other), now).is_some());
         questions.purge(now.after(TIMEOUT_MS));
         assert_eq!((questions.len(), questions.excess().count()), (0, 0));
     }
@@ -169,7 +169,8 @@ mod tests {
     #[test]
     fn a_router_that_repeats_a_question_has_asked_once() {
         let mut questions = Questions::default();
-        let asked = (0..100_000).all(|ms| questions.ask(key(1, Slot::FIRST), Millis(ms)).is_some());
+        let asked =
+            (0..100_000).all(|ms| questions.request(key(1, Slot::FIRST), Millis(ms)).is_some());
         assert!(asked && questions.len() == 1);
     }
 }

@@ -33,10 +33,10 @@ pub fn serve_requests(
                 && !is_probe
                 && !group.on_link.is_next_hop(ip)
             {
-                scanners.ask(&router.name, ip);
+                scanners.request(&router.name, ip);
             }
             if let Some(mirror) = &mut mirror
-                && let Some(mac) = mirror.ask(&router.external_port, ip, is_probe, now)
+                && let Some(mac) = mirror.request(&router.external_port, ip, is_probe, now)
             {
                 offers.extend(reply(group, ip, mac).map(|frame| Offer::Known(ip, frame)));
             }

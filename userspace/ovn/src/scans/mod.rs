@@ -60,7 +60,7 @@ pub struct Scanners {
 
 impl Scanners {
     /// A router sends an ARP request or NS for a neighbour.
-    pub fn ask(&mut self, router: &Arc<str>, ip: IpAddr) {
+    pub fn request(&mut self, router: &Arc<str>, ip: IpAddr) {
         let IpAddr::V4(ip) = ip else { return };
         let requests = self.current.entry(Arc::clone(router)).or_default();
         if requests.len() < MAX_REQUESTS {

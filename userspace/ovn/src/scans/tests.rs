@@ -13,7 +13,7 @@ fn after(scanners: &mut Scanners, seconds: u32, asked: &[(&str, usize, [u8; 4])]
     let mut limited = Routers::new();
     for _ in 0..seconds {
         for (router, times, ip) in asked {
-            (0..*times).for_each(|_| scanners.ask(&(*router).into(), (*ip).into()));
+            (0..*times).for_each(|_| scanners.request(&(*router).into(), (*ip).into()));
         }
         limited = scanners.tick(|ip| ip == IpAddr::from(THERE));
     }
@@ -87,7 +87,7 @@ fn requests_that_are_answered_late_are_no_scan() {
 fn the_requests_that_a_late_tick_finds_are_spread_over_its_time() {
     let scanners = &mut Scanners::default();
     for _ in 0..20 {
-        (0..20).for_each(|_| scanners.ask(&"a".into(), ABSENT.into()));
+        (0..20).for_each(|_| scanners.request(&"a".into(), ABSENT.into()));
         let limited = scanners.tick_after(Duration::from_secs(10), |_| false);
         assert!(limited.is_empty());
     }
@@ -97,7 +97,7 @@ fn the_requests_that_a_late_tick_finds_are_spread_over_its_time() {
 fn neighbor_solicitations_do_not_count() {
     let scanners = &mut Scanners::default();
     for _ in 0..20 {
-        (0..50).for_each(|_| scanners.ask(&"a".into(), "fd00::9".parse().unwrap()));
+        (0..50).for_each(|_| scanners.request(&"a".into(), "fd00::9".parse().unwrap()));
         assert!(scanners.tick(|_| false).is_empty());
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{Masquerade, Owner, StaticRow};
-use crate::{ids::Mac, topology::Place};
+use crate::{ids::Mac, topology::LocalRouter};
 
 /// Gives [`Owner::Earlier`] to the unmarked rows that an earlier release wrote. All of this must hold:
 ///
@@ -21,18 +21,20 @@ use crate::{ids::Mac, topology::Place};
 pub fn claim_earlier(
     rows: &mut [StaticRow],
     recorded: &BTreeSet<Arc<str>>,
-    places: &[Place],
+    local_routers: &[LocalRouter],
     masquerade: &Masquerade,
     is_gate_off: impl Fn(&str) -> bool,
 ) {
-    let here = places.iter().filter(|it| recorded.contains(&it.port));
-    let here: BTreeMap<&str, &Place> = here.map(|it| (&*it.port, it)).collect();
+    let here = local_routers
+        .iter()
+        .filter(|it| recorded.contains(&it.port));
+    let here: BTreeMap<&str, &LocalRouter> = here.map(|it| (&*it.port, it)).collect();
     let mut ports = BTreeMap::<&str, usize>::new();
     for bridge in here.values().filter_map(|it| it.bridge.as_deref()) {
         *ports.entry(bridge).or_default() += 1;
     }
-    let is_on = |place: &Place, ip| {
-        let mut networks = place.networks.iter();
+    let is_on = |local: &LocalRouter, ip| {
+        let mut networks = local.networks.iter();
         networks.any(|network| !network.is_host() && network.contains(ip))
     };
     // The bridge is `None` for a port that is gone.
@@ -41,12 +43,12 @@ pub fn claim_earlier(
         if !row.override_dynamic_mac || masquerade.contains(ip) || !recorded.contains(&row.port) {
             return None;
         }
-        let Some(place) = here.get(&*row.port) else {
-            let is_external = places.iter().any(|place| is_on(place, ip));
+        let Some(local) = here.get(&*row.port) else {
+            let is_external = local_routers.iter().any(|local| is_on(local, ip));
             return is_external.then_some((None, ip, mac));
         };
-        let bridge = place.bridge.as_deref()?;
-        (is_gate_off(bridge) && is_on(place, ip)).then_some((Some(bridge), ip, mac))
+        let bridge = local.bridge.as_deref()?;
+        (is_gate_off(bridge) && is_on(local, ip)).then_some((Some(bridge), ip, mac))
     };
     // Marked rows count, too: the agent may have ended while it replaced the others.
     let mut copies = BTreeMap::<_, usize>::new();
@@ -72,7 +74,7 @@ mod tests {
         ovsdb::Uuid,
         statics::{Mode, StaticBindings},
         time::Millis,
-        topology::places,
+        topology::local_routers,
     };
 
     /// Which of these rows, by network and address, are claimed.
@@ -95,10 +97,14 @@ mod tests {
         let mut rows: Vec<_> = rows.iter().map(row).collect();
         let recorded = ["blue", "green", "gone"].map(|it| port(it.to_owned()));
         let masquerade = Masquerade::new(["172.18.128.0/17".parse().unwrap()]);
-        let places = places(&node.rows());
-        claim_earlier(&mut rows, &recorded.into(), &places, &masquerade, |_| {
-            is_gate_off
-        });
+        let local_routers = local_routers(&node.rows());
+        claim_earlier(
+            &mut rows,
+            &recorded.into(),
+            &local_routers,
+            &masquerade,
+            |_| is_gate_off,
+        );
         rows.iter().map(|row| row.owner == Owner::Earlier).collect()
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ovsdb::Uuid,
     rows::{Rows, Table},
-    topology::{Place, SkipReason, Topology},
+    topology::{LocalRouter, SkipReason, Topology},
 };
 
 /// What may be done with the rows of a port.
@@ -77,7 +77,7 @@ impl Target {
 /// `places` are those of the rows. Ports of other chassis' gateway routers are no targets: the agent there owns them.
 #[must_use]
 pub fn targets(
-    places: &[Place],
+    local_routers: &[LocalRouter],
     rows: &Rows,
     topology: &Topology,
     remembered: &BTreeSet<Arc<str>>,
@@ -88,15 +88,15 @@ pub fn targets(
         .map(|skipped| (&*skipped.object, &skipped.reason))
         .collect();
     let mut targets: BTreeMap<Arc<str>, Target> = BTreeMap::new();
-    for place in places {
-        let treatment = treatment(place, topology, reasons.get(&*place.router).copied());
+    for local in local_routers {
+        let treatment = treatment(local, topology, reasons.get(&*local.router).copied());
         let target = Target {
-            port: Arc::clone(&place.port),
-            port_row: Some(place.port_row),
-            bridge: place.bridge.clone(),
+            port: Arc::clone(&local.port),
+            port_row: Some(local.port_row),
+            bridge: local.bridge.clone(),
             treatment,
         };
-        targets.insert(Arc::clone(&place.port), target);
+        targets.insert(Arc::clone(&local.port), target);
     }
     for port in remembered {
         let entry = targets.entry(Arc::clone(port));
@@ -127,20 +127,20 @@ fn missing(port: &Arc<str>, rows: &Rows, topology: &Topology) -> Target {
     }
 }
 
-fn treatment(place: &Place, topology: &Topology, reason: Option<&SkipReason>) -> Treatment {
+fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReason>) -> Treatment {
     // northd 23.03 would give a row that stays to the former router's port, and could not delete that.
-    if place.is_former_in_southbound {
+    if local.is_former_in_southbound {
         return Treatment::Recreated;
     }
-    if place.network.is_none() {
+    if local.network.is_none() {
         return Treatment::DefaultSource;
     }
     for group in &topology.groups {
-        if group.source.name == place.router {
+        if group.source.name == local.router {
             return Treatment::UplinkSource;
         }
         let mut followers = group.followers.iter();
-        if let Some(router) = followers.find(|router| router.name == place.router) {
+        if let Some(router) = followers.find(|router| router.name == local.router) {
             // Without a datapath northd has not seen the port yet.
             return if router.datapath.is_some() {
                 Treatment::Follower

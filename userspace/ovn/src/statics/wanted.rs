@@ -14,7 +14,7 @@ use super::{
 use crate::{
     ids::Mac,
     nodes::{Inventory, Node, Problem, UplinkState},
-    topology::{Place, Prefix, Topology},
+    topology::{LocalRouter, Prefix, Topology},
 };
 
 /// What a bridge's followers need.
@@ -93,7 +93,7 @@ pub struct OwnNode<'a> {
 #[must_use]
 pub fn wanted(
     inventory: Option<&Inventory>,
-    places: &[Place],
+    local_routers: &[LocalRouter],
     topology: &Topology,
     own: OwnNode<'_>,
 ) -> Option<WantedBindings> {
@@ -124,9 +124,12 @@ pub fn wanted(
         warnings,
     };
     let mut bridges: BTreeMap<Arc<str>, BridgeBindings> = BTreeMap::new();
-    let named: BTreeSet<&Arc<str>> = places.iter().filter_map(|it| it.bridge.as_ref()).collect();
+    let named: BTreeSet<&Arc<str>> = local_routers
+        .iter()
+        .filter_map(|it| it.bridge.as_ref())
+        .collect();
     for bridge in named {
-        let Some(network) = ExternalNetwork::of(bridge, places, topology) else {
+        let Some(network) = ExternalNetwork::of(bridge, local_routers, topology) else {
             continue;
         };
         let nodes = if network.is_default {
@@ -187,22 +190,22 @@ struct ExternalNetwork {
 }
 
 impl ExternalNetwork {
-    fn of(bridge: &Arc<str>, places: &[Place], topology: &Topology) -> Option<Self> {
-        let is_here = |place: &&Place| place.bridge.as_ref() == Some(bridge);
-        let here = || places.iter().filter(is_here);
-        let is_default = here().any(|place| place.network.is_none());
-        if !is_default && !here().any(|place| place.has_uplink) {
+    fn of(bridge: &Arc<str>, local_routers: &[LocalRouter], topology: &Topology) -> Option<Self> {
+        let is_here = |local: &&LocalRouter| local.bridge.as_ref() == Some(bridge);
+        let here = || local_routers.iter().filter(is_here);
+        let is_default = here().any(|local| local.network.is_none());
+        if !is_default && !here().any(|local| local.has_uplink) {
             // The default network's router is gone: which addresses count here is not known.
             return None;
         }
         let group = topology.group(bridge);
-        let decides = |place: &&Place| match is_default {
-            true => place.network.is_none(),
-            false => place.has_uplink && group.is_none_or(|it| it.source.name == place.router),
+        let decides = |local: &&LocalRouter| match is_default {
+            true => local.network.is_none(),
+            false => local.has_uplink && group.is_none_or(|it| it.source.name == local.router),
         };
-        let networks = here().filter(decides).flat_map(|place| &place.networks);
+        let networks = here().filter(decides).flat_map(|local| &local.networks);
         // What is no network's is a masquerade address, or in the group's addresses.
-        let own = here().flat_map(|place| &place.networks);
+        let own = here().flat_map(|local| &local.networks);
         let own = own.filter(|it| !it.is_host()).map(|it| it.address);
         let node_addresses = group.iter().flat_map(|group| &group.node_addresses);
         Some(Self {

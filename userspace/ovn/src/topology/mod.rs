@@ -19,11 +19,12 @@ pub(crate) mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+pub use crate::released::topology::*;
 pub use address::{ParsePrefixError, Prefix};
 pub use age::AgeThreshold;
 pub use build::{build, build_on_dpu, is_mapped};
 pub use host::{Dpu, HostEndpoint};
-pub use northbound::{Place, places};
+pub use northbound::{LocalRouter, local_routers};
 pub use on_link::OnLink;
 pub use skip::{SkipReason, Skipped};
 

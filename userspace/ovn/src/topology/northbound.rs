@@ -10,7 +10,7 @@ use crate::{ovsdb::Uuid, rows::Rows};
 
 /// A gateway router of this chassis, whether or not it is in a group or has a patch port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LocalRouter {
     /// The router's name.
     pub router: Arc<str>,
     /// Its user-defined network, `None` for the default network.
@@ -32,7 +32,7 @@ pub struct Place {
 
 /// The gateway routers of this chassis that have an external port, by name.
 #[must_use]
-pub fn places(rows: &Rows) -> Vec<Place> {
+pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {
     let mut builder = Builder::new(rows, None);
     let Some(chassis) = build::chassis(rows) else {
         return Vec::new();
@@ -41,7 +41,7 @@ pub fn places(rows: &Rows) -> Vec<Place> {
     let routers = rows.routers.iter().filter(|(_, router)| {
         router.name.starts_with("GR_") && router.options.get("chassis") == Some(chassis)
     });
-    let mut places = Vec::new();
+    let mut local_routers = Vec::new();
     for (row, router) in routers {
         let Ok((port_row, port)) = builder.external_port(router) else {
             continue;
@@ -49,7 +49,7 @@ pub fn places(rows: &Rows) -> Vec<Place> {
         let localnet = builder.localnet_port(&port.name).ok();
         let physical = localnet.and_then(|localnet| localnet.options.get("network_name"));
         let network = router.external_ids.get("k8s.ovn.org/network");
-        places.push(Place {
+        local_routers.push(LocalRouter {
             router: Arc::clone(&router.name),
             network: network.cloned(),
             port: Arc::clone(&port.name),
@@ -60,6 +60,6 @@ pub fn places(rows: &Rows) -> Vec<Place> {
             has_uplink: physical.is_some() && network == physical,
         });
     }
-    places.sort_by(|a, b| a.router.cmp(&b.router));
-    places
+    local_routers.sort_by(|a, b| a.router.cmp(&b.router));
+    local_routers
 }

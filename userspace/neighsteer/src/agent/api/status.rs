@@ -20,7 +20,7 @@ use crate::{
             node_ips::{NodeBindings, NodeBindingsStatus},
         },
         config::AgentConfig,
-        ebpf::drop_support::drops_in_vain,
+        ebpf::drop_support::why_tc_cannot_drop,
         mode::NodeMode,
         steering::{BridgeSteering, Desired, Statuses},
     },
@@ -122,7 +122,7 @@ impl AgentStatus {
             steering_gate: config.gates.steering(),
             databases: parts.databases.clone(),
             groups: (topology.groups.iter())
-                .map(|group| GroupStatus::new(group, drops_in_vain(group, config)))
+                .map(|group| GroupStatus::new(group, why_tc_cannot_drop(group, config)))
                 .collect(),
             skipped: topology.skipped.clone(),
             datapath: parts.datapath,

@@ -64,7 +64,7 @@ impl Mirrors {
 
     /// Whether a source knows a neighbour.
     #[must_use]
-    pub fn know(&self, ip: IpAddr) -> bool {
+    pub fn source_knows(&self, ip: IpAddr) -> bool {
         let mut mirrors = self.mirrors.values();
         mirrors.any(|mirror| mirror.source_learnt(ip).is_some())
     }
@@ -198,7 +198,7 @@ impl Mirrors {
     pub fn pump(&mut self) {
         let now = self.clock.now();
         for (bridge, mirror) in &mut self.mirrors {
-            for NextHopMoved { ip, macs } in mirror.take_news() {
+            for NextHopMoved { ip, macs } in mirror.take_next_hop_moves() {
                 let [from, to] = macs;
                 tracing::warn!(%bridge, %ip, %from, %to, "a next hop has another MAC; every gateway router gets it");
             }

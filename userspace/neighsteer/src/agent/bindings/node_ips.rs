@@ -137,7 +137,7 @@ impl NodeBindings {
         if recorded.is_empty() || self.rows.inherited.ends_record || !self.survey.is_empty() {
             return;
         }
-        let (connection, places) = (connection.clone(), model.places().to_vec());
+        let (connection, local_routers) = (connection.clone(), model.local_routers().to_vec());
         let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
         let masquerade = self.config.settings.masquerade.clone();
         let unknown = self.rows.inherited.unknown_gates.clone();
@@ -147,7 +147,7 @@ impl NodeBindings {
             if unknown == Some(survey::unknown(&gates)) {
                 return None;
             }
-            match Survey::read(&connection, &places, gates, &recorded, &masquerade).await {
+            match Survey::read(&connection, &local_routers, gates, &recorded, &masquerade).await {
                 Ok(survey) => Some(Inherited::from(survey)),
                 Err(error) => {
                     tracing::debug!(error = %chain(&error), "static bindings of an earlier release were not read");
@@ -200,7 +200,7 @@ impl NodeBindings {
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
         let (rows, topology) = (model.rows(), model.topology());
         let remembered = self.rows.remembered();
-        let mut targets = targets(model.places(), rows, topology, &remembered);
+        let mut targets = targets(model.local_routers(), rows, topology, &remembered);
         for target in &mut targets {
             let bridge = target.bridge.as_deref();
             if self.config.keep_rows || bridge.is_some_and(|bridge| !active(bridge)) {
@@ -212,7 +212,7 @@ impl NodeBindings {
             name: self.config.name.as_deref(),
             masquerade: &self.config.settings.masquerade,
         };
-        let wanted = wanted(inventory.as_deref(), model.places(), topology, own);
+        let wanted = wanted(inventory.as_deref(), model.local_routers(), topology, own);
         let wanted = match self.ipv4_only {
             true => wanted.map(WantedBindings::without_ipv6),
             false => wanted,

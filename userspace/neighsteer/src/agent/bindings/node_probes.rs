@@ -160,8 +160,8 @@ impl Wire {
 
     async fn replies(self: &Arc<Self>, probe: &Probe, since_ns: u64) -> anyhow::Result<Vec<Mac>> {
         let (wire, macs) = (Arc::clone(self), probe.macs.clone());
-        let place = (self.request.vlan.unwrap_or_default(), probe.ip);
-        let read = move || answered(&wire.interface, &wire.bpffs, place, &macs, since_ns);
+        let local = (self.request.vlan.unwrap_or_default(), probe.ip);
+        let read = move || answered(&wire.interface, &wire.bpffs, local, &macs, since_ns);
         spawn_blocking(read)
             .await?
             .context("replies are not counted")

@@ -63,7 +63,7 @@ impl Driver {
         }
         if changed {
             note_pause(paused);
-            self.carry_out();
+            self.reconcile();
         }
         PauseAnswer {
             paused,

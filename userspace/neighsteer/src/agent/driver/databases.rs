@@ -70,7 +70,7 @@ impl Driver {
             self.groups_changed();
         } else if self.nodes.is_some() || self.mirrors.is_some() {
             // Ports and northd's version count for rows, whatever the groups.
-            self.carry_out();
+            self.reconcile();
         }
     }
 

@@ -47,7 +47,7 @@ impl Driver {
             return self.groups_changed();
         }
         self.attachments.check();
-        self.carry_out();
+        self.reconcile();
     }
 
     /// Reads sysfs again where its attributes were missing or unreadable: they can change without an event.
@@ -69,6 +69,6 @@ impl Driver {
         {
             return self.groups_changed();
         }
-        self.carry_out();
+        self.reconcile();
     }
 }

@@ -124,12 +124,12 @@ impl Driver {
                 () = self.neighbours.ready() => self.update_monitor(),
                 due = self.scans.due() => {
                     due?;
-                    self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|it| it.know(ip)));
+                    self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|it| it.source_knows(ip)));
                     self.scans.resolve_next_hops(self.model.topology());
                 }
                 call = self.control.next() => call?.answer(|command| self.call(command)),
                 Ok(()) = self.steering.changed() => if self.duties != self.duties() {
-                    self.carry_out();
+                    self.reconcile();
                 },
                 _ = check.tick() => {
                     lock::still_there(&self.config.connection.ovs_run_directory)?;
@@ -155,7 +155,7 @@ impl Driver {
             mirrors.pump();
         }
         if (self.nodes.as_mut()).is_some_and(NodeBindings::follow_rows) {
-            self.carry_out();
+            self.reconcile();
         }
         if let Some(nodes) = &mut self.nodes {
             nodes.rows.pump();

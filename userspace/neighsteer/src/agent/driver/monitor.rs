@@ -32,7 +32,7 @@ impl Driver {
             self.forward_missed_claims();
         }
         if update.have_drops_changed {
-            self.carry_out();
+            self.reconcile();
         }
     }
 }

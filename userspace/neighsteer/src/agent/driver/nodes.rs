@@ -76,7 +76,14 @@ pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &State
             gates(connection, model).await,
             &config.nodes.settings.masquerade,
         );
-        let survey = Survey::read(connection, model.places(), gates, &recorded, masquerade).await;
+        let survey = Survey::read(
+            connection,
+            model.local_routers(),
+            gates,
+            &recorded,
+            masquerade,
+        )
+        .await;
         survey.map(Inherited::from)
     };
     found.unwrap_or_else(|error| {

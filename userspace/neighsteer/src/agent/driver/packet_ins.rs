@@ -9,7 +9,7 @@ use crate::{
 impl Driver {
     pub(super) fn packet_in_event(&mut self, event: PacketInEvent) {
         match event {
-            PacketInEvent::Connected(..) => self.carry_out(),
+            PacketInEvent::Connected(..) => self.reconcile(),
             PacketInEvent::Requests(bridge, requests) => self.serve_requests(&bridge, &requests),
             PacketInEvent::Claims(bridge, claims) => {
                 if let Some(nodes) = &mut self.nodes {

@@ -51,11 +51,11 @@ impl Driver {
         if let Err(error) = self.state.set_sources(self.model.incumbents.clone()) {
             tracing::warn!(%error, "sources not kept for the next start");
         }
-        self.carry_out();
+        self.reconcile();
     }
 
     /// Hands the desired state to mirrors, static rows and bridges.
-    pub(super) fn carry_out(&mut self) {
+    pub(super) fn reconcile(&mut self) {
         let duties = self.duties();
         if let Some(nodes) = &mut self.nodes {
             nodes.plan(&self.model, duties.is_steering(), |bridge| {

@@ -21,7 +21,7 @@ use crate::{
             host_agent,
             representors::{self, HostSide},
         },
-        ebpf::{attach::Attachments, drop_support::warn_of_drops_in_vain},
+        ebpf::{attach::Attachments, drop_support::warn_if_tc_cannot_drop},
         mode::NodeMode,
         model::Model,
         monitor::Neighbours,
@@ -80,7 +80,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         }
         let inherited = nodes::inherited(&config, &model, &state).await;
         refuse_managed(&model, &config, &switch).await?;
-        warn_of_drops_in_vain(&model, &config);
+        warn_if_tc_cannot_drop(&model, &config);
         let mut attachments = Attachments::new(&config);
         attachments.want(model.topology());
         attachments.attach_first().await;

@@ -2,6 +2,7 @@
 
 use neighsteer_common::Validate;
 
+pub use crate::released::drop_support::*;
 use crate::{
     agent::{config::AgentConfig, model::Model},
     datapath::Hook,
@@ -11,7 +12,7 @@ use crate::{
 /// Why invalid frames reach the bridge although they should be dropped at the uplink. `None` = they do not
 /// reach it, or none should be dropped.
 #[must_use]
-pub fn drops_in_vain(group: &BridgeGroup, config: &AgentConfig) -> Option<&'static str> {
+pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&'static str> {
     let in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
     let is_netdev = !matches!(&*group.datapath_type, "" | "system");
     (in_tc && is_netdev).then_some(
@@ -21,9 +22,9 @@ pub fn drops_in_vain(group: &BridgeGroup, config: &AgentConfig) -> Option<&'stat
 }
 
 /// Logged at start only; later `status` says it.
-pub fn warn_of_drops_in_vain(model: &Model, config: &AgentConfig) {
+pub fn warn_if_tc_cannot_drop(model: &Model, config: &AgentConfig) {
     for group in &model.topology().groups {
-        if let Some(reason) = drops_in_vain(group, config) {
+        if let Some(reason) = why_tc_cannot_drop(group, config) {
             tracing::warn!(bridge = %group.bridge, reason, "invalid frames are not kept from a bridge");
         }
     }

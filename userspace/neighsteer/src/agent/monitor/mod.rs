@@ -30,7 +30,6 @@ use super::{
     config::AgentConfig,
 };
 use crate::{
-    agent::errors::chain,
     audit::PortNames,
     datapath::Direction,
     ids::Mac,

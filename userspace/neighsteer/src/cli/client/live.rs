@@ -171,7 +171,7 @@ pub(crate) async fn network_of_pod(
         !ids.is_empty(),
         "no pod {namespace}/{pod} has a port in the northbound database"
     );
-    let routers = model.places().iter();
+    let routers = model.local_routers().iter();
     let with_router: Vec<_> = routers.filter_map(|place| place.network.clone()).collect();
     let networks = ids.iter().filter_map(|ids| ids.get("k8s.ovn.org/network"));
     let networks: Vec<_> = networks.collect();

@@ -220,7 +220,9 @@ fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
         .collect();
     let ask = |segment: &mut Segment, address| {
         for port in &ports {
-            segment.mirror.ask(port, ip(address), false, segment.now);
+            segment
+                .mirror
+                .request(port, ip(address), false, segment.now);
         }
     };
     for _ in 0..3 {
@@ -255,7 +257,7 @@ fn a_network_that_scans_is_one_incident() {
     for host in 20..200_u8 {
         segment
             .mirror
-            .ask(&port, [172, 18, 0, host].into(), false, segment.now);
+            .request(&port, [172, 18, 0, host].into(), false, segment.now);
     }
     segment.pass(2);
     let [(Cause::Scan, _, what)] = *segment.open() else {

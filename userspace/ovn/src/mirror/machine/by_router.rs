@@ -19,7 +19,7 @@ impl Mirror {
     }
 
     /// The MAC that each router has for a neighbour, by its external port.
-    pub fn beliefs(&self, ip: IpAddr) -> impl Iterator<Item = (&Arc<str>, Mac)> {
+    pub fn macs_by_router(&self, ip: IpAddr) -> impl Iterator<Item = (&Arc<str>, Mac)> {
         let rows = self.table.rows_for(ip);
         rows.filter_map(|(slot, mac)| Some((self.member(slot)?, mac?)))
     }
@@ -47,7 +47,7 @@ impl Mirror {
 
     /// The routers that ask for more neighbours than are answered, and how many of their questions were ignored.
     #[must_use]
-    pub fn ask_too_much(&self) -> BTreeMap<Arc<str>, u64> {
+    pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
         let excess = self.questions.excess();
         let excess =
             excess.filter_map(|(slot, excess)| Some((Arc::clone(self.member(slot)?), excess)));

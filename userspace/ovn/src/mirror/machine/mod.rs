@@ -22,8 +22,26 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use self::transact::Turns;
-use super::{admission::Admission, batch::RowWrite, clock::{ClockState, ServerClock}, counters::Counters, group::{Group, Recipients}, holds::Holds, mode::{Mode, ModeStatus}, moves::{Moves, Moving}, queue::{Cause, Lane, Queue, QueueDepth}, requests::Questions, table::Table, types::{Key, Reason}, pace::Pace};
-use crate::{ids::Mac, time::{Millis, Now}, writer::{Retry, Wakes, Writer}};
+use super::{
+    admission::Admission,
+    batch::RowWrite,
+    clock::{ClockState, ServerClock},
+    counters::Counters,
+    group::{Group, Recipients},
+    holds::Holds,
+    mode::{Mode, ModeStatus},
+    moves::{Moves, Moving},
+    pace::Pace,
+    queue::{Cause, Lane, Queue, QueueDepth},
+    requests::Questions,
+    table::Table,
+    types::{Key, Reason},
+};
+use crate::{
+    ids::Mac,
+    time::{Millis, Now},
+    writer::{Retry, Wakes, Writer},
+};
 
 /// How the mirror behaves. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -256,7 +274,7 @@ impl Mirror {
             recipients: self.group.members.recipients,
             mode: self.mode_status(),
             unanswered: self.questions.len(),
-            ask_too_much: self.ask_too_much(),
+            ask_too_much: self.ignored_requests(),
             queued: QueueDepth {
                 urgent: self.queue.len(Lane::Urgent),
                 backfill: self.queue.len(Lane::Backfill),

@@ -32,7 +32,7 @@ pub struct NextHopMoved {
 
 impl Mirror {
     /// The next hops that have moved since the last call.
-    pub fn take_news(&mut self) -> Vec<NextHopMoved> {
+    pub fn take_next_hop_moves(&mut self) -> Vec<NextHopMoved> {
         std::mem::take(&mut self.news)
     }
 
@@ -45,7 +45,7 @@ impl Mirror {
                 self.dismiss(ip, now);
                 refused
             }
-            None => (!self.places.ask(ip, mac, is_next_hop)).then_some(Skip::NoPlace),
+            None => (!self.places.admit(ip, mac, is_next_hop)).then_some(Skip::NoPlace),
         };
         if let Some(skip) = skip {
             let rows = self.group.followers.len();

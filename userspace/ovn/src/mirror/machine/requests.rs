@@ -13,7 +13,7 @@ impl Mirror {
     /// none meanwhile. Returns the MAC that the source knows, the first time.
     ///
     /// A probe checks a neighbour that the router knows: by unicast, or by broadcast up to OVN 26.03.2.
-    pub fn ask(&mut self, port: &str, ip: IpAddr, is_probe: bool, now: Now) -> Option<Mac> {
+    pub fn request(&mut self, port: &str, ip: IpAddr, is_probe: bool, now: Now) -> Option<Mac> {
         let slot = self.group.follower(port)?;
         let key = Key { ip, slot };
         let stamped = self.table.timestamp(key);
@@ -29,7 +29,7 @@ impl Mirror {
         }
         let known = self.view(ip, now).ok().map(|view| view.truth.mac);
         let is_new = self.questions.learns_until(key, now.at).is_none();
-        let until = self.questions.ask(key, now.at)?;
+        let until = self.questions.request(key, now.at)?;
         // One for a neighbour that does not answer keeps nobody waiting after that.
         if now.at < until {
             self.pace.request(now.at);
@@ -71,6 +71,6 @@ impl Mirror {
 
     /// Whether every follower is to have a row for a neighbour. Other rows are OVN's to make and to refresh.
     pub(super) fn is_for_all(&self, ip: IpAddr) -> bool {
-        self.group.members.are_all_told(ip) && self.places.has(ip)
+        self.group.members.is_for_all(ip) && self.places.has(ip)
     }
 }

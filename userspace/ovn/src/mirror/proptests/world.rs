@@ -216,7 +216,7 @@ impl World {
             }
             Step::Ask { router, text } => {
                 let ip = TEXTS[text].parse().unwrap();
-                self.mirror.ask(&port(router), ip, false, self.now);
+                self.mirror.request(&port(router), ip, false, self.now);
             }
             Step::Pass { ms } => self.pass(ms.into()),
             Step::Read { messages } => {

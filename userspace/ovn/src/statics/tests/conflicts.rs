@@ -11,7 +11,7 @@ use crate::{
         BridgeBindings, Masquerade, OwnNode, Settings, Strategy, Wanted, WantedBindings, Warning,
         targets, wanted,
     },
-    topology::places,
+    topology::local_routers,
 };
 
 fn ips(texts: &[&str]) -> BTreeSet<IpAddr> {
@@ -72,7 +72,7 @@ fn plan_on(rows: &Rows, inventory: &Inventory) -> WantedBindings {
     };
     wanted(
         Some(inventory),
-        &places(&rows.rows()),
+        &local_routers(&rows.rows()),
         &rows.topology(),
         own,
     )
@@ -282,7 +282,12 @@ fn nodes_that_were_not_read_are_not_nodes_that_are_gone() {
         masquerade: &Masquerade::default(),
     };
     let plan = |inventory: Option<&Inventory>| {
-        wanted(inventory, &places(&rows.rows()), &rows.topology(), own)
+        wanted(
+            inventory,
+            &local_routers(&rows.rows()),
+            &rows.topology(),
+            own,
+        )
     };
     assert_eq!(plan(None), None);
     assert_eq!(plan(Some(&Inventory::default())), None);
@@ -299,7 +304,7 @@ fn a_node_whose_addresses_cannot_be_read_takes_no_hold_of_others_rows() {
     let rows = Rows::with_two_followers(|_| {}, []);
     let mut bench = Bench::new(Settings::default());
     bench.retarget(targets(
-        &places(&rows.rows()),
+        &local_routers(&rows.rows()),
         &rows.rows(),
         &rows.topology(),
         &BTreeSet::new(),
@@ -333,7 +338,7 @@ fn this_node_is_the_one_on_its_chassis_else_the_one_of_its_name() {
         };
         wanted(
             Some(inventory),
-            &places(&rows.rows()),
+            &local_routers(&rows.rows()),
             &rows.topology(),
             own,
         )
@@ -465,7 +470,7 @@ fn the_switchs_part_may_be_missing_and_the_bindings_are_the_same() {
 fn a_former_binding_stays_until_the_new_one_is_valid() {
     let rows = Rows::with_two_followers(|_| {}, []);
     let targets = targets(
-        &places(&rows.rows()),
+        &local_routers(&rows.rows()),
         &rows.rows(),
         &rows.topology(),
         &BTreeSet::new(),

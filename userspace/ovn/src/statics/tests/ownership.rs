@@ -7,7 +7,7 @@ use crate::{
     fixtures::{Network, Node as Rows},
     nodes::{Gateway, Inventory, Node, UplinkState},
     statics::{Masquerade, Mode, OwnNode, Owner, Settings, targets, wanted},
-    topology::places,
+    topology::local_routers,
 };
 
 /// The ports, by what is said of them in the table.
@@ -164,7 +164,7 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
         name: None,
         masquerade: &masquerade,
     };
-    let wanted = wanted(inventory, &places(&rows), &topology, own);
+    let wanted = wanted(inventory, &local_routers(&rows), &topology, own);
     let mut bench = Bench::new(Settings {
         masquerade: masquerade.clone(),
         ..Settings::default()
@@ -180,7 +180,12 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     }
     while bench.read() {}
     bench.want(wanted);
-    bench.retarget(targets(&places(&rows), &rows, &topology, &remembered));
+    bench.retarget(targets(
+        &local_routers(&rows),
+        &rows,
+        &topology,
+        &remembered,
+    ));
     bench.machine.synced(bench.now);
     bench.run(60_000);
     assert!(bench.machine.is_idle());

@@ -4,14 +4,14 @@ use crate::{
     fixtures::{self as rows, Network, Node},
     rows::{DatapathBinding, Rows, Table},
     statics::{Treatment, targets},
-    topology::{Incumbents, build, places},
+    topology::{Incumbents, build, local_routers},
 };
 
 /// The targets of these rows, without the prefix `rtoe-GR_`, in words.
 fn treated(rows: &Rows, remembered: &[&str]) -> Vec<String> {
     let remembered: BTreeSet<Arc<str>> = remembered.iter().map(|name| (*name).into()).collect();
     let topology = build(rows, &Incumbents::new());
-    let targets = targets(&places(rows), rows, &topology, &remembered).into_iter();
+    let targets = targets(&local_routers(rows), rows, &topology, &remembered).into_iter();
     targets
         .map(|target| {
             let known = rows

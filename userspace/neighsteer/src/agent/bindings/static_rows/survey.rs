@@ -12,7 +12,7 @@ use crate::{
     plan::{COOKIE, MANAGER_COOKIE, is_steered_by_others},
     rows::Table,
     statics::{COLUMNS, Masquerade, Owner, StaticRow, TABLE, claim_earlier, marked_mac},
-    topology::Place,
+    topology::LocalRouter,
 };
 
 /// OVN-Kubernetes' own steering on a bridge, as the flows show it.
@@ -99,7 +99,7 @@ impl Survey {
     /// If the northbound database does not answer.
     pub(crate) async fn read(
         connection: &Connection,
-        places: &[Place],
+        local_routers: &[LocalRouter],
         gates: BTreeMap<Arc<str>, Gate>,
         recorded: &BTreeSet<Arc<str>>,
         masquerade: &Masquerade,
@@ -108,7 +108,7 @@ impl Survey {
         let columns = ["ip_prefix", "nexthop", "output_port"];
         let request = request(&COLUMNS).table(TableRequest::new(routes, columns));
         let snapshot = oneshot::read(connection, request).await?;
-        let ports = Ports::of(&snapshot, places);
+        let ports = Ports::of(&snapshot, local_routers);
         let routed = snapshot.rows(routes).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok()??;
             let (prefix, next_hop) = (route.string("ip_prefix"), route.string("nexthop"));
@@ -121,11 +121,12 @@ impl Survey {
         let mut rows: Vec<_> = rows.filter(|row| ports.matters(&row.port)).collect();
         rows.sort_by(|one, other| (&one.port, one.ip).cmp(&(&other.port, other.ip)));
         let is_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
-        claim_earlier(&mut rows, recorded, places, &masquerade, is_off);
+        claim_earlier(&mut rows, recorded, local_routers, &masquerade, is_off);
         let gone = rows.iter().map(|row| &row.port);
         let gone = gone.filter(|port| !ports.here.contains(*port));
-        let places = places.iter();
-        let bridges = places.filter_map(|it| Some((Arc::clone(&it.port), it.bridge.clone()?)));
+        let local_routers = local_routers.iter();
+        let bridges =
+            local_routers.filter_map(|it| Some((Arc::clone(&it.port), it.bridge.clone()?)));
         Ok(Self {
             gone: gone.cloned().collect(),
             bridges: bridges.collect(),
@@ -166,7 +167,7 @@ pub(crate) async fn marked_ports(
     model: &Model,
 ) -> Result<BTreeSet<Arc<str>>, SnapshotError> {
     let snapshot = oneshot::read(connection, request(&["logical_port"])).await?;
-    let ports = Ports::of(&snapshot, model.places());
+    let ports = Ports::of(&snapshot, model.local_routers());
     let rows = snapshot.rows(TABLE);
     let marked = rows.filter(|(uuid, _)| marked_mac(*uuid).is_some());
     let marked = marked.filter_map(|(_, row)| row.string("logical_port").ok());
@@ -188,10 +189,10 @@ struct Ports {
 }
 
 impl Ports {
-    fn of(snapshot: &Snapshot, places: &[Place]) -> Self {
+    fn of(snapshot: &Snapshot, local_routers: &[LocalRouter]) -> Self {
         let all = snapshot.rows(Table::LogicalRouterPort.name());
         Self {
-            here: (places.iter().map(|it| Arc::clone(&it.port))).collect(),
+            here: (local_routers.iter().map(|it| Arc::clone(&it.port))).collect(),
             all: all.filter_map(|(_, row)| row.string("name").ok()).collect(),
         }
     }

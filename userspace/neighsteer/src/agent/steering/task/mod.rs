@@ -9,8 +9,16 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{BridgeSteering, Steering, damage, contention::Contention, watches::Watches};
-use crate::{agent::{model::{Desired, DesiredBridge}, steering::reconcile::{AwaitsManager, Bridge, Managed}, tasks::if_any}, openflow::{Flow, FlowKey}, ovsdb::Backoff};
+use super::{BridgeSteering, Steering, contention::Contention, damage, watches::Watches};
+use crate::{
+    agent::{
+        model::{Desired, DesiredBridge},
+        steering::reconcile::{AwaitsManager, Bridge, Managed},
+        tasks::if_any,
+    },
+    openflow::{Flow, FlowKey},
+    ovsdb::Backoff,
+};
 
 /// How often a bridge is compared that awaits its manager. It has one flow, and no watch covers those that are to come.
 const MANAGER_POLL: Duration = Duration::from_millis(250);

@@ -75,11 +75,23 @@ async fn delete(
         }
     }
     let masquerade = Masquerade::new(args.masquerade_subnet.iter().copied());
-    let survey = Survey::read(&connection, model.places(), gates, recorded, &masquerade).await?;
+    let survey = Survey::read(
+        &connection,
+        model.local_routers(),
+        gates,
+        recorded,
+        &masquerade,
+    )
+    .await?;
     report.static_bindings_not_ours = survey.unexplained().map(NotOurs::from).collect();
     let ports = survey.ports();
     report.may_have_rows = !ports.is_empty();
-    let mut targets = targets(model.places(), model.rows(), model.topology(), &ports);
+    let mut targets = targets(
+        model.local_routers(),
+        model.rows(),
+        model.topology(),
+        &ports,
+    );
     let deletions = |targets: &[Target]| -> Vec<Operation> {
         let rows = recompute(&survey.rows, targets, None, Mode::Withdraw, &masquerade);
         rows.iter().map(RowOperation::operation).collect()

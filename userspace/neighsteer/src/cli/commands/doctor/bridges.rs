@@ -3,7 +3,8 @@
 use super::report::Report;
 use crate::{
     agent::{
-        AgentConfig, Connection, NodeMode, chain, ebpf::drop_support::drops_in_vain, model::Model,
+        AgentConfig, Connection, NodeMode, chain, ebpf::drop_support::why_tc_cannot_drop,
+        model::Model,
     },
     audit,
     openflow::{InstalledFlow, Switch},
@@ -50,7 +51,7 @@ pub(super) async fn check(
     let switch = Switch::new(&connection.ovs_run_directory);
     for group in &topology.groups {
         describe(report, group, connection.host.mode);
-        if let Some(reason) = config.and_then(|config| drops_in_vain(group, config)) {
+        if let Some(reason) = config.and_then(|config| why_tc_cannot_drop(group, config)) {
             let check = format!("dropping on {}", group.bridge);
             report.error(check, reason, "use --datapath xdp, or --validate count");
         }

@@ -38,7 +38,12 @@ pub(super) async fn check(
         name: config.name.as_deref(),
         masquerade: &config.settings.masquerade,
     };
-    let bindings = wanted(Some(&inventory), model.places(), model.topology(), own);
+    let bindings = wanted(
+        Some(&inventory),
+        model.local_routers(),
+        model.topology(),
+        own,
+    );
     for warning in bindings.into_iter().flat_map(|it| it.warnings) {
         let advice = match &warning {
             Warning::OwnNodeUnknown => {

@@ -27,7 +27,14 @@ pub(super) async fn check(
     let state = StateFile::open(&settings.state.state_dir);
     let recorded = state.map(|it| it.static_ports()).unwrap_or_default();
     let gates = gates(connection, model).await;
-    let survey = match Survey::read(connection, model.places(), gates, &recorded, masquerade).await
+    let survey = match Survey::read(
+        connection,
+        model.local_routers(),
+        gates,
+        &recorded,
+        masquerade,
+    )
+    .await
     {
         Ok(survey) => survey,
         Err(error) => return report.warn(CHECK, chain(&error), "check the northbound database"),

@@ -258,8 +258,8 @@ fn a_next_hop_that_moves_is_said_each_time_until_followers_wait_for_it() {
         ip: NEXT_HOP.parse().unwrap(),
         macs: [MAC_A, MAC_B],
     };
-    assert_eq!(bench.mirror.take_news(), [moved]);
+    assert_eq!(bench.mirror.take_next_hop_moves(), [moved]);
     alternate(&mut bench, NEXT_HOP, 100, 400);
-    let news = bench.mirror.take_news();
+    let news = bench.mirror.take_next_hop_moves();
     assert_eq!(news.len(), 2, "{news:?}");
 }

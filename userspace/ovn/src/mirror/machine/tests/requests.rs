@@ -15,10 +15,10 @@ fn told(recipients: Recipients, followers: &[&str]) -> Bench {
     })
 }
 
-fn ask(bench: &mut Bench, port: &str, ip: &str) {
+fn request(bench: &mut Bench, port: &str, ip: &str) {
     bench
         .mirror
-        .ask(port, ip.parse().unwrap(), false, bench.now);
+        .request(port, ip.parse().unwrap(), false, bench.now);
 }
 
 /// OVN makes the row of a router that asks.
@@ -29,7 +29,7 @@ fn made_by_ovn(bench: &mut Bench, port: &str) {
 #[test]
 fn a_router_that_asks_is_left_alone_and_the_others_follow_when_it_has_its_row() {
     let mut bench = told(Recipients::AskersFirst, &["a", "b", "c"]);
-    ask(&mut bench, "b", IP);
+    request(&mut bench, "b", IP);
     bench.pass(30);
     bench.learn("src", IP, MAC_A);
     assert_eq!(bench.settle(), []);
@@ -46,12 +46,12 @@ fn a_router_that_asks_is_left_alone_and_the_others_follow_when_it_has_its_row() 
 #[test]
 fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
     let mut bench = told(Recipients::AskersFirst, &["a"]);
-    ask(&mut bench, "a", IP);
+    request(&mut bench, "a", IP);
     bench.learn("src", IP, MAC_A);
     bench.pass(1_999);
     assert_eq!(bench.settle(), []);
     // Another packet does not put it off.
-    ask(&mut bench, "a", IP);
+    request(&mut bench, "a", IP);
     bench.pass(1);
     assert_eq!(bench.settle(), [(Reason::Asked, 1)]);
 }
@@ -61,7 +61,7 @@ fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
 fn a_request_that_no_host_answers_gets_no_row_from_an_old_one_of_the_source() {
     let mut bench = told(Recipients::Askers, &["a"]);
     bench.learn("src", IP, MAC_A);
-    ask(&mut bench, "a", IP);
+    request(&mut bench, "a", IP);
     for _ in 0..10 {
         bench.pass(500);
         assert_eq!(bench.settle(), []);
@@ -72,7 +72,7 @@ fn a_request_that_no_host_answers_gets_no_row_from_an_old_one_of_the_source() {
 #[test]
 fn a_neighbour_that_the_source_learns_is_reported_if_a_follower_waits_for_it() {
     let mut bench = told(Recipients::Askers, &["a"]);
-    ask(&mut bench, "a", IP);
+    request(&mut bench, "a", IP);
     bench.learn("src", IP, MAC_A);
     bench.learn("src", "192.0.2.2", MAC_B);
     let resolved = [(IP.parse().unwrap(), MAC_A)].into();
@@ -100,7 +100,7 @@ fn a_broadcast_request_for_a_neighbour_that_the_router_knows_is_a_probe() {
     let mut bench = told(Recipients::Askers, &["a"]);
     made_by_ovn(&mut bench, "a");
     bench.pass(56_000);
-    ask(&mut bench, "a", IP);
+    request(&mut bench, "a", IP);
     let counters = &bench.mirror.counters;
     assert_eq!((counters.probes, counters.questions), (1, 0));
 }
@@ -108,16 +108,16 @@ fn a_broadcast_request_for_a_neighbour_that_the_router_knows_is_a_probe() {
 #[test]
 fn the_answer_for_a_router_that_asks_is_known_once_if_the_source_has_learnt_it() {
     let mut bench = told(Recipients::Askers, &["a", "b"]);
-    let ask = |bench: &mut Bench, port| {
+    let request = |bench: &mut Bench, port| {
         let ip = IP.parse().unwrap();
-        bench.mirror.ask(port, ip, false, bench.now)
+        bench.mirror.request(port, ip, false, bench.now)
     };
-    assert_eq!(ask(&mut bench, "a"), None);
+    assert_eq!(request(&mut bench, "a"), None);
     bench.learn("src", IP, MAC_A);
     // The reply that the source got is on its way to the first router, too.
-    assert_eq!(ask(&mut bench, "a"), None);
-    assert_eq!(ask(&mut bench, "b"), Some(MAC_A));
-    assert_eq!(ask(&mut bench, "b"), None);
+    assert_eq!(request(&mut bench, "a"), None);
+    assert_eq!(request(&mut bench, "b"), Some(MAC_A));
+    assert_eq!(request(&mut bench, "b"), None);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_router_whose_row_came_before_its_question_waits_for_nothing() {
     let mut bench = told(Recipients::Askers, &["a"]);
     bench.learn("src", IP, MAC_A);
     made_by_ovn(&mut bench, "a");
-    ask(&mut bench, "a", IP);
+    request(&mut bench, "a", IP);
     assert_eq!(bench.mirror.counters.answer.count(), 1);
     assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
 }
@@ -135,7 +135,7 @@ fn a_router_whose_row_came_before_its_question_waits_for_nothing() {
 fn a_router_that_asked_long_before_the_neighbour_came_up_gets_no_second_row() {
     let mut bench = told(Recipients::AskersFirst, &["a"]);
     for _ in 0..5 {
-        ask(&mut bench, "a", IP);
+        request(&mut bench, "a", IP);
         bench.pass(1_000);
     }
     bench.learn("src", IP, MAC_A);
@@ -152,7 +152,7 @@ fn others_do_not_wait_for_ever_where_questions_never_end() {
     bench.learn("src", IP, MAC_A);
     let mut waited = 0;
     for host in 2..=250 {
-        ask(&mut bench, "a", &format!("192.0.2.{host}"));
+        request(&mut bench, "a", &format!("192.0.2.{host}"));
         bench.settle();
         if bench.row("b", IP).is_some() {
             break;
@@ -167,11 +167,11 @@ fn others_do_not_wait_for_ever_where_questions_never_end() {
 fn a_neighbour_that_never_answers_holds_others_back_for_two_seconds_at_most() {
     let mut bench = told(Recipients::AskersFirst, &["a", "b"]);
     for _ in 0..=40 {
-        ask(&mut bench, "a", "192.0.2.9");
+        request(&mut bench, "a", "192.0.2.9");
         bench.pass(50);
     }
     bench.pass(50);
-    ask(&mut bench, "a", "192.0.2.9");
+    request(&mut bench, "a", "192.0.2.9");
     bench.learn("src", IP, MAC_A);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
 }
@@ -199,7 +199,7 @@ fn nobody_gets_a_row_where_only_askers_do_and_rows_that_exist_stay_true() {
 fn a_router_that_has_reached_a_neighbour_gets_no_row_for_another() {
     let mut bench = told(Recipients::Askers, &["a", "b"]);
     bench.learn("src", "192.0.2.2", MAC_B);
-    ask(&mut bench, "b", IP);
+    request(&mut bench, "b", IP);
     bench.learn("src", IP, MAC_A);
     made_by_ovn(&mut bench, "b");
     bench.learn("src", "192.0.2.3", MAC_B);
@@ -256,7 +256,7 @@ fn a_neighbour_that_moved_while_the_source_had_forgotten_it_is_corrected_at_once
     bench.learn("src", IP, MAC_A);
     made_by_ovn(&mut bench, "b");
     bench.delete("src", IP);
-    ask(&mut bench, "a", "192.0.2.9");
+    request(&mut bench, "a", "192.0.2.9");
     bench.learn("src", IP, MAC_B);
     assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
 }
@@ -279,8 +279,10 @@ fn a_node_that_routers_ask_for_is_told_to_nobody() {
 fn a_source_a_stranger_and_a_router_that_probes_wait_for_nothing() {
     let mut bench = told(Recipients::Askers, &["a"]);
     for port in ["src", "elsewhere"] {
-        ask(&mut bench, port, IP);
+        request(&mut bench, port, IP);
     }
-    bench.mirror.ask("a", IP.parse().unwrap(), true, bench.now);
+    bench
+        .mirror
+        .request("a", IP.parse().unwrap(), true, bench.now);
     assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
 }

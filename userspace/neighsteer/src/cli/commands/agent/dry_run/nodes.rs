@@ -46,9 +46,16 @@ pub(super) async fn plan(
     let (rows, topology) = (model.rows(), model.topology());
     let (connection, masquerade) = (&config.connection, &config.nodes.settings.masquerade);
     let (gates, recorded) = (gates(connection, model).await, state.static_ports());
-    let survey = Survey::read(connection, model.places(), gates, &recorded, masquerade).await?;
+    let survey = Survey::read(
+        connection,
+        model.local_routers(),
+        gates,
+        &recorded,
+        masquerade,
+    )
+    .await?;
     let ports = survey.ports();
-    let mut targets = targets(model.places(), rows, topology, &ports);
+    let mut targets = targets(model.local_routers(), rows, topology, &ports);
     for target in &mut targets {
         let bridge = target.bridge.as_ref();
         if config.nodes.keep_rows || bridge.is_some_and(|it| left_to_others.contains(it)) {
@@ -71,7 +78,7 @@ pub(super) async fn plan(
             name: config.nodes.name.as_deref(),
             masquerade,
         };
-        let wanted = wanted(Some(&inventory), model.places(), topology, own);
+        let wanted = wanted(Some(&inventory), model.local_routers(), topology, own);
         let mut wanted = wanted.context("there is no node")?;
         if config.connection.host.mode == NodeMode::Dpu {
             wanted = wanted.without_ipv6();
