@@ -4,7 +4,7 @@ use std::{
     fs,
     os::unix::fs::MetadataExt as _,
     process::Command,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{Mutex, PoisonError},
 };
 
 use anyhow::{Context as _, ensure};
@@ -14,8 +14,9 @@ use crate::{exec, progress};
 /// Debian's compiler that comes with the matching source of `core`.
 pub(crate) const COMPILER: [&str; 3] = ["rustc-web", "cargo-web", "rust-web-src"];
 
-/// Whether this process has tried to update apt's lists.
-static HAS_UPDATED: AtomicBool = AtomicBool::new(false);
+/// Whether this process has tried to update apt's lists. Locked for a whole installation: on a fresh
+/// machine, another thread must not install while the lists are still being fetched.
+static HAS_UPDATED: Mutex<bool> = Mutex::new(false);
 
 /// Installs packages with what they need, and removes none. `PACKAGE:ARCHITECTURE` is one of another
 /// architecture.
@@ -29,16 +30,17 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
         is_root && exec::find_program("apt-get").is_some(),
         "missing: Debian's {names}; as root on Debian 12 or 13 this command installs them"
     );
+    let mut has_updated = HAS_UPDATED.lock().unwrap_or_else(PoisonError::into_inner);
     for package in packages {
         if let Some((_, architecture)) = package.split_once(':') {
             exec::stdout(Command::new("dpkg").args(["--add-architecture", architecture]))?;
-            HAS_UPDATED.store(false, Ordering::Relaxed);
+            *has_updated = false;
         }
     }
     let step = progress::step(format!("installing {names}"));
     // Without a network the old lists may still do.
     let update = ["-opkgCacheFile::Generate=false", "update"];
-    if !HAS_UPDATED.swap(true, Ordering::Relaxed)
+    if !std::mem::replace(&mut *has_updated, true)
         && let Err(error) = exec::watched(Command::new("apt-get").args(update), &step)
     {
         eprintln!("warning: {error:#}");
