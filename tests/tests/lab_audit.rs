@@ -348,7 +348,7 @@ fn garbage_is_no_frame(node: &Node) {
         (&["trace", "--pcap", "/nowhere"], "cannot open /nowhere"),
         (
             &["trace", "--na", "--from", "10.0.0.1/02:42:ac:12:00:01"],
-            "NDP is about IPv6",
+            "NDP needs an IPv6",
         ),
         (
             &["trace", "--arp-reply", "--from", "10.0.0.1"],

@@ -112,7 +112,7 @@ fn an_uplink_that_is_not_in_this_namespace_is_named() {
 }
 
 #[test]
-fn a_second_agent_is_refused_and_told_who_the_first_is() {
+fn a_second_agent_is_refused_with_the_pid_of_the_first() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
     refused(&rig.run(&["agent"]), &[&format!("pid {}", agent.pid())]);

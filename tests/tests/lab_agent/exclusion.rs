@@ -32,7 +32,7 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     });
     let output = rig.status_command().output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    // Other tests ask the agent itself for what this prints.
+    // Other tests query the agent itself for what this prints.
     let keys = |status: serde_json::Value| -> Vec<String> {
         status.as_object().unwrap().keys().cloned().collect()
     };

@@ -1,4 +1,4 @@
-//! Pods of the chart: where the host lacks one of the folders that they mount, and those that take neighsteer off.
+//! Pods of the chart, when the host lacks one of the folders that they mount, and those that take neighsteer off.
 
 use std::{
     collections::BTreeSet,
@@ -17,8 +17,8 @@ use crate::{
     starts::{goes_on_without, steers_and_mirrors},
 };
 
-/// Mounts a folder at each place: sh -c POD sh [PLACE FOLDER]… -- COMMAND
-/// Without a folder, the place is empty and stays so. Of the machine's own /run nothing is seen.
+/// Mounts a folder at each path: sh -c POD sh [PATH FOLDER]… -- COMMAND
+/// Without a folder, the path is empty and stays so. Of the machine's own /run nothing is seen.
 const POD: &str = r#"
     mount -t tmpfs run /run
     while [ "$1" != -- ]; do

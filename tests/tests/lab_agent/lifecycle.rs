@@ -69,7 +69,7 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
 }
 
 #[test]
-fn cleanup_puts_somebody_elses_static_entry_back_where_ours_took_its_place() {
+fn cleanup_puts_somebody_elses_static_entry_back_if_ours_replaced_it() {
     let rig = Rig::start(1, &[]);
     let uplink = rig.lab.uplink();
     rig.lab.add_static_fdb_entry_to(&uplink).unwrap();

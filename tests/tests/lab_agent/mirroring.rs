@@ -32,7 +32,7 @@ fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
         );
         rig.wait_for_bindings(host, &[0, 1, 2, 3]);
     }
-    // The server may tell the agent of its commit after it has shown the rows to others.
+    // The server may report its commit to the agent after it has shown the rows to others.
     rig.wait_for_status("no lag, and the times of both", |status| {
         let mirror = &status["mirror"]["br-ex"];
         let timed = mirror["counters"]["latency"]["count"].as_u64()?;

@@ -70,7 +70,7 @@ fn an_agent_waits_for_a_database_that_its_server_does_not_have_yet() {
 }
 
 #[test]
-fn a_probe_does_not_wait_for_connections_that_ask_nothing() {
+fn a_probe_does_not_wait_for_idle_connections() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.agent(&["--http", HTTP]);
     wait_for_answer(&rig, "/readyz", "200");

@@ -29,7 +29,7 @@ pub const STEER: [&str; 2] = [
 pub const COOKIE: &str = "0x6e65696768737472";
 
 /// How many flows of ours steer a bridge with one ingress port: four that steer, two shadows, and two for each
-/// follower's questions.
+/// follower's requests.
 const fn flows(followers: usize) -> usize {
     6 + 2 * followers
 }

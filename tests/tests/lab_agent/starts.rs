@@ -329,7 +329,7 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
 }
 
 #[test]
-fn an_agent_that_waits_for_a_database_ends_when_it_is_told_to() {
+fn an_agent_that_waits_for_a_database_ends_on_a_signal() {
     let rig = Rig::start(1, &[]);
     let flags = ["--startup-timeout", "3600", "--state-dir"];
     let state = rig.lab.state_directory().display().to_string();

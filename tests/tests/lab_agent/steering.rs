@@ -122,7 +122,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
         )
     };
     let checks = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
-    // What the routers announce at their start is news, and is mirrored; after that there is none.
+    // What the routers announce at their start is new, and is mirrored; after that nothing is.
     wait_until(TIMEOUT, "two checks that write nothing", || {
         let (before, first) = (written(), checks());
         rig.wait_for_status("two more checks", |status| {

@@ -68,7 +68,7 @@ impl Watching {
         .unwrap();
     }
 
-    fn wait_to_hear(&self, what: &str) {
+    fn wait_for_line(&self, what: &str) {
         wait_until(TIMEOUT, what, || {
             let said = self.said();
             said.contains(what).then_some(()).ok_or(said)
@@ -144,9 +144,9 @@ fn whoever_watches_sees_bindings_come_and_go_through_new_groups_and_lost_connect
     });
 
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
-    watching.wait_to_hear("lost OVN_Southbound");
+    watching.wait_for_line("lost OVN_Southbound");
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
-    watching.wait_to_hear("OVN_Southbound is back");
+    watching.wait_for_line("OVN_Southbound is back");
     rig.source_learns("172.18.7.9");
     watching.wait("all three right once more", |records| {
         all_have(records, "172.18.7.9", 3)

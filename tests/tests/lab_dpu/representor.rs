@@ -20,14 +20,14 @@ use crate::{
 
 const REPRESENTOR: &str = "pf0hpf";
 
-/// The host asks for the gateway until it is answered, with frames of ours and by `arping`.
+/// The host sends ARP requests for the gateway until it gets a reply, with frames of ours and by `arping`.
 fn host_is_answered(rig: &Rig) {
     let host = rig.lab.host_netns();
     let gateway = GATEWAY_IPV4.to_string();
     // One answer is all it waits for.
     let arguments = ["-I", HOST_INTERFACE, "-c", "1", "-w", "10", &gateway];
-    let asked = host.command("arping").args(arguments).output().unwrap();
-    assert!(asked.status.success(), "{asked:?}");
+    let output = host.command("arping").args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     let capture = rig.lab.capture(&host, HOST_INTERFACE).unwrap();
     let is_answer = |frame: &[u8]| {
         // An ARP reply from the gateway to the host.
@@ -108,7 +108,7 @@ fn a_representor_that_goes_and_comes_back_is_followed_without_looking_in_interva
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
     rig.lab.remove_representor(REPRESENTOR).unwrap();
     wait_for_attachments(&rig, &[&rig.lab.uplink()]);
-    // ovs-vswitchd keeps the port with a dead socket until the port is made anew.
+    // ovs-vswitchd keeps the port with a dead socket until the port is recreated.
     rig.lab.vsctl(["del-port", "br-ex", REPRESENTOR]).unwrap();
     wait_until_left_out(&rig);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
@@ -150,7 +150,7 @@ fn sent_by_host(rig: &Rig, representor: &str) -> u64 {
 
 #[test]
 fn a_named_representor_is_followed_to_another_name_and_its_counters_with_it() {
-    // A simulator's name: nothing but the flag tells that it is the one.
+    // A simulator's name: nothing but the flag says that it is the one.
     let rig = dpu(2, "hostport");
     let _agent = agent(
         &rig,

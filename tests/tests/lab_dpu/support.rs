@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::rig::{Rig, TIMEOUT};
 
-/// A lab that is a DPU, where there is a representor to begin with.
+/// A lab that is a DPU, with a representor to begin with.
 pub fn dpu(udns: u16, representor: &str) -> Rig {
     let rig = Rig::build(Lab::builder().manager(false), udns, &[]);
     rig.lab.become_dpu(representor).unwrap();
@@ -35,7 +35,7 @@ pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
         let group = status["groups"].as_array()?.first()?;
         let steering = status["steering"].as_array()?;
         let bridge = steering.iter().find(|it| it["bridge"] == "br-ex")?;
-        // Of IPv4 alone: one that steers, a shadow, and one for each follower's questions.
+        // Of IPv4 alone: one that steers, a shadow, and one for each follower's requests.
         let flows = 2 + group["followers"].as_array()?.len();
         let is_steered = bridge["converged"] == true && bridge["flows"] == flows;
         (group["host"] == host && is_steered).then(|| status.clone())

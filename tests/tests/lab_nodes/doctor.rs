@@ -1,4 +1,4 @@
-//! What `neighsteer doctor` says of a node, told the agent's flags.
+//! What `neighsteer doctor` says of a node, given the agent's flags.
 
 use std::path::Path;
 
@@ -51,7 +51,7 @@ fn doctor_is_content_with_a_node_that_has_all_that_the_agent_needs() {
 }
 
 #[test]
-fn doctor_names_what_the_agents_flags_ask_for_in_vain() {
+fn doctor_names_the_agents_flags_that_have_no_effect() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 1, &[]), 1);
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes.rig.wait_for_status("steering", |status| {

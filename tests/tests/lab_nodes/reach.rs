@@ -17,22 +17,22 @@ const UDNS: u16 = 70;
 const POD: Network = Network(UDNS);
 
 /// Sends one ping from the last UDN's pod to each address; none may be lost, and none of the node's
-/// routers may ask who has it.
+/// routers may send requests for it.
 fn reach(nodes: &Nodes, addresses: &[IpAddr]) {
     nodes.rig.lab.sync().unwrap();
     for address in addresses {
         let capture = nodes.rig.lab.capture_outside().unwrap();
         let answer = nodes.rig.lab.ping(POD, *address, PING).unwrap();
         assert!(answer.is_some(), "{address}: {}", nodes.rig.status());
-        let asked = capture.count(|frame| asks_for(frame, *address));
-        assert_eq!(asked, 0, "the router resolved {address} by itself");
+        let requests = capture.count(|frame| is_request_for(frame, *address));
+        assert_eq!(requests, 0, "the router resolved {address} by itself");
     }
 }
 
 /// Whether a frame is the node's own who-has or Neighbor Solicitation for an address.
-fn asks_for(frame: &[u8], address: IpAddr) -> bool {
+fn is_request_for(frame: &[u8], address: IpAddr) -> bool {
     let from_node = frame.get(6..12) == Some(&BRIDGE_MAC.0);
-    let asks = match address {
+    let request = match address {
         IpAddr::V4(ip) => {
             frame.get(12..14) == Some(&[0x08, 0x06])
                 && frame.get(20..22) == Some(&[0, 1])
@@ -44,12 +44,12 @@ fn asks_for(frame: &[u8], address: IpAddr) -> bool {
                 && frame.get(62..78) == Some(&ip.octets())
         }
     };
-    from_node && asks
+    from_node && request
 }
 
 fn start() -> Nodes {
     let rig = Rig::build(Lab::builder(), UDNS, &[UDNS]);
-    // The host has the routers' MAC. It would probe a node 5 s after it has answered that node's question.
+    // The host has the routers' MAC. It would probe a node 5 s after it has answered that node's request.
     let delay = format!("/proc/sys/net/ipv6/neigh/{BRIDGE}/delay_first_probe_time");
     let written = rig.lab.node_netns().enter(|| fs::write(delay, "3600"));
     written.unwrap().unwrap();
@@ -83,7 +83,7 @@ fn pods_reach_other_nodes_by_static_rows_through_a_new_mac_and_a_node_that_leave
 }
 
 #[test]
-fn past_the_bound_a_router_gets_the_nodes_that_it_asks_for_and_status_says_so() {
+fn past_the_bound_a_router_resolves_nodes_itself_and_status_says_so() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
     let nodes = Nodes::on(Rig::build(builder, UDNS, &[UDNS]), 3);
     let mut agent = nodes.agent(&[]);

@@ -32,7 +32,7 @@ impl Nodes {
         }
     }
 
-    /// The same where OVN-Kubernetes has written nothing.
+    /// The same if OVN-Kubernetes has written nothing.
     pub fn on_bare(rig: Rig, peers: u8) -> Self {
         let manifests = rig.lab.manifests().unwrap();
         let peers = (1..=peers)

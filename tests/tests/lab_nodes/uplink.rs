@@ -42,7 +42,7 @@ fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Said>) {
     .unwrap();
 }
 
-fn tell(nodes: &Nodes, node: &PeerNode, mac: Mac) {
+fn publish(nodes: &Nodes, node: &PeerNode, mac: Mac) {
     let state = uplink_manifest(&node.name(), "br-there", mac, node.ipv4(), node.ipv6());
     nodes
         .manifests
@@ -69,7 +69,7 @@ fn a_follower_that_becomes_the_source_keeps_its_rows_right_and_gets_no_new_one()
     let [one, other, third] = [1, 2, 3].map(|last| Mac([0x02, 0xee, 0, 0, 0, last]));
     let own = uplink_manifest(NODE, UPLINK_BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
     nodes.manifests.write(&format!("up.{NODE}"), &own).unwrap();
-    tell(&nodes, &first, one);
+    publish(&nodes, &first, one);
     let _agent = nodes.agent(&[]);
     // The first by name is the source.
     wait_for(&nodes, &said(&[3, 4], &[(&first, one)]));
@@ -80,8 +80,8 @@ fn a_follower_that_becomes_the_source_keeps_its_rows_right_and_gets_no_new_one()
     );
 
     nodes.rig.lab.remove_udn(2).unwrap();
-    tell(&nodes, &first, other);
-    tell(&nodes, &second, third);
+    publish(&nodes, &first, other);
+    publish(&nodes, &second, third);
     let mut wanted = said(&[3, 4], &[(&first, other)]);
     wanted.extend(said(&[4], &[(&second, third)]));
     wait_for(&nodes, &wanted);

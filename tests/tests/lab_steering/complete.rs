@@ -45,14 +45,14 @@ fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_g
     let rig = bare_rig(3);
     let mut agent = agent_of_all(&rig, &STEER);
     let all = rig.lab.flows("br-ex").unwrap();
-    // One of ours learns a flow where a router announces itself, which may happen at any time.
+    // One of ours learns a flow if a router announces itself, which may happen at any time.
     let is_learnt =
         |flow: &String| flow.starts_with("cookie=0x6e656967000") && flow.contains(" table=52,");
     let all: Vec<_> = all.into_iter().filter(|flow| !is_learnt(flow)).collect();
     assert_eq!(all.len(), rig.our_flows().len(), "all are ours: {all:?}");
     assert_eq!(receivers(&rig, &reply()), 1);
-    let question = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
-    assert_eq!(receivers(&rig, &question), 1);
+    let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+    assert_eq!(receivers(&rig, &request), 1);
     agent.terminate(Duration::from_secs(10)).unwrap();
 
     let _agent = agent_of_all(&rig, &STEER[..1]);

@@ -41,7 +41,7 @@ fn a_management_socket_that_is_missing_is_named_and_waited_for() {
 }
 
 #[test]
-fn a_second_agent_with_another_state_directory_is_refused_and_told_who_the_first_is() {
+fn a_second_agent_with_another_state_directory_is_refused_with_the_pid_of_the_first() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
     let other = tempfile::tempdir().unwrap();

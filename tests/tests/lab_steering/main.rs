@@ -3,10 +3,10 @@
 mod address;
 mod bootstrap;
 mod complete;
+mod contention;
 mod dry_run;
 mod events;
 mod fault;
-mod fight;
 mod manager;
 mod pausing;
 #[path = "../lab_agent/rig.rs"]

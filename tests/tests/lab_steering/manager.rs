@@ -10,7 +10,7 @@ use neighsteer_tests::{
 use crate::seen::{bare_rig, bridge, number, wait_complete, watching_agent};
 
 const ROUNDS: u32 = 12;
-/// Of our flows, and of those that they learn for some seconds where a router asks.
+/// Of our flows, and of those that they learn for some seconds if a router sends a request.
 const OURS: &str = "cookie=0x6e656967";
 /// Longer than a test: such a manager replaces the flows once.
 const NEVER: Duration = Duration::from_secs(3600);

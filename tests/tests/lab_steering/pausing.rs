@@ -17,7 +17,7 @@ fn command(rig: &Rig, name: &str) -> std::process::Output {
     rig.lab.neighsteer(&arguments).unwrap().output().unwrap()
 }
 
-fn carried_out(rig: &Rig, name: &str) -> Value {
+fn run_to_completion(rig: &Rig, name: &str) -> Value {
     let output = command(rig, name);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
@@ -29,13 +29,13 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
     rig.remove_manager();
     let mut agent = watching_agent(&rig);
 
-    let report = carried_out(&rig, "pause");
+    let report = run_to_completion(&rig, "pause");
     assert_eq!(
         (&report["paused"], &report["changed"]),
         (&true.into(), &true.into())
     );
     wait_bare(&rig);
-    assert_eq!(carried_out(&rig, "pause")["changed"], false);
+    assert_eq!(run_to_completion(&rig, "pause")["changed"], false);
     assert_eq!(rig.status()["paused"], true);
     assert!(agent.log().contains("paused"));
 
@@ -68,14 +68,14 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
         "nothing is mirrored"
     );
 
-    let report = carried_out(&rig, "resume");
+    let report = run_to_completion(&rig, "resume");
     assert_eq!(
         (&report["paused"], &report["changed"]),
         (&false.into(), &true.into())
     );
     wait_complete(&rig, 1, &[1, 2]);
     rig.wait_for_bindings(seven, &[0, 1, 2]);
-    assert_eq!(carried_out(&rig, "resume")["changed"], false);
+    assert_eq!(run_to_completion(&rig, "resume")["changed"], false);
 }
 
 /// It does not matter which program set a flag first: both see new networks at the same time.
@@ -85,10 +85,10 @@ fn flags_that_the_manager_sets_too_stay_after_a_pause_and_after_cleanup() {
     let mut agent = watching_agent(&rig);
     let flags = rig.lab.no_flood_ports().unwrap();
     assert_eq!(flags.len(), 3, "set by us: nobody else is there to do it");
-    carried_out(&rig, "pause");
+    run_to_completion(&rig, "pause");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(rig.lab.no_flood_ports().unwrap(), flags);
-    carried_out(&rig, "resume");
+    run_to_completion(&rig, "resume");
     agent.terminate(TIMEOUT).unwrap();
     // Earlier versions recorded them, and so does an agent that is killed in between.
     let file = rig.lab.state_directory().join("state.json");
@@ -121,7 +121,7 @@ fn flags_on_the_bridge_of_an_uplink_go_with_a_pause() {
         (status["settled"] == true && *flags == 1).then_some(())
     });
     assert_eq!(no_flood(), 1);
-    carried_out(&rig, "pause");
+    run_to_completion(&rig, "pause");
     assert_eq!(no_flood(), 0);
 }
 

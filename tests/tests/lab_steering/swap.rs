@@ -47,7 +47,7 @@ fn reply(tag: Option<Tag>) -> Vec<u8> {
         .to_bytes()
 }
 
-/// Waits until every unicast steering flow asks for the VLAN, or none does.
+/// Waits until every unicast steering flow matches the VLAN, or none does.
 fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
     wait_until(TIMEOUT, format_args!("flows for {vlan:?}"), || {
         let ours = rig.our_flows();
@@ -68,7 +68,7 @@ fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
     .unwrap();
 }
 
-/// How often a program took its place on the uplink.
+/// How often a program was attached on the uplink.
 fn swaps(agent: &AgentProcess) -> usize {
     agent.log().matches("datapath attached").count()
 }

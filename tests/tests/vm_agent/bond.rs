@@ -5,11 +5,11 @@ use std::{net::Ipv4Addr, process::Command, time::Duration};
 use neighsteer_tests::lab::{GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until};
 use serde_json::json;
 
-use super::{TIMEOUT, agent, start, tell};
+use super::{TIMEOUT, agent, query, start};
 
 const PING: Duration = Duration::from_secs(5);
-/// How often a bond asks for this node.
-const ASKS: u64 = 3;
+/// How often a bond sends an ARP request for this node.
+const REQUESTS: u64 = 3;
 /// The MAC addresses of the bond's ports.
 const FIRST: &str = "02:aa:00:00:00:01";
 const SECOND: &str = "02:aa:00:00:00:02";
@@ -25,7 +25,7 @@ const MODES: [(Ipv4Addr, &str, [&[&str]; 2]); 3] = [
         "active-backup fail_over_mac active",
         [&[SECOND], &[FIRST]],
     ),
-    // Each port answers with its own MAC address, and asks with the bond's.
+    // Each port answers with its own MAC address, and sends requests with the bond's.
     (
         Ipv4Addr::new(172, 18, 3, 3),
         "balance-alb",
@@ -101,19 +101,19 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
             wait_for_bond(&lab, bond, macs);
             ip(outside, &format!("link set {port} up"));
         }
-        for _ in 0..ASKS {
+        for _ in 0..REQUESTS {
             ip("bond", "neigh flush all");
             wait_for_bond(&lab, bond, &[FIRST, SECOND]);
         }
-        wait_until(TIMEOUT, "its last question to be read", || {
-            let listed = tell(&lab, &["neighbors", &bond.to_string()]);
+        wait_until(TIMEOUT, "its last request to be read", || {
+            let listed = query(&lab, &["neighbors", &bond.to_string()]);
             let claims = listed[0]["claims"].as_array().into_iter().flatten();
             let asked: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
-            (asked >= ASKS).then_some(()).ok_or(listed)
+            (asked >= REQUESTS).then_some(()).ok_or(listed)
         })
         .unwrap();
         ip("bond", "link del bond0");
     }
-    let incidents = tell(&lab, &["incidents", "--all"]);
+    let incidents = query(&lab, &["incidents", "--all"]);
     assert_eq!(incidents, json!({"open": [], "over": [], "left_out": 0}));
 }

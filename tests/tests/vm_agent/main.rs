@@ -58,7 +58,7 @@ fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
     wait_until(TIMEOUT, "steering flows and a program", || {
         let status = lab.status().unwrap_or_default();
         let bridge = &status["steering"][0];
-        // Four that steer, two shadows, and two for each follower's questions.
+        // Four that steer, two shadows, and two for each follower's requests.
         let flows = 6 + 2 * lab.udns().count();
         let converged = bridge["converged"] == true && bridge["flows"] == flows;
         let attached = status["datapath"][0]["mode"].is_string();
@@ -71,13 +71,13 @@ fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
     agent
 }
 
-/// The agent hangs up on a client that stands still, as all of a virtual machine may: so it is asked until it answers.
+/// The agent hangs up on a client that stands still, as all of a virtual machine may: so the query is retried.
 fn status(lab: &Lab) -> Value {
     wait_until(TIMEOUT, "the agent's status", || lab.status()).unwrap()
 }
 
-/// What a command that asks the agent prints, once it has an answer.
-fn tell(lab: &Lab, command: &[&str]) -> Value {
+/// What a command that queries the agent prints, once it has an answer.
+fn query(lab: &Lab, command: &[&str]) -> Value {
     let directory = lab.state_directory().display().to_string();
     let flags = ["--output", "json", "--state-dir", &directory];
     let mut command = lab.neighsteer(&[command, &flags].concat()).unwrap();

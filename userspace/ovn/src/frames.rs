@@ -13,13 +13,13 @@ pub(super) const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1
 /// The kinds of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// The sender's address, to one that asked.
+    /// A unicast ARP reply.
     ArpReply,
-    /// A question for an address, to all.
+    /// A broadcast ARP request.
     ArpRequest,
-    /// A question for an address, to the group of those that may have it.
+    /// An NS to the target's solicited-node group.
     NeighborSolicitation,
-    /// The sender's address, to one that asked or to all nodes.
+    /// An NA, solicited or to all nodes.
     NeighborAdvertisement,
     /// The sender is a router: to all nodes or to one.
     RouterAdvertisement,
@@ -36,7 +36,7 @@ pub struct Neighbour {
     pub ip: IpAddr,
     /// The node's Ethernet address: the destination, unless it is a group's.
     pub node_mac: Mac,
-    /// The receiver's address, or the one that is asked for.
+    /// The receiver's address, or the target of a request.
     pub to: IpAddr,
     /// The VLAN of its tag, if it has one.
     pub vlan: Option<u16>,
@@ -46,10 +46,10 @@ pub struct Neighbour {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// ARP with an IPv6 address.
-    #[error("ARP is about IPv4 addresses, and {0} is none")]
+    #[error("ARP needs an IPv4 address, and {0} is not one")]
     NotIpv4(IpAddr),
     /// NDP with an IPv4 address.
-    #[error("NDP is about IPv6 addresses, and {0} is none")]
+    #[error("NDP needs an IPv6 address, and {0} is not one")]
     NotIpv6(IpAddr),
 }
 
@@ -116,7 +116,7 @@ impl Neighbour {
                 (to, body)
             }
             _ => {
-                // Solicited where it is an answer; to override what is known.
+                // Solicited if it is an answer; to override what is known.
                 let flags = if to == ALL_NODES { 0x20 } else { 0x60 };
                 (to, self.target(136, flags, from, 2))
             }

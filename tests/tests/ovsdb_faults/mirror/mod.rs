@@ -176,12 +176,12 @@ impl Subject for Mirror {
     }
 
     fn check(&self, rows: &[BindingRow]) {
-        let mut truths = BTreeMap::new();
+        let mut source_macs = BTreeMap::new();
         for row in rows.iter().filter(|row| &*row.port == SOURCE) {
-            truths.insert(row.ip, row.mac);
+            source_macs.insert(row.ip, row.mac);
         }
         for follower in &self.group.followers {
-            for (ip, mac) in &truths {
+            for (ip, mac) in &source_macs {
                 let of_both = rows
                     .iter()
                     .filter(|row| row.port == follower.external_port && row.ip == *ip);

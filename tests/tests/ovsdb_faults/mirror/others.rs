@@ -162,7 +162,7 @@ async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from
     if !unreadable.is_empty() {
         rig.write(&unreadable).await;
     }
-    // Two spellings of one address are two rows of the source; the newer one is the truth.
+    // Two spellings of one address are two rows of the source; the newer one counts.
     rig.write(&[delete(SOURCE, "FD00:0:0::1")]).await;
     let doubles: Vec<_> = (1..=20)
         .map(|number| delete(&follower_port(number), "FD00:0:0::1"))

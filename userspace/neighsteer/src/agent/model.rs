@@ -36,9 +36,9 @@ pub struct DesiredBridge {
 pub struct Model {
     rows: Rows,
     topology: Topology,
-    /// Found when they are asked for.
+    /// Computed on first use.
     local_routers: OnceLock<Vec<LocalRouter>>,
-    /// What is known of the host, where this is its DPU. The next [`Model::rebuild`] goes by it.
+    /// What is known of the host, if this is its DPU. The next [`Model::rebuild`] goes by it.
     pub(super) dpu: Option<Dpu>,
     /// The source that each bridge's group had last. A group that is gone for a while, as while
     /// the switch restarts, comes back with the same one.
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_without_an_uplink_is_an_error_only_where_there_is_no_other_one() {
+    fn a_bridge_without_an_uplink_is_an_error_only_if_there_is_no_other_one() {
         let coral = Network::user_defined("coral", 6).on_uplink("br-up");
         let alone = model(std::slice::from_ref(&coral)).check_bridges();
         let message = alone.unwrap_err().to_string();

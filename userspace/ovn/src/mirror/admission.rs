@@ -1,62 +1,62 @@
 //! Chooses the neighbours for which every follower gets a row. Followers resolve the others themselves.
 //!
 //! A host on the wire can announce any number of addresses under any number of MACs, and each costs a
-//! row on every follower. So the number of places is bounded:
+//! row on every follower. So the number of admitted neighbours is bounded:
 //!
-//! * A next hop always has one.
-//! * A neighbour keeps its place as long as the source knows it, and then as long as its followers' rows live.
-//! * A quarter of the places is for MACs that have few. A flood under one MAC cannot take it.
+//! * A next hop is always admitted.
+//! * A neighbour stays admitted as long as the source knows it, and then as long as its followers' rows live.
+//! * A quarter of the limit is reserved for MACs with few addresses. A flood under one MAC cannot take it.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use crate::{ids::Mac, time::Millis};
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Admitted {
     mac: Mac,
     /// The source does not know the neighbour any more: followers may have rows until then.
     until: Option<Millis>,
 }
 
-/// The neighbours that have a place, and those that wait.
+/// The admitted neighbours, and those that wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admission {
-    /// How many places there are.
-    pub(super) most: usize,
-    held: BTreeMap<IpAddr, Place>,
+    /// How many neighbours are admitted at most.
+    pub(super) max: usize,
+    held: BTreeMap<IpAddr, Admitted>,
     by_mac: BTreeMap<Mac, usize>,
     waiting: BTreeMap<IpAddr, Mac>,
 }
 
 impl Admission {
-    /// Whether a neighbour has a place.
+    /// Whether a neighbour is admitted.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         self.held.contains_key(&ip)
     }
 
-    /// The neighbours that the source knows, with a place or not.
+    /// The neighbours that the source knows, admitted or not.
     pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
-        let held = self.held.iter().filter(|(_, place)| place.until.is_none());
+        let held = self.held.iter().filter(|(_, entry)| entry.until.is_none());
         held.map(|(ip, _)| ip).chain(self.waiting.keys()).copied()
     }
 
-    /// How many neighbours have a place or wait for one.
+    /// How many neighbours are admitted or wait.
     pub(super) fn len(&self) -> usize {
         self.held.len() + self.waiting.len()
     }
 
-    /// How many wait for a place.
+    /// How many wait for admission.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The source knows a neighbour; whether it has a place now. A next hop has one in any case.
+    /// The source knows a neighbour; returns whether it is admitted. A next hop always is.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
         let has = is_next_hop || self.has(ip) || self.has_room_for(mac);
         if has {
             self.waiting.remove(&ip);
             self.take(ip);
-            self.held.insert(ip, Place { mac, until: None });
+            self.held.insert(ip, Admitted { mac, until: None });
             *self.by_mac.entry(mac).or_default() += 1;
         } else {
             self.waiting.insert(ip, mac);
@@ -64,51 +64,51 @@ impl Admission {
         has
     }
 
-    /// The source does not know a neighbour any more. Its place is kept until then.
+    /// The source does not know a neighbour any more. It stays admitted until then.
     pub(super) fn forget(&mut self, ip: IpAddr, until: Millis) {
         self.waiting.remove(&ip);
-        if let Some(place) = self.held.get_mut(&ip) {
-            place.until.get_or_insert(until);
+        if let Some(entry) = self.held.get_mut(&ip) {
+            entry.until.get_or_insert(until);
         }
     }
 
-    /// Frees the places whose time is over, and those beyond a limit that has fallen. Returns the neighbours that
-    /// got one.
-    pub(super) fn hand_on(
+    /// Removes the entries whose time is over, and those beyond a limit that has fallen. Returns the neighbours that
+    /// were admitted instead.
+    pub(super) fn expire_and_admit(
         &mut self,
         is_next_hop: impl Fn(IpAddr) -> bool,
         now: Millis,
     ) -> Vec<IpAddr> {
         let mut kept = 0;
-        for (ip, place) in self.held.clone() {
-            if place.until.is_some_and(|until| until <= now) {
+        for (ip, entry) in self.held.clone() {
+            if entry.until.is_some_and(|until| until <= now) {
                 self.take(ip);
-            } else if kept < self.most || is_next_hop(ip) {
+            } else if kept < self.max || is_next_hop(ip) {
                 kept += usize::from(!is_next_hop(ip));
             } else {
                 self.take(ip);
                 self.waiting
-                    .extend(place.until.is_none().then_some((ip, place.mac)));
+                    .extend(entry.until.is_none().then_some((ip, entry.mac)));
             }
         }
         let waiting = self.waiting.clone().into_iter();
-        let placed = waiting.filter(|(ip, mac)| self.admit(*ip, *mac, false));
-        placed.map(|(ip, _)| ip).collect()
+        let admitted = waiting.filter(|(ip, mac)| self.admit(*ip, *mac, false));
+        admitted.map(|(ip, _)| ip).collect()
     }
 
-    /// Whether there is a place for one more address of a MAC.
+    /// Whether there is room for one more address of a MAC.
     fn has_room_for(&self, mac: Mac) -> bool {
         let of_mac = self.by_mac.get(&mac).copied().unwrap_or(0);
-        let most = if of_mac < (self.most / 32).max(8) {
-            self.most
+        let max = if of_mac < (self.max / 32).max(8) {
+            self.max
         } else {
-            self.most - self.most / 4
+            self.max - self.max / 4
         };
-        self.held.len() < most
+        self.held.len() < max
     }
 
     fn take(&mut self, ip: IpAddr) {
-        let Some(Place { mac, .. }) = self.held.remove(&ip) else {
+        let Some(Admitted { mac, .. }) = self.held.remove(&ip) else {
             return;
         };
         if let Some(of_mac) = self.by_mac.get_mut(&mac) {
@@ -136,21 +136,21 @@ mod tests {
         Mac([2, 0, a, b, c, d])
     }
 
-    /// 100 places, and a minute between two looks at them.
+    /// A limit of 100, and a minute between two expiries.
     struct Bench {
-        places: Admission,
+        admission: Admission,
         now: Millis,
         next_hop: Option<IpAddr>,
     }
 
     impl Bench {
         fn new() -> Self {
-            let places = Admission {
-                most: 100,
+            let admission = Admission {
+                max: 100,
                 ..Admission::default()
             };
             Self {
-                places,
+                admission,
                 now: Millis(1),
                 next_hop: None,
             }
@@ -158,32 +158,34 @@ mod tests {
 
         fn admit(&mut self, ip: IpAddr, mac: Mac) -> bool {
             let is_next_hop = self.next_hop == Some(ip);
-            self.places.admit(ip, mac, is_next_hop)
+            self.admission.admit(ip, mac, is_next_hop)
         }
 
         fn pass_a_minute(&mut self) -> Vec<IpAddr> {
             self.now = self.now.after(60_000);
             let next_hop = self.next_hop;
-            let placed = self.places.hand_on(|ip| next_hop == Some(ip), self.now);
-            assert!(self.places.held.len() <= 100 + usize::from(next_hop.is_some()));
-            let counted: usize = self.places.by_mac.values().sum();
-            assert_eq!(counted, self.places.held.len());
-            placed
+            let admitted = self
+                .admission
+                .expire_and_admit(|ip| next_hop == Some(ip), self.now);
+            assert!(self.admission.held.len() <= 100 + usize::from(next_hop.is_some()));
+            let counted: usize = self.admission.by_mac.values().sum();
+            assert_eq!(counted, self.admission.held.len());
+            admitted
         }
     }
 
     #[test]
-    fn a_flood_under_one_mac_leaves_places_to_others_at_once() {
+    fn a_flood_under_one_mac_leaves_room_for_others_at_once() {
         let mut bench = Bench::new();
         let flood = (1_000..16_000).filter(|number| bench.admit(ip(*number), mac(0)));
         assert_eq!(flood.count(), 75);
-        assert_eq!(bench.places.waiting(), 14_925);
+        assert_eq!(bench.admission.waiting(), 14_925);
         assert!((1..=25).all(|number| bench.admit(ip(number), mac(number))));
         assert!(!bench.admit(ip(26), mac(26)));
     }
 
     #[test]
-    fn a_flood_under_many_macs_takes_no_place_from_those_known_before() {
+    fn a_flood_under_many_macs_displaces_no_earlier_neighbour() {
         let mut bench = Bench::new();
         assert!((1..=50).all(|number| bench.admit(ip(number), mac(number))));
         for _ in 0..20 {
@@ -191,12 +193,12 @@ mod tests {
                 bench.admit(ip(number), mac(number));
             }
             assert_eq!(bench.pass_a_minute(), [] as [IpAddr; 0]);
-            assert!((1..=50).all(|number| bench.places.has(ip(number))));
+            assert!((1..=50).all(|number| bench.admission.has(ip(number))));
         }
     }
 
     #[test]
-    fn a_next_hop_has_a_place_when_there_is_none_and_never_loses_it() {
+    fn a_next_hop_is_admitted_beyond_the_limit_and_stays() {
         let mut bench = Bench::new();
         for number in 0..200 {
             bench.admit(ip(number), mac(number));
@@ -205,7 +207,7 @@ mod tests {
         assert!(bench.admit(ip(500), mac(500)));
         for _ in 0..20 {
             bench.pass_a_minute();
-            assert!(bench.places.has(ip(500)));
+            assert!(bench.admission.has(ip(500)));
         }
     }
 
@@ -213,27 +215,27 @@ mod tests {
     fn a_neighbour_that_the_source_forgets_can_come_back_until_its_followers_rows_are_gone() {
         let mut bench = Bench::new();
         bench.admit(ip(1), mac(1));
-        bench.places.forget(ip(1), bench.now.after(LIFE));
+        bench.admission.forget(ip(1), bench.now.after(LIFE));
         for number in 100..300 {
             bench.admit(ip(number), mac(number));
         }
         bench.pass_a_minute();
         assert!(bench.admit(ip(1), mac(1)));
-        bench.places.forget(ip(1), bench.now.after(LIFE));
+        bench.admission.forget(ip(1), bench.now.after(LIFE));
         (0..5).for_each(|_| drop(bench.pass_a_minute()));
-        assert!(!bench.places.has(ip(1)));
+        assert!(!bench.admission.has(ip(1)));
     }
 
     #[test]
-    fn with_fewer_places_than_before_the_first_neighbours_stay() {
+    fn with_a_lower_limit_the_first_neighbours_stay() {
         let mut bench = Bench::new();
         for number in 0..60 {
             bench.now = bench.now.after(1);
             bench.admit(ip(number), mac(number));
         }
-        bench.places.most = 20;
+        bench.admission.max = 20;
         bench.pass_a_minute();
-        let left: Vec<IpAddr> = bench.places.held.keys().copied().collect();
+        let left: Vec<IpAddr> = bench.admission.held.keys().copied().collect();
         assert_eq!(left, (0..20).map(ip).collect::<Vec<_>>());
     }
 }

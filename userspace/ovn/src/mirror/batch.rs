@@ -32,7 +32,7 @@ pub enum RowWrite {
     Update {
         /// The row.
         uuid: Uuid,
-        /// `mac`, where it changes.
+        /// `mac`, if it changes.
         mac: Option<Mac>,
         /// `timestamp`, ms since the epoch.
         timestamp: i64,
@@ -49,18 +49,18 @@ impl RowWrite {
     pub(super) fn of(
         need: Need,
         follower: &Member,
-        truth: &SourceBinding,
+        source_binding: &SourceBinding,
         timestamp: i64,
     ) -> Option<Self> {
         let (uuid, mac) = match need {
             Need::Nothing(..) => return None,
-            Need::Correct(uuid) => (uuid, Some(truth.mac)),
+            Need::Correct(uuid) => (uuid, Some(source_binding.mac)),
             Need::Refresh(uuid) => (uuid, None),
             Need::Insert => {
                 return Some(Self::Insert {
                     datapath: follower.datapath,
-                    ip: Arc::clone(&truth.text),
-                    mac: truth.mac,
+                    ip: Arc::clone(&source_binding.text),
+                    mac: source_binding.mac,
                     timestamp,
                 });
             }

@@ -32,7 +32,7 @@ pub enum RowState {
     Missing,
     /// There is none, and none will be written: the source's row has reached its age.
     Expiring,
-    /// There is none, and none will be written unless the router asks.
+    /// There is none, and none will be written unless the router sends a request.
     Unasked,
     /// It has another MAC.
     Wrong,
@@ -54,7 +54,7 @@ pub struct Compared<'a> {
     /// How it stands.
     pub state: RowState,
     pub(super) need: Need,
-    pub(super) truth: SourceBinding,
+    pub(super) source_binding: SourceBinding,
 }
 
 /// Compares all followers' rows with the source's, ordered by neighbour and then as the followers are.
@@ -76,7 +76,7 @@ pub fn compare<'a>(
     }
     let times = Times::new(clock, now);
     let mut compared = Vec::new();
-    for (ip, truth) in truths(rows, members) {
+    for (ip, source_binding) in source_bindings(rows, members) {
         let source_age = source.and_then(|source| source.age_ms(ip));
         for follower in &members.followers {
             if is_source(&follower.port) {
@@ -85,7 +85,8 @@ pub fn compare<'a>(
             // Of several rows about the same neighbour, spelt differently, the one that needs most.
             let rows = by_port.get(&(&*follower.port, ip));
             let rows = rows.into_iter().flatten().copied();
-            let row = rows.min_by_key(|row| (row.mac == Some(truth.mac), row.timestamp, row.uuid));
+            let row = rows
+                .min_by_key(|row| (row.mac == Some(source_binding.mac), row.timestamp, row.uuid));
             let age = follower.age_ms(ip);
             let ages = Ages {
                 source: source_age,
@@ -93,18 +94,24 @@ pub fn compare<'a>(
                 cooldown: settings.cooldown(age),
             };
             let stored = row.map(StoredRow::from);
-            let mut need = decide(&truth, stored.as_ref(), follower.datapath, ages, times);
+            let mut need = decide(
+                &source_binding,
+                stored.as_ref(),
+                follower.datapath,
+                ages,
+                times,
+            );
             if matches!(need, Need::Insert | Need::Refresh(_)) && !members.is_for_all(ip) {
                 need = Need::Nothing(Skip::NotAsked, None);
             }
             compared.push(Compared {
                 ip,
-                mac: truth.mac,
+                mac: source_binding.mac,
                 follower,
                 row,
                 state: state(need, row.is_some()),
                 need,
-                truth: truth.clone(),
+                source_binding: source_binding.clone(),
             });
         }
     }
@@ -135,8 +142,8 @@ pub(super) fn with_clock(
     now: Now,
 ) -> Vec<RowOperation> {
     let operation = |it: Compared<'_>| {
-        let timestamp = clock.stamp(it.truth.timestamp, now);
-        let write = RowWrite::of(it.need, it.follower, &it.truth, timestamp)?;
+        let timestamp = clock.stamp(it.source_binding.timestamp, now);
+        let write = RowWrite::of(it.need, it.follower, &it.source_binding, timestamp)?;
         let reason = match it.need {
             Need::Insert => Reason::Fill,
             Need::Correct(_) => Reason::Correction,
@@ -149,7 +156,7 @@ pub(super) fn with_clock(
 }
 
 impl ServerClock {
-    /// What the rows of a group's members tell.
+    /// The estimate from the rows of a group's members.
     #[must_use]
     pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
         let mut clock = Self::default();
@@ -166,7 +173,10 @@ impl ServerClock {
 }
 
 /// The bindings that followers should have, from the source's newest readable rows.
-fn truths(rows: &[&BindingRow], members: &GroupMembers) -> BTreeMap<IpAddr, SourceBinding> {
+fn source_bindings(
+    rows: &[&BindingRow],
+    members: &GroupMembers,
+) -> BTreeMap<IpAddr, SourceBinding> {
     let mut learnt: BTreeMap<IpAddr, (&BindingRow, Mac)> = BTreeMap::new();
     if let Some(source) = &members.source {
         for row in rows.iter().filter(|row| row.belongs_to(source)) {
@@ -178,16 +188,16 @@ fn truths(rows: &[&BindingRow], members: &GroupMembers) -> BTreeMap<IpAddr, Sour
         }
     }
     learnt.retain(|ip, (_, mac)| members.refuse(*ip, *mac).is_none());
-    let truths = learnt.into_iter().map(|(ip, (row, mac))| {
-        let truth = SourceBinding {
+    let source_bindings = learnt.into_iter().map(|(ip, (row, mac))| {
+        let source_binding = SourceBinding {
             row: row.uuid,
             mac,
             timestamp: row.timestamp,
             text: Arc::clone(&row.ip_text),
         };
-        (ip, truth)
+        (ip, source_binding)
     });
-    truths.collect()
+    source_bindings.collect()
 }
 
 const fn state(need: Need, there: bool) -> RowState {

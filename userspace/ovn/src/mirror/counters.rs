@@ -42,7 +42,7 @@ impl<K: Ord> Counts<K> {
     }
 }
 
-/// Rows that told nothing, by reason.
+/// Unusable rows, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BadRows {
@@ -58,7 +58,7 @@ pub struct Counters {
     pub writes: Counts<Reason>,
     /// Rows not written. One that stays as it is is counted each time that it is looked at.
     pub skips: Counts<Skip>,
-    /// Rows that told nothing.
+    /// Unusable rows.
     pub bad_rows: BadRows,
     /// What went wrong.
     pub errors: Errors,
@@ -66,11 +66,11 @@ pub struct Counters {
     pub latency: Histogram,
     /// From a transaction taken to its commit, ms.
     pub transaction: Histogram,
-    /// How often routers have asked for a neighbour.
+    /// The followers' ARP requests and NS for unresolved neighbours.
     pub questions: u64,
-    /// How often they have asked whether a neighbour that they know is still there.
+    /// Their probes of neighbours that they have a row for.
     pub probes: u64,
-    /// From the question of a router to its row, ms.
+    /// From a router's request to its row, ms.
     pub answer: Histogram,
 }
 

@@ -48,10 +48,10 @@ impl Member {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Recipients {
-    /// All at once: it is not known when routers ask.
+    /// All at once: without packet-ins, the routers' requests are not seen.
     #[default]
     All,
-    /// All, while no router asks: those that ask learn the neighbour themselves.
+    /// All, while no router sends requests: those that do learn the neighbour themselves.
     AskersFirst,
     /// None: a follower gets its row from OVN, by the reply to its own request. Rows that exist are corrected. Next
     /// hops are for all: each network needs them with its first packet.
@@ -69,7 +69,7 @@ pub struct GroupMembers {
     pub on_link: Arc<OnLink>,
     /// Addresses of nodes, which have static bindings and are not mirrored.
     pub node_ips: Arc<BTreeSet<IpAddr>>,
-    /// Addresses of nodes without static bindings, for which routers ask themselves.
+    /// Addresses of nodes without static bindings, which routers resolve themselves.
     pub nodes: Arc<BTreeSet<IpAddr>>,
     /// Which followers get rows.
     pub recipients: Recipients,
@@ -132,7 +132,7 @@ pub(super) struct Group {
 /// The changes between the former members and the new ones.
 #[derive(Debug, Default)]
 pub(super) struct Regrouping {
-    /// Former followers, and those whose router was made anew under the same name.
+    /// Former followers, and those whose router was recreated under the same name.
     pub(super) gone: Vec<Slot>,
     /// The new followers.
     pub(super) added: Vec<Slot>,
@@ -154,7 +154,7 @@ impl Group {
         }
     }
 
-    /// A port's number, which is new where the port was not known.
+    /// A port's number, which is new if the port was not known.
     pub(super) fn slot(&mut self, port: &Arc<str>) -> Slot {
         if let Some(slot) = self.ports.get(port) {
             return *slot;
@@ -179,7 +179,7 @@ impl Group {
             .retain(|_, slot| with_rows.contains(slot) || is_member(slot));
     }
 
-    /// Takes new members; `None` where they are the present ones.
+    /// Takes new members; `None` if they are the present ones.
     pub(super) fn replace(&mut self, mut members: GroupMembers) -> Option<Regrouping> {
         let source = members.source.iter();
         let mut seen: BTreeSet<Arc<str>> = source.map(|it| Arc::clone(&it.port)).collect();

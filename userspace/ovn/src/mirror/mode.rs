@@ -55,7 +55,7 @@ pub struct Mode {
     pub drops_requests: bool,
 }
 
-/// Tells a lasting overload of OVN's `arp-resolve` meter, as in a scan, from a burst.
+/// Distinguishes a lasting overload of OVN's `arp-resolve` meter, as in a scan, from a burst.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestDrops {
     /// Whether the last reading had drops.
@@ -151,7 +151,7 @@ impl Mode {
             }
             (_, None, _) => "the version of OVN is not known".to_owned(),
             (_, Some(true), _) => format!("OVN {release} probes rows that no packet uses"),
-            (.., MirrorTo::All) => format!("it takes {rows} rows, of {AUTO_MAX_ROWS} at most"),
+            (.., MirrorTo::All) => format!("it takes {rows} rows, of {AUTO_MAX_ROWS} at max"),
             _ if rows <= AUTO_MAX_ROWS / 2 => "there were too many neighbours for `all`".to_owned(),
             _ => format!(
                 "`all` would take {rows} rows; it is used again at {}",

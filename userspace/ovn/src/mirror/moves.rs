@@ -9,7 +9,7 @@ use crate::{ids::Mac, time::Millis, writer::Retry};
 /// A neighbour that has not moved for so long is steady, ms.
 const STEADY_MS: u64 = 60_000;
 /// How many moves a minute are written at once: a failover, and back again.
-const FREE: u32 = 3;
+const FREE_MOVES: u32 = 3;
 /// A dispute is over if the MAC has not changed for so long, ms: followers get the last one.
 const SETTLED_MS: u64 = 500;
 /// How many MACs of a neighbour are kept, with the time that the source had them. A forger uses more.
@@ -53,7 +53,7 @@ pub(super) struct Moves {
 }
 
 impl Moves {
-    /// The source has another MAC for a neighbour. Where that happens too often, followers keep to one MAC
+    /// The source has another MAC for a neighbour. If that happens too often, followers keep to one MAC
     /// for a while. Returns whether such a pause begins.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], wait: Retry, now: Millis) -> bool {
         let [former, last] = macs;
@@ -82,7 +82,7 @@ impl Moves {
         mover.last = now;
         mover.moves = mover.moves.saturating_add(1);
         mover.of_minute = mover.of_minute.saturating_add(1);
-        if now < mover.until || (mover.pauses == 0 && mover.of_minute <= FREE) {
+        if now < mover.until || (mover.pauses == 0 && mover.of_minute <= FREE_MOVES) {
             return false;
         }
         mover.pauses = mover.pauses.saturating_add(1);

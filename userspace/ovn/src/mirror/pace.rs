@@ -2,20 +2,20 @@
 
 use crate::time::Millis;
 
-/// After a question of a router, rows that no packet waits for are held back so long, ms.
+/// After a router's request, rows that no packet waits for are held back so long, ms.
 const QUIET_MS: u64 = 100;
-/// Rows that nobody has asked for wait this long at most, ms, while routers ask. Then they are written for as long.
+/// They wait this long at most, ms, while requests keep coming. Then they are written for as long.
 const MAX_PAUSE_MS: u64 = 1_000;
 
 /// When rows are written that no packet waits for. ovn-controller takes changes in their order: a router that
-/// asks would wait for hundreds of rows that were written just before.
+/// resolves a neighbour would wait for hundreds of rows that were written just before.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
-    /// After the last question.
+    /// After the last request.
     quiet_from: Millis,
     /// Since when rows wait.
     held_since: Option<Millis>,
-    /// Until when no question keeps them back, since one did for long.
+    /// Until when no request keeps them back, since one did for long.
     free_until: Millis,
 }
 
@@ -25,7 +25,7 @@ impl Pace {
         self.quiet_from = now.after(QUIET_MS);
     }
 
-    /// When to ask again whether rows have to wait.
+    /// When to check again whether rows have to wait.
     pub(super) fn until(self) -> Millis {
         self.held_since.map_or_else(Millis::default, |since| {
             self.quiet_from.min(since.after(MAX_PAUSE_MS))

@@ -13,8 +13,8 @@ use crate::time::Millis;
 /// Why a neighbour's rows are looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// A router has asked for the neighbour and not learnt it.
-    Asked,
+    /// A router has sent a request for the neighbour, and OVN has made no row.
+    Requested,
     /// The source has a new binding.
     NewBinding,
     /// The source has another MAC.
@@ -37,7 +37,7 @@ impl From<Reason> for Cause {
     /// Why a row is looked at again that was to be written for this reason.
     fn from(reason: Reason) -> Self {
         match reason {
-            Reason::Asked => Self::Asked,
+            Reason::Asked => Self::Requested,
             Reason::NewBinding => Self::NewBinding,
             Reason::MacChange => Self::MacChange,
             Reason::Backfill => Self::Backfill,
@@ -51,7 +51,7 @@ impl From<Reason> for Cause {
 impl Cause {
     const fn lane(self) -> Lane {
         match self {
-            Self::Asked | Self::NewBinding | Self::MacChange => Lane::Urgent,
+            Self::Requested | Self::NewBinding | Self::MacChange => Lane::Urgent,
             Self::Backfill | Self::Start(_) => Lane::Backfill,
             Self::Repair => Lane::Repair,
             Self::Settle | Self::Compare | Self::Resume(_) => Lane::Refresh,
@@ -84,7 +84,7 @@ pub(super) struct Waiting {
     /// The first follower with a row that is still to be looked at: all after it are, too.
     pub(super) from: Slot,
     lane: Lane,
-    /// Its place in the lane.
+    /// Its position in the lane.
     turn: i64,
 }
 
@@ -107,8 +107,8 @@ pub struct QueueDepth {
 /// The neighbours that wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
-    /// Routers ask for the neighbours that they need: no packet waits for other rows of a new neighbour.
-    pub(super) askers_go_first: bool,
+    /// Routers resolve the neighbours that they need: no packet waits for other rows of a new neighbour.
+    pub(super) requests_go_first: bool,
     waiting: BTreeMap<IpAddr, Waiting>,
     lanes: BTreeMap<Lane, BTreeMap<i64, IpAddr>>,
     /// How many came so far, to either end of a lane.
@@ -130,7 +130,7 @@ impl Queue {
     }
 
     /// Lets the rows of this follower and of all after it wait, at the end of their lane. A neighbour
-    /// that waits for something as urgent keeps its place.
+    /// that waits for something as urgent keeps its position.
     pub(super) fn push(&mut self, ip: IpAddr, cause: Cause, from: Slot) {
         self.insert(ip, cause, from, 1);
     }
@@ -142,7 +142,7 @@ impl Queue {
 
     fn insert(&mut self, ip: IpAddr, cause: Cause, mut from: Slot, end: i64) {
         let lane = match cause {
-            Cause::NewBinding if self.askers_go_first => Lane::Backfill,
+            Cause::NewBinding if self.requests_go_first => Lane::Backfill,
             _ => cause.lane(),
         };
         if let Some(known) = self.waiting.get_mut(&ip) {

@@ -1,4 +1,4 @@
-//! The neighbours that gateway routers ask for, until they have a row.
+//! The pending ARP requests and NS of gateway routers, until they have a row.
 //!
 //! A router sends an ARP request or NS for each packet to a neighbour that it has not resolved, and OVN
 //! keeps the packet for ten seconds.
@@ -9,111 +9,115 @@ use super::types::{Key, Slot, all};
 use crate::time::Millis;
 
 /// For how long OVN keeps a packet that waits for a binding, ms.
-const TIMEOUT_MS: u64 = 10_000;
+const OVN_BUFFER_TIMEOUT_MS: u64 = 10_000;
 /// How long OVN may take to make a row of a reply, ms.
 const LEARNING_MS: u64 = 2_000;
-/// How many neighbours a router can ask for at once, and after that each second.
-const BURST: u64 = 200;
-const A_SECOND: u64 = 20;
+/// How many neighbours a router can request at once, and after that each second.
+const REQUEST_BURST: u64 = 200;
+const REQUESTS_PER_SECOND: u64 = 20;
 
-/// How much a router may ask. A tenant that scans the network costs its own questions only.
+/// A router's token bucket. A tenant that scans the network uses up only its own.
 #[derive(Clone, Copy, Debug)]
 struct Budget {
-    /// What is left, in thousandths of a question.
+    /// What is left, in thousandths of a request.
     left: u64,
     at: Millis,
     excess: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Question {
+struct Request {
     first: Millis,
     last: Millis,
     /// Until when OVN may be making the row.
     learns_until: Millis,
 }
 
-/// The routers without an answer.
+/// The requests without a reply.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Questions {
-    waiting: BTreeMap<Key, Question>,
+pub(super) struct Requests {
+    waiting: BTreeMap<Key, Request>,
     budgets: BTreeMap<Slot, Budget>,
 }
 
-impl Questions {
-    /// A router asks for a neighbour. Returns until when OVN should have made the router's
-    /// row; `None` where the router asks too much.
+impl Requests {
+    /// A router has sent a request. Returns until when OVN should have made the router's
+    /// row; `None` if the router is over its budget.
     pub(super) fn request(&mut self, key: Key, now: Millis) -> Option<Millis> {
-        if let Some(question) = self.waiting.get_mut(&key)
-            && now.since(question.last) < TIMEOUT_MS
+        if let Some(request) = self.waiting.get_mut(&key)
+            && now.since(request.last) < OVN_BUFFER_TIMEOUT_MS
         {
-            question.last = now;
-            return Some(question.learns_until);
+            request.last = now;
+            return Some(request.learns_until);
         }
         let full = Budget {
-            left: BURST * 1_000,
+            left: REQUEST_BURST * 1_000,
             at: now,
             excess: 0,
         };
         let budget = self.budgets.entry(key.slot).or_insert(full);
-        let earned = now.since(budget.at).saturating_mul(A_SECOND);
-        budget.left = budget.left.saturating_add(earned).min(BURST * 1_000);
+        let earned = now.since(budget.at).saturating_mul(REQUESTS_PER_SECOND);
+        budget.left = budget
+            .left
+            .saturating_add(earned)
+            .min(REQUEST_BURST * 1_000);
         budget.at = now;
         let Some(left) = budget.left.checked_sub(1_000) else {
             budget.excess += 1;
             return None;
         };
         budget.left = left;
-        let question = Question {
+        let request = Request {
             first: now,
             last: now,
             learns_until: now.after(LEARNING_MS),
         };
-        self.waiting.insert(key, question);
-        Some(question.learns_until)
+        self.waiting.insert(key, request);
+        Some(request.learns_until)
     }
 
     /// A neighbour has come up: OVN may be making rows for all that wait for it.
     pub(super) fn came_up(&mut self, ip: IpAddr, now: Millis) {
-        for (_, question) in self.waiting.range_mut(all(ip)) {
-            question.learns_until = now.after(LEARNING_MS);
+        for (_, request) in self.waiting.range_mut(all(ip)) {
+            request.learns_until = now.after(LEARNING_MS);
         }
     }
 
     /// Until when OVN may be making a router's row, if the router waits for one. Two rows for one neighbour would
     /// cost ovn-controller its transaction, and all it has computed.
     pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
-        let question = self.waiting.get(&key)?;
-        let is_waiting = now.since(question.last) < TIMEOUT_MS;
-        is_waiting.then_some(question.learns_until)
+        let request = self.waiting.get(&key)?;
+        let is_waiting = now.since(request.last) < OVN_BUFFER_TIMEOUT_MS;
+        is_waiting.then_some(request.learns_until)
     }
 
     /// Whether any router waits for a neighbour.
     pub(super) fn wait_for(&self, ip: IpAddr, now: Millis) -> bool {
         let mut waiting = self.waiting.range(all(ip));
-        waiting.any(|(_, question)| now.since(question.last) < TIMEOUT_MS)
+        waiting.any(|(_, request)| now.since(request.last) < OVN_BUFFER_TIMEOUT_MS)
     }
 
     /// A router has its row: how long that took, ms.
     pub(super) fn answered(&mut self, key: Key, now: Millis) -> Option<u64> {
-        let question = self.waiting.remove(&key)?;
-        let is_waiting = now.since(question.last) < TIMEOUT_MS;
-        is_waiting.then(|| now.since(question.first))
+        let request = self.waiting.remove(&key)?;
+        let is_waiting = now.since(request.last) < OVN_BUFFER_TIMEOUT_MS;
+        is_waiting.then(|| now.since(request.first))
     }
 
     /// What routers wait for, and for how long, ms.
     pub(super) fn waiting(&self, now: Millis) -> impl Iterator<Item = (Key, u64)> {
         let waiting = self.waiting.iter();
-        let waiting = waiting.filter(move |(_, question)| now.since(question.last) < TIMEOUT_MS);
-        waiting.map(move |(key, question)| (*key, now.since(question.first)))
+        let waiting =
+            waiting.filter(move |(_, request)| now.since(request.last) < OVN_BUFFER_TIMEOUT_MS);
+        waiting.map(move |(key, request)| (*key, now.since(request.first)))
     }
 
-    /// How many questions wait.
+    /// How many requests are pending.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The routers that ask too much, and how often in vain.
+    /// The routers over their budget, and how many of their requests were ignored.
     pub(super) fn excess(&self) -> impl Iterator<Item = (Slot, u64)> {
         let budgets = self.budgets.iter();
         let excess = budgets.map(|(slot, budget)| (*slot, budget.excess));
@@ -126,12 +130,12 @@ impl Questions {
         self.budgets.remove(&slot);
     }
 
-    /// Forgets what no packet waits for any more, and routers that have ceased to ask.
+    /// Forgets what no packet waits for any more, and routers that send no more requests.
     pub(super) fn purge(&mut self, now: Millis) {
         self.waiting
-            .retain(|_, question| now.since(question.last) < TIMEOUT_MS);
+            .retain(|_, request| now.since(request.last) < OVN_BUFFER_TIMEOUT_MS);
         self.budgets
-            .retain(|_, budget| now.since(budget.at) < BURST * 1_000 / A_SECOND);
+            .retain(|_, budget| now.since(budget.at) < REQUEST_BURST * 1_000 / REQUESTS_PER_SECOND);
     }
 }
 
@@ -145,32 +149,32 @@ mod tests {
     }
 
     #[test]
-    fn a_router_that_scans_the_network_costs_its_own_questions_only() {
-        let mut questions = Questions::default();
+    fn a_router_that_scans_the_network_costs_its_own_requests_only() {
+        let mut requests = Requests::default();
         let [scanner, other] = [Slot::FIRST, Slot::FIRST.next()];
         let mut now = Millis(1);
         let mut taken = 0;
         for number in 0..100_000 {
             now = Millis(1 + u64::from(number) / 10);
-            taken += usize::from(questions.request(key(number, scanner), now).is_some());
+            taken += usize::from(requests.request(key(number, scanner), now).is_some());
         }
         // Ten seconds at 10,000 a second.
         assert_eq!(taken, 200 + 10 * 20 - 1);
-        assert_eq!(questions.len(), taken);
+        assert_eq!(requests.len(), taken);
         assert_eq!(
-            questions.excess().collect::<Vec<_>>(),
+            requests.excess().collect::<Vec<_>>(),
             [(scanner, 100_000 - taken as u64)]
         );
-        assert!(questions.request(key(7, other), now).is_some());
-        questions.purge(now.after(TIMEOUT_MS));
-        assert_eq!((questions.len(), questions.excess().count()), (0, 0));
+        assert!(requests.request(key(7, other), now).is_some());
+        requests.purge(now.after(OVN_BUFFER_TIMEOUT_MS));
+        assert_eq!((requests.len(), requests.excess().count()), (0, 0));
     }
 
     #[test]
-    fn a_router_that_repeats_a_question_has_asked_once() {
-        let mut questions = Questions::default();
-        let asked =
-            (0..100_000).all(|ms| questions.request(key(1, Slot::FIRST), Millis(ms)).is_some());
-        assert!(asked && questions.len() == 1);
+    fn a_router_that_repeats_a_request_has_one_entry() {
+        let mut requests = Requests::default();
+        let accepted =
+            (0..100_000).all(|ms| requests.request(key(1, Slot::FIRST), Millis(ms)).is_some());
+        assert!(accepted && requests.len() == 1);
     }
 }

@@ -21,27 +21,27 @@ pub struct BindingRow {
     pub uuid: Uuid,
     /// The router port.
     pub port: Arc<str>,
-    /// The router's `Datapath_Binding`; where it cannot be read, nil.
+    /// The router's `Datapath_Binding`; if it cannot be read, nil.
     pub datapath: Uuid,
     /// The neighbour's address.
     pub ip: IpAddr,
     /// The address as the row spells it: `(logical_port, ip)` is unique as text.
     pub ip_text: Arc<str>,
-    /// The neighbour's MAC. `None` where the row has none that can be read: no binding, but the row
-    /// still holds its place in the table.
+    /// The neighbour's MAC. `None` if the row has none that can be read: no binding, but the row
+    /// still occupies its index entry.
     pub mac: Option<Mac>,
-    /// When it was last known to be right, ms since the epoch; 0 where the row does not say.
+    /// When it was last known to be right, ms since the epoch; 0 if the row does not say.
     pub timestamp: i64,
 }
 
-/// Why a row tells nothing.
+/// Why a row is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowSkip {
     /// No `logical_port`.
     #[error("it has no logical_port")]
     NoPort,
     /// An `ip` that is empty or no address.
-    #[error("its ip is no address")]
+    #[error("its ip is not an IP address")]
     BadIp,
 }
 
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_tells_nothing_says_why() {
+    fn an_unusable_row_says_why() {
         assert_eq!(
             parse("", "10.0.0.1", "02:00:00:00:00:aa"),
             Err(RowSkip::NoPort)

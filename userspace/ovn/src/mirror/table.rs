@@ -43,7 +43,7 @@ pub(super) struct Table {
 
 impl Table {
     /// What the source says: its newest row that says anything.
-    pub(super) fn truth(&self, ip: IpAddr) -> Option<SourceBinding> {
+    pub(super) fn source_binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let (slot, datapath) = self.source?;
         let rows = self.rows.rows_at(slot, ip);
         let rows = rows.filter(|row| !is_elsewhere(row.datapath, datapath));
@@ -130,7 +130,9 @@ impl Table {
 
     /// The number of the source's bindings.
     pub(super) fn source_bindings(&self) -> usize {
-        self.ips().filter(|ip| self.truth(*ip).is_some()).count()
+        self.ips()
+            .filter(|ip| self.source_binding(*ip).is_some())
+            .count()
     }
 
     /// The number of rows.
@@ -148,7 +150,7 @@ impl Table {
         self.rows.put(slot, row.ip, row.into());
     }
 
-    /// Takes a row out. Returns its former place.
+    /// Takes a row out. Returns its former port and address.
     pub(super) fn remove(&mut self, uuid: Uuid) -> Option<(Slot, IpAddr)> {
         self.texts.remove(&uuid);
         self.rows.remove(uuid)

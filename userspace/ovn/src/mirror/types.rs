@@ -36,7 +36,7 @@ pub(super) const fn all(ip: IpAddr) -> RangeInclusive<Key> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// The router has asked for the neighbour and not learnt it.
+    /// The router has sent a request for the neighbour, and OVN has made no row.
     Asked,
     /// The source has learnt a neighbour.
     NewBinding,
@@ -82,7 +82,7 @@ pub enum Skip {
     NoPlace,
     /// The row is OVN's to make and to refresh: not every follower gets the neighbour.
     NotAsked,
-    /// The row belongs to a former router with the same port: it blocks its place until it is removed.
+    /// The row belongs to a former router with the same port: it blocks an insert until it is removed.
     OtherDatapath,
     /// It is being written.
     InFlight,
@@ -105,9 +105,9 @@ pub(super) struct SourceBinding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredRow {
     pub(super) uuid: Uuid,
-    /// ms since the epoch, 0 where there is none.
+    /// ms since the epoch, 0 if there is none.
     pub(super) timestamp: i64,
-    /// `None` where the row holds none that can be read.
+    /// `None` if the row holds none that can be read.
     pub(super) mac: Option<Mac>,
     pub(super) datapath: Uuid,
 }

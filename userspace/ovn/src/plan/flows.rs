@@ -26,7 +26,7 @@ const BROADCAST_METER: u32 = 0x6e74;
 /// The meters of our flows.
 pub const METERS: [u32; 2] = [UNICAST_METER, BROADCAST_METER];
 
-/// Where replies find the gateway router that has asked. OVN-Kubernetes uses no table beyond 11.
+/// The table of the learnt flows, which lead a reply to the router that sent the request. OVN-Kubernetes uses no table beyond 11.
 pub(super) const REPLIES_TABLE: u8 = 52;
 
 /// Frames from OVN with the shared address go on.

@@ -10,15 +10,15 @@ use crate::{
 };
 
 /// Directly above the shadows.
-const QUESTION_PRIORITY: u16 = 14;
+const LEARN_PRIORITY: u16 = 14;
 /// By this ID the agent gets packet-ins of the followers' ARP requests and NS.
 pub const CONTROLLER_ID: u16 = 0x6e73;
 /// An NS with a VLAN tag and its option has 90 bytes.
 const COPIED_BYTES: u16 = 128;
-/// Longer than Open vSwitch keeps an idle flow of the datapath (`max-idle`, 10 s): a repeated question makes a
-/// flow only where the datapath has forgotten the last one.
+/// Longer than Open vSwitch keeps an idle flow of the datapath (`max-idle`, 10 s): a repeated request makes a
+/// flow only if the datapath has forgotten the last one.
 const REPLY_TIMEOUT: u16 = 12;
-/// Flows for replies have the port of the router that asks in their cookies, below `neig` in ASCII.
+/// Flows for replies have the port of the requesting router in their cookies, below `neig` in ASCII.
 const REPLIES_COOKIE: u64 = 0x6e65_6967 << 32;
 
 /// ARP requests and NS of followers go on as before. The agent gets a packet-in, and relays the reply. The
@@ -35,7 +35,7 @@ pub(super) fn learn_flows(
             dl_src: Some(group.bridge_mac),
             ..Match::default()
         };
-        let question = |request, matches| {
+        let learn_flow = |request, matches| {
             let learn = Action::Learn(LearnReply {
                 request,
                 table: REPLIES_TABLE,
@@ -47,15 +47,15 @@ pub(super) fn learn_flows(
                 max_len: COPIED_BYTES,
             };
             let actions = vec![learn, copy, Action::Normal];
-            flow(QUESTION_PRIORITY, matches, actions)
+            flow(LEARN_PRIORITY, matches, actions)
         };
         let arp = group.ipv4.then(|| Match {
             arp_op: Some(ARP_REQUEST),
             ..arp(&from)
         });
         let ndp = group.ipv6.then(|| icmpv6(&from, NEIGHBOR_SOLICITATION));
-        let arp = arp.map(|matches| question(Request::Arp, matches));
+        let arp = arp.map(|matches| learn_flow(Request::Arp, matches));
         arp.into_iter()
-            .chain(ndp.map(|matches| question(Request::Ndp, matches)))
+            .chain(ndp.map(|matches| learn_flow(Request::Ndp, matches)))
     })
 }

@@ -1,6 +1,6 @@
-//! Today's flows of OVN-Kubernetes for ARP and NDP: what the design replaces, rendered where the gate
+//! Today's flows of OVN-Kubernetes for ARP and NDP: what the design replaces, rendered if the gate
 //! is off and the bridge has no other manager. The outputs are in the newer order: the default
-//! network first, `NORMAL` or `FLOOD` before the others where it reaches the default network itself.
+//! network first, `NORMAL` or `FLOOD` before the others if it reaches the default network itself.
 
 use std::{collections::BTreeSet, net::IpAddr};
 

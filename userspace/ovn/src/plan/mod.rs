@@ -100,7 +100,7 @@ pub struct BridgePlan {
     pub no_flood: BTreeSet<OfPort>,
     /// Ports that must not have it: the source's patch port, which flooded ARP and NDP must reach.
     pub flood: BTreeSet<OfPort>,
-    /// Whether OVN-Kubernetes, where it manages the bridge, sets no-flood on these ports itself: only on
+    /// Whether OVN-Kubernetes, if it manages the bridge, sets no-flood on these ports itself: only on
     /// the default network's bridge.
     pub shares_no_flood: bool,
     /// The entry by which `NORMAL` brings frames for the shared address to the host.
@@ -126,7 +126,7 @@ impl BridgePlan {
 
 /// Plans one bridge. The result does not depend on the order of the group's ports and addresses.
 ///
-/// With the gate off an overlay is empty, and nothing else is asked of the bridge.
+/// With the gate off an overlay is empty, and nothing else is required of the bridge.
 #[must_use]
 pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     let is_default = legacy::is_default(group);

@@ -31,16 +31,16 @@ pub const fn host_port(host: &HostEndpoint) -> Port {
     }
 }
 
-/// No-flood flags to write, and ports that were looked for in vain.
+/// No-flood flags to write, and ports that were not found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortChanges {
-    /// The flag's new value by port; empty where every port is as it should be.
+    /// The flag's new value by port; empty if every port is as it should be.
     pub no_flood: BTreeMap<OfPort, bool>,
     /// Ports of the plan that the bridge does not report.
     pub missing: Vec<OfPort>,
 }
 
-/// Compares the flags that a plan asks for with the ports as they are. Ports that the plan does not
+/// Compares the flags of a plan with the ports as they are. Ports that the plan does not
 /// name are left as they are.
 #[must_use]
 pub fn port_changes(plan: &BridgePlan, ports: &[PortDescription]) -> PortChanges {

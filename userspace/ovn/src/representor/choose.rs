@@ -13,7 +13,7 @@ pub struct SwitchPort {
     pub name: PortName,
 }
 
-/// One interface: `None` where it is no port of an embedded switch; an error where that is unknown.
+/// One interface: `None` if it is no port of an embedded switch; an error if that is unknown.
 pub type Reading = Result<Option<SwitchPort>, String>;
 
 impl SwitchPort {
@@ -21,7 +21,7 @@ impl SwitchPort {
     /// it is no port of one, unless its name is a simulator's.
     ///
     /// # Errors
-    /// If it is a port of a switch, and which one cannot be told.
+    /// If it is a port of a switch, and which one is not known.
     pub fn of(interface: &str, switch: Option<&str>, port: Option<&str>) -> Reading {
         let Some(switch) = switch else {
             let simulated = PortName::simulated(interface);

@@ -52,7 +52,7 @@ pub enum Table {
     LogicalSwitchPort,
     /// Southbound ports.
     PortBinding,
-    /// Southbound datapaths of the known ports. The agent can ask for them only after the ports.
+    /// Southbound datapaths of the known ports. The agent can monitor them only after the ports.
     DatapathBinding,
 }
 
@@ -132,10 +132,10 @@ impl Table {
 /// The tables of one database to monitor on the node with this chassis name
 /// (`external_ids:system-id`).
 ///
-/// Rows of other nodes and of pods stay out where a condition can say so: gateway routers of other
+/// Rows of other nodes and of pods stay out if a condition can say so: gateway routers of other
 /// chassis, routes that name no port, switch ports other than router and localnet ones, and southbound
 /// ports other than those of this chassis' gateway routers. Datapaths are not among these tables: the agent
-/// asks for those of the ports.
+/// monitors those of the ports.
 #[must_use]
 pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
     let text = |text: &str| Atom::String(Arc::from(text));

@@ -56,7 +56,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Takes a row as it is now, or `None` where it was deleted.
+    /// Takes a row as it is now, or `None` if it was deleted.
     pub fn apply(&mut self, table: Table, uuid: Uuid, row: Option<&Row>) -> Applied {
         let result = match table {
             Table::OpenVSwitch => put(&mut self.open_vswitch, uuid, row, types::open_vswitch),

@@ -98,7 +98,7 @@ pub struct StaticRoute {
     pub prefix: Arc<str>,
     /// Whether these are a packet's source, not its destination (`policy=src-ip`).
     pub is_by_source: bool,
-    /// The router that packets are sent to; `discard`, or empty, where there is none.
+    /// The router that packets are sent to; `discard`, or empty, if there is none.
     pub next_hop: Arc<str>,
     /// The name of the router port that they leave by.
     pub output_port: Option<Arc<str>>,
@@ -124,7 +124,7 @@ pub struct LogicalSwitchPort {
     pub kind: Arc<str>,
     /// `router-port` or `network_name`.
     pub options: StringMap,
-    /// The VLAN that it has, else the one that it asks for; 0 counts as none.
+    /// The VLAN that it has, else its `tag_request`; 0 counts as none.
     pub tag: Option<u16>,
 }
 

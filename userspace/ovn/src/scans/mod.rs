@@ -120,9 +120,9 @@ impl Scanners {
         let mut scanners = Vec::from_iter(sums.map(|(it, rates)| (*it, rates.iter().sum())));
         scanners.sort_by_key(|(_, sent): &(_, usize)| Reverse(*sent));
         scanners.truncate(MAX_ROUTERS - self.limited.len());
-        let most = scanners.first().map_or(0, |(_, sent)| *sent);
+        let max = scanners.first().map_or(0, |(_, sent)| *sent);
         for (router, sent) in scanners {
-            if sent * 2 >= most {
+            if sent * 2 >= max {
                 self.limited.insert(Arc::clone(router), HOLD_S);
             }
         }

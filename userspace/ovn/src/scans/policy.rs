@@ -34,7 +34,7 @@ pub fn request() -> MonitorRequest {
 /// What is to be written.
 #[derive(Debug, Default)]
 pub struct Difference {
-    /// One transaction; empty where all is as wanted.
+    /// One transaction; empty if all is as wanted.
     pub operations: Vec<Operation>,
     /// How many limits it takes away.
     pub removed: usize,
@@ -59,7 +59,7 @@ pub fn difference(
         }
         let has = row.uuids("copp").unwrap_or_default();
         match rows.rows(POLICY).find(|(uuid, _)| has.contains(uuid)) {
-            // Without its meter it goes, and the next comparison makes both anew.
+            // Without its meter it goes, and the next comparison recreates both.
             Some((_, policy)) if is_ours(policy) => {
                 let mut meters = ours(METER).map(|(_, meter)| name(meter));
                 kept.extend(meters.find(|meter| *meter == name(policy)));
@@ -78,7 +78,7 @@ pub fn difference(
                 .and_then(|former| rows.rows(POLICY).find(|(_, it)| name(it) == former));
             let router = id(row, LIMITED).and_then(|it| it.parse().ok());
             if let (Some(router), Some((former, _))) = (router, former) {
-                // The column is a weak reference: it is empty where another client has deleted our policy.
+                // The column is a weak reference: it is empty if another client has deleted our policy.
                 let has = Clause::equal("copp", Datum::set((table == POLICY).then_some(uuid)));
                 let router = Operation::update(ROUTER).by_uuid(router).filter(has);
                 go.push(router.set("copp", former).into());

@@ -8,11 +8,15 @@ use crate::{
 const THERE: [u8; 4] = [10, 0, 0, 1];
 const ABSENT: [u8; 4] = [10, 0, 0, 2];
 
-/// Each router asks so often a second for an address. Returns those that are limited in the end.
-fn after(scanners: &mut Scanners, seconds: u32, asked: &[(&str, usize, [u8; 4])]) -> Vec<String> {
+/// Each router sends so many requests a second for an address. Returns those that are limited in the end.
+fn after(
+    scanners: &mut Scanners,
+    seconds: u32,
+    requests: &[(&str, usize, [u8; 4])],
+) -> Vec<String> {
     let mut limited = Routers::new();
     for _ in 0..seconds {
-        for (router, times, ip) in asked {
+        for (router, times, ip) in requests {
             (0..*times).for_each(|_| scanners.request(&(*router).into(), (*ip).into()));
         }
         limited = scanners.tick(|ip| ip == IpAddr::from(THERE));
@@ -23,13 +27,13 @@ fn after(scanners: &mut Scanners, seconds: u32, asked: &[(&str, usize, [u8; 4])]
 #[test]
 fn only_the_router_that_keeps_sending_unanswered_requests_is_limited() {
     let scanners = &mut Scanners::default();
-    let asked = [("a", 21, ABSENT), ("b", 4, ABSENT), ("c", 50, THERE)];
-    assert!(after(scanners, 2, &asked).is_empty());
+    let requests = [("a", 21, ABSENT), ("b", 4, ABSENT), ("c", 50, THERE)];
+    assert!(after(scanners, 2, &requests).is_empty());
     assert!(after(scanners, 10, &[]).is_empty());
-    assert!(after(scanners, 2, &asked).is_empty());
+    assert!(after(scanners, 2, &requests).is_empty());
     // A short pause does not hide it.
     assert!(after(scanners, 9, &[]).is_empty());
-    assert_eq!(after(scanners, 3, &asked), ["a"]);
+    assert_eq!(after(scanners, 3, &requests), ["a"]);
 }
 
 #[test]
@@ -54,8 +58,8 @@ fn a_limit_lasts_while_it_is_used_up_and_five_minutes_more() {
 /// Each of 500 routers sends so many unanswered requests a second.
 fn limited_of_many(rate: usize) -> usize {
     let names: Vec<_> = (0..500).map(|number| number.to_string()).collect();
-    let asked: Vec<_> = names.iter().map(|name| (&**name, rate, ABSENT)).collect();
-    after(&mut Scanners::default(), 20, &asked).len()
+    let requests: Vec<_> = names.iter().map(|name| (&**name, rate, ABSENT)).collect();
+    after(&mut Scanners::default(), 20, &requests).len()
 }
 
 #[test]

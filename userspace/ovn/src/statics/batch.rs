@@ -32,7 +32,7 @@ pub enum Reason {
     DefaultSource,
     /// The router is no follower any more.
     Leaving,
-    /// The port is gone, or was made anew under the same name.
+    /// The port is gone, or was recreated under the same name.
     Gone,
     /// Static bindings are no longer used.
     Withdrawn,

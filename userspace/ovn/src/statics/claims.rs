@@ -17,7 +17,7 @@ use crate::ids::Mac;
 pub enum Wanted {
     /// A row with this MAC at every follower.
     Binding(Mac),
-    /// A node has the address, and its MAC cannot be told now: rows stay as they are.
+    /// A node has the address, and its MAC is not known now: rows stay as they are.
     Keep,
 }
 
@@ -27,13 +27,13 @@ pub(super) struct Claims(BTreeMap<IpAddr, Claim>);
 
 #[derive(Debug, Default)]
 struct Claim {
-    /// `None` for a MAC that cannot be told.
+    /// `None` for a MAC that is not known.
     macs: BTreeSet<Option<Mac>>,
     claimants: BTreeSet<Arc<str>>,
 }
 
 impl Claims {
-    /// A node claims an address, with its MAC as far as that can be told.
+    /// A node claims an address, with its MAC if that is known.
     pub(super) fn add(&mut self, ip: IpAddr, mac: Option<Mac>, claimant: &Arc<str>) {
         let claim = self.0.entry(ip).or_default();
         claim.macs.insert(mac);

@@ -16,7 +16,7 @@ use crate::{ids::Mac, topology::LocalRouter};
 /// * the row overrides, and its address is on the external network and no masquerade address;
 /// * most recorded ports of the bridge have the same row, since every follower got it.
 ///
-/// A recorded port that is not among `places` must be one that no router has. Its bridge is not known, and
+/// A recorded port that is not among `local_routers` must be one that no router has. Its bridge is not known, and
 /// its rows serve nobody.
 pub fn claim_earlier(
     rows: &mut [StaticRow],

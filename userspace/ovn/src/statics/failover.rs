@@ -208,8 +208,8 @@ impl Failovers {
         let Some(address) = self.addresses.get_mut(&key) else {
             return;
         };
-        let is_news = mac != address.wire.unwrap_or(address.node) && Some(at) > address.settled;
-        if is_news && !mac.is_multicast() && !mac.is_zero() {
+        let is_new = mac != address.wire.unwrap_or(address.node) && Some(at) > address.settled;
+        if is_new && !mac.is_multicast() && !mac.is_zero() {
             address.retries = 0;
             address.queue(key, mac, address.next_probe, &mut self.waiting);
         }
@@ -383,7 +383,7 @@ mod tests {
             planned(&mut failovers, MAC_A, 60_000),
             Wanted::Binding(MAC_A)
         );
-        // The neighbour book shows the same frame at each reading.
+        // The neighbour table shows the same frame at each reading.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(1));
         assert_eq!(failovers.next_deadline(), None);
     }

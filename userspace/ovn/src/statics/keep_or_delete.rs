@@ -1,4 +1,4 @@
-//! Decides what to do with a port's rows for one address.
+//! Decides whether a port's static rows for one address are kept, inserted, replaced, or deleted as stale.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Known {
     pub(crate) uuid: Uuid,
-    /// `None` where the row has none that can be read.
+    /// `None` if the row has none that can be read.
     pub(crate) mac: Option<Mac>,
     pub(crate) owner: Owner,
 }
@@ -45,7 +45,7 @@ impl From<&StaticRow> for Known {
     }
 }
 
-/// What an address needs on a bridge; `None` where no node has it. Where the bridge's nodes are not known,
+/// What an address needs on a bridge; `None` if no node has it. If the bridge's nodes are not known,
 /// rows stay as they are.
 pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<Wanted> {
     bridge.map_or(Some(Wanted::Keep), |it| it.bindings.get(&ip).copied())
@@ -59,7 +59,7 @@ pub(super) enum Rule {
     /// One of them is right, and there is no other.
     Ensure {
         mac: Mac,
-        /// Where there is none, it is inserted.
+        /// If there is none, it is inserted.
         insert: bool,
     },
     /// There are none.

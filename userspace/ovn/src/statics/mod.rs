@@ -6,7 +6,7 @@
 //! Pure: rows, objects and instants go in, transactions come out. The driver holds the connection:
 //!
 //! 1. [`targets()`] says which ports matter; the monitor of `Static_MAC_Binding` ([`COLUMNS`]) has to
-//!    cover them before [`StaticBindings::set_targets`] hears of them, or rows that are there would be
+//!    cover them before [`StaticBindings::set_targets`] gets them, or rows that are there would be
 //!    inserted again. [`wanted()`] says what they should hold: [`StaticBindings::set_wanted`].
 //! 2. Rows by [`StaticBindings::upsert`] and [`StaticBindings::remove`], and [`StaticBindings::synced`] once
 //!    all are known.

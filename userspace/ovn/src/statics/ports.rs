@@ -20,7 +20,7 @@ pub(super) struct Key {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     pub(super) name: Arc<str>,
-    /// Where it is a target.
+    /// `None` unless it is a target.
     pub(super) role: Option<Target>,
     /// Its rows that neighsteer wrote.
     pub(super) ours: usize,
@@ -61,7 +61,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// The number of a port, which is new where it was not known.
+    /// The number of a port, which is new if it was not known.
     pub(super) fn intern(&mut self, name: &Arc<str>) -> PortId {
         if let Some(id) = self.by_name.get(name) {
             return *id;

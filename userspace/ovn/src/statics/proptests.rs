@@ -11,7 +11,7 @@ use super::{
 use crate::{
     ids::Mac,
     ovsdb::Uuid,
-    statics::{RowWrite, Target, tests::server::Told},
+    statics::{RowWrite, Target, tests::server::Notification},
     writer::FailureKind,
 };
 
@@ -53,7 +53,7 @@ enum Step {
     },
     /// Another client deletes a row.
     Delete { port: usize, text: usize },
-    /// A port is treated otherwise, or made anew.
+    /// A port is treated otherwise, or recreated.
     Port { port: usize, treatment: usize },
     /// A port goes, and the agent does not know yet.
     Lose { port: usize },
@@ -61,7 +61,7 @@ enum Step {
     Mode { mode: usize },
     /// Time passes.
     Pass { ms: u32 },
-    /// The driver reads some of what the server tells.
+    /// The driver reads some of what the server sends.
     Read { messages: usize },
     /// The outcome of a transaction overtakes the changes that it made.
     Overtake,
@@ -139,7 +139,7 @@ impl World {
     }
 
     fn retarget(&mut self) {
-        // The driver tells of targets once it has seen all of their rows.
+        // The driver reports targets once it has seen all of their rows.
         while self.bench.read() {}
         let targets = self.targets();
         self.bench.retarget(targets);
@@ -211,11 +211,12 @@ impl World {
                 }
             }
             Step::Overtake => {
-                let telling = &mut self.bench.server.telling;
-                let outcome = |told: &Told| matches!(told, Told::Outcome(..));
-                let position = telling.iter().position(outcome);
-                if let Some(told) = position.and_then(|at| telling.remove(at)) {
-                    telling.push_front(told);
+                let outbox = &mut self.bench.server.outbox;
+                let outcome =
+                    |notified: &Notification| matches!(notified, Notification::Outcome(..));
+                let position = outbox.iter().position(outcome);
+                if let Some(notified) = position.and_then(|at| outbox.remove(at)) {
+                    outbox.push_front(notified);
                 }
             }
             Step::Send => {
@@ -256,14 +257,14 @@ impl World {
 
     /// The last `lose` messages are lost with the connection; a snapshot follows.
     fn reconnect(&mut self, lose: usize) {
-        let keep = self.bench.server.telling.len().saturating_sub(lose);
+        let keep = self.bench.server.outbox.len().saturating_sub(lose);
         for _ in 0..keep {
             self.bench.read();
         }
-        let lost = std::mem::take(&mut self.bench.server.telling);
+        let lost = std::mem::take(&mut self.bench.server.outbox);
         self.bench.machine.disconnected();
-        let gone = lost.iter().filter_map(|told| match told {
-            Told::Gone(uuid) => Some(*uuid),
+        let gone = lost.iter().filter_map(|notified| match notified {
+            Notification::Gone(uuid) => Some(*uuid),
             _ => None,
         });
         for uuid in gone {
@@ -280,7 +281,7 @@ impl World {
         self.bench.server.refuse = None;
         for (port, treatment) in PORTS.iter().zip(self.treatments) {
             if treatment != Treatment::Gone && !self.bench.server.ports.contains_key(*port) {
-                // The port was lost: it is made anew.
+                // The port was lost: it is recreated.
                 let index = PORTS.iter().position(|it| it == port).unwrap();
                 self.made[index] += 1;
             }

@@ -22,9 +22,9 @@ pub struct StaticRow {
     pub uuid: Uuid,
     /// The router port.
     pub port: Arc<str>,
-    /// The address; `None` where the row has none that can be read.
+    /// The address; `None` if the row has none that can be read.
     pub ip: Option<IpAddr>,
-    /// The MAC; `None` where the row has none that can be read.
+    /// The MAC; `None` if the row has none that can be read.
     pub mac: Option<Mac>,
     /// Whether it goes before what the router learns.
     pub override_dynamic_mac: bool,

@@ -1,4 +1,4 @@
-//! Decides whether followers get static rows of node IPs, or ask for nodes themselves.
+//! Decides whether followers get static rows of node IPs, or resolve nodes themselves.
 
 use std::{fmt, sync::Arc};
 
@@ -14,7 +14,7 @@ pub enum Strategy {
     /// Northbound `Static_MAC_Binding` rows, which never age.
     #[default]
     Static,
-    /// None: each gateway router asks for a node when it needs it.
+    /// None: each gateway router resolves a node when it needs it.
     Asked,
 }
 
@@ -62,7 +62,7 @@ pub enum Why {
         rows: usize,
         /// How many there may be.
         bound: usize,
-        /// `northd_internal_version`, where it is known.
+        /// `northd_internal_version`, if it is known.
         version: Option<String>,
     },
 }
@@ -96,9 +96,9 @@ pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
 /// Which strategy to follow, and why.
 ///
 /// `wanted` is the configured one. A version that is absent (northd has not run yet, or is older than the
-/// option) or that cannot be read counts as old: routers can ask whatever the version, while many static rows
+/// option) or that cannot be read counts as old: routers can resolve nodes whatever the version, while many static rows
 /// make an old northd useless.
-/// `current` is the strategy in force: static rows come back only where they are a fifth below the
+/// `current` is the strategy in force: static rows come back only if they are a fifth below the
 /// bound, so that one node more or less does not rewrite everything.
 #[must_use]
 pub fn strategy(
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn many_rows_are_static_only_where_northd_is_known_to_be_linear() {
+    fn many_rows_are_static_only_if_northd_is_known_to_be_linear() {
         for version in ["25.03.0-20.41.0-76.8", "25.09.1", "26.03.0-21.0.0-80.0"] {
             assert_eq!(choose(Some(version), 250_000, None), Strategy::Static);
         }

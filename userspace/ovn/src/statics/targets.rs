@@ -53,9 +53,9 @@ impl Treatment {
 pub struct Target {
     /// The router port's name, `logical_port` of its rows.
     pub port: Arc<str>,
-    /// Its row in `Logical_Router_Port`; `None` where the port is gone.
+    /// Its row in `Logical_Router_Port`; `None` if the port is gone.
     pub port_row: Option<Uuid>,
-    /// The bridge whose nodes it should know; `None` where no mapping tells.
+    /// The bridge whose nodes it should know; `None` if no mapping names one.
     pub bridge: Option<Arc<str>>,
     /// What may be done there.
     pub treatment: Treatment,
@@ -74,7 +74,7 @@ impl Target {
 /// which this agent has written once ([`StaticBindings::remembered`](super::StaticBindings::remembered)).
 /// Sorted by the port's name.
 ///
-/// `places` are those of the rows. Ports of other chassis' gateway routers are no targets: the agent there owns them.
+/// `local_routers` are those of the rows. Ports of other chassis' gateway routers are no targets: the agent there owns them.
 #[must_use]
 pub fn targets(
     local_routers: &[LocalRouter],

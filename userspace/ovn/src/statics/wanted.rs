@@ -49,7 +49,7 @@ impl BridgeBindings {
         bound.chain(self.own.iter().copied()).collect()
     }
 
-    /// The addresses that routers ask for themselves.
+    /// The addresses that routers resolve themselves.
     #[must_use]
     pub fn asked(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         let bound = self.bound().filter(|_| strategy == Strategy::Asked);
@@ -82,13 +82,13 @@ impl WantedBindings {
 /// The configured name of this node, and the gateway's addresses.
 #[derive(Clone, Copy, Debug)]
 pub struct OwnNode<'a> {
-    /// The configured name, where there is one: it counts where no node has this chassis' name.
+    /// The configured name, if there is one: it counts if no node has this chassis' name.
     pub name: Option<&'a str>,
     /// The gateway's addresses.
     pub masquerade: &'a Masquerade,
 }
 
-/// What the followers of each bridge need. `None` where the nodes are not known: an inventory without
+/// What the followers of each bridge need. `None` if the nodes are not known: an inventory without
 /// any node is one that was not read.
 #[must_use]
 pub fn wanted(
@@ -228,7 +228,7 @@ struct Planner<'a> {
 /// What an object says of a node's addresses on a bridge.
 struct Claimant<'a> {
     node: &'a Arc<str>,
-    /// The node, and the object where it is another one.
+    /// The node, and the object if it is another one.
     name: Arc<str>,
     ips: Vec<IpAddr>,
     mac: Result<Mac, &'a Problem>,

@@ -10,7 +10,7 @@ pub enum Warning {
     /// A node's MAC is not known.
     #[error("node {node}: {problem}; existing bindings are unchanged")]
     NodeUntold {
-        /// The node, and its UplinkState where that has the MAC.
+        /// The node, and its UplinkState if that has the MAC.
         node: Arc<str>,
         /// Why.
         problem: Problem,
@@ -18,7 +18,7 @@ pub enum Warning {
     /// A part of a node's object is ignored.
     #[error("node {node}: {problem}; this part is ignored")]
     NodeProblem {
-        /// The node, and its UplinkState where the part is there.
+        /// The node, and its UplinkState if the part is there.
         node: Arc<str>,
         /// What.
         problem: Problem,

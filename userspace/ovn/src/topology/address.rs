@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_that_are_no_hosts_are_told() {
+    fn addresses_that_no_host_can_have_are_recognised() {
         let reserved = |prefix: &str, address: &str| {
             let prefix: Prefix = prefix.parse().unwrap();
             prefix.is_reserved(address.parse().unwrap())

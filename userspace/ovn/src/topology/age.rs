@@ -17,7 +17,7 @@ pub struct AgeThreshold {
 }
 
 impl AgeThreshold {
-    /// Reads the option; `None` where the router has none.
+    /// Reads the option; `None` if the router has none.
     #[must_use]
     pub fn from_option(text: Option<&Arc<str>>) -> Self {
         let entries = text.into_iter().flat_map(|text| text.split(';'));

@@ -16,7 +16,7 @@ use crate::{
 
 /// Finds the groups of this node. The same rows give the same topology, whatever order they came in.
 ///
-/// The source of a group is the default network's gateway router where there is one on the bridge.
+/// The source of a group is the default network's gateway router if there is one on the bridge.
 /// Elsewhere it is the incumbent as long as it is in the group, else the router whose name comes
 /// first in byte order: so a router that joins never moves the source, and a node that starts
 /// without a memory chooses the same one each time.
@@ -80,11 +80,11 @@ pub(super) struct Builder<'a> {
     switches: HashMap<&'a str, &'a LogicalSwitch>,
     /// The localnet ports of secondary localnet networks.
     pub(super) secondary: BTreeSet<&'a str>,
-    /// By `logical_port`: the datapath, and the router that northd made it for, where that is known.
+    /// By `logical_port`: the datapath, and the router that northd made it for, if that is known.
     datapaths: HashMap<&'a str, (Uuid, Option<Uuid>)>,
     /// Localnet ports on the way of a router that was looked at, whether or not it is in a group.
     pub(super) claimed: BTreeSet<&'a str>,
-    /// This node's default gateway router, where it is there and was left out.
+    /// This node's default gateway router, if it is there and was left out.
     pub(super) default_left_out: Option<Arc<str>>,
 }
 

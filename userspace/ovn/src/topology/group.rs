@@ -205,7 +205,7 @@ impl Member {
 }
 
 /// The node's addresses among those of the source's external port. A user-defined network's router has a
-/// masquerade address of each family there too: a single address beside a network, or link-local where the
+/// masquerade address of each family there too: a single address beside a network, or link-local if the
 /// node itself has a single address, as in some clouds.
 fn node_addresses(source: &Member) -> Vec<IpAddr> {
     let networks = &source.networks;

@@ -25,7 +25,7 @@ pub enum HostEndpoint {
 }
 
 impl HostEndpoint {
-    /// The representor's name, where it is one.
+    /// The representor's name, if it is one.
     #[must_use]
     pub const fn representor(&self) -> Option<&Arc<str>> {
         match self {

@@ -35,7 +35,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The source of each bridge's group, by bridge name: [`build()`] keeps it where it can.
+/// The source of each bridge's group, by bridge name: [`build()`] keeps it if it can.
 pub type Incumbents = BTreeMap<Arc<str>, Arc<str>>;
 
 /// This node's gateway routers on shared bridges.
@@ -77,7 +77,7 @@ pub struct BridgeGroup {
     /// The Ethernet address that every gateway router has, and the host too. On a DPU it is not that of
     /// the bridge's own port.
     pub bridge_mac: Mac,
-    /// The address of the bridge's own port, where it is not [`bridge_mac`](Self::bridge_mac) but should
+    /// The address of the bridge's own port, if it is not [`bridge_mac`](Self::bridge_mac) but should
     /// be: the bridge got another one, and the routers keep theirs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_mac: Option<Mac>,
@@ -129,7 +129,7 @@ impl BridgeGroup {
         own.find(|own| own.is_ipv4() == other.is_ipv4())
     }
 
-    /// The trouble where the bridge's own port has another address than the gateway routers, and the
+    /// The trouble if the bridge's own port has another address than the gateway routers, and the
     /// advice.
     #[must_use]
     pub fn mac_trouble(&self) -> Option<(String, String)> {
@@ -175,7 +175,7 @@ pub struct GatewayRouter {
     pub network: Option<Arc<str>>,
     /// The router port that faces the bridge, `rtoe-…`: the `logical_port` of its bindings.
     pub external_port: Arc<str>,
-    /// The Ethernet address of that port, where it is one.
+    /// The Ethernet address of that port, if it is one.
     pub external_mac: Option<Mac>,
     /// The southbound datapath, once northd has made the port. A port of the same name of a former
     /// router is not it.

@@ -17,7 +17,7 @@ pub struct OnLink {
 
 impl OnLink {
     /// The networks of an external port and the next hops behind it. A network of a single address
-    /// has no neighbours: a masquerade address, or the node's own where the cloud routes all traffic
+    /// has no neighbours: a masquerade address, or the node's own if the cloud routes all traffic
     /// through a next hop outside.
     #[must_use]
     pub fn new(

@@ -71,7 +71,7 @@ pub struct Guard {
     pub port: Arc<str>,
 }
 
-/// The rows of one transaction. The machine has to hear of each batch once: that it was committed, that
+/// The rows of one transaction. The machine must get the outcome of each batch once: that it was committed, that
 /// it failed, or that the connection was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch<W, R> {
@@ -106,7 +106,7 @@ pub enum FailureKind {
 pub struct Failure {
     /// Why.
     pub kind: FailureKind,
-    /// The positions of the operations at fault, or of the guards where one does not hold. Empty where
+    /// The positions of the operations at fault, or of the guards if one does not hold. Empty if
     /// the server names none: then the batch is halved.
     pub at_fault: Vec<usize>,
 }
@@ -206,7 +206,7 @@ impl<W: RowChange, R> Batch<W, R> {
         Failure { kind, at_fault }
     }
 
-    /// The positions of the new rows that the details of an error speak of; empty where they name none.
+    /// The positions of the new rows that the details of an error speak of; empty if they name none.
     #[must_use]
     pub fn blame(&self, details: &str) -> Vec<usize> {
         let values = identical_values(details).unwrap_or_default();

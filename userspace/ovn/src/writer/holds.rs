@@ -1,4 +1,4 @@
-//! Rows that wait: until when, and which is next.
+//! Backoff and timers of rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -51,7 +51,7 @@ pub(crate) struct Refused<K, R> {
 
 /// How a change that the monitor shows relates to the transactions under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum Origin {
     /// Nothing of ours is under way for the row: another client changed it.
     Others,
     /// Something of ours is under way and not done.
@@ -155,7 +155,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         self.busy.insert(key, BatchId(self.next));
     }
 
-    /// Makes a transaction of rows; `None` where there are none.
+    /// Makes a transaction of rows; `None` if there are none.
     pub(crate) fn send(
         &mut self,
         urgent: bool,
@@ -248,23 +248,23 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// The monitor shows a change of a row. `shows` as for [`committed`](Self::committed).
-    pub(crate) fn told(&mut self, key: K, shows: impl Fn(&W) -> bool) -> News {
+    pub(crate) fn observed(&mut self, key: K, shows: impl Fn(&W) -> bool) -> Origin {
         let Some(id) = self.busy.get(&key).copied() else {
-            return News::Others;
+            return Origin::Others;
         };
         let Some(sent) = self.sent.get_mut(&id) else {
-            return News::Others;
+            return Origin::Others;
         };
         let unseen = sent.unseen.get(&key);
         if !unseen.is_some_and(|writes| writes.iter().all(shows)) {
-            return News::Early;
+            return Origin::Early;
         }
         sent.unseen.remove(&key);
         self.busy.remove(&key);
         if sent.unseen.is_empty() {
             self.sent.remove(&id);
         }
-        News::Ours
+        Origin::Ours
     }
 
     /// Ceases to wait for changes that should have been seen by now: their rows.
@@ -281,7 +281,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         keys
     }
 
-    /// A transaction was refused, and nothing of it was written. `None` where it is not under way.
+    /// A transaction was refused, and nothing of it was written. `None` if it is not under way.
     pub(crate) fn failed(
         &mut self,
         id: BatchId,
@@ -340,13 +340,13 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         Some(refused)
     }
 
-    /// The connection stands again.
+    /// The connection is up again.
     pub(crate) const fn connected(&mut self, now: Millis) {
         self.pause_until = now;
         self.refusals = 0;
     }
 
-    /// The connection is lost: the rows that were to be written. The next snapshot tells which were.
+    /// The connection is lost: the rows that were to be written. The next snapshot shows which were.
     pub(crate) fn disconnected(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
         let mut rows = Vec::new();
         for sent in std::mem::take(&mut self.sent).into_values() {

@@ -1,7 +1,7 @@
 //! Writes rows. The mirror and static bindings share this code.
 //!
-//! A machine decides what its rows need, and asks for it in a [`Batch`]: one transaction. The driver
-//! sends [`Batch::transaction`] and tells the machine what came of it: [`Batch::missed`] after a commit,
+//! A machine decides what its rows need, and returns that as a [`Batch`]: one transaction. The driver
+//! sends [`Batch::transaction`] and reports the outcome: [`Batch::missed`] after a commit,
 //! [`Batch::failure`] after a refusal.
 //!
 //! Between the two, the writer knows which rows are being written, which changes the monitor has not
@@ -16,5 +16,5 @@ mod table;
 pub use batch::{Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation};
 pub use holds::Retry;
 pub(crate) use holds::{Holds, MEMORY_MS, Wakes};
-pub(crate) use in_flight::{News, Writer};
+pub(crate) use in_flight::{Origin, Writer};
 pub(crate) use table::{Identified, Table};

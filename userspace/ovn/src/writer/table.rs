@@ -80,7 +80,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
             .map(|(_, row)| row)
     }
 
-    /// Puts a row in or renews it. Returns its former place, if that was another one.
+    /// Puts a row in or renews it. Returns its former port and address, if that was another one.
     pub(crate) fn put(&mut self, port: P, ip: IpAddr, row: R) -> Option<(P, IpAddr)> {
         let uuid = row.uuid();
         let former = self.remove(uuid);
@@ -101,7 +101,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         former.filter(|former| *former != (port, ip))
     }
 
-    /// Takes a row out. Returns its former place.
+    /// Takes a row out. Returns its former port and address.
     pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<(P, IpAddr)> {
         let (id, at) = self.locate(uuid)?;
         let entry = (hash(uuid), id);

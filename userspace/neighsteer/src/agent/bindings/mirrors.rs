@@ -152,7 +152,7 @@ impl Mirrors {
             let row = match new.map(|row| BindingRow::parse(change.uuid, row)) {
                 Some(Ok(row)) if self.ipv4_only && row.ip.is_ipv6() => continue,
                 Some(Ok(row)) => {
-                    // A row whose MAC cannot be read still holds its place in the index.
+                    // A row whose MAC cannot be read still occupies its index entry.
                     self.bad_rows += u64::from(row.mac.is_none());
                     Some(row)
                 }
@@ -175,7 +175,7 @@ impl Mirrors {
         }
     }
 
-    /// The connection stands and every row is known.
+    /// The connection is up and every row is known.
     pub fn synced(&mut self) {
         self.connected = true;
         let now = self.clock.now();
@@ -221,13 +221,13 @@ impl Mirrors {
         Some(self.clock.instant(next))
     }
 
-    /// The next transaction that is done, or news of the lock; for ever pending where neither is
+    /// The next transaction that is done, or a change of the lock; forever pending if neither is
     /// awaited. Cancel-safe.
     pub async fn finished(&mut self) -> Done {
         self.writing.finished().await
     }
 
-    /// Tells the mirror what became of its batch.
+    /// Passes the outcome of a batch to its mirror.
     pub fn settle(&mut self, done: Done) {
         let now = self.clock.now();
         let (bridge, batch, result) = match done {
@@ -242,10 +242,10 @@ impl Mirrors {
             Ok(results) => {
                 let missed = batch.missed(&results);
                 mirror.committed(batch.id, &missed, now);
-                tracing::debug!(%bridge, rows, missed = missed.len(), "bindings written");
+                tracing::debug!(%bridge, rows, missed = missed.len(), "a transaction of MAC bindings was committed");
             }
             Err(error) => {
-                tracing::warn!(%bridge, rows, error = %chain(&error), "bindings not written");
+                tracing::warn!(%bridge, rows, error = %chain(&error), "a transaction of MAC bindings failed");
                 mirror.failed(batch.id, &batch.failure(&error), now);
             }
         }

@@ -37,13 +37,13 @@ use crate::{
 };
 
 /// Warnings about nodes that are logged at once; `status` has them all.
-const WARNINGS: usize = 10;
+const MAX_LOGGED_WARNINGS: usize = 10;
 
 /// The node IPs, and their static rows.
 #[derive(Debug)]
 pub struct NodeBindings {
     config: NodeConfig,
-    /// `None` where no source of nodes is configured: then rows of earlier runs are withdrawn.
+    /// `None` if no source of nodes is configured: then rows of earlier runs are withdrawn.
     feed: Option<NodeFeed>,
     /// The northbound rows.
     pub rows: StaticRows,
@@ -67,7 +67,7 @@ pub struct NodeIps {
     /// Those that it leaves alone: this node's, and those for which every follower has a static row or gets one
     /// soon.
     pub not_mirrored: BTreeSet<IpAddr>,
-    /// Those that routers ask for themselves.
+    /// Those that routers resolve themselves.
     pub asked: BTreeSet<IpAddr>,
 }
 
@@ -195,7 +195,7 @@ impl NodeBindings {
         }
     }
 
-    /// Decides anew what static rows should be. Rows of bridges that are not `active` belong to another program;
+    /// Recomputes what static rows should be. Rows of bridges that are not `active` belong to another program;
     /// without `steering` there are none.
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
         let (rows, topology) = (model.rows(), model.topology());
@@ -237,15 +237,15 @@ impl NodeBindings {
         let Some(wanted) = &self.wanted else { return };
         let count = rows_wanted(targets, wanted);
         let current = self.strategy.as_ref().map(|(strategy, _)| *strategy);
-        let (asked_for, most) = (self.config.bindings, self.config.static_rows);
-        let (next, why) = strategy(asked_for, version, count, most, current);
+        let (configured, max_rows) = (self.config.bindings, self.config.static_rows);
+        let (next, why) = strategy(configured, version, count, max_rows, current);
         if current != Some(next) {
-            tracing::info!(strategy = %next, %why, "how followers know node IPs");
+            tracing::info!(strategy = %next, %why, "chose how followers resolve node IPs");
         }
         self.strategy = Some((next, why));
     }
 
-    /// What the mirror of a bridge is told.
+    /// The node IPs for the mirror of a bridge.
     #[must_use]
     pub fn node_ips(&self, bridge: &str) -> NodeIps {
         let (Some(bindings), Some((strategy, _))) = (self.of_bridge(bridge), &self.strategy) else {
@@ -288,12 +288,15 @@ impl NodeBindings {
         let former = self.wanted.as_ref().map(|wanted| &wanted.warnings);
         let known = |warning: &&Warning| former.is_some_and(|former| former.contains(*warning));
         let mut new = wanted.warnings.iter().filter(|warning| !known(warning));
-        for warning in new.by_ref().take(WARNINGS) {
-            tracing::warn!(kind = warning.kind(), %warning, "nodes");
+        for warning in new.by_ref().take(MAX_LOGGED_WARNINGS) {
+            tracing::warn!(kind = warning.kind(), %warning, "a node's addresses need attention");
         }
         let further = new.count();
         if further > 0 {
-            tracing::warn!(further, "more warnings of nodes: see `neighsteer status`");
+            tracing::warn!(
+                further,
+                "more warnings about nodes are not logged: see `neighsteer status`"
+            );
         }
     }
 

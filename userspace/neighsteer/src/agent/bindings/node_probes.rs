@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// How long a bridge may take for a packet-out.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const PACKET_OUT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The probes under way, and what earlier ones have found.
 #[derive(Debug)]
@@ -45,7 +45,8 @@ impl Probes {
         Self {
             failovers: Failovers::default(),
             clock,
-            switch: Switch::new(&config.connection.ovs_run_directory).with_timeout(TIMEOUT),
+            switch: Switch::new(&config.connection.ovs_run_directory)
+                .with_timeout(PACKET_OUT_TIMEOUT),
             bpffs: config.hook.map(|_| config.bpffs.clone()),
             tasks: JoinSet::new(),
         }
@@ -160,8 +161,8 @@ impl Wire {
 
     async fn replies(self: &Arc<Self>, probe: &Probe, since_ns: u64) -> anyhow::Result<Vec<Mac>> {
         let (wire, macs) = (Arc::clone(self), probe.macs.clone());
-        let local = (self.request.vlan.unwrap_or_default(), probe.ip);
-        let read = move || answered(&wire.interface, &wire.bpffs, local, &macs, since_ns);
+        let target = (self.request.vlan.unwrap_or_default(), probe.ip);
+        let read = move || answered(&wire.interface, &wire.bpffs, target, &macs, since_ns);
         spawn_blocking(read)
             .await?
             .context("replies are not counted")

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How often rows are compared in a row at most.
-const COMPARISONS: usize = 4;
+const MAX_COMPARISONS: usize = 4;
 const RETRY: Backoff = Backoff {
     first: Duration::from_millis(500),
     longest: Duration::from_secs(30),
@@ -141,10 +141,10 @@ async fn keep(
         failures = 0;
         let former = written.send_replace(limited.clone());
         for router in limited.difference(&former) {
-            tracing::warn!(%router, a_second = RATE, "a router sends too many unanswered ARP requests: it has a limit of its own now");
+            tracing::warn!(%router, a_second = RATE, "rate-limiting a router's ARP requests: too many are unanswered");
         }
         for router in former.difference(&limited) {
-            tracing::info!(%router, "a router has no limit of its own any more");
+            tracing::info!(%router, "a router's ARP requests are no longer rate-limited");
         }
         // OVN-Kubernetes sets its own policy again whenever it writes a router.
         let check = (!routers.is_empty()).then(|| sleep(config.check_interval));
@@ -180,7 +180,7 @@ async fn write(
 ) -> anyhow::Result<(Routers, usize)> {
     let mut removed = 0;
     // A write misses a router that has changed since it was read.
-    for _ in 0..COMPARISONS {
+    for _ in 0..MAX_COMPARISONS {
         let rows = oneshot::read(connection, policy::request()).await?;
         let difference = policy::difference(&rows, chassis, routers, Uuid::random);
         removed += difference.removed;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::ovsdb::{Clause, Client, MonitorCondition, NotMonitored};
 
-/// The rows of one table that the monitor was last asked to cover, by `logical_port`.
+/// The rows of one table that the monitor condition covers, by `logical_port`.
 #[derive(Debug)]
 pub struct CoveredPorts {
     table: &'static str,
@@ -24,8 +24,8 @@ impl CoveredPorts {
         }
     }
 
-    /// Asks the monitor to cover these and no others. Returns whether all their rows are known. If not,
-    /// [`CoveredPorts::reached`] tells when they are.
+    /// Sets the monitor condition to these ports and no others. Returns whether all their rows are known. If not,
+    /// [`CoveredPorts::reached`] says when they are.
     ///
     /// # Errors
     /// If the monitor does not cover the table.

@@ -33,7 +33,7 @@ const SLOW_START: Duration = Duration::from_secs(1);
 /// `system-id` and `ovn-remote` of the Open_vSwitch row.
 type ChassisIds = [Option<Arc<str>>; 2];
 
-/// One database: its handle and its news.
+/// One database: its client and its monitor.
 #[derive(Debug)]
 pub struct Followed {
     /// Which one.
@@ -58,7 +58,7 @@ impl Followed {
             // A lock does not exclude clients of other members. Rows that are only read are known
             // to any member that is not behind.
             leader_only: writes,
-            // A packet that waits for a binding need not wait for the monitor's news of it.
+            // A transaction need not wait behind the monitor's updates.
             dedicated_writer: writes,
             ..Options::new(remotes.clone(), database.name(), request)
         };
@@ -86,7 +86,7 @@ impl Followed {
         if remotes != self.remotes {
             let (database, from) = (self.database.name(), self.remotes());
             self.remotes.clone_from(&remotes);
-            tracing::warn!(database, %from, to = %self.remotes(), "database is elsewhere now");
+            tracing::warn!(database, %from, to = %self.remotes(), "a database's remote has changed");
             self.client.set_remotes(remotes);
         }
     }
@@ -97,7 +97,7 @@ impl Followed {
     /// If the task behind it has ended.
     pub async fn next(&mut self) -> anyhow::Result<Event> {
         let (database, event) = (self.database.name(), self.monitor.next().await);
-        event.with_context(|| format!("the task that follows database {database} has ended"))
+        event.with_context(|| format!("the task that monitors database {database} has ended"))
     }
 
     /// Waits for the first snapshot. An error that a retry will hardly cure (no permission, a schema that
@@ -105,25 +105,25 @@ impl Followed {
     /// server may start after the agent.
     async fn first_snapshot(
         &mut self,
-        patience: Duration,
+        max_wait: Duration,
         is_awaited: bool,
     ) -> anyhow::Result<Batch> {
         let (database, remotes) = (self.database.name(), self.remotes());
         let mut last = None;
         // Several are tried in turn, in any order: one that may do better comes within so many.
-        let (mut hopeless, enough) = (0, 2 * self.remotes.len() - 1);
-        let waited = timeout(patience, async {
-            while hopeless < enough {
+        let (mut fatal_errors, enough) = (0, 2 * self.remotes.len() - 1);
+        let waited = timeout(max_wait, async {
+            while fatal_errors < enough {
                 match self.next().await? {
                     Event::Synced(batch) => return Ok(Some(batch)),
                     Event::Changes(_) => {}
                     Event::Disconnected { error } => {
-                        hopeless = match is_final(&error, is_awaited) {
-                            true => hopeless + 1,
+                        fatal_errors = match is_final(&error, is_awaited) {
+                            true => fatal_errors + 1,
                             false => 0,
                         };
-                        if is_awaited && last.is_none() && hopeless < enough {
-                            tracing::warn!(database, %error, "waiting up to {patience:?} for a database");
+                        if is_awaited && last.is_none() && fatal_errors < enough {
+                            tracing::warn!(database, %error, "waiting up to {max_wait:?} for a database");
                         }
                         last = Some(error);
                     }
@@ -135,7 +135,7 @@ impl Followed {
             return Ok(batch);
         }
         let Some(error) = last else {
-            anyhow::bail!("database {database} at {remotes} gave no answer in {patience:?}");
+            anyhow::bail!("database {database} at {remotes} gave no answer in {max_wait:?}");
         };
         Err(error).context(format!("cannot read database {database} at {remotes}"))
     }
@@ -152,7 +152,7 @@ impl Drop for Followed {
     }
 }
 
-/// `system-id` and `ovn-remote`, where these changes have the Open_vSwitch row. An empty one is not set.
+/// `system-id` and `ovn-remote`, if these changes have the Open_vSwitch row. An empty one is not set.
 fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
     let ids = external_ids(changes)?;
     let id = |key: &str| ids.get(key).filter(|it| !it.is_empty()).cloned();
@@ -231,16 +231,16 @@ impl Databases {
         connection: &Connection,
         writes_static_rows: bool,
     ) -> anyhow::Result<(Self, [Batch; 3])> {
-        let patience = connection.startup_timeout;
+        let max_wait = connection.startup_timeout;
         loop {
             let mut ovs = Followed::open_vswitch(connection);
-            let batch = ovs.first_snapshot(patience, true).await?;
+            let batch = ovs.first_snapshot(max_wait, true).await?;
             let ids = chassis_ids(&batch.changes).unwrap_or_default();
             let started = async {
                 let chassis = chassis(connection, &ids);
                 if let Err(error) = &chassis {
-                    tracing::warn!(error = %chain(&**error), "waiting up to {patience:?} for a chassis");
-                    sleep(patience).await;
+                    tracing::warn!(error = %chain(&**error), "waiting up to {max_wait:?} for a chassis");
+                    sleep(max_wait).await;
                 }
                 Self::start(connection, (ovs, batch), chassis?, writes_static_rows, true).await
             };
@@ -258,8 +258,8 @@ impl Databases {
     /// The same.
     pub async fn connect_to_read(connection: &Connection) -> anyhow::Result<(Self, [Batch; 3])> {
         let mut ovs = Followed::open_vswitch(connection);
-        let patience = connection.startup_timeout;
-        let batch = ovs.first_snapshot(patience, false).await?;
+        let max_wait = connection.startup_timeout;
+        let batch = ovs.first_snapshot(max_wait, false).await?;
         let chassis = chassis(connection, &chassis_ids(&batch.changes).unwrap_or_default())?;
         Self::start(connection, (ovs, batch), chassis, false, false).await
     }
@@ -271,7 +271,7 @@ impl Databases {
         writes_static_rows: bool,
         mirrors: bool,
     ) -> anyhow::Result<(Self, [Batch; 3])> {
-        let patience = connection.startup_timeout;
+        let max_wait = connection.startup_timeout;
         let tls = connection.tls.as_ref();
         let no_rows = |table: TableRequest| table.filter(MonitorCondition::AnyOf(Vec::new()));
 
@@ -287,8 +287,8 @@ impl Databases {
         let tables = tables.table(no_rows(bindings)).table(no_rows(datapaths));
         let mut southbound = Followed::start(Database::Southbound, remotes, tables, tls, mirrors);
 
-        let northbound_batch = northbound.first_snapshot(patience, mirrors).await?;
-        let southbound_batch = southbound.first_snapshot(patience, mirrors).await?;
+        let northbound_batch = northbound.first_snapshot(max_wait, mirrors).await?;
+        let southbound_batch = southbound.first_snapshot(max_wait, mirrors).await?;
         let databases = Self {
             ovs,
             northbound,
@@ -313,7 +313,7 @@ impl Databases {
                 self.southbound.move_to(remotes);
             }
             Err(error) => {
-                tracing::warn!(%error, "ovn-remote cannot be read; the former one stays");
+                tracing::warn!(%error, "cannot parse ovn-remote; keeping the previous remote");
             }
         }
     }
@@ -397,7 +397,7 @@ mod tests {
         given.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
         assert_eq!(given.southbound.remotes(), "unix:/nowhere");
         let mut followed = databases(true);
-        // A row that is made anew goes and comes.
+        // A row that is recreated goes and comes.
         followed.follow_ovn_remote(&[ovs_row(None), ovs_row(Some("unix:/a,tcp:b:1"))]);
         assert_eq!(followed.southbound.remotes(), "unix:/a,tcp:b:1");
         for nothing in [ovs_row(Some("garbage")), ovs_row(Some("")), ovs_row(None)] {

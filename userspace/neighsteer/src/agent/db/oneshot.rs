@@ -11,12 +11,12 @@ use crate::{
 };
 
 /// How long the database may take.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn options(connection: &Connection, request: MonitorRequest) -> Options {
     let remotes = connection.northbound.clone();
     Options {
-        connect_timeout: TIMEOUT,
+        connect_timeout: DATABASE_TIMEOUT,
         tls: connection.tls.clone(),
         ..Options::new(remotes, Database::Northbound.name(), request)
     }
@@ -33,10 +33,10 @@ pub(crate) async fn read(
     Snapshot::fetch_with(options(connection, request)).await
 }
 
-/// Carries out transactions, one after the other.
+/// Runs transactions, one after the other.
 ///
 /// # Errors
-/// If the database does not answer, or refuses one: those before it are carried out.
+/// If the database does not answer, or refuses one: those before it are committed.
 pub(crate) async fn write(
     connection: &Connection,
     transactions: impl IntoIterator<Item = &[Operation]>,
@@ -44,7 +44,7 @@ pub(crate) async fn write(
     // The driver ends with its client and monitor.
     let (client, _monitor, driver) = Client::connect(options(connection, MonitorRequest::new()));
     tokio::spawn(driver.run());
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + DATABASE_TIMEOUT;
     for operations in transactions {
         while let Err(error) = client.transact(operations).await {
             if !matches!(error, TransactError::NotConnected { .. }) || Instant::now() >= deadline {

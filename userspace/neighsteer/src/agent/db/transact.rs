@@ -17,7 +17,7 @@ pub(crate) type Finished<O, W, R> = (O, Batch<W, R>, Result<Vec<OperationResult>
 /// What a writer waits for.
 #[derive(Debug)]
 pub enum Done<O, W, R> {
-    /// A batch was carried out, or not.
+    /// A batch was committed, or has failed.
     Batch(Box<Finished<O, W, R>>),
     /// The lock came or went.
     Lock(LockState),
@@ -49,7 +49,7 @@ where
         }
     }
 
-    /// Asks the monitor for the rows of these ports. Returns whether all are known already.
+    /// Monitors the rows of these ports. Returns whether all are known already.
     pub(crate) fn cover(&mut self, ports: BTreeSet<Arc<str>>) -> bool {
         let covered = self.covered.cover(&self.client, ports);
         covered.unwrap_or_else(|error| {
@@ -88,7 +88,7 @@ where
         });
     }
 
-    /// The next transaction that is done, or news of the lock; for ever pending where neither is awaited.
+    /// The next transaction that is done, or a change of the lock; forever pending if neither is awaited.
     /// Cancel-safe.
     pub(crate) async fn finished(&mut self) -> Done<O, W, R> {
         loop {
@@ -107,7 +107,7 @@ where
     pub(crate) fn note_lock(&self, state: LockState) {
         let lock = self.lock.as_ref().map(|lock| &**lock.name());
         match state {
-            LockState::Held => tracing::info!(lock, "this agent writes for the chassis"),
+            LockState::Held => tracing::info!(lock, "this agent holds the chassis' database lock"),
             LockState::Waiting => tracing::warn!(
                 lock,
                 "another client has the lock (another agent, or a former connection of this one); waiting for it"

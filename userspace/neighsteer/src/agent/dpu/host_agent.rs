@@ -82,7 +82,7 @@ pub(crate) async fn run(
     let start = async {
         let mut watch = LinkWatch::start()
             .await
-            .context("cannot follow the interfaces")?;
+            .context("cannot watch the network interfaces by netlink")?;
         let links = watch.table();
         attachments.want_only(present(&first, &links));
         attachments.attach_first().await;

@@ -109,7 +109,7 @@ fn external_interfaces(rows: &Rows) -> BTreeSet<Arc<str>> {
 }
 
 impl HostSide {
-    /// The host's half, where this is a DPU.
+    /// The host's half, if this is a DPU.
     #[must_use]
     pub fn of(config: &HostConfig) -> Option<Self> {
         (config.mode == NodeMode::Dpu).then(|| Self {
@@ -152,7 +152,7 @@ impl HostSide {
         self.has_unknown
     }
 
-    /// Waits until sysfs has been read: for ever where it is not being read. Cancel-safe.
+    /// Waits until sysfs has been read: forever if it is not being read. Cancel-safe.
     ///
     /// # Errors
     /// If the helper thread has panicked.
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_sysfs_did_not_tell_is_read_again_until_it_does() {
+    async fn an_incomplete_sysfs_entry_is_read_again_until_it_is_complete() {
         let sysfs = tempfile::tempdir().unwrap();
         let port = sysfs.path().join("class/net/pf0hpf");
         std::fs::create_dir_all(&port).unwrap();
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sysfs_that_told_nothing_is_read_again_where_a_bridge_lacks_its_host() {
+    async fn an_empty_sysfs_entry_is_read_again_if_a_bridge_lacks_its_host() {
         let sysfs = tempfile::tempdir().unwrap();
         let port = sysfs.path().join("class/net/pf0hpf");
         std::fs::create_dir_all(&port).unwrap();
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_interface_that_is_made_anew_while_sysfs_is_read_is_read_again() {
+    async fn an_interface_that_is_recreated_while_sysfs_is_read_is_read_again() {
         let sysfs = tempfile::tempdir().unwrap();
         let (mut host, rows) = reading(sysfs.path());
         assert!(host.read_unknown(&rows));
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_apart() {
+    fn renamed_new_and_removed_interfaces_are_distinguished() {
         let before = table(&[(1, "lo"), (2, "p0"), (3, "pf0hpf"), (4, "gone")]);
         let after = table(&[(1, "lo"), (2, "p0"), (3, "host0"), (5, "new"), (6, "gone")]);
         let changes = LinkChanges::between(&before, &after);

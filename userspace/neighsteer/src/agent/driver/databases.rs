@@ -19,7 +19,7 @@ impl Driver {
                     tracing::info!(
                         database = database.name(),
                         changes = batch.changes.len(),
-                        "connected again"
+                        "reconnected to a database"
                     );
                 }
                 (status.connected, status.synced) = (true, true);
@@ -34,7 +34,7 @@ impl Driver {
             Event::Disconnected { error } => {
                 let text = chain(&*error);
                 if status.connected {
-                    tracing::warn!(database = database.name(), error = %text, "disconnected; going on with what is known");
+                    tracing::warn!(database = database.name(), error = %text, "lost the connection to a database; using its cached rows until it is back");
                     status.disconnects += 1;
                 }
                 *status.reconnects.entry(error.cause()).or_default() += 1;
@@ -84,7 +84,7 @@ impl Driver {
             let client = &self.databases.southbound.client;
             match client.set_condition(Table::DatapathBinding.name(), condition) {
                 Ok(_) => self.datapaths = datapaths,
-                Err(error) => tracing::error!(%error, "datapaths are not followed"),
+                Err(error) => tracing::error!(%error, "cannot monitor Datapath_Binding"),
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::{
 pub(super) async fn watch_links(host: &mut HostSide) -> anyhow::Result<LinkWatch> {
     let mut watch = LinkWatch::start()
         .await
-        .context("cannot follow the interfaces")?;
+        .context("cannot watch the network interfaces by netlink")?;
     host.links_changed(watch.table());
     Ok(watch)
 }
@@ -50,7 +50,7 @@ impl Driver {
         self.reconcile();
     }
 
-    /// Reads sysfs again where its attributes were missing or unreadable: they can change without an event.
+    /// Reads sysfs again if its attributes were missing or unreadable: they can change without an event.
     pub(super) fn read_host_again(&mut self) {
         let lacks_host = |it: &Skipped| matches!(it.reason, SkipReason::NoRepresentor(_));
         let is_left_out = self.model.topology().skipped.iter().any(lacks_host);

@@ -1,4 +1,4 @@
-//! The agent's one loop: news in, desired state out.
+//! The agent's event loop. It owns all rows, and passes each event to the part that it concerns.
 
 mod commands;
 mod databases;
@@ -54,13 +54,13 @@ struct Driver {
     model: Model,
     /// The datapaths of the known ports.
     datapaths: BTreeSet<Uuid>,
-    /// `None` where the host is on this machine.
+    /// `None` if the host is on this machine.
     host: Option<HostSide>,
-    /// News of interfaces, for `host`.
+    /// Netlink events of interfaces, for `host`.
     links: Option<LinkWatch>,
     /// `None` while the gate is off: then nothing is written to the southbound database.
     mirrors: Option<Mirrors>,
-    /// `None` where the agent neither writes static rows nor has written any.
+    /// `None` if the agent neither writes static rows nor has written any.
     nodes: Option<NodeBindings>,
     neighbours: Neighbours,
     /// `None` without an API server.

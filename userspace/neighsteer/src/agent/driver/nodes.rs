@@ -33,7 +33,7 @@ impl Driver {
         }
     }
 
-    /// Checks the nodes' MACs against the neighbour book. It has the frames that no packet-in has brought: those
+    /// Checks the nodes' MACs against the neighbour table. It has the frames that no packet-in has brought: those
     /// of a flood, and those from before the agent's start.
     pub(super) fn check_node_macs(&mut self) {
         let Some(nodes) = &mut self.nodes else { return };
@@ -87,7 +87,7 @@ pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &State
         survey.map(Inherited::from)
     };
     found.unwrap_or_else(|error| {
-        tracing::warn!(error = %chain(&error), "static bindings of earlier runs were not looked for; `neighsteer doctor` shows those that matter");
+        tracing::warn!(error = %chain(&error), "cannot read the static bindings of earlier runs; `neighsteer doctor` shows those that matter");
         Inherited::default()
     })
 }

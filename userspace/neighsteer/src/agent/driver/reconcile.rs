@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Reasons that are logged when a group goes; `status` has them all.
-const REASONS: usize = 5;
+const MAX_LOGGED_REASONS: usize = 5;
 
 impl Driver {
     pub(super) fn groups_changed(&mut self) {
@@ -29,27 +29,29 @@ impl Driver {
         for (bridge, (source, followers)) in &groups {
             match self.sources.get(bridge) {
                 Some((former, _)) if former != source => {
-                    tracing::warn!(%bridge, %former, %source, followers, "group has another source");
+                    tracing::warn!(%bridge, %former, %source, followers, "a bridge's source router has changed");
                 }
                 Some((_, former)) if former == followers => {}
-                _ => tracing::info!(%bridge, %source, followers, "group"),
+                _ => {
+                    tracing::info!(%bridge, %source, followers, "a bridge has a new group of gateway routers")
+                }
             }
         }
         for (bridge, (former, _)) in &self.sources {
             if !groups.contains_key(bridge) {
-                let skipped = topology.skipped.iter().take(REASONS);
+                let skipped = topology.skipped.iter().take(MAX_LOGGED_REASONS);
                 let skipped = skipped.map(ToString::to_string).collect::<Vec<_>>();
-                tracing::warn!(%bridge, source = %former, skipped = skipped.join("; "), "group is gone: the bridge is not steered");
+                tracing::warn!(%bridge, source = %former, skipped = skipped.join("; "), "a bridge has no usable gateway router any more, and is not steered");
             }
         }
         self.sources = groups;
         for skipped in &topology.skipped {
-            tracing::debug!(object = %skipped.object, reason = %skipped.reason, "takes no part");
+            tracing::debug!(object = %skipped.object, reason = %skipped.reason, "an object is skipped");
         }
         self.attachments.want(topology);
         self.attachments.check();
         if let Err(error) = self.state.set_sources(self.model.incumbents.clone()) {
-            tracing::warn!(%error, "sources not kept for the next start");
+            tracing::warn!(%error, "cannot save the source routers to the state file; a restart may choose others");
         }
         self.reconcile();
     }

@@ -25,7 +25,7 @@ pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&
 pub fn warn_if_tc_cannot_drop(model: &Model, config: &AgentConfig) {
     for group in &model.topology().groups {
         if let Some(reason) = why_tc_cannot_drop(group, config) {
-            tracing::warn!(bridge = %group.bridge, reason, "invalid frames are not kept from a bridge");
+            tracing::warn!(bridge = %group.bridge, reason, "tc cannot drop invalid frames before they reach a bridge");
         }
     }
 }

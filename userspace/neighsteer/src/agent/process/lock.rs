@@ -99,7 +99,7 @@ pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {
     Some(Path::new(SWITCH_LOCKS).join(switch_name(ovs_run_directory)?))
 }
 
-/// Looks whether a switch's run directory is still the node's. A pod keeps a folder that the node has removed, and only
+/// Checks whether a switch's run directory is still the node's. A pod keeps a folder that the node has removed, and only
 /// another container sees what takes its place.
 ///
 /// # Errors
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_agent_is_refused_and_told_who_the_first_is() {
+    fn the_second_agent_is_refused_with_the_pid_of_the_first() {
         let [state, switch, switches] = directories();
         let other = tempfile::tempdir().unwrap();
         let acquire =

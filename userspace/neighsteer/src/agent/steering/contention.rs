@@ -2,17 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-/// Disturbances in a second that are taken for a fight, where they go on.
-const MANY: u32 = 5;
+/// Disturbances in a second that count as contention, if they go on.
+const MAX_PER_SECOND: u32 = 5;
 /// For how many seconds in a row.
-const LASTING: u32 = 10;
+const MAX_BUSY_SECONDS: u32 = 10;
 const SECOND: Duration = Duration::from_secs(1);
-/// How long nothing may happen until the fight is over.
-const QUIET: Duration = Duration::from_secs(10);
+/// How long nothing may happen until the contention is over.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
-/// Watches how often other programs undo our changes. More than five times a second for ten seconds is a
-/// fight: immediate repairs would only feed it. Repairs then come a second apart, and further apart the
-/// longer the fight lasts. Ten quiet seconds end it.
+/// Watches how often other programs undo our changes. More than five times a second for ten seconds is
+/// contention: immediate repairs would only feed it. Repairs then come a second apart, and further apart the
+/// longer the contention lasts. Ten quiet seconds end it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contention {
     longest: Duration,
@@ -32,7 +32,7 @@ struct Slowed {
 }
 
 impl Contention {
-    /// No fight yet; repairs are at most `longest` apart.
+    /// No contention yet; repairs are at most `longest` apart.
     #[must_use]
     pub(super) fn new(longest: Duration) -> Self {
         Self {
@@ -45,7 +45,7 @@ impl Contention {
     pub(super) fn disturbed(&mut self, now: Instant) -> Option<Instant> {
         self.settle(now);
         self.count(now);
-        if self.streak >= LASTING && self.slowed.is_none() {
+        if self.streak >= MAX_BUSY_SECONDS && self.slowed.is_none() {
             self.slowed = Some(Slowed {
                 pause: SECOND,
                 next: now + SECOND,
@@ -57,8 +57,8 @@ impl Contention {
         Some(slowed.next)
     }
 
-    /// A pass over the bridge has ended. During a fight, a pass with a repair delays the next repair. Other
-    /// passes, such as periodic checks, neither feed the fight nor prolong it.
+    /// A pass over the bridge has ended. During contention, a pass with a repair delays the next repair. Other
+    /// passes, such as periodic checks, neither feed the contention nor prolong it.
     pub(super) fn passed(&mut self, now: Instant, has_repaired: bool) {
         if has_repaired && let Some(slowed) = &mut self.slowed {
             // The one that this repair answers; what comes after it makes the next pause longer.
@@ -74,12 +74,12 @@ impl Contention {
         self.slowed.is_some()
     }
 
-    /// When the fight is over if nothing more happens.
+    /// When the contention is over if nothing more happens.
     #[must_use]
     pub(super) fn quiet_at(&self) -> Option<Instant> {
         // Quiet counts from the last repair: before it there may be nothing left to disturb.
         let slowed = self.slowed?;
-        Some(slowed.last.max(slowed.next) + QUIET)
+        Some(slowed.last.max(slowed.next) + QUIET_PERIOD)
     }
 
     fn settle(&mut self, now: Instant) {
@@ -97,7 +97,7 @@ impl Contention {
         let next = self.second.map(|start| start + SECOND);
         let next = next.filter(|next| now < *next + SECOND);
         self.streak = match next {
-            Some(_) if self.count > MANY => self.streak + 1,
+            Some(_) if self.count > MAX_PER_SECOND => self.streak + 1,
             _ => 0,
         };
         self.second = Some(next.unwrap_or(now));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn each_repair_of_a_fight_makes_the_next_come_later_up_to_the_check_interval() {
+    fn each_repair_during_contention_makes_the_next_come_later_up_to_the_check_interval() {
         let start = Instant::now();
         let mut contention = Contention::new(CHECK);
         let ten = Duration::from_millis(100);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_quiet_seconds_after_a_repair_end_the_fight() {
+    fn ten_quiet_seconds_after_a_repair_end_the_contention() {
         let start = Instant::now();
         let mut contention = Contention::new(CHECK);
         let ten = Duration::from_millis(100);
@@ -187,14 +187,14 @@ mod tests {
         let repaired = start + 12 * SECOND;
         contention.passed(repaired, true);
         let quiet = contention.quiet_at().unwrap();
-        assert_eq!(quiet, repaired + SECOND + QUIET);
+        assert_eq!(quiet, repaired + SECOND + QUIET_PERIOD);
         assert!(contention.contended(quiet - ten));
         assert!(!contention.contended(quiet));
         assert_eq!(contention.disturbed(quiet + ten), None);
     }
 
     #[test]
-    fn checks_that_find_nothing_to_do_do_not_prolong_a_fight() {
+    fn checks_that_find_nothing_to_do_do_not_prolong_contention() {
         let start = Instant::now();
         let mut contention = Contention::new(CHECK);
         let ten = Duration::from_millis(100);

@@ -7,9 +7,9 @@ use crate::{
     plan::{BridgePlan, COOKIE, StaticFdb},
 };
 
-/// The sum of the events since the last look.
+/// What the events since the last repair have done to our flows and flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct News {
+pub(super) struct Damage {
     /// Flows of ours that were deleted or changed and did not come back.
     pub(super) lost: BTreeMap<FlowKey, Flow>,
     /// How often a flow of ours was deleted or changed.
@@ -18,7 +18,7 @@ pub(super) struct News {
     pub(super) compare: bool,
 }
 
-impl News {
+impl Damage {
     /// Whether there is anything to do.
     #[must_use]
     pub(super) fn is_empty(&self) -> bool {
@@ -65,7 +65,7 @@ impl News {
     pub(super) fn port(&mut self, plan: &BridgePlan, event: &PortEvent) {
         match event {
             PortEvent::Added(port) | PortEvent::Modified(port) => {
-                // A port that is made anew has no static entry any more.
+                // A port that is recreated has no static entry any more.
                 let is_host = |fdb: &StaticFdb| fdb.leads_to == Port::Number(port.ofport);
                 self.compare |= matches!(event, PortEvent::Added(_))
                     && plan.static_fdb.as_ref().is_some_and(is_host);
@@ -73,7 +73,7 @@ impl News {
                 let must_not = plan.no_flood.contains(&port.ofport);
                 self.compare |= (must_flood && port.no_flood) || (must_not && !port.no_flood);
             }
-            // The rows tell which ports are wanted.
+            // The rows say which ports are wanted.
             PortEvent::Deleted(_) => {}
         }
     }
@@ -112,19 +112,19 @@ mod tests {
         [(flow(OURS).key(), flow(OURS))].into()
     }
 
-    fn after(events: &[FlowEvent]) -> News {
-        let mut news = News::default();
+    fn after(events: &[FlowEvent]) -> Damage {
+        let mut damage = Damage::default();
         for event in events {
-            news.flow(&wanted(), event);
+            damage.flow(&wanted(), event);
         }
-        news
+        damage
     }
 
     #[test]
     fn our_own_writes_mean_nothing() {
         let old = flow(&OURS.replace("in_port=1", "in_port=9"));
-        let news = after(&[FlowEvent::Added(flow(OURS)), FlowEvent::Deleted(old)]);
-        assert!(news.is_empty(), "{news:?}");
+        let damage = after(&[FlowEvent::Added(flow(OURS)), FlowEvent::Deleted(old)]);
+        assert!(damage.is_empty(), "{damage:?}");
     }
 
     #[test]
@@ -135,31 +135,31 @@ mod tests {
             FlowEvent::Modified(changed.clone()),
             FlowEvent::Deleted(changed),
         ] {
-            let news = after(std::slice::from_ref(&event));
+            let damage = after(std::slice::from_ref(&event));
             assert_eq!(
-                news.lost.values().collect::<Vec<_>>(),
+                damage.lost.values().collect::<Vec<_>>(),
                 [&flow(OURS)],
                 "{event:?}"
             );
-            assert_eq!((news.losses, news.compare), (1, false));
+            assert_eq!((damage.losses, damage.compare), (1, false));
         }
     }
 
     #[test]
     fn a_flow_that_came_back_is_counted_and_not_put_back_again() {
-        let news = after(&[FlowEvent::Deleted(flow(OURS)), FlowEvent::Added(flow(OURS))]);
-        assert!(news.is_empty());
-        assert_eq!(news.losses, 1);
+        let damage = after(&[FlowEvent::Deleted(flow(OURS)), FlowEvent::Added(flow(OURS))]);
+        assert!(damage.is_empty());
+        assert_eq!(damage.losses, 1);
     }
 
     #[test]
     fn a_flow_of_another_program_in_our_place_is_looked_at_before_anything_is_written() {
         let theirs = flow(&OURS.replace("0x6e65696768737472", "0xdeff105"));
-        let news = after(&[
+        let damage = after(&[
             FlowEvent::Deleted(flow(OURS)),
             FlowEvent::Added(theirs.clone()),
         ]);
-        assert!(news.lost.is_empty() && news.compare);
+        assert!(damage.lost.is_empty() && damage.compare);
         assert!(after(&[FlowEvent::Modified(theirs.clone())]).compare);
         assert!(
             after(&[FlowEvent::Deleted(theirs)]).compare,
@@ -170,8 +170,8 @@ mod tests {
     #[test]
     fn flows_of_others_in_other_places_mean_nothing() {
         let theirs = flow("cookie=0xdeff105, priority=11, table=0, in_port=1, arp, actions=NORMAL");
-        let news = after(&[FlowEvent::Added(theirs.clone()), FlowEvent::Deleted(theirs)]);
-        assert!(news.is_empty());
+        let damage = after(&[FlowEvent::Added(theirs.clone()), FlowEvent::Deleted(theirs)]);
+        assert!(damage.is_empty());
     }
 
     #[test]
@@ -189,8 +189,8 @@ mod tests {
             ..BridgePlan::empty(&"br-ex".into())
         };
         let looks = |port, no_flood| {
-            let mut news = News::default();
-            news.port(
+            let mut damage = Damage::default();
+            damage.port(
                 &plan,
                 &PortEvent::Modified(PortDescription {
                     ofport: number(port),
@@ -198,7 +198,7 @@ mod tests {
                     no_flood,
                 }),
             );
-            news.compare
+            damage.compare
         };
         assert!(looks(3, false) && looks(2, true));
         assert!(!looks(3, true) && !looks(2, false) && !looks(1, true));

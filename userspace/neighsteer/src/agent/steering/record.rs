@@ -1,4 +1,4 @@
-//! The state of a bridge. Each change is logged once.
+//! The steering status of a bridge. Each change is logged once.
 
 use serde::{Deserialize, Serialize};
 
@@ -135,14 +135,14 @@ impl BridgeSteering {
         }
     }
 
-    /// Logs once that a fight has begun, and once that it is over.
+    /// Logs once that contention has begun, and once that it is over.
     pub fn set_contended(&mut self, contended: bool) {
         let bridge = &self.bridge;
         if contended && !self.contended {
             tracing::warn!(
                 bridge,
                 flows_lost = self.flows_lost,
-                "our flows are removed more than five times a second: putting them back more slowly; does another program manage this bridge?"
+                "our flows are removed more than five times a second: restoring them with a backoff; does another program manage this bridge?"
             );
         } else if !contended && self.contended {
             tracing::info!(bridge, "our flows are not removed any more");

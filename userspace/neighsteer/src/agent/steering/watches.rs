@@ -10,17 +10,17 @@ use crate::{
 };
 
 /// How long a bridge may take to accept a watch.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A switch that restarts is there again within a second or so.
 const BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(20),
     longest: Duration::from_secs(1),
 };
 
-/// What a watch tells.
+/// An event of a watch.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// The watches stand (again): what happened before is not known.
+    /// The watches are connected (again): what happened before is not known.
     Connected,
     /// They ended, or could not be made.
     Ended(SwitchError),
@@ -53,7 +53,7 @@ impl Watches {
     #[must_use]
     pub(super) fn new(switch: &Switch, bridge: &str) -> Self {
         Self {
-            switch: switch.clone().with_timeout(TIMEOUT),
+            switch: switch.clone().with_timeout(CONNECT_TIMEOUT),
             bridge: bridge.to_owned(),
             cover: Vec::new(),
             state: State::Off,
@@ -61,7 +61,7 @@ impl Watches {
         }
     }
 
-    /// Watches flows that one of `cover` covers (all where it is empty) and ports; `None` = nothing.
+    /// Watches flows that one of `cover` covers (all if it is empty) and ports; `None` = nothing.
     pub(super) fn want(&mut self, cover: Option<Vec<Match>>) {
         let Some(cover) = cover else {
             self.state = State::Off;
@@ -74,13 +74,13 @@ impl Watches {
         self.cover = cover;
     }
 
-    /// Whether news come.
+    /// Whether the watches are connected.
     #[must_use]
     pub(super) const fn is_watching(&self) -> bool {
         matches!(self.state, State::Watching(_))
     }
 
-    /// The next event; for ever pending where nothing is to be watched. Cancel-safe.
+    /// The next event; forever pending if nothing is to be watched. Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
         let event = match &mut self.state {
             State::Off => std::future::pending().await,

@@ -27,7 +27,7 @@ pub enum ClockState {
 }
 
 /// A timestamp so far ahead of the node's own clock is taken for garbage.
-const BELIEVABLE_MS: i64 = 2 * 3_600_000;
+const MAX_AHEAD_MS: i64 = 2 * 3_600_000;
 /// From how much difference on the clocks differ.
 const TOLERANCE_MS: i64 = 5_000;
 /// For how long an observation counts at least.
@@ -55,7 +55,7 @@ pub struct ServerClock {
 struct Window {
     /// The highest of timestamps that the node's own clock had reached.
     plausible: Option<i64>,
-    /// The two highest of timestamps ahead of it, no two the same: a row may be told of again, and
+    /// The two highest of timestamps ahead of it, no two the same: a row may be reported again, and
     /// followers' are copies.
     ahead: [Option<Reading>; 2],
 }
@@ -91,10 +91,10 @@ impl Window {
 }
 
 impl ServerClock {
-    /// Takes a row's timestamp into account. `live` where it is the source's and the row was written
+    /// Takes a row's timestamp into account. `live` if it is the source's and the row was written
     /// just now, and not at some time before a snapshot.
     pub fn observe(&mut self, timestamp: i64, live: bool, now: Now) {
-        if believable(timestamp, now) == 0 {
+        if plausible_timestamp(timestamp, now) == 0 {
             return;
         }
         if live && now.at.since(self.rotated) >= WINDOW_MS {
@@ -140,7 +140,7 @@ impl ServerClock {
     /// with a slow clock does not write rows that expire before the source's.
     #[must_use]
     pub fn stamp(&self, source: i64, now: Now) -> i64 {
-        self.earliest(now).max(believable(source, now))
+        self.earliest(now).max(plausible_timestamp(source, now))
     }
 
     /// How the node's clock compares.
@@ -163,9 +163,9 @@ impl ServerClock {
     }
 }
 
-/// The timestamp, or 0 (none) where it cannot be true.
-pub(super) fn believable(timestamp: i64, now: Now) -> i64 {
-    if timestamp > 0 && timestamp <= now.wall_ms.saturating_add(BELIEVABLE_MS) {
+/// The timestamp, or 0 (none) if it cannot be true.
+pub(super) fn plausible_timestamp(timestamp: i64, now: Now) -> i64 {
+    if timestamp > 0 && timestamp <= now.wall_ms.saturating_add(MAX_AHEAD_MS) {
         timestamp
     } else {
         0

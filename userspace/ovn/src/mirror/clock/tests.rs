@@ -71,7 +71,7 @@ fn agreeing(seconds: u64) -> ServerClock {
 }
 
 #[test]
-fn one_wrong_row_moves_nothing_however_it_is_told_of() {
+fn one_wrong_row_moves_nothing_however_often_it_is_reported() {
     const HOUR: i64 = 3_600_000;
     for (seconds, wrong) in [(0, HOUR), (700, HOUR), (700, -HOUR), (1_500, HOUR)] {
         let mut clock = agreeing(seconds);
@@ -79,7 +79,7 @@ fn one_wrong_row_moves_nothing_however_it_is_told_of() {
         let instant = now(at, 1_000_000_000 + i64::try_from(at).unwrap());
         let before = [clock.earliest(instant), clock.latest(instant)];
         let timestamp = instant.wall_ms + wrong;
-        // It is learnt, copied to followers, told of again, and found in a later snapshot.
+        // It is learnt, copied to followers, reported again, and found in a later snapshot.
         for live in [true, false, true, false] {
             clock.observe(timestamp, live, instant);
         }

@@ -1,11 +1,11 @@
-//! Decides what one follower's row needs, given the source's row. This is the heart of the mirror: the
+//! Decides what one follower's row needs, given the source's row. The
 //! incremental machine and the computation from scratch share it.
 
 #[cfg(test)]
 mod tests;
 
 use super::{
-    clock::{ServerClock, believable},
+    clock::{ServerClock, plausible_timestamp},
     rows::is_elsewhere,
     types::{Skip, SourceBinding, StoredRow},
 };
@@ -55,13 +55,13 @@ pub(super) enum Need {
 
 /// Decides what the row of the follower with this datapath needs.
 pub(super) fn decide(
-    truth: &SourceBinding,
+    source_binding: &SourceBinding,
     row: Option<&StoredRow>,
     datapath: Uuid,
     ages: Ages,
     times: Times,
 ) -> Need {
-    let source = believable(truth.timestamp, times.now);
+    let source = plausible_timestamp(source_binding.timestamp, times.now);
     let source_expiry = match ages.source {
         Some(age) if source > 0 => Some(source.saturating_add_unsigned(age)),
         Some(_) => Some(0),
@@ -79,7 +79,7 @@ pub(super) fn decide(
     if is_elsewhere(row.datapath, datapath) {
         return Need::Nothing(Skip::OtherDatapath, None);
     }
-    if row.mac != Some(truth.mac) {
+    if row.mac != Some(source_binding.mac) {
         return Need::Correct(row.uuid);
     }
     let Some(age) = ages.follower else {
@@ -96,8 +96,8 @@ pub(super) fn decide(
     if times.latest < due {
         return Need::Nothing(Skip::Cooldown, Some(due));
     }
-    // Where the source's row does not age, this one is due again and again. Some time has to pass
-    // by the clock that rows are stamped with as well: where that is behind the one that ages are
+    // If the source's row does not age, this one is due again and again. Some time has to pass
+    // by the clock that rows are stamped with as well: if that is behind the one that ages are
     // judged by, the row would be due as soon as it is written.
     let pause = match ages.source {
         Some(_) => 0,

@@ -12,7 +12,7 @@ const DATAPATH: Uuid = Uuid(uuid::Uuid::from_u128(8));
 
 /// Ages of the source's and the follower's row, in ms before now.
 fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
-    let truth = SourceBinding {
+    let source_binding = SourceBinding {
         row: ROW,
         mac: RIGHT,
         timestamp: NOW - source_age,
@@ -24,7 +24,7 @@ fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
         mac,
         datapath: DATAPATH,
     });
-    decide(&truth, row.as_ref(), DATAPATH, ages, times())
+    decide(&source_binding, row.as_ref(), DATAPATH, ages, times())
 }
 
 fn times() -> Times {
@@ -76,7 +76,7 @@ fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
         (0, wrong(0), EQUAL, Need::Correct(ROW)),
         (300_000, wrong(0), EQUAL, Need::Correct(ROW)),
         (0, Some((None, 0)), NEITHER_AGES, Need::Correct(ROW)),
-        // Right: refreshed where it would expire first, and is old enough.
+        // Right: refreshed if it would expire first, and is old enough.
         (0, right(0), EQUAL, rest(Skip::Fresh)),
         (50_000, right(49_000), EQUAL, rest(Skip::Fresh)),
         (0, right(1), EQUAL, due(1)),
@@ -107,7 +107,7 @@ fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
 
 #[test]
 fn a_row_of_another_datapath_is_left_alone() {
-    let truth = SourceBinding {
+    let source_binding = SourceBinding {
         row: ROW,
         mac: RIGHT,
         timestamp: NOW,
@@ -120,16 +120,16 @@ fn a_row_of_another_datapath_is_left_alone() {
         datapath: Uuid(uuid::Uuid::from_u128(9)),
     };
     assert_eq!(
-        decide(&truth, Some(&row), DATAPATH, EQUAL, times()),
+        decide(&source_binding, Some(&row), DATAPATH, EQUAL, times()),
         Need::Nothing(Skip::OtherDatapath, None)
     );
 }
 
-/// Where the node's clock is ahead, ages are judged by another clock than the one rows are stamped with.
+/// When the node's clock is ahead, ages are judged by another clock than the one rows are stamped with.
 #[test]
 fn a_row_that_is_always_due_is_not_written_again_at_once() {
     const HOUR: i64 = 3_600_000;
-    let truth = SourceBinding {
+    let source_binding = SourceBinding {
         row: ROW,
         mac: RIGHT,
         timestamp: 0,
@@ -150,7 +150,13 @@ fn a_row_that_is_always_due_is_not_written_again_at_once() {
             mac: Some(RIGHT),
             datapath: DATAPATH,
         };
-        let need = decide(&truth, Some(&row), DATAPATH, ONLY_FOLLOWER_AGES, behind);
+        let need = decide(
+            &source_binding,
+            Some(&row),
+            DATAPATH,
+            ONLY_FOLLOWER_AGES,
+            behind,
+        );
         assert_eq!(need, expected, "{age}");
     }
 }

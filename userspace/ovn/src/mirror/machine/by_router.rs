@@ -1,4 +1,4 @@
-//! What the routers of the group believe and ask for.
+//! The bindings and the pending requests of each router.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -27,10 +27,12 @@ impl Mirror {
     /// When the source last learnt a neighbour, ms since the epoch.
     #[must_use]
     pub fn source_learnt(&self, ip: IpAddr) -> Option<i64> {
-        self.table.truth(ip).map(|truth| truth.timestamp)
+        self.table
+            .source_binding(ip)
+            .map(|source_binding| source_binding.timestamp)
     }
 
-    /// Why followers' rows are not corrected for a neighbour that the source knows, where that is so.
+    /// Why followers' rows are not corrected for a neighbour that the source knows, if that is so.
     #[must_use]
     pub fn refuses(&self, ip: IpAddr, now: Now) -> Option<Skip> {
         self.view(ip, now).err()
@@ -39,16 +41,16 @@ impl Mirror {
     /// The neighbours that routers wait for, with each router's external port and how long it has waited, ms.
     #[must_use]
     pub fn unanswered(&self, now: Now) -> Vec<(IpAddr, Arc<str>, u64)> {
-        let waiting = self.questions.waiting(now.at);
+        let waiting = self.requests.waiting(now.at);
         let waiting = waiting
             .filter_map(|(key, waited)| Some((key.ip, Arc::clone(self.member(key.slot)?), waited)));
         waiting.collect()
     }
 
-    /// The routers that ask for more neighbours than are answered, and how many of their questions were ignored.
+    /// The routers that exceed their request budget, and how many of their requests were ignored.
     #[must_use]
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
-        let excess = self.questions.excess();
+        let excess = self.requests.excess();
         let excess =
             excess.filter_map(|(slot, excess)| Some((Arc::clone(self.member(slot)?), excess)));
         excess.collect()
@@ -59,9 +61,9 @@ impl Mirror {
     pub fn left_out(&self) -> (usize, usize) {
         let waiting = match self.group.members.recipients {
             Recipients::Askers => 0,
-            _ => self.places.waiting(),
+            _ => self.admission.waiting(),
         };
-        (waiting, self.places.most)
+        (waiting, self.admission.max)
     }
 
     /// The external port of a member.

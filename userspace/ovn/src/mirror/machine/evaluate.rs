@@ -1,4 +1,4 @@
-//! Looks at rows, and says what they need.
+//! Evaluates what a follower's row needs now, and why it may have to wait.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use crate::{
 /// What decides about all followers' rows for one neighbour.
 #[derive(Clone, Debug)]
 pub(super) struct View {
-    pub(super) truth: SourceBinding,
+    pub(super) source_binding: SourceBinding,
     pub(super) source_age: Option<u64>,
     pub(super) times: Times,
 }
@@ -29,14 +29,14 @@ pub(super) enum Judgement {
 
 impl Mirror {
     pub(super) fn view(&self, ip: IpAddr, now: Now) -> Result<View, Skip> {
-        let truth = self.table.truth(ip).ok_or(Skip::SourceGone)?;
+        let source_binding = self.table.source_binding(ip).ok_or(Skip::SourceGone)?;
         let members = &self.group.members;
-        if let Some(skip) = members.refuse(ip, truth.mac) {
+        if let Some(skip) = members.refuse(ip, source_binding.mac) {
             return Err(skip);
         }
         let source = members.source.as_ref().ok_or(Skip::SourceGone)?;
         Ok(View {
-            truth,
+            source_binding,
             source_age: source.age_ms(ip),
             times: Times::new(&self.clock, now),
         })
@@ -56,9 +56,15 @@ impl Mirror {
             follower: age,
             cooldown: self.settings.cooldown(age),
         };
-        let row = self.table.follower_row(key, view.truth.mac);
-        let need = decide(&view.truth, row, follower.datapath, ages, view.times);
-        let learns = self.questions.learns_until(key, at);
+        let row = self.table.follower_row(key, view.source_binding.mac);
+        let need = decide(
+            &view.source_binding,
+            row,
+            follower.datapath,
+            ages,
+            view.times,
+        );
+        let learns = self.requests.learns_until(key, at);
         if !matches!(need, Need::Correct(_)) && !self.is_for_all(key.ip) {
             return Judgement::Rest(Skip::NotAsked, None);
         }
@@ -68,7 +74,7 @@ impl Mirror {
             return Judgement::Rest(skip, wait);
         }
         let moving = match need {
-            Need::Correct(_) => self.moves.holds_back(key.ip, view.truth.mac, at),
+            Need::Correct(_) => self.moves.holds_back(key.ip, view.source_binding.mac, at),
             _ => None,
         };
         let held = match (learns, need) {
@@ -93,7 +99,7 @@ impl Mirror {
         }
     }
 
-    /// What is to be written for a row now. Notes when to look again where that is nothing.
+    /// What is to be written for a row now. Notes when to look again if that is nothing.
     pub(super) fn look(&mut self, key: Key, cause: Cause, view: &View) -> Option<Need> {
         match self.judge(key, view) {
             Judgement::Rest(skip, wake) => {
@@ -122,7 +128,7 @@ impl Mirror {
         let now = view.times.now;
         let follower = self.group.followers.get(&key.slot)?;
         let age = follower.age_ms(key.ip)?;
-        let row = self.table.follower_row(key, view.truth.mac)?;
+        let row = self.table.follower_row(key, view.source_binding.mac)?;
         let expiry = row.timestamp.saturating_add_unsigned(age);
         let left = u64::try_from(expiry.saturating_sub(view.times.latest)).unwrap_or(0);
         (at > now.at && at.since(now.at) < left / 2).then_some(at)
@@ -131,9 +137,7 @@ impl Mirror {
     pub(super) fn reason(&self, key: Key, cause: Cause, need: Need, now: Now) -> Reason {
         match (need, cause) {
             (Need::Refresh(_) | Need::Nothing(..), _) => Reason::Refresh,
-            (Need::Insert, _) if self.questions.learns_until(key, now.at).is_some() => {
-                Reason::Asked
-            }
+            (Need::Insert, _) if self.requests.learns_until(key, now.at).is_some() => Reason::Asked,
             (_, Cause::Compare) => Reason::Drift,
             (_, Cause::MacChange) => Reason::MacChange,
             (Need::Insert, Cause::NewBinding) => Reason::NewBinding,

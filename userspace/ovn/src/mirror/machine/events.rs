@@ -31,7 +31,7 @@ impl Mirror {
         for slot in &change.gone {
             self.holds.forget(*slot);
             self.writer.refused.forget(|key| key.slot == *slot);
-            self.questions.forget(*slot);
+            self.requests.forget(*slot);
         }
         if change.source {
             self.used.clear();
@@ -39,7 +39,7 @@ impl Mirror {
         let source = self.group.members.source.as_ref();
         self.table.source = self.group.source.zip(source.map(|source| source.datapath));
         self.group.tidy(&self.table.slots());
-        self.places.most = self.settings.neighbours(self.group.followers.len());
+        self.admission.max = self.settings.neighbours(self.group.followers.len());
         self.choose_recipients();
         if !self.ever_synced {
             return;
@@ -57,8 +57,8 @@ impl Mirror {
         for ip in change.nodes {
             // Whatever held its rows back was about something else.
             self.holds.release(ip);
-            if let Some(truth) = self.table.truth(ip) {
-                self.admit(ip, truth.mac, now);
+            if let Some(source_binding) = self.table.source_binding(ip) {
+                self.admit(ip, source_binding.mac, now);
             }
             self.queue.push(ip, Cause::Repair, Slot::FIRST);
         }
@@ -73,7 +73,7 @@ impl Mirror {
 
     /// The neighbours for which followers have rows, or are to get them.
     fn mirrored(&self) -> Vec<IpAddr> {
-        self.places
+        self.admission
             .ips()
             .filter(|ip| self.has_followers(*ip))
             .collect()
@@ -87,12 +87,14 @@ impl Mirror {
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
         let slot = self.group.slot(&row.port);
         let is_source = self.group.source == Some(slot);
-        let before = self.table.truth(row.ip);
+        let before = self.table.source_binding(row.ip);
         self.clock
             .observe(row.timestamp, is_source && self.synced, now);
         self.table.put(slot, row);
         let key = Key { ip: row.ip, slot };
-        let news = self.writer.told(key, |write| self.table.shows(key, write));
+        let origin = self
+            .writer
+            .observed(key, |write| self.table.shows(key, write));
         if is_source {
             self.counters.bad_rows.bad_mac += u64::from(row.mac.is_none());
             self.source_changed(row.ip, before, now);
@@ -100,10 +102,10 @@ impl Mirror {
         }
         self.holds.there(key);
         self.writer.refused.release(&key);
-        if let Some(ms) = self.questions.answered(key, now.at) {
+        if let Some(ms) = self.requests.answered(key, now.at) {
             self.counters.answer.record(ms);
         }
-        if news == writer::News::Early {
+        if origin == writer::Origin::Early {
             return;
         }
         let cause = self.parked.remove(&key).unwrap_or(Cause::Settle);
@@ -111,7 +113,7 @@ impl Mirror {
             && self.group.followers.contains_key(&slot)
             && let Ok(view) = self.view(row.ip, now)
         {
-            if self.synced && news == writer::News::Others {
+            if self.synced && origin == writer::Origin::Others {
                 self.used(row, &view);
             }
             self.evaluate(key, cause, &view);
@@ -123,7 +125,7 @@ impl Mirror {
         let Some((slot, ip)) = self.table.find(uuid) else {
             return;
         };
-        let before = self.table.truth(ip);
+        let before = self.table.source_binding(ip);
         self.table.remove(uuid);
         if self.group.source == Some(slot) {
             // Followers keep their rows: those have traffic and timestamps of their own.
@@ -159,7 +161,7 @@ impl Mirror {
     }
 
     /// The connection is lost. What is known stays; transactions under way have an unknown outcome,
-    /// which the next snapshot will tell.
+    /// which the next snapshot will show.
     pub fn disconnected(&mut self) {
         self.synced = false;
         let rows = self.writer.disconnected(&mut self.counters.errors);
@@ -171,43 +173,45 @@ impl Mirror {
         if !self.ever_synced {
             return;
         }
-        let Some(truth) = self.table.truth(ip) else {
+        let Some(source_binding) = self.table.source_binding(ip) else {
             self.wakes.cancel(ip);
             // Nothing is put back now; and a neighbour that ages everywhere takes all its rows along.
             self.holds.release(ip);
             self.dismiss(ip, now);
             return;
         };
-        if !self.admit(ip, truth.mac, now) {
+        if !self.admit(ip, source_binding.mac, now) {
             return;
         }
         if before.is_none() {
-            self.questions.came_up(ip, now.at);
+            self.requests.came_up(ip, now.at);
         }
-        let is_news = before.as_ref().is_none_or(|before| before.mac != truth.mac);
-        if is_news && self.questions.wait_for(ip, now.at) && self.resolved.len() < MAX_RESOLVED {
-            self.resolved.insert(ip, truth.mac);
+        let is_new = before
+            .as_ref()
+            .is_none_or(|before| before.mac != source_binding.mac);
+        if is_new && self.requests.wait_for(ip, now.at) && self.resolved.len() < MAX_RESOLVED {
+            self.resolved.insert(ip, source_binding.mac);
         }
-        let is_other_mac = |mac| mac != Some(truth.mac);
+        let is_other_mac = |mac| mac != Some(source_binding.mac);
         let cause = match before {
-            Some(before) if before == truth => return,
-            Some(before) if before.mac == truth.mac => {
+            Some(before) if before == source_binding => return,
+            Some(before) if before.mac == source_binding.mac => {
                 self.holds.release(ip);
                 self.wakes
                     .no_later(ip, now.at.after(self.settings.coalesce_ms));
                 return;
             }
             Some(before) => {
-                self.moved(ip, [before.mac, truth.mac], now);
-                if let Some(until) = self.moves.holds_back(ip, truth.mac, now.at) {
+                self.moved(ip, [before.mac, source_binding.mac], now);
+                if let Some(until) = self.moves.holds_back(ip, source_binding.mac, now.at) {
                     self.holds.release(ip);
                     self.wakes.no_later(ip, until);
                     return;
                 }
                 Cause::MacChange
             }
-            // The source had forgotten a neighbour that moved. Routers that know it do not ask.
-            None if self.queue.askers_go_first && self.table.others(ip).any(is_other_mac) => {
+            // The source had forgotten a neighbour that moved. Routers with a row send no request.
+            None if self.queue.requests_go_first && self.table.others(ip).any(is_other_mac) => {
                 Cause::MacChange
             }
             None => Cause::NewBinding,
@@ -225,7 +229,7 @@ impl Mirror {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;
         };
-        let is_known = self.table.truth(key.ip).is_some();
+        let is_known = self.table.source_binding(key.ip).is_some();
         if !self.ever_synced || !is_known || !self.is_for_all(key.ip) {
             return;
         }

@@ -20,15 +20,15 @@ impl Mirror {
         self.settings.in_flight = in_flight;
     }
 
-    /// Whether a neighbour is known and not mirrored, for want of a place.
+    /// Whether a neighbour is known and not mirrored, because of the limit.
     pub(in crate::mirror) fn is_left_out(&self, ip: IpAddr) -> bool {
-        !self.places.has(ip)
+        !self.admission.has(ip)
     }
 
     /// The rows that are held back, as the port and the neighbour.
     pub(in crate::mirror) fn held_back(&self, now: Now) -> BTreeSet<(Arc<str>, IpAddr)> {
         let followers = self.group.followers.iter();
-        let ips = || self.places.ips();
+        let ips = || self.admission.ips();
         followers
             .flat_map(|(slot, follower)| ips().map(move |ip| (follower, Key { ip, slot: *slot })))
             .filter(|(_, key)| {

@@ -33,7 +33,7 @@ use super::{
     moves::{Moves, Moving},
     pace::Pace,
     queue::{Cause, Lane, Queue, QueueDepth},
-    requests::Questions,
+    requests::Requests,
     table::Table,
     types::{Key, Reason},
 };
@@ -58,7 +58,7 @@ pub struct Settings {
     /// The pauses for a neighbour that keeps moving between MACs.
     pub moving: Retry,
     /// A right row is not refreshed sooner than this after its timestamp; half of the follower's age
-    /// threshold where `None`, and never more than three quarters of it.
+    /// threshold if `None`, and never more than three quarters of it.
     pub cooldown_ms: Option<u64>,
     /// For how long refreshes of a source are gathered.
     pub coalesce_ms: u64,
@@ -88,7 +88,7 @@ impl Default for Settings {
     }
 }
 
-/// Rows that do not age are put back this often at most, where nothing else is configured.
+/// Rows that do not age are put back this often at most, if nothing else is configured.
 const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
 
 /// An ovn-controller that knows so many bindings takes more than a gigabyte.
@@ -97,8 +97,8 @@ const MAX_ROWS: usize = 250_000;
 impl Settings {
     /// How many neighbours are mirrored to so many followers.
     pub(super) fn neighbours(&self, followers: usize) -> usize {
-        let most = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
-        self.neighbours.unwrap_or(most)
+        let max = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
+        self.neighbours.unwrap_or(max)
     }
 
     /// The cooldown of rows with this age threshold.
@@ -124,18 +124,18 @@ impl Settings {
 ///
 /// Every method takes the time, and none waits: call [`take_batch`](Self::take_batch) until it returns
 /// `None` after each event, and again at [`next_deadline`](Self::next_deadline). The outcome of a
-/// transaction is best told after the row changes that it made, which is the order in which an OVSDB
-/// server sends them; where it overtakes them, the rows are left alone for a moment.
+/// transaction is best reported after the row changes that it made, which is the order in which an OVSDB
+/// server sends them; if it overtakes them, the rows are left alone for a moment.
 #[derive(Clone, Debug, Default)]
 pub struct Mirror {
     settings: Settings,
     group: Group,
     table: Table,
     clock: ServerClock,
-    places: Admission,
+    admission: Admission,
     moves: Moves,
-    news: Vec<NextHopMoved>,
-    questions: Questions,
+    next_hop_moves: Vec<NextHopMoved>,
+    requests: Requests,
     /// `None`: the group's members name the recipients.
     mode: Option<Mode>,
     /// Neighbours that the source has just learnt and that followers wait for.
@@ -187,9 +187,9 @@ pub struct Status {
     pub recipients: Recipients,
     /// Why.
     pub mode: Option<ModeStatus>,
-    /// Questions of routers for neighbours that nobody knows yet.
+    /// Requests of routers that have no row yet.
     pub unanswered: usize,
-    /// Routers that ask for more neighbours than are answered, with the number of their questions that were
+    /// Routers that exceed their request budget, with the number of their requests that were
     /// ignored.
     pub ask_too_much: BTreeMap<Arc<str>, u64>,
     /// Neighbours that wait to be looked at.
@@ -267,13 +267,13 @@ impl Mirror {
             source: source.map(|source| source.port.to_string()),
             followers: self.group.followers.len(),
             bindings: self.table.source_bindings(),
-            most_neighbours: self.places.most,
+            most_neighbours: self.admission.max,
             left_out: self.left_out().0,
             moving: self.moving(now),
             rows: self.table.len(),
             recipients: self.group.members.recipients,
             mode: self.mode_status(),
-            unanswered: self.questions.len(),
+            unanswered: self.requests.len(),
             ask_too_much: self.ignored_requests(),
             queued: QueueDepth {
                 urgent: self.queue.len(Lane::Urgent),

@@ -17,14 +17,17 @@ impl Mirror {
 
     pub(super) fn choose_recipients(&mut self) {
         let before = self.group.members.recipients;
-        let rows = match self.places.waiting() {
-            0 => self.places.len().saturating_mul(self.group.followers.len()),
+        let rows = match self.admission.waiting() {
+            0 => self
+                .admission
+                .len()
+                .saturating_mul(self.group.followers.len()),
             _ => usize::MAX,
         };
         let mode = self.mode.as_ref();
         let recipients = mode.map_or(before, |mode| mode.recipients(rows, before));
         self.group.members.recipients = recipients;
-        self.queue.askers_go_first = recipients != Recipients::All;
+        self.queue.requests_go_first = recipients != Recipients::All;
         if before == Recipients::Askers && recipients != before && self.ever_synced {
             self.push_all(Cause::Backfill, Slot::FIRST);
         }
@@ -33,6 +36,6 @@ impl Mirror {
     pub(super) fn mode_status(&self) -> Option<ModeStatus> {
         let (recipients, followers) = (self.group.members.recipients, self.group.followers.len());
         let mode = self.mode.as_ref()?;
-        Some(mode.status(recipients, followers, self.places.len()))
+        Some(mode.status(recipients, followers, self.admission.len()))
     }
 }

@@ -1,4 +1,4 @@
-//! Chooses the neighbours to mirror, and reports news about them.
+//! Chooses the neighbours to mirror, and reports next hops that get another MAC.
 
 use std::net::IpAddr;
 
@@ -14,12 +14,12 @@ use crate::{
     time::Now,
 };
 
-/// For how long rows live where they do not age, as far as places are concerned.
+/// For how long rows live if they do not age, as far as admission is concerned.
 const LIFE_WITHOUT_AGING_MS: u64 = 300_000;
 /// How many moving neighbours are named.
-const TOLD: usize = 10;
-/// How many news can wait to be taken.
-const MAX_NEWS: usize = 64;
+const MAX_LISTED_MOVERS: usize = 10;
+/// How many moves of next hops can wait to be taken.
+const MAX_NEXT_HOP_MOVES: usize = 64;
 
 /// Routes lead through a neighbour that has another MAC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,10 +33,10 @@ pub struct NextHopMoved {
 impl Mirror {
     /// The next hops that have moved since the last call.
     pub fn take_next_hop_moves(&mut self) -> Vec<NextHopMoved> {
-        std::mem::take(&mut self.news)
+        std::mem::take(&mut self.next_hop_moves)
     }
 
-    /// The source knows a neighbour. Returns whether followers' rows follow it, with a place or not.
+    /// The source knows a neighbour. Returns whether followers' rows follow it, admitted or not.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let refused = self.group.members.refuse(ip, mac);
@@ -45,7 +45,7 @@ impl Mirror {
                 self.dismiss(ip, now);
                 refused
             }
-            None => (!self.places.admit(ip, mac, is_next_hop)).then_some(Skip::NoPlace),
+            None => (!self.admission.admit(ip, mac, is_next_hop)).then_some(Skip::NoPlace),
         };
         if let Some(skip) = skip {
             let rows = self.group.followers.len();
@@ -59,30 +59,33 @@ impl Mirror {
     /// The source does not know a neighbour any more.
     pub(super) fn dismiss(&mut self, ip: IpAddr, now: Now) {
         let until = now.at.after(life(self.group.members.source.as_ref(), ip));
-        self.places.forget(ip, until);
+        self.admission.forget(ip, until);
     }
 
     /// Looks at all neighbours that the source knows. Those with rows at followers come first.
     pub(super) fn admit_all(&mut self, now: Now) {
-        let placed: Vec<IpAddr> = self.places.ips().collect();
-        for ip in placed {
-            if self.table.truth(ip).is_none() {
+        let admitted: Vec<IpAddr> = self.admission.ips().collect();
+        for ip in admitted {
+            if self.table.source_binding(ip).is_none() {
                 self.dismiss(ip, now);
             }
         }
         let mut ips: Vec<IpAddr> = self.table.ips().collect();
         ips.sort_by_key(|ip| self.table.others(*ip).next().is_none());
         for ip in ips {
-            if let Some(truth) = self.table.truth(ip) {
-                self.admit(ip, truth.mac, now);
+            if let Some(source_binding) = self.table.source_binding(ip) {
+                self.admit(ip, source_binding.mac, now);
             }
         }
     }
 
-    /// Hands places on to neighbours that wait, as time has passed.
-    pub(super) fn hand_places_on(&mut self, now: Now) {
+    /// Admits waiting neighbours instead of those that have expired.
+    pub(super) fn admit_waiting(&mut self, now: Now) {
         let on_link = &self.group.members.on_link;
-        for ip in self.places.hand_on(|ip| on_link.is_next_hop(ip), now.at) {
+        for ip in self
+            .admission
+            .expire_and_admit(|ip| on_link.is_next_hop(ip), now.at)
+        {
             self.queue.push(ip, Cause::Repair, Slot::FIRST);
         }
         self.choose_recipients();
@@ -95,16 +98,16 @@ impl Mirror {
         if !is_held_back
             && is_next_hop
             && self.moves.until(ip, now.at).is_none()
-            && self.news.len() < MAX_NEWS
+            && self.next_hop_moves.len() < MAX_NEXT_HOP_MOVES
         {
-            self.news.push(NextHopMoved { ip, macs });
+            self.next_hop_moves.push(NextHopMoved { ip, macs });
         }
     }
 
     /// The neighbours that move between MACs, the first of them.
     #[must_use]
     pub fn moving(&self, now: Now) -> Vec<Moving> {
-        self.moves.moving(now.at).take(TOLD).collect()
+        self.moves.moving(now.at).take(MAX_LISTED_MOVERS).collect()
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     writer::{BatchId, Failure},
 };
 
-/// From a written row's commit until it is written again where the monitor has not shown it, ms:
+/// From a written row's commit until it is written again if the monitor has not shown it, ms:
 /// over a connection of their own, answers overtake the monitor of a busy server.
 const UNSEEN_MS: u64 = 2_000;
 

@@ -1,4 +1,4 @@
-//! Routers that ask for a neighbour themselves.
+//! Followers that resolve a neighbour themselves.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -27,9 +27,9 @@ impl Mirror {
             self.counters.answer.record(0);
             return None;
         }
-        let known = self.view(ip, now).ok().map(|view| view.truth.mac);
-        let is_new = self.questions.learns_until(key, now.at).is_none();
-        let until = self.questions.request(key, now.at)?;
+        let known = self.view(ip, now).ok().map(|view| view.source_binding.mac);
+        let is_new = self.requests.learns_until(key, now.at).is_none();
+        let until = self.requests.request(key, now.at)?;
         // One for a neighbour that does not answer keeps nobody waiting after that.
         if now.at < until {
             self.pace.request(now.at);
@@ -46,7 +46,7 @@ impl Mirror {
     /// The followers, by external port, that have another MAC for a neighbour than a frame from outside names, while
     /// the source has no row. The source ignores an announcement then, so they need the frame itself.
     pub fn contradicted(&self, ip: IpAddr, mac: Mac) -> impl Iterator<Item = &Arc<str>> {
-        let is_ignored = self.table.truth(ip).is_none();
+        let is_ignored = self.table.source_binding(ip).is_none();
         let rows = is_ignored.then(|| self.table.rows_for(ip)).into_iter();
         let others = rows.flatten().filter(move |(_, known)| *known != Some(mac));
         others.filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
@@ -57,7 +57,7 @@ impl Mirror {
         let ips = self
             .table
             .ips()
-            .filter(|ip| self.table.truth(*ip).is_none());
+            .filter(|ip| self.table.source_binding(*ip).is_none());
         ips.filter_map(|ip| {
             let slots = self.table.rows_for(ip).map(|(slot, _)| slot);
             Some((
@@ -71,6 +71,6 @@ impl Mirror {
 
     /// Whether every follower is to have a row for a neighbour. Other rows are OVN's to make and to refresh.
     pub(super) fn is_for_all(&self, ip: IpAddr) -> bool {
-        self.group.members.is_for_all(ip) && self.places.has(ip)
+        self.group.members.is_for_all(ip) && self.admission.has(ip)
     }
 }

@@ -22,7 +22,7 @@ const MANY_ROWS: usize = 2_000;
 /// So many rows that failed before go into one transaction.
 const SUSPECT_ROWS: usize = 40;
 
-/// Which lane is next, so that none waits for ever while another one is never empty.
+/// Which lane is next, so that none waits forever while another one is never empty.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Turns {
     /// Transactions in a row for what is urgent.
@@ -32,7 +32,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// What is urgent goes first, but for one transaction in sixteen where it does not end.
+    /// What is urgent goes first, but for one transaction in sixteen if it does not end.
     const fn is_urgents(&mut self, urgent_waits: bool, others_wait: bool) -> bool {
         if !urgent_waits || others_wait && self.urgent >= 15 {
             self.urgent = 0;
@@ -86,8 +86,8 @@ impl Mirror {
     /// Does what is due by now.
     fn advance(&mut self, now: Now) {
         while let Some(ip) = self.wakes.pop(now.at) {
-            let cause = if self.questions.wait_for(ip, now.at) {
-                Cause::Asked
+            let cause = if self.requests.wait_for(ip, now.at) {
+                Cause::Requested
             } else if self.moves.until(ip, now.at).is_some() {
                 Cause::MacChange
             } else if self.holds.has(ip) {
@@ -106,8 +106,8 @@ impl Mirror {
             self.holds.purge(now.at);
             self.writer.refused.purge(now.at);
             self.moves.purge(now.at);
-            self.questions.purge(now.at);
-            self.hand_places_on(now);
+            self.requests.purge(now.at);
+            self.admit_waiting(now);
             self.group.tidy(&self.table.slots());
             self.push_all(Cause::Compare, Slot::FIRST);
         }
@@ -133,7 +133,7 @@ impl Mirror {
         if self.pace.holds_back(now.at) {
             return false;
         }
-        // Suspects take turns with the lanes, and go on where those are empty.
+        // Suspects take turns with the lanes, and go on if those are empty.
         self.last_was_suspect = has_suspects && !self.last_was_suspect;
         if !self.last_was_suspect {
             let mut lanes = self.turns.next_order().into_iter();
@@ -153,26 +153,26 @@ impl Mirror {
 
     /// Takes rows of the neighbours in a lane.
     fn take_lane(&mut self, lane: Lane, now: Now, taken: &mut Taken) {
-        let most = self.settings.rows.max(1);
+        let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
         // Behind a flood of bindings, a new one would wait for all of them: half of what is written is
         // what waits longest, the other half is the newest.
         if lane == Lane::Urgent && self.queue.len(lane).saturating_mul(followers) >= MANY_ROWS {
-            while taken.has_room(most / 2)
+            while taken.has_room(max / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
-                self.take_neighbour(ip, most / 2, now, taken);
+                self.take_neighbour(ip, max / 2, now, taken);
             }
         }
-        while taken.has_room(most)
+        while taken.has_room(max)
             && let Some(ip) = self.queue.first(lane)
         {
-            self.take_neighbour(ip, most, now, taken);
+            self.take_neighbour(ip, max, now, taken);
         }
     }
 
     /// Takes rows of a neighbour. It waits on for those that do not fit.
-    fn take_neighbour(&mut self, ip: IpAddr, most: usize, now: Now, taken: &mut Taken) {
+    fn take_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, taken: &mut Taken) {
         let Some(waiting) = self.queue.get(ip) else {
             return;
         };
@@ -180,7 +180,7 @@ impl Mirror {
         match self.view(ip, now) {
             Ok(view) => {
                 while let Some(slot) = self.next_follower(ip, from) {
-                    if !taken.has_room(most) {
+                    if !taken.has_room(max) {
                         self.queue.go_on_from(ip, slot);
                         return;
                     }
@@ -233,13 +233,15 @@ impl Mirror {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;
         };
-        let timestamp = self.clock.stamp(view.truth.timestamp, view.times.now);
-        let Some(write) = RowWrite::of(need, follower, &view.truth, timestamp) else {
+        let timestamp = self
+            .clock
+            .stamp(view.source_binding.timestamp, view.times.now);
+        let Some(write) = RowWrite::of(need, follower, &view.source_binding, timestamp) else {
             return;
         };
         let reason = self.reason(key, cause, need, view.times.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
-        // Where the transaction is refused, due refreshes stay spread.
+        // If the transaction is refused, due refreshes stay spread.
         if matches!(cause, Cause::Start(_) | Cause::Resume(_)) {
             self.parked.insert(key, cause);
         }
@@ -251,8 +253,8 @@ impl Mirror {
 }
 
 impl Taken {
-    /// Whether there is room for one more row where there is for so many.
-    const fn has_room(&self, most: usize) -> bool {
-        self.rows.len() < most && self.looked < ROWS_AT_ONCE
+    /// Whether one more row fits into a transaction of `max` rows.
+    const fn has_room(&self, max: usize) -> bool {
+        self.rows.len() < max && self.looked < ROWS_AT_ONCE
     }
 }

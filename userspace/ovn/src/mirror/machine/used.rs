@@ -4,7 +4,7 @@ use super::{Mirror, evaluate::View};
 use crate::{
     mirror::{
         batch::{RowOperation, RowWrite},
-        clock::believable,
+        clock::plausible_timestamp,
         rows::BindingRow,
         types::{Key, Reason},
     },
@@ -20,11 +20,12 @@ impl Mirror {
     ///
     /// Rows that the mirror has written do not count, or the two would keep each other alive.
     pub(super) fn used(&mut self, row: &BindingRow, view: &View) {
-        let (truth, now) = (&view.truth, view.times.now);
-        let newer = believable(row.timestamp, now).saturating_sub(truth.timestamp);
+        let (source_binding, now) = (&view.source_binding, view.times.now);
+        let newer =
+            plausible_timestamp(row.timestamp, now).saturating_sub(source_binding.timestamp);
         let newer = u64::try_from(newer).unwrap_or(0);
         let is_worth = view.source_age.is_some_and(|age| newer > age / PART_OF_AGE);
-        if is_worth && truth.timestamp > 0 && row.mac == Some(truth.mac) {
+        if is_worth && source_binding.timestamp > 0 && row.mac == Some(source_binding.mac) {
             self.used.insert(row.ip, row.timestamp);
         }
     }
@@ -38,16 +39,16 @@ impl Mirror {
         let rows = rows.filter_map(|(ip, timestamp)| {
             let (slot, source) = source?;
             let key = Key { ip, slot };
-            let truth = self.table.truth(ip)?;
+            let source_binding = self.table.source_binding(ip)?;
             let write = RowWrite::Update {
-                uuid: truth.row,
+                uuid: source_binding.row,
                 mac: None,
                 timestamp,
             };
             let operation = RowOperation::new(&source.port, ip, write, Reason::Refresh);
             let is_held = self.writer.is_busy(key, now.at)
                 || self.writer.refused.until(&key, now.at).is_some();
-            (timestamp > truth.timestamp && !is_held).then_some((key, operation))
+            (timestamp > source_binding.timestamp && !is_held).then_some((key, operation))
         });
         rows.collect()
     }

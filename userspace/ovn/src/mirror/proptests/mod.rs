@@ -28,7 +28,7 @@ fn step() -> impl Strategy<Value = Step> {
             Just(Recipients::AskersFirst),
             Just(Recipients::Askers)
         ]
-        .prop_map(|recipients| Step::Tell { recipients }),
+        .prop_map(|recipients| Step::SetRecipients { recipients }),
         4 => prop_oneof![0..300_u32, 0..200_000_u32].prop_map(|ms| Step::Pass { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
         2 => Just(Step::Overtake),
@@ -38,11 +38,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The same beside routers that ask.
-fn step_or_question() -> impl Strategy<Value = Step> {
+/// The same beside routers that send requests.
+fn step_or_request() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => step(),
-        2 => (0..4_usize, 0..5_usize).prop_map(|(router, text)| Step::Ask { router, text }),
+        2 => (0..4_usize, 0..5_usize).prop_map(|(router, text)| Step::Request { router, text }),
     ]
 }
 
@@ -77,7 +77,7 @@ proptest! {
     /// to have, and then nothing more is written.
     #[test]
     fn any_history_converges_to_the_recomputed_state(
-        steps in prop::collection::vec(step_or_question(), 1..80),
+        steps in prop::collection::vec(step_or_request(), 1..80),
         names_faults: bool,
     ) {
         let mut world = run(&steps, names_faults);
@@ -102,17 +102,17 @@ proptest! {
         prop_assert_eq!(world.mirror.status(world.now).lag_ms, None);
     }
 
-    /// With few places, the neighbours that have one are mirrored as ever, and nothing is written for
+    /// With a low limit, the admitted neighbours are mirrored as ever, and nothing is written for
     /// the others.
     #[test]
-    fn neighbours_with_a_place_are_mirrored_and_no_others(
+    fn admitted_neighbours_are_mirrored_and_no_others(
         steps in prop::collection::vec(step(), 1..80),
-        places in 1..3_usize,
+        admission in 1..3_usize,
     ) {
-        let mut world = run_in(World::with_places(Some(places), true), &steps);
+        let mut world = run_in(World::with_max_neighbours(Some(admission), true), &steps);
         for _ in 0..40 {
             world.exchange();
-            if world.placed().is_empty() && world.mirror.is_idle() {
+            if world.admitted().is_empty() && world.mirror.is_idle() {
                 break;
             }
             let deadline = world.mirror.next_deadline();
@@ -120,7 +120,7 @@ proptest! {
             let wait = deadline.map_or(1, |at| at.since(world.now.at).max(1));
             world.pass(wait);
         }
-        prop_assert_eq!(writes(world.placed()), Vec::<String>::new());
+        prop_assert_eq!(writes(world.admitted()), Vec::<String>::new());
         prop_assert!(world.mirror.is_idle());
     }
 

@@ -1,4 +1,4 @@
-//! A southbound database in memory, as far as the mirror can tell.
+//! A southbound database in memory, as the mirror sees it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -12,9 +12,9 @@ use crate::{
     writer::{BatchId, Failure, FailureKind},
 };
 
-/// What the server tells, in this order.
+/// What the server sends, in this order.
 #[derive(Clone, Debug)]
-pub(super) enum Told {
+pub(super) enum Notification {
     Row(BindingRow),
     Gone(Uuid),
     Outcome(BatchId, Result<Vec<usize>, Failure>),
@@ -25,7 +25,7 @@ pub(super) enum Told {
 pub(super) struct Server {
     pub(super) rows: BTreeMap<Uuid, BindingRow>,
     pub(super) datapaths: BTreeSet<Uuid>,
-    pub(super) telling: VecDeque<Told>,
+    pub(super) outbox: VecDeque<Notification>,
     /// What the next transaction is refused for, whatever it holds.
     pub(super) refuse: Option<FailureKind>,
     /// Whether errors name the rows at fault.
@@ -65,12 +65,12 @@ impl Server {
             timestamp,
         };
         self.rows.insert(uuid, row.clone());
-        self.telling.push_back(Told::Row(row));
+        self.outbox.push_back(Notification::Row(row));
     }
 
     pub(super) fn delete(&mut self, uuid: Uuid) {
         if self.rows.remove(&uuid).is_some() {
-            self.telling.push_back(Told::Gone(uuid));
+            self.outbox.push_back(Notification::Gone(uuid));
         }
     }
 
@@ -103,7 +103,8 @@ impl Server {
             Some(failure) => Err(failure),
             None => Ok(self.apply(batch)),
         };
-        self.telling.push_back(Told::Outcome(batch.id, outcome));
+        self.outbox
+            .push_back(Notification::Outcome(batch.id, outcome));
     }
 
     fn refusal(&mut self, batch: &Batch) -> Option<Failure> {
@@ -158,7 +159,7 @@ impl Server {
                         row.timestamp = *timestamp;
                         let row = row.clone();
                         assert_eq!(row.port, operation.port, "an update met a foreign row");
-                        self.telling.push_back(Told::Row(row));
+                        self.outbox.push_back(Notification::Row(row));
                         self.written += 1;
                     }
                     None => missed.push(position),

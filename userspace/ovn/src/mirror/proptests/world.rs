@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::server::{Server, Told};
+use super::server::{Notification, Server};
 use crate::{
     fixtures::everywhere,
     ids::Mac,
@@ -49,12 +49,12 @@ pub(super) enum Step {
     /// An address becomes a node's, or no node's.
     NodeIp { text: usize },
     /// Other followers get rows.
-    Tell { recipients: Recipients },
-    /// A follower asks for a neighbour.
-    Ask { router: usize, text: usize },
+    SetRecipients { recipients: Recipients },
+    /// A follower sends a request for a neighbour.
+    Request { router: usize, text: usize },
     /// Time passes.
     Pass { ms: u32 },
-    /// The driver reads some of what the server tells.
+    /// The driver reads some of what the server sends.
     Read { messages: usize },
     /// The outcome of a transaction overtakes the changes that it made.
     Overtake,
@@ -75,7 +75,7 @@ pub(super) struct World {
     source: usize,
     node_ips: BTreeSet<usize>,
     recipients: Recipients,
-    /// What the driver's cache holds: what the mirror was told.
+    /// What the driver's cache holds: what the mirror was given.
     cache: BTreeMap<Uuid, BindingRow>,
 }
 
@@ -93,11 +93,11 @@ fn mac(number: u8) -> Option<Mac> {
 
 impl World {
     pub(super) fn new(names_faults: bool) -> Self {
-        Self::with_places(None, names_faults)
+        Self::with_max_neighbours(None, names_faults)
     }
 
     /// How many neighbours are mirrored at most.
-    pub(super) fn with_places(neighbours: Option<usize>, names_faults: bool) -> Self {
+    pub(super) fn with_max_neighbours(neighbours: Option<usize>, names_faults: bool) -> Self {
         let settings = Settings {
             spread_ms: 0,
             neighbours,
@@ -210,11 +210,11 @@ impl World {
                 }
                 self.regroup();
             }
-            Step::Tell { recipients } => {
+            Step::SetRecipients { recipients } => {
                 self.recipients = recipients;
                 self.regroup();
             }
-            Step::Ask { router, text } => {
+            Step::Request { router, text } => {
                 let ip = TEXTS[text].parse().unwrap();
                 self.mirror.request(&port(router), ip, false, self.now);
             }
@@ -225,10 +225,11 @@ impl World {
                 }
             }
             Step::Overtake => {
-                let outcome = |told: &Told| matches!(told, Told::Outcome(..));
-                let position = self.server.telling.iter().position(outcome);
-                if let Some(told) = position.and_then(|at| self.server.telling.remove(at)) {
-                    self.server.telling.push_front(told);
+                let outcome =
+                    |notified: &Notification| matches!(notified, Notification::Outcome(..));
+                let position = self.server.outbox.iter().position(outcome);
+                if let Some(notified) = position.and_then(|at| self.server.outbox.remove(at)) {
+                    self.server.outbox.push_front(notified);
                 }
             }
             Step::Send => {
@@ -275,20 +276,20 @@ impl World {
 
     /// The driver reads one message.
     pub(super) fn read(&mut self) -> bool {
-        let Some(told) = self.server.telling.pop_front() else {
+        let Some(notified) = self.server.outbox.pop_front() else {
             return false;
         };
-        match told {
-            Told::Row(row) => {
+        match notified {
+            Notification::Row(row) => {
                 self.cache.insert(row.uuid, row.clone());
                 self.mirror.upsert(&row, self.now);
             }
-            Told::Gone(uuid) => {
+            Notification::Gone(uuid) => {
                 self.cache.remove(&uuid);
                 self.mirror.remove(uuid, self.now);
             }
-            Told::Outcome(id, Ok(missed)) => self.mirror.committed(id, &missed, self.now),
-            Told::Outcome(id, Err(failure)) => {
+            Notification::Outcome(id, Ok(missed)) => self.mirror.committed(id, &missed, self.now),
+            Notification::Outcome(id, Err(failure)) => {
                 self.mirror.failed(id, &failure, self.now);
             }
         }
@@ -306,11 +307,11 @@ impl World {
 
     /// The last `lose` messages are lost with the connection; a snapshot follows.
     fn reconnect(&mut self, lose: usize) {
-        let keep = self.server.telling.len().saturating_sub(lose);
+        let keep = self.server.outbox.len().saturating_sub(lose);
         for _ in 0..keep {
             self.read();
         }
-        self.server.telling.clear();
+        self.server.outbox.clear();
         self.mirror.disconnected();
         let gone: Vec<Uuid> = (self.cache.keys())
             .filter(|uuid| !self.server.rows.contains_key(uuid))
@@ -347,8 +348,8 @@ impl World {
         )
     }
 
-    /// The same for neighbours that have a place.
-    pub(super) fn placed(&self) -> Vec<RowOperation> {
+    /// The same for admitted neighbours.
+    pub(super) fn admitted(&self) -> Vec<RowOperation> {
         let mut operations = self.recomputed();
         operations.retain(|operation| !self.mirror.is_left_out(operation.ip));
         operations

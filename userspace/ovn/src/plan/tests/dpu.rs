@@ -87,12 +87,15 @@ fn the_annotated_address_counts_instead_of_ovns() {
         ["10.1.1.10".parse::<IpAddr>().unwrap()]
     );
     let plan = plan(group, Gates::default(), Install::Complete);
-    let asked: Vec<_> = plan
+    let targets: Vec<_> = plan
         .flows
         .iter()
         .filter_map(|it| it.matches.arp_tpa)
         .collect();
-    assert_eq!(asked, ["10.1.1.10".parse::<std::net::Ipv4Addr>().unwrap()]);
+    assert_eq!(
+        targets,
+        ["10.1.1.10".parse::<std::net::Ipv4Addr>().unwrap()]
+    );
 }
 
 #[test]

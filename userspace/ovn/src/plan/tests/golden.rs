@@ -95,7 +95,7 @@ fn each_set_of_flows_is_as_it_was_reviewed() {
 }
 
 #[test]
-fn an_overlay_with_the_gate_off_asks_for_nothing() {
+fn an_overlay_with_the_gate_off_is_empty() {
     for (_, vlan) in VLANS {
         for (_, addresses) in FAMILIES {
             let default = default_group(addresses, vlan, &SECONDARY);

@@ -36,7 +36,7 @@ fn installed(flows: &[Flow]) -> Vec<InstalledFlow> {
 }
 
 #[test]
-fn a_plan_that_is_carried_out_asks_for_nothing_more() {
+fn an_applied_plan_leaves_no_difference() {
     let plan = plan(&group(|_| {}, &[7]), on(), Install::Overlay);
     assert_eq!(diff(&plan.flows, &[]).add.len(), 16);
     let changes = diff(&plan.flows, &installed(&plan.flows));
@@ -130,7 +130,7 @@ fn only_a_static_entry_to_the_host_counts() {
 }
 
 #[test]
-fn a_set_of_flows_is_told_by_its_word_alone() {
+fn a_set_of_flows_is_parsed_from_its_exact_name() {
     assert_eq!(Install::default(), Install::Overlay);
     for install in [Install::Overlay, Install::Complete] {
         let read = Install::from_str(&install.to_string(), false);

@@ -48,9 +48,9 @@ const OKEP: [(u16, &str, &str); 6] = [
     (0, "", "NORMAL"),
 ];
 
-/// What neighsteer adds to the OKEP: the switch remembers which follower asks for a neighbour, and hands the
+/// What neighsteer adds to the OKEP: the switch remembers which follower requests a neighbour, and hands the
 /// agent a copy of the request, and of broadcast replies and announcements.
-const QUESTIONS: [(u16, &str, &str); 4] = [
+const LEARN_FLOWS: [(u16, &str, &str); 4] = [
     (
         13,
         "in_port=<ext-ingress>, dl_dst=ff:ff:ff:ff:ff:ff, arp",
@@ -122,12 +122,12 @@ fn todays_flows_are_those_of_the_bridge_design_and_no_others() {
 }
 
 #[test]
-fn the_flows_with_the_gate_on_are_those_of_the_okep_and_questions() {
+fn the_flows_with_the_gate_on_are_those_of_the_okep_and_the_learn_flows() {
     let group = group(|_| {}, &[7, 8]);
     let patches = || std::iter::once(DEFAULT_PATCH).chain(UDN_PATCHES);
     let ingress = [UPLINK, 7, 8];
     let mut designed = BTreeSet::new();
-    for (priority, matches, actions) in OKEP.into_iter().chain(QUESTIONS) {
+    for (priority, matches, actions) in OKEP.into_iter().chain(LEARN_FLOWS) {
         let comma = if matches.is_empty() { "" } else { ", " };
         let template = format!("priority={priority}, table=0{comma}{matches}, actions={actions}");
         let ports: Vec<u16> = if matches.contains("<ext-ingress>") {

@@ -17,7 +17,7 @@ use crate::{
         wanted::BridgeBindings,
     },
     time::Millis,
-    writer::News,
+    writer::Origin,
 };
 
 /// More contested rows than these are not remembered: a client that changes so many makes no difference
@@ -64,7 +64,7 @@ impl StaticBindings {
         }
     }
 
-    /// Takes what followers need; `None` where the nodes are not known, so that nothing is changed but
+    /// Takes what followers need; `None` if the nodes are not known, so that nothing is changed but
     /// for ports that leave or are gone.
     pub fn set_wanted(&mut self, wanted: Option<&WantedBindings>, now: Millis) {
         let Some(wanted) = wanted else {
@@ -183,7 +183,7 @@ impl StaticBindings {
     }
 
     /// The connection is lost. What is known stays; transactions under way have an unknown outcome,
-    /// which the next snapshot will tell.
+    /// which the next snapshot will show.
     pub fn disconnected(&mut self) {
         self.synced = false;
         self.writer.disconnected(&mut self.counters.errors);
@@ -213,14 +213,14 @@ impl StaticBindings {
         if !self.synced {
             return;
         }
-        let news = self
+        let origin = self
             .writer
-            .told(key, |write| shows(&self.table, key, write));
-        match news {
-            News::Early => return,
-            News::Ours => return self.after_write(key, now),
-            News::Others if !self.has_need(key) => return self.settle(key.port),
-            News::Others => {}
+            .observed(key, |write| shows(&self.table, key, write));
+        match origin {
+            Origin::Early => return,
+            Origin::Ours => return self.after_write(key, now),
+            Origin::Others if !self.has_need(key) => return self.settle(key.port),
+            Origin::Others => {}
         }
         if self.is_urgent(key.port) {
             self.urgent.insert(key.port);
@@ -262,7 +262,7 @@ impl StaticBindings {
         }
     }
 
-    /// A row has left a place.
+    /// A row has left a port and address.
     fn row_gone(&mut self, port: PortId, ip: IpAddr, now: Millis) {
         self.row_changed(Key { port, ip }, now);
         self.settle(port);
@@ -317,7 +317,7 @@ impl StaticBindings {
     }
 }
 
-/// The addresses about which two say different things; `None` where that may be all.
+/// The addresses about which two say different things; `None` if that may be all.
 fn differing(
     former: &BTreeMap<Arc<str>, BridgeBindings>,
     new: &BTreeMap<Arc<str>, BridgeBindings>,

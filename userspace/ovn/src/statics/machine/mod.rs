@@ -38,8 +38,8 @@ pub struct Settings {
     pub most_gather_ms: u64,
     /// Rows of one transaction at most.
     pub chunk_rows: usize,
-    /// From a commit until its rows are looked at again where the monitor has not shown them; longer
-    /// where they are many.
+    /// From a commit until its rows are looked at again if the monitor has not shown them; longer
+    /// if they are many.
     pub unseen_ms: u64,
     /// The pauses after refusals.
     pub retry: Retry,
@@ -90,8 +90,8 @@ struct Window {
 ///
 /// Every method takes the time, and none waits: call [`take_batch`](Self::take_batch) until it returns `None`
 /// after each event, and again at [`next_deadline`](Self::next_deadline). A batch is decided from the rows at
-/// the moment when it is taken: a change that was undone by then writes nothing. northd computes everything
-/// anew for each northbound transaction. So the next one waits until the monitor has shown the changes of the
+/// the moment when it is taken: a change that was undone by then writes nothing. northd recomputes everything
+/// for each northbound transaction. So the next one waits until the monitor has shown the changes of the
 /// last.
 #[derive(Clone, Debug, Default)]
 pub struct StaticBindings {
@@ -101,7 +101,7 @@ pub struct StaticBindings {
     table: Table<PortId, Known>,
     /// Rows of our ports whose address cannot be read.
     unreadable: BTreeMap<Uuid, PortId>,
-    /// By bridge; `None` where the nodes are not known.
+    /// By bridge; `None` if the nodes are not known.
     wanted: Option<BTreeMap<Arc<str>, BridgeBindings>>,
     /// The addresses about which something has changed since the last window ended.
     changed: BTreeSet<IpAddr>,

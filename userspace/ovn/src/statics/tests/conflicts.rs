@@ -189,7 +189,7 @@ fn a_group_of_one_family_binds_addresses_of_that_family_alone() {
 }
 
 #[test]
-fn one_node_that_cannot_be_told_is_named_and_the_others_proceed() {
+fn one_node_without_a_mac_is_named_and_the_others_proceed() {
     let missing = Problem::Missing("k8s.ovn.org/l3-gateway-config");
     let unusable = Problem::UnusableMac(Mac::BROADCAST);
     let (bindings, warnings) = plan(&inventory([
@@ -205,15 +205,22 @@ fn one_node_that_cannot_be_told_is_named_and_the_others_proceed() {
             "172.18.0.6 02:00:00:00:00:0a"
         ]
     );
-    let untold = ips(&["172.18.0.4", "172.18.0.5"]);
-    assert!(bindings.not_mirrored(Strategy::Static).is_disjoint(&untold));
-    let untold = |node: &str, problem| Warning::NodeUntold {
+    let without_mac = ips(&["172.18.0.4", "172.18.0.5"]);
+    assert!(
+        bindings
+            .not_mirrored(Strategy::Static)
+            .is_disjoint(&without_mac)
+    );
+    let without_mac = |node: &str, problem| Warning::NodeUntold {
         node: node.into(),
         problem,
     };
     assert_eq!(
         warnings,
-        BTreeSet::from([untold("node-2", missing), untold("node-3", unusable)])
+        BTreeSet::from([
+            without_mac("node-2", missing),
+            without_mac("node-3", unusable)
+        ])
     );
     let kinds: Vec<_> = warnings.iter().map(Warning::kind).collect();
     assert_eq!(kinds, ["node_untold"; 2]);

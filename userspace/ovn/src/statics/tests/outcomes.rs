@@ -17,15 +17,15 @@ fn a_row_that_was_there_unknown_holds_back_nothing_but_itself() {
         let mut bench = Bench::settled(known([]));
         bench.server.names_faults = names_faults;
         let row = bench.server.put(BLUE, FOUR, Some(MAC_B), true);
-        let told = bench.server.telling.pop_back().unwrap();
+        let notified = bench.server.outbox.pop_back().unwrap();
         bench.want(Some(known([binding(FOUR, MAC_A), binding(FIVE, MAC_A)])));
         bench.run(1_000);
         assert_eq!(bench.mac(GREEN, FOUR), Some(MAC_A));
         assert_eq!(bench.mac(BLUE, FIVE), Some(MAC_A));
         assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_B));
         assert_eq!(bench.machine.status(bench.now).held, 1);
-        // The monitor tells of it, and it is corrected like any other.
-        bench.server.telling.push_back(told);
+        // The monitor reports it, and it is corrected like any other.
+        bench.server.outbox.push_back(notified);
         bench.run(1_000);
         assert!(!bench.server.rows.contains_key(&row));
         assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_A));
@@ -36,7 +36,7 @@ fn a_row_that_was_there_unknown_holds_back_nothing_but_itself() {
 fn a_row_that_is_refused_again_and_again_is_tried_less_and_less_often() {
     let mut bench = Bench::settled(known([]));
     bench.server.put(BLUE, FOUR, Some(MAC_B), true);
-    bench.server.telling.clear();
+    bench.server.outbox.clear();
     bench.want(Some(known([binding(FOUR, MAC_A)])));
     bench.run(600_000);
     let refused = bench.machine.counters.errors.duplicate_index;
@@ -45,7 +45,7 @@ fn a_row_that_is_refused_again_and_again_is_tried_less_and_less_often() {
 }
 
 #[test]
-fn a_port_that_went_meanwhile_is_left_out_until_it_is_told_anew() {
+fn a_port_that_went_meanwhile_is_left_out_until_it_is_reported_again() {
     for names_faults in [true, false] {
         let mut bench = Bench::settled(known([]));
         bench.server.names_faults = names_faults;
@@ -56,7 +56,7 @@ fn a_port_that_went_meanwhile_is_left_out_until_it_is_told_anew() {
         assert_eq!(bench.mac(GREEN, FIVE), Some(MAC_A));
         assert_eq!(bench.mac(BLUE, FOUR), None);
         assert_eq!(bench.machine.status(bench.now).barred_ports, 1);
-        // The port was made anew: another row of the same name.
+        // The port was recreated: another row of the same name.
         let mut targets = bench.targets.clone();
         targets[0].port_row = Some(uuid(77));
         bench.retarget(targets);
@@ -67,7 +67,7 @@ fn a_port_that_went_meanwhile_is_left_out_until_it_is_told_anew() {
 }
 
 #[test]
-fn a_server_that_is_not_available_is_asked_again_later_with_all_of_it() {
+fn a_server_that_is_not_available_is_retried_later_with_all_of_it() {
     let mut bench = Bench::settled(known([]));
     bench.server.refuse = Some(FailureKind::Unavailable);
     bench.want(Some(known([binding(FOUR, MAC_A)])));
@@ -97,8 +97,8 @@ fn an_outcome_that_overtakes_its_changes_causes_no_second_write() {
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
     bench.server.transact(&batch);
-    let outcome = bench.server.telling.pop_back().unwrap();
-    bench.server.telling.push_front(outcome);
+    let outcome = bench.server.outbox.pop_back().unwrap();
+    bench.server.outbox.push_front(outcome);
     assert!(bench.read());
     bench.want(Some(known([binding(FOUR, MAC_A), binding(FIVE, MAC_A)])));
     bench.now = bench.now.after(2_000);
@@ -118,8 +118,8 @@ fn our_own_change_that_is_seen_after_its_outcome_is_taken_for_nobody_elses() {
         bench.now = bench.now.after(1_000);
         let batch = bench.take().unwrap();
         bench.server.transact(&batch);
-        let outcome = bench.server.telling.pop_back().unwrap();
-        bench.server.telling.push_front(outcome);
+        let outcome = bench.server.outbox.pop_back().unwrap();
+        bench.server.outbox.push_front(outcome);
         // The node flaps on before its rows are seen.
         let other = if mac == MAC_A { MAC_B } else { MAC_A };
         bench.want(Some(known([binding(FOUR, other)])));
@@ -138,11 +138,11 @@ fn changes_that_are_never_seen_are_waited_for_no_longer_than_a_while() {
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
     bench.server.transact(&batch);
-    let outcome = bench.server.telling.pop_back().unwrap();
-    // Written and deleted again before the monitor could tell.
-    bench.server.telling.clear();
+    let outcome = bench.server.outbox.pop_back().unwrap();
+    // Written and deleted again before the monitor could report it.
+    bench.server.outbox.clear();
     bench.server.rows.clear();
-    bench.server.telling.push_back(outcome);
+    bench.server.outbox.push_back(outcome);
     bench.run(10_019);
     assert_eq!(bench.server.transactions, 1);
     bench.run(1);
@@ -157,7 +157,7 @@ fn a_connection_that_is_lost_mid_write_leaves_only_what_is_missing_to_do() {
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
     bench.server.transact(&batch);
-    bench.server.telling.pop_back();
+    bench.server.outbox.pop_back();
     bench.machine.disconnected();
     assert!(bench.take().is_none());
     assert_eq!(bench.machine.next_deadline(), None);
@@ -177,7 +177,7 @@ fn of_two_spellings_of_an_address_a_right_one_stays() {
     bench.run(2_000);
     assert_eq!(bench.server.find(BLUE, "FD00:0::4"), None);
     assert_eq!(bench.server.find(BLUE, "fd00::4"), Some(right));
-    // Where the odd one is right and the other is not, the odd one stays, and nothing is inserted.
+    // If the odd one is right and the other is not, the odd one stays, and nothing is inserted.
     let mut bench = Bench::new(Settings::default());
     bench.retarget(vec![target(BLUE, Treatment::Follower)]);
     bench.server.put(BLUE, "fd00::4", Some(MAC_B), true);

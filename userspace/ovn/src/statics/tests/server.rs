@@ -12,9 +12,9 @@ use crate::{
     writer::{BatchId, Failure, FailureKind},
 };
 
-/// What a client is told, in the order in which it happened.
+/// What a client receives, in the order in which it happened.
 #[derive(Clone, Debug)]
-pub(in crate::statics) enum Told {
+pub(in crate::statics) enum Notification {
     Row(StaticRow),
     Gone(Uuid),
     Outcome(BatchId, Result<Vec<usize>, Failure>),
@@ -26,7 +26,7 @@ pub(in crate::statics) struct Server {
     pub(in crate::statics) rows: BTreeMap<Uuid, (StaticRow, String)>,
     /// The router ports that exist.
     pub(in crate::statics) ports: BTreeMap<Arc<str>, Uuid>,
-    pub(in crate::statics) telling: VecDeque<Told>,
+    pub(in crate::statics) outbox: VecDeque<Notification>,
     /// How the next transaction is refused.
     pub(in crate::statics) refuse: Option<FailureKind>,
     /// Whether it says which row or guard is at fault.
@@ -41,7 +41,7 @@ impl Default for Server {
         Self {
             rows: BTreeMap::new(),
             ports: BTreeMap::new(),
-            telling: VecDeque::new(),
+            outbox: VecDeque::new(),
             refuse: None,
             names_faults: true,
             transactions: 0,
@@ -95,14 +95,14 @@ impl Server {
             owner,
         };
         self.rows.insert(uuid, (row.clone(), text.to_owned()));
-        self.telling.push_back(Told::Row(row));
+        self.outbox.push_back(Notification::Row(row));
         uuid
     }
 
     pub(in crate::statics) fn delete(&mut self, uuid: Uuid) -> bool {
         let there = self.rows.remove(&uuid).is_some();
         if there {
-            self.telling.push_back(Told::Gone(uuid));
+            self.outbox.push_back(Notification::Gone(uuid));
         }
         there
     }
@@ -113,7 +113,8 @@ impl Server {
             Some(failure) => Err(failure),
             None => Ok(self.apply(batch)),
         };
-        self.telling.push_back(Told::Outcome(batch.id, outcome));
+        self.outbox
+            .push_back(Notification::Outcome(batch.id, outcome));
     }
 
     fn is_ours(&self, uuid: Uuid) -> bool {

@@ -19,7 +19,7 @@ fn the_version_is_that_of_the_northd_that_was_last_active() {
 }
 
 #[test]
-fn followers_and_those_that_are_held_count_for_every_binding_that_can_be_told() {
+fn followers_and_those_that_are_held_count_for_every_binding_with_a_known_mac() {
     let mut wanted = known([binding("172.18.0.4", MAC_A), binding("fd00::4", MAC_A)]);
     let bindings = &mut wanted.bridges.get_mut("breth0").unwrap().bindings;
     bindings.insert("172.18.0.5".parse().unwrap(), Wanted::Keep);

@@ -169,7 +169,7 @@ fn a_router_that_was_made_again_has_no_datapath_until_northd_has_seen_that() {
     assert!(!has_datapath(&rows));
     rows.datapath_bindings.insert(datapath, made_for(again));
     assert_eq!(treated(&rows, &[])[0], "blue_node-1 breth0 Follower");
-    // Of a datapath that does not say whose it is nothing can be told.
+    // Of a datapath that does not say whose it is nothing is known.
     rows.datapath_bindings
         .insert(datapath, DatapathBinding { router: None });
     assert_eq!(treated(&rows, &[])[0], "blue_node-1 breth0 Follower");

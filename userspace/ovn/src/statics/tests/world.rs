@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use super::server::{Server, Told};
+use super::server::{Notification, Server};
 use crate::{
     ids::Mac,
     ovsdb::Uuid,
@@ -76,7 +76,7 @@ impl Bench {
         }
     }
 
-    /// Two followers, and an inventory; everything told.
+    /// Two followers, and an inventory; all events delivered.
     pub(in crate::statics) fn with_two_followers(wanted: WantedBindings) -> Self {
         let mut bench = Self::new(Settings::default());
         bench.retarget(vec![
@@ -130,14 +130,14 @@ impl Bench {
 
     /// The driver reads one message.
     pub(in crate::statics) fn read(&mut self) -> bool {
-        let Some(told) = self.server.telling.pop_front() else {
+        let Some(notified) = self.server.outbox.pop_front() else {
             return false;
         };
-        match told {
-            Told::Row(row) => self.machine.upsert(&row, self.now),
-            Told::Gone(uuid) => self.machine.remove(uuid, self.now),
-            Told::Outcome(id, Ok(missed)) => self.machine.committed(id, &missed, self.now),
-            Told::Outcome(id, Err(failure)) => self.machine.failed(id, &failure, self.now),
+        match notified {
+            Notification::Row(row) => self.machine.upsert(&row, self.now),
+            Notification::Gone(uuid) => self.machine.remove(uuid, self.now),
+            Notification::Outcome(id, Ok(missed)) => self.machine.committed(id, &missed, self.now),
+            Notification::Outcome(id, Err(failure)) => self.machine.failed(id, &failure, self.now),
         }
         true
     }

@@ -94,7 +94,7 @@ proptest! {
     }
 
     #[test]
-    fn any_part_of_the_rows_gives_a_topology_whose_ports_are_all_numbered_and_told_apart(
+    fn any_part_of_the_rows_gives_a_topology_whose_ports_are_all_numbered_and_distinct(
         rows in Just(varied_node().finished()).prop_shuffle(),
         kept in any::<proptest::sample::Index>(),
     ) {

@@ -1,4 +1,4 @@
-//! Rows of ports that no router has.
+//! Finds the ports that static rows name and no router has. It only reads.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// How many rows that are in the way are named, in the log and in `status`.
-const NAMED: usize = 10;
+const MAX_LISTED_ROWS: usize = 10;
 
 /// What static rows wait for.
 pub type Done = transact::Done<(), RowWrite, Reason>;
@@ -154,7 +154,7 @@ impl StaticRows {
         self.is_changed = true;
     }
 
-    /// Takes the ports that matter, and what they should hold. The machine hears of new ports once the
+    /// Takes the ports that matter, and what they should hold. The state machine gets new ports once the
     /// monitor covers them.
     pub fn plan(&mut self, targets: Vec<Target>, wanted: Option<&WantedBindings>, mode: Mode) {
         let now = self.now();
@@ -227,7 +227,7 @@ impl StaticRows {
         }
     }
 
-    /// The connection stands and every row is known.
+    /// The connection is up and every row is known.
     pub fn synced(&mut self) {
         self.connected = true;
         if self.targeted {
@@ -296,7 +296,7 @@ impl StaticRows {
     /// The first rows of other programs that keep a follower from getting a node's MAC.
     #[must_use]
     pub fn in_the_way(&self) -> Vec<InTheWay> {
-        self.machine.in_the_way().take(NAMED).collect()
+        self.machine.in_the_way().take(MAX_LISTED_ROWS).collect()
     }
 
     /// Empties the record of an earlier release once none of its rows is left: it says nothing of later rows.
@@ -322,12 +322,12 @@ impl StaticRows {
         Some(self.clock.instant(self.machine.next_deadline()?))
     }
 
-    /// The next transaction that is done, or news of the lock. Cancel-safe.
+    /// The next transaction that is done, or a change of the lock. Cancel-safe.
     pub async fn finished(&mut self) -> Done {
         self.writing.finished().await
     }
 
-    /// Tells the machine what became of its batch.
+    /// Passes the outcome of a batch to the state machine.
     pub fn settle(&mut self, done: Done) {
         let now = self.now();
         let ((), batch, result) = match done {
@@ -340,10 +340,21 @@ impl StaticRows {
             Ok(results) => {
                 let missed = batch.missed(&results);
                 self.machine.committed(batch.id, &missed, now);
-                tracing::info!(rows, missed = missed.len(), "static bindings written");
+                let writes = batch.operations.iter().map(|it| it.write);
+                let deletes = writes
+                    .filter(|it| matches!(it, RowWrite::Delete { .. }))
+                    .count();
+                let (inserts, missed) = (rows - deletes, missed.len());
+                tracing::info!(
+                    rows,
+                    inserts,
+                    deletes,
+                    missed,
+                    "a transaction of static bindings was committed"
+                );
             }
             Err(error) => {
-                tracing::warn!(rows, error = %chain(&error), "static bindings not written");
+                tracing::warn!(rows, error = %chain(&error), "a transaction of static bindings failed");
                 self.machine.failed(batch.id, &batch.failure(&error), now);
             }
         }

@@ -13,13 +13,13 @@ use crate::{
 mod tests;
 
 /// The kernel's names for switches (`MAX_PHYS_ITEM_ID_LEN`, as hex) and ports (`IFNAMSIZ`) are shorter.
-const LONGEST: u64 = 128;
+const MAX_ATTRIBUTE_BYTES: u64 = 128;
 
 /// Reads what an interface is, below `root` (`/sys`). A missing attribute, or one that the driver does not
 /// serve, says nothing.
 ///
 /// # Errors
-/// If an attribute is there and cannot be understood, or there is no sysfs.
+/// If an attribute is there and cannot be understood, or there is not a sysfs.
 pub(crate) fn read(root: &Path, interface: &str) -> Reading {
     if !is_interface_name(interface) {
         return Ok(None);
@@ -33,13 +33,13 @@ pub(crate) fn read(root: &Path, interface: &str) -> Reading {
     if found.is_none() && !interfaces.is_dir() {
         let root = root.display();
         return Err(format!(
-            "{root} is no sysfs: mount it there, or name it by --sysfs"
+            "{root} is not a sysfs: mount it there, or name it by --sysfs"
         ));
     }
     Ok(found)
 }
 
-/// A file's text without the white space around it; `None` where there is none.
+/// A file's text without the white space around it; `None` if there is none.
 fn attribute(file: &Path) -> Result<Option<String>, String> {
     // The interface is not there, or went meanwhile, or its driver has no such attribute.
     let silent = [
@@ -50,7 +50,7 @@ fn attribute(file: &Path) -> Result<Option<String>, String> {
         Errno::EINVAL,
     ];
     let is_silent = |errno| silent.contains(&Errno::from_raw(errno));
-    let text = match plain_file::read_text(file, LONGEST) {
+    let text = match plain_file::read_text(file, MAX_ATTRIBUTE_BYTES) {
         Ok(text) => text,
         Err(error) if error.raw_os_error().is_some_and(is_silent) => return Ok(None),
         Err(error) => return Err(format!("{} cannot be read: {error}", file.display())),

@@ -200,11 +200,11 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["eth0"],
     },
     Layout {
-        what: "no sysfs at all, as in a container: nothing can be told",
+        what: "no sysfs at all, as in a container: nothing is known",
         files: &[],
         ports: &["p0", "pf0hpf"],
         named: &[],
-        found: Err(" is no sysfs: mount it there, or name it by --sysfs, pf0hpf: "),
+        found: Err(" is not a sysfs: mount it there, or name it by --sysfs, pf0hpf: "),
         uplinks: &["p0", "pf0hpf"],
     },
     Layout {

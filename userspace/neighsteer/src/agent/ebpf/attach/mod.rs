@@ -236,7 +236,7 @@ impl Attachments {
         }
     }
 
-    /// The next job that is over; `None` where none is under way. Cancel-safe.
+    /// The next job that is over; `None` if none is under way. Cancel-safe.
     pub async fn finished(&mut self) -> Option<Outcome> {
         loop {
             match self.tasks.join_next().await? {
@@ -283,7 +283,7 @@ impl Attachments {
             Ok(attached) => {
                 tracing::info!(%interface, mode = %attached.mode, replaced = attached.replaced, "datapath attached");
                 for warning in &attached.warnings {
-                    tracing::warn!(%interface, %warning, "datapath");
+                    tracing::warn!(%interface, %warning, "the eBPF program is attached with a warning");
                 }
                 #[cfg(feature = "log")]
                 self.follow_log(&interface, attached.program_id);
@@ -348,7 +348,7 @@ impl Attachments {
             .iter()
             .filter(|it| !self.attempts.contains_key(&***it));
         let absent = absent.map(|interface| DatapathStatus {
-            error: Some("it is not there (yet)".to_owned()),
+            error: Some("the interface does not exist".to_owned()),
             ..status(interface, Direction::Ingress)
         });
         known.chain(absent).collect()

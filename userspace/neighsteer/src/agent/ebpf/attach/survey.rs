@@ -1,10 +1,10 @@
-//! Looks which programs are still attached, and under which names.
+//! Checks which programs are still attached, and under which names.
 
 use std::{collections::BTreeSet, mem, path::PathBuf};
 
 use crate::datapath::{self, State};
 
-/// What the agent believes, and after [`Survey::run`] what it has found.
+/// The agent's last known state, and after [`Survey::run`] what it has found.
 #[derive(Debug)]
 pub struct Survey {
     pub(super) bpffs: PathBuf,
@@ -24,7 +24,7 @@ impl Survey {
         while let Some((from, to)) = renames.next() {
             let is_in_use = renames.as_slice().iter().any(|(next, _)| *next == to);
             if is_in_use && self.attached.contains(&from) && self.attached.remove(&to) {
-                // Names have gone round, and both are attached anew. With TCX their pins move then. On clsact each
+                // The names were swapped, and both are reattached. With TCX their pins move then. On clsact each
                 // goes on with the counters under its present name.
                 self.attached.remove(&from);
                 self.lost.extend([from, to]);
@@ -36,14 +36,14 @@ impl Survey {
             let pinned = match datapath::attachments(&self.bpffs) {
                 Ok(pinned) => pinned,
                 Err(error) => {
-                    tracing::warn!(%error, "attachments not looked at");
+                    tracing::warn!(%error, "cannot list the attached eBPF programs");
                     return self;
                 }
             };
-            // An interface may have its new name before the news of it arrives.
+            // An interface may have its new name before the netlink event arrives.
             let mut ours = (pinned.iter()).filter(|it| self.attached.contains(&it.interface));
             match ours.find_map(|it| Some((&it.interface, it.renamed.as_ref()?))) {
-                // Names may have gone round: the next attempt moves all their pins.
+                // Names may have been swapped: the next attempt moves all their pins.
                 Some((from, to))
                     if pinned
                         .iter()
@@ -69,9 +69,11 @@ impl Survey {
         for interface in self.lost.extract_if(.., |it| !self.wanted.contains(it)) {
             match datapath::detach(&interface, &self.bpffs) {
                 Ok(_) => {
-                    tracing::info!(%interface, "the interface is gone, and its counters with it")
+                    tracing::info!(%interface, "an interface is gone; its counters were removed")
                 }
-                Err(error) => tracing::warn!(%interface, %error, "pins stay"),
+                Err(error) => {
+                    tracing::warn!(%interface, %error, "cannot remove the pins of an interface that is gone")
+                }
             }
         }
         self
@@ -83,13 +85,13 @@ impl Survey {
         }
         match datapath::rename(&self.bpffs, from, to) {
             Ok(true) => {
-                tracing::info!(%from, interface = %to, "datapath goes on under another name");
+                tracing::info!(%from, interface = %to, "an interface was renamed; its eBPF pins were moved");
                 self.attached.insert(to.to_owned());
                 self.renames.push((from.to_owned(), to.to_owned()));
             }
             Ok(false) => {}
             Err(error) => {
-                tracing::warn!(%from, interface = %to, %error, "pins keep the former name");
+                tracing::warn!(%from, interface = %to, %error, "cannot move the eBPF pins of a renamed interface");
             }
         }
     }
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn no_pin_is_lost_where_two_interfaces_swap_their_names() {
+    fn no_pin_is_lost_if_two_interfaces_swap_their_names() {
         assert!(after(&[("a", "b"), ("b", "a")]).iter().all(Option::is_some));
     }
 

@@ -32,7 +32,7 @@ impl fmt::Display for FdbWrite {
 }
 
 impl Bridge<'_> {
-    /// Looks the control socket up anew: its name holds the daemon's pid.
+    /// Looks the control socket up each time: its name holds the daemon's pid.
     async fn control(&self) -> Result<UnixCtlSession, UnixCtlError> {
         UnixCtl::of_vswitchd(self.switch.rundir())?.connect().await
     }

@@ -25,7 +25,7 @@ impl Bridge<'_> {
         let ports = self.switch.ports(self.name).await?;
         let mut write = port_changes(wanted, &ports).no_flood;
         let theirs = || self.switch.dump_flows(self.name, Some(MANAGER_COOKIE));
-        // Asked only where it matters, which beside a manager is once.
+        // Dumped only if it matters, which beside a manager is once.
         let is_shared = self.desired.plan.shares_no_flood
             && (is_ours || write.values().any(|no_flood| *no_flood))
             && !theirs().await?.is_empty();

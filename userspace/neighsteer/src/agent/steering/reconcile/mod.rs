@@ -130,16 +130,16 @@ pub struct Bridge<'a> {
 }
 
 impl Bridge<'_> {
-    /// Brings the bridge to its plan. An empty plan removes everything of ours. Where another program steers the
+    /// Brings the bridge to its plan. An empty plan removes everything of ours. If another program steers the
     /// bridge, with a flow in the place of one of ours, only our flows go.
     ///
     /// # Errors
     /// If the switch or the state file refuses. Changes up to then stay, and the next pass goes on from
-    /// there. [`Managed`] where `--flows complete` is not for the bridge, and an error too while the bridge
+    /// there. [`Managed`] if `--flows complete` is not for the bridge, and an error too while the bridge
     /// [awaits its manager](Difference::awaits_manager).
     pub async fn converge(&self) -> anyhow::Result<Difference> {
         let difference = self.compare().await?;
-        let written = self.carry_out(&difference).await;
+        let written = self.apply(&difference).await;
         written.with_context(|| format!("cannot steer on bridge {}", self.name))?;
         if let Some(flows) = difference.managed {
             let bridge = self.name.to_owned();
@@ -157,7 +157,7 @@ impl Bridge<'_> {
     /// If the switch does not answer.
     pub async fn compare(&self) -> anyhow::Result<Difference> {
         let difference = self.difference().await;
-        difference.with_context(|| format!("cannot look at bridge {}", self.name))
+        difference.with_context(|| format!("cannot read bridge {}", self.name))
     }
 
     async fn difference(&self) -> anyhow::Result<Difference> {
@@ -165,7 +165,7 @@ impl Bridge<'_> {
         let ours = self.switch.dump_flows(self.name, Some(COOKIE)).await?;
         let mut flows = plan::diff(&plan.flows, &ours);
         let (mut managed, mut awaits) = (None, false);
-        // Others' flows matter only where ours are missing, since they could stand in their place: to
+        // Others' flows matter only if ours are missing, since they could stand in their place: to
         // list all of them costs more than all the rest.
         if !plan.flows.is_empty()
             && (*alone || !flows.add.is_empty() || self.may_await_manager().await?)
@@ -248,7 +248,7 @@ impl Bridge<'_> {
     }
 
     /// Whether OVN-Kubernetes steers a bridge on which we want nothing, and which has gateway routers or something of
-    /// ours. Its flows alone are asked for: br-int has hundreds of thousands of others.
+    /// ours. Only its flows are dumped: br-int has hundreds of thousands of others.
     async fn is_taken_over(&self, record: &BridgeState) -> anyhow::Result<bool> {
         let is_bare = *record == BridgeState::default() && !self.desired.has_routers;
         if is_bare || !self.desired.plan.flows.is_empty() {
@@ -259,7 +259,7 @@ impl Bridge<'_> {
     }
 
     /// Writes in an order that leaves every frame a path at any time: docs/architecture.md.
-    async fn carry_out(&self, difference: &Difference) -> anyhow::Result<()> {
+    async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
         let (flows, no_flood, record) =
             (&difference.flows, &difference.no_flood, &difference.record);
         // Whatever comes between: what may be ours is known.

@@ -77,8 +77,8 @@ impl BridgeTask {
                     Err(_) => return,
                 },
                 event = self.watches.next() => {
-                    let news = self.take_in(event).await;
-                    self.answer(news).await;
+                    let damage = self.read_events(event).await;
+                    self.repair(damage).await;
                 }
                 () = if_any(self.due.map(sleep_until)) => self.pass().await,
                 () = if_any(quiet_at.map(sleep_until)) => {}

@@ -8,7 +8,7 @@ use super::BridgeTask;
 use crate::{
     agent::{
         errors::chain,
-        steering::{damage::News, watches::Event},
+        steering::{damage::Damage, watches::Event},
     },
     openflow::{Flow, FlowEvent},
     plan::COOKIE,
@@ -18,26 +18,26 @@ use crate::{
 /// comparison.
 const VERIFY_AFTER: Duration = Duration::from_millis(250);
 /// How many events are read before the task acts on them.
-const NEWS_AT_ONCE: usize = 4096;
+const MAX_EVENTS_AT_ONCE: usize = 4096;
 
 impl BridgeTask {
-    /// Takes in an event and all that came with it.
-    pub(super) async fn take_in(&mut self, first: Event) -> News {
-        let mut news = News::default();
+    /// Reads an event and all that are queued behind it.
+    pub(super) async fn read_events(&mut self, first: Event) -> Damage {
+        let mut damage = Damage::default();
         let mut next = Some(first);
-        for _ in 0..NEWS_AT_ONCE {
+        for _ in 0..MAX_EVENTS_AT_ONCE {
             let Some(event) = next else { break };
             match event {
                 Event::Flow(FlowEvent::Deleted(flow))
                     if self.withdrawn && flow.cookie == COOKIE => {}
-                Event::Flow(event) => news.flow(&self.wanted, &event),
-                Event::Port(event) => news.port(&self.desired.plan, &event),
+                Event::Flow(event) => damage.flow(&self.wanted, &event),
+                Event::Port(event) => damage.port(&self.desired.plan, &event),
                 // That is no disturbance, but nothing is known either.
                 Event::Connected => self.due_at(Instant::now()),
                 Event::Ended(error) => {
                     let (bridge, error) = (&self.bridge, chain(&error));
                     if self.record.watched {
-                        tracing::warn!(%bridge, %error, "bridge is not watched any more; connecting again");
+                        tracing::warn!(%bridge, %error, "lost the flow monitor of a bridge; reconnecting");
                     } else {
                         tracing::debug!(%bridge, %error, "bridge is not watched yet");
                     }
@@ -45,13 +45,13 @@ impl BridgeTask {
             }
             next = self.watches.try_next().await;
         }
-        news
+        damage
     }
 
-    /// Puts back exactly what was lost, or has the bridge compared as a whole.
-    pub(super) async fn answer(&mut self, news: News) {
-        self.record.flows_lost += news.losses;
-        if news.is_empty() && news.losses == 0 {
+    /// Restores exactly what was lost, or has the bridge compared as a whole.
+    pub(super) async fn repair(&mut self, damage: Damage) {
+        self.record.flows_lost += damage.losses;
+        if damage.is_empty() && damage.losses == 0 {
             return;
         }
         let time = Instant::now();
@@ -60,23 +60,23 @@ impl BridgeTask {
             self.due_at(Instant::from_std(later).max(time));
             return;
         }
-        if news.compare || !self.record.converged || self.record.standing_down {
+        if damage.compare || !self.record.converged || self.record.standing_down {
             self.due_at(time);
             return;
         }
-        if news.lost.is_empty() {
+        if damage.lost.is_empty() {
             return;
         }
-        let lost: Vec<Flow> = news.lost.into_values().collect();
+        let lost: Vec<Flow> = damage.lost.into_values().collect();
         let bridge = &self.bridge;
         match self.steering.switch.add_flows(bridge, &lost).await {
             Ok(()) => {
-                tracing::debug!(%bridge, flows = lost.len(), "flows put back");
+                tracing::debug!(%bridge, flows = lost.len(), "restored flows that another program had removed");
                 self.record.flows_added += lost.len() as u64;
                 self.due_at(time + VERIFY_AFTER);
             }
             Err(error) => {
-                tracing::debug!(%bridge, %error, "flows not put back");
+                tracing::debug!(%bridge, %error, "cannot restore flows; comparing the whole bridge");
                 self.due_at(time);
             }
         }

@@ -195,7 +195,7 @@ fn a_source_row_without_a_timestamp_is_mirrored_all_the_same() {
     assert_eq!(bench.settle(), []);
 }
 
-/// As OVN 25.03 does for a router that hears from a neighbour.
+/// As OVN 25.03 does for a router that gets a packet from a neighbour.
 #[test]
 fn a_neighbour_that_only_a_follower_uses_stays_known_to_the_source() {
     let mut bench = Bench::synced(GroupMembers {
@@ -212,7 +212,7 @@ fn a_neighbour_that_only_a_follower_uses_stays_known_to_the_source() {
         let age = bench.now.wall_ms - bench.row("src", "192.0.2.1").unwrap().timestamp;
         assert!(age < 56_000, "{age}");
     }
-    // It says by an announcement that it has moved, and only the source hears that.
+    // It says by an announcement that it has moved, and only the source receives that.
     bench.learn("src", "192.0.2.1", MAC_B);
     assert_eq!(bench.settle(), [(Reason::MacChange, 2)]);
 }

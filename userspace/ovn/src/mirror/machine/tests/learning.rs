@@ -96,7 +96,7 @@ fn a_followers_row_with_an_unreadable_mac_is_corrected_and_not_inserted_again() 
 }
 
 #[test]
-fn a_source_row_with_an_unreadable_mac_tells_nothing() {
+fn a_source_row_with_an_unreadable_mac_is_ignored() {
     let mut bench = Bench::synced(members("src", &["a"]));
     bench.put("src", "192.0.2.1", None, bench.now.wall_ms);
     assert_eq!(bench.settle(), []);
@@ -134,7 +134,7 @@ fn both_rows_of_a_follower_that_spell_one_address_are_corrected() {
 }
 
 #[test]
-fn a_comparison_corrects_what_no_event_told() {
+fn a_comparison_corrects_what_no_event_reported() {
     let mut bench = Bench::synced(members("src", &["a"]));
     bench.learn("src", "192.0.2.1", MAC_A);
     bench.settle();

@@ -44,7 +44,7 @@ fn a_removed_follower_is_forgotten_and_its_waiting_rows_with_it() {
 }
 
 #[test]
-fn a_new_sources_rows_are_the_truth_and_nobodys_rows_are_deleted() {
+fn a_new_sources_rows_are_mirrored_and_nobodys_rows_are_deleted() {
     let mut bench = Bench::synced(members("a", &["b", "c"]));
     bench.learn("a", "192.0.2.1", MAC_A);
     bench.settle();
@@ -97,7 +97,7 @@ fn a_row_of_a_former_router_with_the_same_port_is_left_to_be_removed() {
 }
 
 #[test]
-fn a_router_made_anew_under_the_same_name_is_a_new_follower() {
+fn a_router_recreated_under_the_same_name_is_a_new_follower() {
     let mut bench = Bench::synced(members("src", &["a"]));
     bench.learn("src", "192.0.2.1", MAC_A);
     bench.settle();

@@ -179,13 +179,13 @@ impl Bench {
     }
 
     fn assert_mirrored(&self, ip: &str, source: &str, followers: &[&str]) {
-        let truth = self.row(source, ip).unwrap();
+        let source_binding = self.row(source, ip).unwrap();
         for follower in followers {
             let row = self
                 .row(follower, ip)
                 .unwrap_or_else(|| panic!("{follower} lacks {ip}"));
-            assert_eq!(row.mac, truth.mac, "{follower}");
-            assert!(row.timestamp >= truth.timestamp, "{follower}");
+            assert_eq!(row.mac, source_binding.mac, "{follower}");
+            assert!(row.timestamp >= source_binding.timestamp, "{follower}");
         }
     }
 }

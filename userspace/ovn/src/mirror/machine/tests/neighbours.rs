@@ -64,7 +64,7 @@ fn a_neighbour_that_takes_a_multicast_mac_is_followed() {
 }
 
 #[test]
-fn a_row_of_a_neighbour_without_a_place_is_corrected() {
+fn a_row_of_a_neighbour_beyond_the_limit_is_corrected() {
     let mut bench = flooded();
     bench.learn("f7", "10.0.9.10", MAC_A);
     assert!(bench.mirror.is_left_out("10.0.9.10".parse().unwrap()));
@@ -159,7 +159,7 @@ fn behind_a_flood_other_hosts_and_next_hops_are_mirrored_at_once() {
 }
 
 #[test]
-fn neighbours_that_found_no_place_get_theirs_when_others_have_gone() {
+fn neighbours_beyond_the_limit_are_admitted_when_others_have_gone() {
     let mut group = members("src", &["a"]);
     group.on_link = everywhere();
     let mut bench = Bench::new(group);
@@ -260,6 +260,6 @@ fn a_next_hop_that_moves_is_said_each_time_until_followers_wait_for_it() {
     };
     assert_eq!(bench.mirror.take_next_hop_moves(), [moved]);
     alternate(&mut bench, NEXT_HOP, 100, 400);
-    let news = bench.mirror.take_next_hop_moves();
-    assert_eq!(news.len(), 2, "{news:?}");
+    let moves = bench.mirror.take_next_hop_moves();
+    assert_eq!(moves.len(), 2, "{moves:?}");
 }

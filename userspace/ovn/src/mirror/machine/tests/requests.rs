@@ -1,4 +1,4 @@
-//! Routers that ask for a neighbour, and others beside them.
+//! Routers that send requests for a neighbour, and others beside them.
 
 use super::*;
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 
 const IP: &str = "192.0.2.1";
 
-fn told(recipients: Recipients, followers: &[&str]) -> Bench {
+fn with_recipients(recipients: Recipients, followers: &[&str]) -> Bench {
     Bench::synced(GroupMembers {
         recipients,
         ..members("src", followers)
@@ -21,14 +21,14 @@ fn request(bench: &mut Bench, port: &str, ip: &str) {
         .request(port, ip.parse().unwrap(), false, bench.now);
 }
 
-/// OVN makes the row of a router that asks.
+/// OVN makes the row of a router that sends a request.
 fn made_by_ovn(bench: &mut Bench, port: &str) {
     bench.learn(port, IP, MAC_A);
 }
 
 #[test]
-fn a_router_that_asks_is_left_alone_and_the_others_follow_when_it_has_its_row() {
-    let mut bench = told(Recipients::AskersFirst, &["a", "b", "c"]);
+fn a_router_with_a_pending_request_is_left_alone_and_the_others_follow_when_it_has_its_row() {
+    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
     request(&mut bench, "b", IP);
     bench.pass(30);
     bench.learn("src", IP, MAC_A);
@@ -45,7 +45,7 @@ fn a_router_that_asks_is_left_alone_and_the_others_follow_when_it_has_its_row() 
 /// As if OVN's meter has dropped the reply.
 #[test]
 fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
-    let mut bench = told(Recipients::AskersFirst, &["a"]);
+    let mut bench = with_recipients(Recipients::AskersFirst, &["a"]);
     request(&mut bench, "a", IP);
     bench.learn("src", IP, MAC_A);
     bench.pass(1_999);
@@ -59,7 +59,7 @@ fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
 /// The host may come back with another MAC.
 #[test]
 fn a_request_that_no_host_answers_gets_no_row_from_an_old_one_of_the_source() {
-    let mut bench = told(Recipients::Askers, &["a"]);
+    let mut bench = with_recipients(Recipients::Askers, &["a"]);
     bench.learn("src", IP, MAC_A);
     request(&mut bench, "a", IP);
     for _ in 0..10 {
@@ -71,7 +71,7 @@ fn a_request_that_no_host_answers_gets_no_row_from_an_old_one_of_the_source() {
 
 #[test]
 fn a_neighbour_that_the_source_learns_is_reported_if_a_follower_waits_for_it() {
-    let mut bench = told(Recipients::Askers, &["a"]);
+    let mut bench = with_recipients(Recipients::Askers, &["a"]);
     request(&mut bench, "a", IP);
     bench.learn("src", IP, MAC_A);
     bench.learn("src", "192.0.2.2", MAC_B);
@@ -82,7 +82,7 @@ fn a_neighbour_that_the_source_learns_is_reported_if_a_follower_waits_for_it() {
 
 #[test]
 fn an_announcement_is_for_the_followers_with_another_mac_if_the_source_has_no_row() {
-    let mut bench = told(Recipients::Askers, &["a", "b", "c"]);
+    let mut bench = with_recipients(Recipients::Askers, &["a", "b", "c"]);
     bench.learn("a", IP, MAC_A);
     bench.learn("b", IP, MAC_B);
     bench.learn("elsewhere", IP, MAC_A);
@@ -97,7 +97,7 @@ fn an_announcement_is_for_the_followers_with_another_mac_if_the_source_has_no_ro
 
 #[test]
 fn a_broadcast_request_for_a_neighbour_that_the_router_knows_is_a_probe() {
-    let mut bench = told(Recipients::Askers, &["a"]);
+    let mut bench = with_recipients(Recipients::Askers, &["a"]);
     made_by_ovn(&mut bench, "a");
     bench.pass(56_000);
     request(&mut bench, "a", IP);
@@ -106,8 +106,8 @@ fn a_broadcast_request_for_a_neighbour_that_the_router_knows_is_a_probe() {
 }
 
 #[test]
-fn the_answer_for_a_router_that_asks_is_known_once_if_the_source_has_learnt_it() {
-    let mut bench = told(Recipients::Askers, &["a", "b"]);
+fn the_answer_for_a_router_with_a_pending_request_is_known_once_if_the_source_has_learnt_it() {
+    let mut bench = with_recipients(Recipients::Askers, &["a", "b"]);
     let request = |bench: &mut Bench, port| {
         let ip = IP.parse().unwrap();
         bench.mirror.request(port, ip, false, bench.now)
@@ -121,8 +121,8 @@ fn the_answer_for_a_router_that_asks_is_known_once_if_the_source_has_learnt_it()
 }
 
 #[test]
-fn a_router_whose_row_came_before_its_question_waits_for_nothing() {
-    let mut bench = told(Recipients::Askers, &["a"]);
+fn a_router_whose_row_came_before_its_request_waits_for_nothing() {
+    let mut bench = with_recipients(Recipients::Askers, &["a"]);
     bench.learn("src", IP, MAC_A);
     made_by_ovn(&mut bench, "a");
     request(&mut bench, "a", IP);
@@ -132,8 +132,8 @@ fn a_router_whose_row_came_before_its_question_waits_for_nothing() {
 
 /// OVN makes its row of the reply that the neighbour sends when it has come up.
 #[test]
-fn a_router_that_asked_long_before_the_neighbour_came_up_gets_no_second_row() {
-    let mut bench = told(Recipients::AskersFirst, &["a"]);
+fn a_router_whose_request_came_long_before_the_neighbour_came_up_gets_no_second_row() {
+    let mut bench = with_recipients(Recipients::AskersFirst, &["a"]);
     for _ in 0..5 {
         request(&mut bench, "a", IP);
         bench.pass(1_000);
@@ -147,8 +147,8 @@ fn a_router_that_asked_long_before_the_neighbour_came_up_gets_no_second_row() {
 }
 
 #[test]
-fn others_do_not_wait_for_ever_where_questions_never_end() {
-    let mut bench = told(Recipients::AskersFirst, &["a", "b"]);
+fn others_do_not_wait_for_ever_if_requests_never_end() {
+    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
     bench.learn("src", IP, MAC_A);
     let mut waited = 0;
     for host in 2..=250 {
@@ -165,7 +165,7 @@ fn others_do_not_wait_for_ever_where_questions_never_end() {
 
 #[test]
 fn a_neighbour_that_never_answers_holds_others_back_for_two_seconds_at_most() {
-    let mut bench = told(Recipients::AskersFirst, &["a", "b"]);
+    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
     for _ in 0..=40 {
         request(&mut bench, "a", "192.0.2.9");
         bench.pass(50);
@@ -177,8 +177,8 @@ fn a_neighbour_that_never_answers_holds_others_back_for_two_seconds_at_most() {
 }
 
 #[test]
-fn nobody_gets_a_row_where_only_askers_do_and_rows_that_exist_stay_true() {
-    let mut bench = told(Recipients::Askers, &["a", "b", "c"]);
+fn in_mode_asked_no_row_is_inserted_and_rows_that_exist_stay_true() {
+    let mut bench = with_recipients(Recipients::Askers, &["a", "b", "c"]);
     bench.learn("src", IP, MAC_A);
     made_by_ovn(&mut bench, "b");
     bench.pass(200_000);
@@ -189,7 +189,7 @@ fn nobody_gets_a_row_where_only_askers_do_and_rows_that_exist_stay_true() {
     assert_eq!(bench.settle(), []);
     bench.learn("src", IP, MAC_B);
     assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
-    // One that has aged stays away until the router asks.
+    // One that has aged stays away until the router sends a request.
     bench.delete("b", IP);
     bench.pass(60_000);
     assert_eq!(bench.settle(), []);
@@ -197,7 +197,7 @@ fn nobody_gets_a_row_where_only_askers_do_and_rows_that_exist_stay_true() {
 
 #[test]
 fn a_router_that_has_reached_a_neighbour_gets_no_row_for_another() {
-    let mut bench = told(Recipients::Askers, &["a", "b"]);
+    let mut bench = with_recipients(Recipients::Askers, &["a", "b"]);
     bench.learn("src", "192.0.2.2", MAC_B);
     request(&mut bench, "b", IP);
     bench.learn("src", IP, MAC_A);
@@ -211,7 +211,7 @@ fn a_router_that_has_reached_a_neighbour_gets_no_row_for_another() {
 fn auto_ends_to_mirror_to_all_at_its_bound_and_begins_again_at_half_of_it() {
     let names: Vec<_> = (0..500).map(|it| format!("r{it}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let mut bench = told(Recipients::Askers, &names);
+    let mut bench = with_recipients(Recipients::Askers, &names);
     bench.mirror.set_mode(Mode {
         setting: MirrorTo::Auto,
         ovn_version: Some("26.09.0".into()),
@@ -239,7 +239,7 @@ fn auto_ends_to_mirror_to_all_at_its_bound_and_begins_again_at_half_of_it() {
 }
 
 #[test]
-fn a_next_hop_is_for_all_where_only_askers_get_rows() {
+fn a_next_hop_is_for_all_in_mode_asked_too() {
     let mut bench = Bench::synced(GroupMembers {
         recipients: Recipients::Askers,
         on_link: Arc::new(OnLink::new([], [IP.parse().unwrap()])),
@@ -252,7 +252,7 @@ fn a_next_hop_is_for_all_where_only_askers_get_rows() {
 
 #[test]
 fn a_neighbour_that_moved_while_the_source_had_forgotten_it_is_corrected_at_once() {
-    let mut bench = told(Recipients::Askers, &["a", "b"]);
+    let mut bench = with_recipients(Recipients::Askers, &["a", "b"]);
     bench.learn("src", IP, MAC_A);
     made_by_ovn(&mut bench, "b");
     bench.delete("src", IP);
@@ -262,7 +262,7 @@ fn a_neighbour_that_moved_while_the_source_had_forgotten_it_is_corrected_at_once
 }
 
 #[test]
-fn a_node_that_routers_ask_for_is_told_to_nobody() {
+fn a_node_that_routers_resolve_themselves_is_not_mirrored() {
     let mut bench = Bench::synced(GroupMembers {
         nodes: Arc::new([IP.parse().unwrap()].into()),
         recipients: Recipients::AskersFirst,
@@ -277,7 +277,7 @@ fn a_node_that_routers_ask_for_is_told_to_nobody() {
 
 #[test]
 fn a_source_a_stranger_and_a_router_that_probes_wait_for_nothing() {
-    let mut bench = told(Recipients::Askers, &["a"]);
+    let mut bench = with_recipients(Recipients::Askers, &["a"]);
     for port in ["src", "elsewhere"] {
         request(&mut bench, port, IP);
     }

@@ -36,7 +36,7 @@ fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
 }
 
 #[test]
-fn in_a_fight_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {
+fn under_contention_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
     let (stop, stopped) = mpsc::channel::<()>();
@@ -62,7 +62,7 @@ fn in_a_fight_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {
     assert_eq!(agent.log().matches(words).count(), 1, "said once");
     assert!(agent.log().contains("WARN"));
     wait_complete(&rig, 1, &[1]);
-    rig.wait_for_status("the end of the fight", |status| {
+    rig.wait_for_status("the end of the contention", |status| {
         (bridge(status, "br-ex")?["contended"] == false).then_some(())
     });
 }
