@@ -1,6 +1,7 @@
 //! What the fuzz targets do with arbitrary bytes. Each body panics where something does not hold; the
 //! targets in `fuzz/fuzz_targets` and the replay of their corpus (`fuzz_corpus`) call the same ones.
 
+mod capture;
 mod flow_text;
 mod framing;
 mod openflow;
@@ -18,7 +19,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 6] = [
+pub const TARGETS: [Target; 7] = [
     Target {
         name: "framing",
         run: framing::run,
@@ -42,6 +43,10 @@ pub const TARGETS: [Target; 6] = [
     Target {
         name: "flow_text",
         run: flow_text::run,
+    },
+    Target {
+        name: "capture",
+        run: capture::run,
     },
 ];
 

@@ -1,7 +1,7 @@
 //! The command line: arguments in, text or JSON out.
 
 pub mod args;
-pub(crate) mod capture;
+pub mod capture;
 pub(crate) mod client;
 pub mod commands;
 pub mod output;
@@ -87,7 +87,7 @@ enum Command {
     Detach(commands::datapath::DetachArgs),
     /// Show what the datapath has counted
     Stats(commands::datapath::StatsArgs),
-    /// Classify the frames of a pcap, a pcapng or lines of hex
+    /// Classify the frames of a pcap, a pcapng or hex text
     ///
     /// Each frame gets one line: its kind, the decision of the steering flows, and what is odd about it. The
     /// eBPF program uses the same classifier. This command needs no privilege and no kernel support.

@@ -1,4 +1,4 @@
 //! Reads and writes packet captures.
 
-pub(crate) mod read;
+pub mod read;
 pub(crate) mod write;

@@ -98,6 +98,7 @@ mod tests {
         for length in [42, 61] {
             let frame = capture.next_frame().unwrap().unwrap();
             assert_eq!((frame.bytes.len(), frame.length), (length, 90));
+            assert_eq!(frame.time.unwrap().as_millisecond(), 1_700_000_000_123);
         }
         assert!(capture.next_frame().unwrap().is_none());
     }

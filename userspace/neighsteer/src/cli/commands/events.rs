@@ -1,13 +1,12 @@
-//! `neighsteer events`: frames of note, as they come.
+//! `neighsteer events`: ARP/NDP events, as they happen.
 
-use std::{fs::File, io::BufWriter, net::Ipv6Addr, path::PathBuf, pin::pin, time::Duration};
+use std::{fs::File, io::BufWriter, path::PathBuf, pin::pin, time::Duration};
 
 use anyhow::Context as _;
 use jiff::Timestamp;
-use neighsteer_common::{Act, Bytes, Recognised};
 use tokio::time::timeout;
 
-use super::bindings::follow::dismissed;
+use super::{bindings::follow::dismissed, classify::addresses::Addresses};
 use crate::{
     agent::{
         api::socket::{Command, request_as},
@@ -19,16 +18,15 @@ use crate::{
         client::answer::Answer,
         output::{Finding, Output, terminal::say},
     },
-    ids::Mac,
 };
 
-/// How often the agent is asked. It takes the frames every two seconds.
+/// How often the agent is polled. It collects the frames every two seconds.
 const POLL: Duration = Duration::from_secs(1);
 
 /// The flags of `neighsteer events`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A frame is of note if it is the first one of a host under its address and MAC, or if something is odd about it. The
+An event is the first frame of a host with a given address and MAC, or a frame that fails a check. The
 agent keeps the last 2,000.
 
 Examples:
@@ -75,7 +73,7 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
             file.flush().context("cannot write the frames")?;
         }
         if args.recent && last == 0 {
-            say("the agent has seen no frame of note yet");
+            say("the agent has seen no ARP/NDP event yet");
         }
         if args.recent || timeout(POLL, &mut dismissed).await.is_ok() {
             return Ok(Finding::Clean);
@@ -97,17 +95,9 @@ fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
         _ => "in by",
     };
     let mut line = format!("{at} {way} {interface} {kind}");
-    let frame = Bytes::from(&*bytes);
-    let recognised = Recognised::in_frame(&frame);
-    if let Some(sender) = recognised.sender(&frame) {
-        let mac = Mac(sender.mac);
-        let address = Ipv6Addr::from(sender.address).to_canonical();
-        line += &match (sender.act, recognised.target(&frame)) {
-            (_, Some(wanted)) if address.is_unspecified() => format!(": {mac} asks for {wanted}"),
-            (_, Some(wanted)) => format!(": {address} ({mac}) asks for {wanted}"),
-            (Act::Announces, None) => format!(": {address} is at {mac}, to all"),
-            (_, None) => format!(": {address} is at {mac}"),
-        };
+    let addresses = Addresses::of(&bytes);
+    if !addresses.is_empty() {
+        line += &format!(": {addresses}");
     }
     // Flows are for what comes in.
     if decision != "undecided" {
@@ -117,7 +107,10 @@ fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
         line += &format!(" ({})", event.notes.join(", "));
     }
     if let lost @ 1.. = event.lost {
-        line += &format!("; {lost} frames before it were lost");
+        line += &match lost {
+            1 => "; 1 frame before it was lost".to_owned(),
+            _ => format!("; {lost} frames before it were lost"),
+        };
     }
     (bytes, line)
 }
@@ -127,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_who_says_what() {
+    fn a_line_names_the_addresses_the_decision_and_lost_frames() {
         let event = serde_json::json!({
             "at_ms": 3_723_004, "interface": "eth1", "kind": "arp-reply", "decision": "steer-arp", "lost": 2,
             "notes": ["odd-sender"], "frame": "0242ac12000f5254001234560806000108000604000252540012345\

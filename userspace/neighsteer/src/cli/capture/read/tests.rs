@@ -73,7 +73,7 @@ fn read_all(file: &[u8]) -> (Vec<Vec<u8>>, Vec<String>) {
     };
     loop {
         match capture.next_frame() {
-            Ok(Some(frame)) => frames.push(frame.bytes.to_vec()),
+            Ok(Some(frame)) => frames.push(frame.bytes),
             Ok(None) => return (frames, errors),
             Err(error) => {
                 errors.push(error.to_string());
@@ -153,7 +153,7 @@ fn the_length_on_the_wire_is_kept_beside_the_captured_bytes() {
     record(LITTLE, ONE, 1500, &mut file);
     let mut capture = Capture::new(file.as_slice()).unwrap();
     let frame = capture.next_frame().unwrap().unwrap();
-    assert_eq!((frame.bytes, frame.length), (ONE, 1500));
+    assert_eq!((&*frame.bytes, frame.length), (ONE, 1500));
 }
 
 #[test]
@@ -196,29 +196,27 @@ fn an_empty_input_is_an_empty_capture() {
 
 #[test]
 fn another_file_is_recognized_as_none_of_the_formats() {
-    let (_, errors) = read_all(b"\x7fELF\x02\x01");
+    let (_, errors) = read_all(b"\x7fELF\x02\x01\x01\0");
     assert_eq!(
         errors,
-        [
-            "the input is neither pcap nor pcapng nor lines of hex: it starts with the bytes 7f454c46"
-        ]
+        ["the input is neither pcap nor pcapng nor hex text: it starts with the bytes 7f454c46"]
     );
 }
 
 #[test]
 fn a_pcap_of_another_link_layer_is_refused() {
-    let (_, errors) = read_all(&pcap(LITTLE, 0xa1b2_c3d4, 113, &[ONE]));
+    let (_, errors) = read_all(&pcap(LITTLE, 0xa1b2_c3d4, 101, &[ONE]));
     assert_eq!(
         errors,
         [
-            "the pcap record at offset 0 has link type 113, not Ethernet (1): capture on an \
-             Ethernet interface, not on `any`"
+            "the pcap record at offset 0 has link type 101, which is not supported: capture on an \
+             Ethernet interface or on `any`"
         ]
     );
 }
 
 #[test]
-fn frames_of_other_link_layers_in_a_pcapng_are_passed_over() {
+fn frames_of_other_link_layers_in_a_pcapng_are_named_and_skipped() {
     let file = [
         section(LITTLE),
         interface(LITTLE, 1, 0),
@@ -309,7 +307,7 @@ fn a_capture_that_trickles_in_reads_the_same() {
         let mut capture = Capture::new(Trickle(&file)).unwrap();
         let mut frames = Vec::new();
         while let Some(frame) = capture.next_frame().unwrap() {
-            frames.push(frame.bytes.to_vec());
+            frames.push(frame.bytes);
         }
         assert_eq!(frames, read_good(&file));
     }

@@ -1,7 +1,10 @@
 //! `neighsteer classify`: one verdict for each frame of a capture.
 
+pub(super) mod addresses;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tool_tests;
 
 use std::{
     io::{self, Read},
@@ -9,20 +12,30 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer_common::{Bytes, Policy, Verdict, classify};
+use neighsteer_common::{Bytes, Notes, Policy, Verdict, classify};
 use serde::Serialize;
 
-use crate::cli::{
-    args::policy::PolicyArgs,
-    capture::read::{self, Capture, CaptureError},
-    output::{Finding, Output, terminal::say},
+use self::addresses::Addresses;
+use crate::{
+    cli::{
+        args::policy::PolicyArgs,
+        capture::read::{self, Capture, CaptureError, CapturedFrame},
+        output::{Finding, Output, terminal::say},
+    },
+    ids::Mac,
 };
+
+/// The fixed part of the longest NDP message, a Redirect (bytes).
+const MAX_NDP_HEADER: usize = 40;
 
 /// The flags of `neighsteer classify`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
+Reads pcap and pcapng, also with gzip; the hex dumps of tcpdump -xx, Wireshark, xxd, hexdump -C and od -tx1; and
+one frame in hex on each line. Frames that were captured on `any` have no destination MAC, so they get no decision.
+
 Examples:
-  tcpdump -i eth0 -w - 'arp or icmp6' | neighsteer classify --bridge-mac 02:42:ac:12:00:03
+  tcpdump -i eth0 -Uw - 'arp or icmp6' | neighsteer classify --bridge-mac 02:42:ac:12:00:03
   neighsteer classify --bridge-mac 02:42:ac:12:00:03 --vlan 5 --output json node.pcapng
   echo ffffffffffff0242ac1200630806 | neighsteer classify")]
 pub(crate) struct ClassifyArgs {
@@ -60,9 +73,15 @@ struct Line {
     length: usize,
     /// Bytes in the capture. The verdict is about these.
     captured: usize,
+    /// RFC 3339, in UTC. Hex text has none.
+    time: Option<String>,
+    source: Option<Mac>,
+    destination: Option<Mac>,
+    #[serde(flatten)]
+    addresses: Addresses,
 }
 
-/// Prints a verdict for each frame; [`Finding::Found`] where a frame cannot be read.
+/// Prints a verdict for each frame; [`Finding::Found`] if a frame cannot be read.
 pub(crate) fn run(args: &ClassifyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let input = read::open(args.file.as_deref())?;
     let (_, unread) = print_all(args.policy.policy().as_ref(), input, output)?;
@@ -91,19 +110,24 @@ fn print_all(
                 first.get_or_insert((index, problem));
                 continue;
             }
+            Err(error) if index == 0 => return Err(error.into()),
             Err(error) => {
-                return Err(error).with_context(|| format!("stopped after {index} frames"));
+                return Err(error).with_context(|| format!("stopped after frame {index}"));
             }
         };
         index += 1;
-        let verdict = classify(&Bytes::from(frame.bytes), policy);
+        let verdict = verdict(&frame, policy);
         let line = Line {
             index,
             classified: verdict.into(),
             length: frame.length,
             captured: frame.bytes.len(),
+            time: frame.time.map(|time| format!("{time:.6}")),
+            source: frame.source,
+            destination: frame.destination,
+            addresses: Addresses::of(&frame.bytes),
         };
-        let printed = output.record(&line, |output| print(&line, verdict, output));
+        let printed = output.record(&line, |output| print(&line, verdict, frame.is_cut, output));
         printed.context("cannot write the verdicts")?;
     }
     let unread = first.map(|(first, problem)| {
@@ -114,14 +138,48 @@ fn print_all(
     Ok((index, unread))
 }
 
-fn print(line: &Line, verdict: Verdict, output: &mut Output<'_>) -> io::Result<()> {
+/// The verdict, without failed checks that are only due to the way the frame was captured.
+pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict {
+    let policy = policy.filter(|_| !frame.is_cooked);
+    let mut verdict = classify(&Bytes::from(&*frame.bytes), policy);
+    if frame.is_cooked && frame.source.is_none() {
+        verdict.notes.0 &= !(Notes::ODD_SENDER | Notes::SENDER_MAC_DIFFERS).0;
+    }
+    if frame.is_cut && verdict.notes.contains(Notes::TOO_SHORT) {
+        // With the missing bytes filled in, only the frame's own lengths can be too short.
+        let missing = match frame.length.saturating_sub(frame.bytes.len()) {
+            0 => MAX_NDP_HEADER,
+            missing => missing.min(MAX_NDP_HEADER),
+        };
+        let filled = [&*frame.bytes, &vec![0; missing]].concat();
+        let notes = classify(&Bytes::from(&*filled), None).notes;
+        if !notes.contains(Notes::TOO_SHORT) {
+            verdict.notes.0 &= !Notes::TOO_SHORT.0;
+        }
+    }
+    verdict
+}
+
+fn print(line: &Line, verdict: Verdict, is_cut: bool, output: &mut Output<'_>) -> io::Result<()> {
     let (index, kind, decision) = (line.index, verdict.kind, verdict.decision);
-    let mut notes = match verdict.notes.is_empty() {
+    let mut details = vec![match verdict.notes.is_empty() {
         true => "-".to_owned(),
         false => verdict.notes.to_string(),
-    };
-    if line.captured < line.length {
-        notes += &format!("  ({} of {} bytes captured)", line.captured, line.length);
+    }];
+    details.extend(line.time.clone());
+    details.extend(line.source.map(|source| match line.destination {
+        Some(destination) => format!("{source} > {destination}"),
+        None => format!("{source} > ?"),
+    }));
+    if !line.addresses.is_empty() {
+        details.push(line.addresses.to_string());
     }
-    writeln!(output, "{index:>6}  {kind:<22}  {decision:<9}  {notes}")
+    let (captured, length) = (line.captured, line.length);
+    if captured < length {
+        details.push(format!("({captured} of {length} bytes captured)"));
+    } else if is_cut {
+        details.push(format!("(only {captured} bytes captured)"));
+    }
+    let details = details.join("  ");
+    writeln!(output, "{index:>6}  {kind:<22}  {decision:<9}  {details}")
 }

@@ -14,7 +14,7 @@ struct Cli {
     args: ClassifyArgs,
 }
 
-const BRIDGE: &str = "--bridge-mac=02:42:ac:12:00:03";
+pub(super) const BRIDGE: &str = "--bridge-mac=02:42:ac:12:00:03";
 
 /// Frames to the bridge MAC and others, one of each sort.
 const FRAMES: &str = "\
@@ -38,7 +38,7 @@ fn print_to(writer: &mut dyn Write, json: bool, input: impl Read) -> Printed {
     print_all(None, input, &mut Output { format, writer })
 }
 
-fn run_on(flags: &[&str], format: Format, input: impl Read) -> (String, Printed) {
+pub(super) fn run_on(flags: &[&str], format: Format, input: impl Read) -> (String, Printed) {
     let args = Cli::try_parse_from(["classify"].iter().chain(flags));
     let policy = args.unwrap().args.policy.policy();
     let mut bytes = Vec::new();
@@ -94,8 +94,8 @@ fn good_frames_before_and_behind_a_bad_line_are_printed() {
     let text = "ffffffffffff0242ac1200630806\n123\nffffffffffff0242ac1200630800";
     let (output, result) = run_on(&[BRIDGE], Format::Text, text.as_bytes());
     insta::assert_snapshot!(output, @r"
-         1  arp-other               flood      truncated
-         3  not-neighbour           normal     -
+         1  arp-other               flood      truncated  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
+         3  not-neighbour           normal     -  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
     ");
     let unread = "1 of 3 frames cannot be read, the first of them frame 2: line 2 is not a frame in hex: the \
                   byte that ends at column 3 has one digit";
@@ -111,7 +111,7 @@ fn a_cut_pcap_prints_its_frames_and_says_where_it_ends() {
     let error = result.unwrap_err();
     assert_eq!(
         format!("{error:#}"),
-        "stopped after 1 frames: the pcap file is cut short: the record at offset 54 needs 30 \
+        "stopped after frame 1: the pcap file is cut short: the record at offset 54 needs 30 \
          bytes, 25 are left"
     );
 }
@@ -127,7 +127,7 @@ fn a_frame_that_the_capture_cut_says_so() {
     .concat();
     let (output, result) = run_on(&[], Format::Text, file.as_slice());
     result.unwrap();
-    insta::assert_snapshot!(output, @"     1  arp-other               undecided  truncated,odd-sender  (14 of 60 bytes captured)");
+    insta::assert_snapshot!(output, @"     1  arp-other               undecided  truncated,odd-sender  1970-01-01T00:00:00.000000Z  ff:ff:ff:ff:ff:ff > ff:ff:ff:ff:ff:ff  (14 of 60 bytes captured)");
 }
 
 /// A writer whose reader has gone away after some bytes.

@@ -11,7 +11,10 @@ use anyhow::{Context as _, ensure};
 
 use crate::{
     audit::{Message, Neighbour},
-    cli::capture::read::{self, Capture},
+    cli::{
+        capture::read::{self, Capture},
+        output::terminal::say,
+    },
     ids::Mac,
     topology::BridgeGroup,
 };
@@ -26,7 +29,7 @@ pub(super) struct FrameArgs {
     /// The frame in hex, from the destination MAC on
     #[arg(long, value_name = "HEX", group = "frame")]
     pub(super) hex: Option<String>,
-    /// The first frame of a pcap, a pcapng or lines of hex. `-` is the standard input
+    /// The first frame of a pcap, a pcapng or hex text. `-` is the standard input
     #[arg(long, value_name = "FILE", group = "frame")]
     pub(super) pcap: Option<PathBuf>,
     /// Trace every frame of the input, not only the first
@@ -50,7 +53,7 @@ pub(super) struct FrameArgs {
     /// The sender of the message
     #[arg(long, value_name = "IP/MAC")]
     pub(super) from: Option<Sender>,
-    /// The receiver of the message, or the address that it asks for
+    /// The receiver of the message, or the target of a request
     #[arg(long, value_name = "IP", requires = "from")]
     pub(super) to: Option<IpAddr>,
     /// The VLAN of the message [default: the gateway VLAN, if the bridge has one]
@@ -96,10 +99,10 @@ impl FrameArgs {
             (self.ra, Message::RouterAdvertisement),
         ];
         let mut messages = messages.into_iter();
-        messages.find_map(|(is_asked, message)| is_asked.then_some(message))
+        messages.find_map(|(is_chosen, message)| is_chosen.then_some(message))
     }
 
-    /// Reads the first frame of the input, or with `--each` every frame; `None` where a message is asked for.
+    /// Reads the first frame of the input, or with `--each` every frame; `None` if the flags describe a message.
     pub(super) fn read(&self) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
         if self.message().is_some() {
             return Ok(None);
@@ -121,7 +124,16 @@ impl FrameArgs {
                 length >= ETHERNET_HEADER,
                 "frame {index} has {length} bytes, fewer than the {ETHERNET_HEADER} of an Ethernet header"
             );
-            frames.push(frame.bytes.to_vec());
+            ensure!(
+                !frame.is_cooked,
+                "frame {index} has no destination MAC, since it was captured on `any`: capture on the uplink instead"
+            );
+            if frame.is_cut {
+                say(&format!(
+                    "warning: the capture has only the first {length} bytes of frame {index}, and only these are traced"
+                ));
+            }
+            frames.push(frame.bytes);
             if !self.each {
                 break;
             }
@@ -133,7 +145,7 @@ impl FrameArgs {
         Ok(Some(frames))
     }
 
-    /// The message that is asked for. What the flags do not say comes from the bridge's group.
+    /// The message that the flags describe. What the flags do not say comes from the bridge's group.
     pub(super) fn message_to(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
         let message = self.message().zip(self.from);
         let (message, from) = message.context("there is no message")?;

@@ -55,10 +55,10 @@ fn is_tagged(frame: &[u8]) -> bool {
     )
 }
 
-/// Traces the frames; [`Finding::Found`] where a decision and the flows disagree.
+/// Traces the frames; [`Finding::Found`] if a decision and the flows disagree.
 pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
-    // A bad frame is told before anything on the node is asked.
+    // A bad frame is reported before any daemon is contacted.
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;

@@ -90,7 +90,7 @@ fn read(text: &str, each: bool) -> anyhow::Result<Vec<Vec<u8>>> {
         ..FrameArgs::default()
     };
     args.read()
-        .map(|frames| frames.expect("no message is asked for"))
+        .map(|frames| frames.expect("the flags describe no message"))
 }
 
 #[test]

@@ -1,0 +1,47 @@
+//! A capture or hex text, as `classify` and `trace` read it.
+
+use std::io::{self, Read};
+
+use neighsteer::cli::capture::read::{Capture, CaptureError, CapturedFrame, MAX_FRAME};
+
+/// A small gzip file holds millions of frames.
+const MAX_FRAMES: usize = 1_000;
+
+/// A pipe that gives one byte at a time.
+struct Trickle<'a>(&'a [u8]);
+
+impl Read for Trickle<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        (&mut self.0).take(1).read(buffer)
+    }
+}
+
+/// The frames, with `None` for each one that cannot be read.
+fn read(input: impl Read) -> Vec<Option<CapturedFrame>> {
+    let mut frames = Vec::new();
+    let Ok(mut capture) = Capture::new(input) else {
+        return frames;
+    };
+    while frames.len() < MAX_FRAMES {
+        match capture.next_frame() {
+            Ok(Some(frame)) => frames.push(Some(frame)),
+            Err(CaptureError::Frame(error)) => {
+                assert!(!error.contains(char::is_control), "{error:?}");
+                frames.push(None);
+            }
+            Ok(None) | Err(CaptureError::File(_)) => break,
+        }
+    }
+    frames
+}
+
+pub(crate) fn run(data: &[u8]) {
+    let frames = read(data);
+    for frame in frames.iter().flatten() {
+        assert!(frame.bytes.len() <= MAX_FRAME.min(frame.length));
+    }
+    // How much comes out of a damaged gzip stream before the error depends on the buffers.
+    if !data.starts_with(&[0x1f, 0x8b]) {
+        assert_eq!(frames, read(Trickle(data)));
+    }
+}

@@ -1,0 +1,139 @@
+//! Single lines of hex text: plain bytes, and the rows of tcpdump, Wireshark, xxd, hexdump and od.
+
+/// A row of a dump: an offset, bytes in groups, and maybe the same bytes as characters.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Row<'a> {
+    /// Its digits: hex, or octal if od wrote them.
+    pub(super) offset: &'a str,
+    rest: &'a str,
+}
+
+fn is_hex(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+impl<'a> Row<'a> {
+    /// The line as a row, unless it is more likely plain hex: `0000 5e00 0101` is VRRP's MAC address.
+    pub(super) fn of(line: &'a str, in_dump: bool) -> Option<Self> {
+        let line = line.trim();
+        let (first, rest) = line.split_at(line.find(char::is_whitespace).unwrap_or(line.len()));
+        let digits = first.strip_suffix(':').unwrap_or(first);
+        let offset = digits.strip_prefix("0x").unwrap_or(digits);
+        if !is_hex(offset) || !(4..=8).contains(&offset.len()) {
+            return None;
+        }
+        let group = rest.split_whitespace().next().unwrap_or_default();
+        let is_set_apart = rest.starts_with("  ") || rest.starts_with('\t');
+        let is_zero = offset.bytes().all(|digit| digit == b'0');
+        let is_row = match group.len() {
+            // The last row of hexdump and od has only the length.
+            0 => in_dump,
+            _ if !is_hex(group) => false,
+            _ if first.ends_with(':') || offset.len() == 7 => true,
+            2 => in_dump || is_zero || is_set_apart,
+            4 => is_set_apart && (in_dump || is_zero) || offset.len() == 6 && is_zero,
+            _ => false,
+        };
+        is_row.then_some(Self { offset, rest })
+    }
+
+    /// Whether it has the 16-bit words that hexdump and od print by default. Their byte order is that of
+    /// a machine that we do not know.
+    pub(super) fn has_words(self) -> bool {
+        let group = self.rest.split_whitespace().next().unwrap_or_default();
+        matches!(self.offset.len(), 6 | 7) && group.len() > 2 && !self.rest.starts_with("  ")
+    }
+
+    /// Its bytes.
+    pub(super) fn bytes(self) -> Result<Vec<u8>, String> {
+        let (mut bytes, mut rest) = (Vec::new(), self.rest.trim_start());
+        while !rest.is_empty() {
+            let (group, after) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
+            if !is_hex(group) || !group.len().is_multiple_of(2) {
+                // A web page or a chat has taken away the gap before the characters.
+                let count = rest.chars().count();
+                if count == bytes.len() || count == bytes.len() + 2 {
+                    break;
+                }
+                return Err(format!("byte {} of the row is not hex", bytes.len() + 1));
+            }
+            bytes.extend(plain(group)?);
+            rest = after.trim_start();
+            // hexdump and Wireshark have a wider gap in the middle of a row, too.
+            let is_middle = group.len() == 2 && bytes.len() % 16 == 8;
+            if after.len() - rest.len() > 1 + usize::from(is_middle) {
+                break;
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+/// Reads pairs of digits. Blanks, `:`, `-`, `.` and `,` may stand between bytes, and `0x` or `\x` before
+/// them.
+pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
+    let (mut bytes, mut high) = (Vec::new(), None);
+    // The blank at the end finds a last byte of one digit.
+    let mut characters = (1..).zip(text.chars().chain([' '])).peekable();
+    while let Some((column, character)) = characters.next() {
+        let is_prefix = high.is_none() && matches!(character, '0' | '\\');
+        if is_prefix
+            && characters
+                .next_if(|(_, it)| matches!(it, 'x' | 'X'))
+                .is_some()
+        {
+            continue;
+        }
+        match (character.to_digit(16), high.take()) {
+            (Some(digit), None) => high = Some(digit),
+            // Two hex digits are at most 0xff.
+            (Some(low), Some(high)) => bytes.push(u8::try_from(high * 16 + low).unwrap_or(u8::MAX)),
+            (None, _) if !character.is_whitespace() && !":-.,".contains(character) => {
+                return Err(format!("column {column} holds {character:?}"));
+            }
+            (None, Some(_)) => {
+                let column: usize = column - 1;
+                return Err(format!(
+                    "the byte that ends at column {column} has one digit"
+                ));
+            }
+            (None, None) => {}
+        }
+    }
+    Ok(bytes)
+}
+
+/// The shape of a line without offset that a tool may have wrapped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wrapped {
+    /// `xxd -p`: 30 bytes without gaps.
+    Digits,
+    /// `od -An -tx1`: 16 single bytes.
+    Bytes,
+}
+
+impl Wrapped {
+    /// The shape of a line that is full, so that its frame may go on. No whole ARP or NDP frame is so
+    /// short.
+    pub(super) fn of_full(line: &str) -> Option<Self> {
+        let digits = line.bytes().filter(u8::is_ascii_hexdigit).count();
+        let shape = match digits {
+            60 => Self::Digits,
+            32 => Self::Bytes,
+            _ => return None,
+        };
+        shape.fits(line).then_some(shape)
+    }
+
+    /// Whether a line has this shape, full or not.
+    pub(super) fn fits(self, line: &str) -> bool {
+        let mut groups = line.split_whitespace();
+        match self {
+            Self::Digits => is_hex(line.trim()) && line.trim().len() <= 60,
+            Self::Bytes => {
+                (1..=16).contains(&groups.clone().count())
+                    && groups.all(|group| group.len() == 2 && is_hex(group))
+            }
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Frames in hex text: one frame a line, or a dump of several lines for each frame. `#` starts a comment.
+
+use std::{collections::VecDeque, io};
+
+use super::{
+    CaptureError, CapturedFrame, Input, MAX_FRAME,
+    dump::{Row, Wrapped, plain},
+    hex,
+    link::Link,
+};
+use crate::plain_file::text::{Encoding, Line, Lines};
+
+/// The longest line (characters): three for each byte, and room for a comment.
+const MAX_LINE: usize = 4 * MAX_FRAME;
+/// How many lines may describe the dump that follows them. `tshark -V` prints hundreds.
+const MAX_DESCRIPTION: usize = 1_000;
+
+type Parsed = Result<CapturedFrame, CaptureError>;
+
+/// Hex text that is being read.
+pub(super) struct HexText<'a> {
+    lines: Lines<Input<'a>>,
+    /// The first bytes of the input in hex, for errors.
+    start: String,
+    line: u64,
+    /// Whether nothing so far was hex, so that the input may be any other text.
+    is_foreign: bool,
+    /// Why the last lines are not hex. They are errors unless a dump follows, which they describe.
+    description: Vec<String>,
+    /// Whether the description says that the capture cut the frame.
+    is_cut: bool,
+    /// Whether the last line of the description is one of tcpdump about an NDP option.
+    is_about_option: bool,
+    open: Option<Dump>,
+    ready: VecDeque<Parsed>,
+}
+
+/// A frame whose lines are being read.
+struct Dump {
+    layout: Layout,
+    first_line: u64,
+    is_cut: bool,
+    /// The first error stands for the whole frame.
+    bytes: Result<Vec<u8>, String>,
+    last_row: Vec<u8>,
+    /// Whether a `*` says that the last row repeats up to the next offset.
+    repeats: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    /// Rows with offsets in this radix.
+    Rows(u32),
+    Wrapped(Wrapped),
+    /// A C array, as `xxd -i` and Wireshark write it.
+    Array,
+}
+
+impl<'a> HexText<'a> {
+    pub(super) fn new(input: Input<'a>, start: &[u8]) -> Result<Self, CaptureError> {
+        let encoding = Encoding::detect(start);
+        let encoding = encoding.map_err(|error| unknown_format(&error))?;
+        Ok(Self {
+            lines: Lines::new(input, encoding, MAX_LINE),
+            start: hex(start),
+            line: 0,
+            is_foreign: true,
+            description: Vec::new(),
+            is_cut: false,
+            is_about_option: false,
+            open: None,
+            ready: VecDeque::new(),
+        })
+    }
+
+    pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
+        while self.ready.is_empty() {
+            self.line += 1;
+            match self.lines.next_line() {
+                Ok(Some(Line::Text(text))) => self.take(&without_formatting(text)),
+                Ok(Some(Line::TooLong)) => self.take_plain(Err(too_long())),
+                Ok(None) => {
+                    self.close();
+                    self.reject_description();
+                    break;
+                }
+                Err(error) => {
+                    self.close();
+                    self.ready.push_back(Err(self.unreadable(&error)));
+                }
+            }
+        }
+        self.ready.pop_front().transpose()
+    }
+
+    fn take(&mut self, line: &str) {
+        let text = line.split('#').next().unwrap_or_default();
+        let layout = self.open.as_ref().map(|dump| dump.layout);
+        // `tcpdump -vv` shows some options as a dump of their own, indented further than the frame.
+        let is_option = line.trim_start().starts_with("0x")
+            && (line.starts_with("\t ") || line.starts_with(&" ".repeat(12)));
+        if is_option && self.is_about_option && !self.description.is_empty() {
+            return;
+        }
+        if let Some(dump) = &mut self.open
+            && dump.take(line, text, self.line)
+        {
+            let is_last = match dump.layout {
+                Layout::Rows(_) => false,
+                Layout::Wrapped(_) => Wrapped::of_full(text).is_none() && text.trim() != "*",
+                Layout::Array => line.contains('}'),
+            };
+            if is_last {
+                self.close();
+            }
+            return;
+        }
+        self.close();
+        if let Some(row) = Row::of(line, matches!(layout, Some(Layout::Rows(_)))) {
+            let radix = if row.offset.len() == 7 { 8 } else { 16 };
+            self.description.clear();
+            self.begin(Layout::Rows(radix), line, text);
+        } else if text.contains("char ") && text.trim_end().ends_with('{') {
+            self.description.clear();
+            self.begin(Layout::Array, "", "");
+        } else if let Some(shape) = Wrapped::of_full(text) {
+            self.is_foreign = false;
+            self.reject_description();
+            self.begin(Layout::Wrapped(shape), line, text);
+        } else if !is_summary(text.trim()) {
+            self.is_about_option = line.starts_with([' ', '\t']) && line.contains(" option ");
+            self.is_cut |= line.contains("[|");
+            self.take_plain(plain(text));
+        }
+    }
+
+    fn take_plain(&mut self, bytes: Result<Vec<u8>, String>) {
+        self.close();
+        match bytes {
+            Ok(bytes) if bytes.is_empty() => {}
+            Ok(bytes) if bytes.len() <= MAX_FRAME => {
+                self.is_foreign = false;
+                self.reject_description();
+                let frame = Link::Ethernet.frame(&bytes, 0);
+                self.ready.push_back(frame.map_err(CaptureError::Frame));
+            }
+            other => {
+                let (line, problem) = (self.line, other.err().unwrap_or_else(too_long));
+                let error = format!("line {line} is not a frame in hex: {problem}");
+                self.description.push(error);
+                if self.description.len() > MAX_DESCRIPTION {
+                    self.reject_description();
+                }
+            }
+        }
+    }
+
+    fn begin(&mut self, layout: Layout, line: &str, text: &str) {
+        self.is_foreign = false;
+        let mut dump = Dump {
+            layout,
+            first_line: self.line,
+            is_cut: std::mem::take(&mut self.is_cut),
+            bytes: Ok(Vec::new()),
+            last_row: Vec::new(),
+            repeats: false,
+        };
+        dump.take(line, text, self.line);
+        self.open = Some(dump);
+    }
+
+    fn close(&mut self) {
+        self.ready.extend(self.open.take().map(Dump::into_frame));
+    }
+
+    /// No dump follows the lines that are not hex.
+    fn reject_description(&mut self) {
+        self.is_cut = false;
+        let mut errors = self.description.drain(..);
+        if !self.is_foreign {
+            self.ready.extend(errors.map(CaptureError::Frame).map(Err));
+        } else if let Some(first) = errors.next() {
+            let problem = format!("{first}. tcpdump prints hex with -xx, tshark with -x");
+            self.ready.push_back(Err(unknown_format(&problem)));
+        }
+    }
+
+    fn unreadable(&self, error: &io::Error) -> CaptureError {
+        match self.is_foreign && error.kind() == io::ErrorKind::InvalidData {
+            true => unknown_format(&format!("it starts with the bytes {}", self.start)),
+            false => CaptureError::File(format!("cannot read line {}: {error}", self.line)),
+        }
+    }
+}
+
+impl Dump {
+    /// Adds a line, or returns `false` if it is not of this dump. `text` is the line without comment.
+    fn take(&mut self, line: &str, text: &str, number: u64) -> bool {
+        let bytes = match self.layout {
+            Layout::Array => plain(line.split(['/', '}']).next().unwrap_or_default()),
+            Layout::Rows(_) if text.trim() == "*" => {
+                self.repeats = true;
+                return true;
+            }
+            Layout::Wrapped(_) if text.trim() == "*" => {
+                Err("`*` hides how many rows are left out: use `od -v`".to_owned())
+            }
+            Layout::Wrapped(shape) if shape.fits(text) => plain(text),
+            Layout::Wrapped(_) => return false,
+            Layout::Rows(radix) => {
+                let Some(row) = Row::of(line, true) else {
+                    return false;
+                };
+                let offset = usize::from_str_radix(row.offset, radix).ok();
+                if offset == Some(0) && number != self.first_line {
+                    return false;
+                }
+                self.row(row, offset)
+            }
+        };
+        if let Ok(all) = &mut self.bytes {
+            match bytes {
+                Ok(bytes) if all.len() + bytes.len() <= MAX_FRAME => {
+                    all.extend(&bytes);
+                    self.last_row = bytes;
+                }
+                other => {
+                    let problem = other.err().unwrap_or_else(too_long);
+                    self.bytes = Err(format!("cannot be read at line {number}: {problem}"));
+                }
+            }
+        }
+        true
+    }
+
+    /// The bytes of a row, after checking that it continues the rows before.
+    fn row(&mut self, row: Row<'_>, offset: Option<usize>) -> Result<Vec<u8>, String> {
+        if row.has_words() {
+            let problem = "it has 16-bit words, not bytes: use `hexdump -C` or `od -Ax -tx1`";
+            return Err(problem.to_owned());
+        }
+        if let Ok(all) = &mut self.bytes {
+            // Old versions of xxd have od's seven digits, but in hex.
+            let in_hex = usize::from_str_radix(row.offset, 16).ok();
+            if std::mem::take(&mut self.repeats) {
+                let missing = offset.unwrap_or(0).min(MAX_FRAME).saturating_sub(all.len());
+                all.extend(self.last_row.iter().cycle().take(missing));
+            }
+            if offset != Some(all.len()) && in_hex != Some(all.len()) {
+                let (offset, length) = (row.offset, all.len());
+                return Err(format!(
+                    "its offset is {offset}, but {length} bytes come before"
+                ));
+            }
+        }
+        row.bytes()
+    }
+
+    fn into_frame(self) -> Parsed {
+        let frame = self.bytes.and_then(|bytes| {
+            if self.repeats {
+                return Err("ends with `*`, so its length is unknown".to_owned());
+            }
+            if let [0xd4, 0xc3, 0xb2, 0xa1, ..] | [0x0a, 0x0d, 0x0d, 0x0a, ..] = *bytes {
+                return Err("shows a capture file, not a frame: pass that file itself".to_owned());
+            }
+            let link = Link::detect(&bytes, self.is_cut);
+            let link =
+                link.ok_or("has no link-layer header: use tcpdump's -xx or -XX, not -x or -X")?;
+            let frame = link.frame(&bytes, 0)?;
+            Ok(CapturedFrame {
+                is_cut: self.is_cut,
+                ..frame
+            })
+        });
+        let line = self.first_line;
+        frame.map_err(|problem| CaptureError::Frame(format!("the dump at line {line} {problem}")))
+    }
+}
+
+/// Without the colours of a terminal, which xxd has, and the no-break spaces of a web page.
+fn without_formatting(line: String) -> String {
+    let line = match line.contains('\x1b') {
+        true => anstream::adapter::strip_str(&line).to_string(),
+        false => line,
+    };
+    line.replace('\u{a0}', " ")
+}
+
+/// Whether a line is one that tcpdump or `xxd -i` prints after the last frame.
+fn is_summary(line: &str) -> bool {
+    let line = line.trim_start_matches("^C");
+    let counted = line.trim_start_matches(|it: char| it.is_ascii_digit());
+    line.is_empty() || counted.starts_with(" packet") || line.starts_with("unsigned int ")
+}
+
+fn unknown_format(problem: &dyn std::fmt::Display) -> CaptureError {
+    CaptureError::File(format!(
+        "the input is neither pcap nor pcapng nor hex text: {problem}"
+    ))
+}
+
+fn too_long() -> String {
+    format!("it is longer than {MAX_FRAME} bytes")
+}

@@ -1,0 +1,287 @@
+//! pcap and pcapng files. `pcap-parser` parses each record; this module reads them within limits.
+
+use std::io::Read as _;
+
+use jiff::Timestamp;
+use pcap_parser::{
+    Block, EPB_MAGIC, IDB_MAGIC, LegacyPcapBlock, Linktype, PcapError, PcapHeader, SHB_MAGIC,
+    SPB_MAGIC, nom, parse_block_be, parse_block_le, parse_pcap_frame, parse_pcap_frame_be,
+    parse_pcap_frame_modified, parse_pcap_header,
+};
+
+use super::{CaptureError, CapturedFrame, Input, MAX_FRAME, link::Link};
+
+/// The longest pcapng block that is read (bytes). Decryption secrets are blocks, too.
+const MAX_BLOCK: usize = 16 << 20;
+/// The longest block that is parsed (bytes). Parsed options take up to eight times their size.
+const MAX_PARSED_BLOCK: usize = 4 * MAX_FRAME;
+/// How many interfaces a pcapng section may describe. Each of them is kept.
+const MAX_INTERFACES: usize = 65_536;
+/// Type, length and length again (bytes): no pcapng block is shorter.
+const MIN_BLOCK: usize = 12;
+/// The block type of frames that pcapng has withdrawn.
+const OBSOLETE_PACKET: u32 = 2;
+
+type ParseRecord = fn(&[u8]) -> nom::IResult<&[u8], LegacyPcapBlock<'_>, PcapError<&[u8]>>;
+
+/// A file, one record at a time.
+struct Records<'a> {
+    input: Input<'a>,
+    format: &'static str,
+    record: Vec<u8>,
+    /// The offset of the record in the file.
+    offset: u64,
+}
+
+impl<'a> Records<'a> {
+    fn new(input: Input<'a>, format: &'static str) -> Self {
+        Self {
+            input,
+            format,
+            record: Vec::new(),
+            offset: 0,
+        }
+    }
+
+    /// Reads the first `length` bytes of the next record; `false` at the end of the file.
+    fn advance(&mut self, length: usize) -> Result<bool, CaptureError> {
+        self.offset += self.record.len() as u64;
+        self.record.clear();
+        self.fill(length)
+    }
+
+    /// Reads on until the record has `needed` bytes.
+    fn fill(&mut self, needed: usize) -> Result<bool, CaptureError> {
+        let missing = needed.saturating_sub(self.record.len()) as u64;
+        let read = (&mut self.input)
+            .take(missing)
+            .read_to_end(&mut self.record);
+        read.map_err(|error| self.fatal(&format!("cannot be read: {error}")))?;
+        match self.record.len() {
+            left if (1..needed).contains(&left) => Err(CaptureError::File(format!(
+                "the {} file is cut short: the record at offset {} needs {needed} bytes, {left} are left",
+                self.format, self.offset
+            ))),
+            left => Ok(left > 0),
+        }
+    }
+
+    /// Refuses a length that no capture has, before anything is read for it.
+    fn check_length(&self, length: usize, limit: usize) -> Result<(), CaptureError> {
+        if length <= limit {
+            return Ok(());
+        }
+        Err(self.fatal(&format!(
+            "claims {length} bytes, more than the limit of {limit}: the file is damaged"
+        )))
+    }
+
+    fn describe(&self, problem: &str) -> String {
+        let (format, offset) = (self.format, self.offset);
+        format!("the {format} record at offset {offset} {problem}")
+    }
+
+    fn fatal(&self, problem: &str) -> CaptureError {
+        CaptureError::File(self.describe(problem))
+    }
+
+    fn malformed(&self, problem: &str) -> CaptureError {
+        self.fatal(&format!("is malformed: {problem}"))
+    }
+
+    fn frame(
+        &self,
+        link_type: Linktype,
+        captured: &[u8],
+        length: u32,
+        time: Option<Timestamp>,
+    ) -> Result<Option<CapturedFrame>, CaptureError> {
+        self.check_length(captured.len(), MAX_FRAME)?;
+        let frame = Link::of(link_type).and_then(|link| link.frame(captured, length as usize));
+        let frame = frame.map_err(|problem| CaptureError::Frame(self.describe(&problem)))?;
+        Ok(Some(CapturedFrame { time, ..frame }))
+    }
+}
+
+/// The time that is `ticks` after `seconds` since the epoch.
+fn time(seconds: i64, ticks: u64, ticks_per_second: u64) -> Option<Timestamp> {
+    let fraction = (i128::from(ticks) * 1_000_000_000).checked_div(ticks_per_second.into())?;
+    let seconds = seconds.checked_add((fraction / 1_000_000_000).try_into().ok()?)?;
+    Timestamp::new(seconds, (fraction % 1_000_000_000).try_into().ok()?).ok()
+}
+
+/// A file header, then one record for each frame.
+pub(super) struct Pcap<'a> {
+    file: Records<'a>,
+    header: PcapHeader,
+}
+
+impl<'a> Pcap<'a> {
+    pub(super) fn new(input: Input<'a>) -> Result<Self, CaptureError> {
+        let mut file = Records::new(input, "pcap");
+        file.advance(PcapHeader::new().size())?;
+        let header = parse_pcap_header(&file.record);
+        let (_, header) = header.map_err(|_| file.malformed("its magic number is unknown"))?;
+        Link::of(header.network).map_err(|problem| file.fatal(&problem))?;
+        Ok(Self { file, header })
+    }
+
+    pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
+        let Self { file, header } = self;
+        let (parse, header_length): (ParseRecord, _) =
+            match (header.is_modified_format(), header.is_bigendian()) {
+                (true, _) => (parse_pcap_frame_modified, 24),
+                (false, true) => (parse_pcap_frame_be, 16),
+                (false, false) => (parse_pcap_frame, 16),
+            };
+        if !file.advance(header_length)? {
+            return Ok(None);
+        }
+        if let Err(nom::Err::Incomplete(nom::Needed::Size(captured))) = parse(&file.record) {
+            file.check_length(captured.get(), MAX_FRAME)?;
+            file.fill(header_length + captured.get())?;
+        }
+        let record = parse(&file.record);
+        let (_, record) = record.map_err(|_| file.malformed("its length is impossible"))?;
+        let per_second = match header.is_nanosecond_precision() {
+            true => 1_000_000_000,
+            false => 1_000_000,
+        };
+        let time = time(record.ts_sec.into(), record.ts_usec.into(), per_second);
+        file.frame(header.network, record.data, record.origlen, time)
+    }
+}
+
+/// Blocks, some of which hold a frame.
+pub(super) struct Pcapng<'a> {
+    file: Records<'a>,
+    big_endian: bool,
+    /// Those of the current section.
+    interfaces: Vec<Interface>,
+}
+
+struct Interface {
+    link_type: Linktype,
+    /// 0 for no limit.
+    snapshot_length: u32,
+    /// 0 if unknown.
+    ticks_per_second: u64,
+    /// Seconds to add to each time.
+    time_offset: i64,
+}
+
+impl<'a> Pcapng<'a> {
+    pub(super) fn new(input: Input<'a>) -> Self {
+        Self {
+            file: Records::new(input, "pcapng"),
+            big_endian: false,
+            interfaces: Vec::new(),
+        }
+    }
+
+    pub(super) fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
+        while let Some(kind) = self.next_block()? {
+            match kind {
+                SHB_MAGIC => self.interfaces.clear(),
+                IDB_MAGIC | SPB_MAGIC | EPB_MAGIC => {
+                    if let Some(frame) = self.parse_block()? {
+                        return Ok(Some(frame));
+                    }
+                }
+                OBSOLETE_PACKET => {
+                    let problem = "is an obsolete packet block: convert the file with editcap";
+                    return Err(CaptureError::Frame(self.file.describe(problem)));
+                }
+                // Statistics, names and the like hold no frame.
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads a whole block, and returns its type.
+    fn next_block(&mut self) -> Result<Option<u32>, CaptureError> {
+        if !self.file.advance(MIN_BLOCK)? {
+            return Ok(None);
+        }
+        // The type of a section header reads the same in either byte order.
+        let kind = self.word(0);
+        match (kind, self.word(8)) {
+            (SHB_MAGIC, 0x4d3c_2b1a) => self.big_endian = !self.big_endian,
+            (SHB_MAGIC, magic) if magic != pcap_parser::BOM_MAGIC => {
+                return Err(self.file.malformed("its byte-order magic is unknown"));
+            }
+            _ => {}
+        }
+        let length = self.word(4) as usize;
+        self.file.check_length(length, MAX_BLOCK)?;
+        if length < MIN_BLOCK || !length.is_multiple_of(4) {
+            return Err(self.file.malformed("its length is impossible"));
+        }
+        self.file.fill(length)?;
+        if self.word(length - 4) != self.word(4) {
+            return Err(self.file.malformed("its two lengths differ"));
+        }
+        Ok(Some(kind))
+    }
+
+    /// Returns the block's frame, or remembers its interface.
+    fn parse_block(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
+        let file = &self.file;
+        file.check_length(file.record.len(), MAX_PARSED_BLOCK)?;
+        let block = match self.big_endian {
+            true => parse_block_be(&file.record),
+            false => parse_block_le(&file.record),
+        };
+        let (_, block) = block.map_err(|_| file.malformed("its content does not fit into it"))?;
+        let interface = |index: u32| {
+            let interface = self.interfaces.get(index as usize);
+            interface.ok_or_else(|| file.malformed("it names an interface that no block described"))
+        };
+        // A block's data includes its padding.
+        let unpadded =
+            |data: &[u8], length: u32| data.get(..length as usize).unwrap_or(data).to_vec();
+        match block {
+            Block::EnhancedPacket(packet) => {
+                let from = interface(packet.if_id)?;
+                let ticks = u64::from(packet.ts_high) << 32 | u64::from(packet.ts_low);
+                let time = time(from.time_offset, ticks, from.ticks_per_second);
+                let captured = unpadded(packet.data, packet.caplen);
+                file.frame(from.link_type, &captured, packet.origlen, time)
+            }
+            Block::SimplePacket(packet) => {
+                let from = interface(0)?;
+                let captured = match from.snapshot_length {
+                    0 => unpadded(packet.data, packet.origlen),
+                    limit => unpadded(packet.data, packet.origlen.min(limit)),
+                };
+                file.frame(from.link_type, &captured, packet.origlen, None)
+            }
+            Block::InterfaceDescription(_) if self.interfaces.len() == MAX_INTERFACES => {
+                Err(file.malformed("its section describes more than 65536 interfaces"))
+            }
+            Block::InterfaceDescription(block) => {
+                // The parser takes the offset as little-endian in any section.
+                let is_swapped = self.big_endian && block.ts_offset() != 0;
+                self.interfaces.push(Interface {
+                    link_type: block.linktype,
+                    snapshot_length: block.snaplen,
+                    ticks_per_second: block.ts_resolution().filter(|_| !is_swapped).unwrap_or(0),
+                    time_offset: block.ts_offset(),
+                });
+                Ok(None)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The four bytes at an offset of the block as a number.
+    fn word(&self, at: usize) -> u32 {
+        let bytes = self.file.record.get(at..).and_then(<[u8]>::first_chunk);
+        let bytes = bytes.copied().unwrap_or_default();
+        match self.big_endian {
+            true => u32::from_be_bytes(bytes),
+            false => u32::from_le_bytes(bytes),
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The addresses in an ARP or NDP message, as `classify` and `events` print them.
+
+use std::{
+    fmt,
+    net::{IpAddr, Ipv6Addr},
+};
+
+use neighsteer_common::{Act, Bytes, Recognised};
+use serde::Serialize;
+
+use crate::ids::Mac;
+
+/// What a message says; nothing for other frames, and for parts that were not captured.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Addresses {
+    /// The address that the message binds to `sender_mac`: of a Neighbor Advertisement, its target.
+    sender_ip: Option<IpAddr>,
+    sender_mac: Option<Mac>,
+    /// The address that an ARP request or a Neighbor Solicitation resolves.
+    target_ip: Option<IpAddr>,
+    #[serde(skip)]
+    act: Option<Act>,
+}
+
+impl Addresses {
+    pub(crate) fn of(frame: &[u8]) -> Self {
+        let frame = Bytes::from(frame);
+        let message = Recognised::in_frame(&frame);
+        let sender = message.sender(&frame);
+        Self {
+            sender_ip: sender.map(|it| Ipv6Addr::from(it.address).to_canonical()),
+            sender_mac: sender.map(|it| Mac(it.mac)),
+            target_ip: message.target(&frame),
+            act: sender.map(|it| it.act),
+        }
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.sender_ip.is_none()
+    }
+}
+
+/// In tcpdump's words.
+impl fmt::Display for Addresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some((ip, mac)) = self.sender_ip.zip(self.sender_mac) else {
+            return Ok(());
+        };
+        match self.target_ip {
+            Some(target) => write!(f, "who-has {target} tell {ip} ({mac})"),
+            None if self.act == Some(Act::Asks) => write!(f, "from {ip} ({mac})"),
+            None if self.act == Some(Act::Announces) => write!(f, "{ip} is at {mac}, to all"),
+            None => write!(f, "{ip} is at {mac}"),
+        }
+    }
+}
