@@ -258,7 +258,12 @@ async fn a_list_without_nodes_is_never_believed() {
     server.fail(NODES, Verb::List, Fault::Empty);
     let mut feed = follow(&server);
     has_nodes(&mut feed, &["a", "b"]).await;
-    assert!(feed.status().last_error.unwrap().contains("not one node"));
+    assert!(
+        feed.status()
+            .last_error
+            .unwrap()
+            .contains("no Node was found")
+    );
     watched(&server, 1).await;
     for _ in 0..5 {
         server.fail(NODES, Verb::List, Fault::Empty);
@@ -310,4 +315,23 @@ async fn a_server_of_another_authority_is_not_believed() {
     assert!(error.contains("certificate"), "{error}");
     assert_eq!(feed.inventory(), None);
     assert_eq!(count(&server, NODES, "", 200), 0);
+}
+
+#[tokio::test]
+async fn a_token_file_with_a_line_break_and_a_relative_path_is_accepted_and_read_again() {
+    let server = serving(&["a"]).await;
+    let path = server.kubeconfig();
+    let directory = format!("{}/", path.parent().unwrap().display());
+    let text = std::fs::read_to_string(&path).unwrap();
+    assert!(text.contains(&directory), "{text}");
+    std::fs::write(&path, text.replace(&directory, "")).unwrap();
+    server.write_token("first\n").unwrap();
+    let mut feed = follow(&server);
+    has_nodes(&mut feed, &["a"]).await;
+    server.write_token("\u{feff}second\r\n").unwrap();
+    server.rotate_token("second");
+    server.cut();
+    watched(&server, 1).await;
+    server.put(NODES, node("b", "10.0.0.2", MAC));
+    has_nodes(&mut feed, &["a", "b"]).await;
 }

@@ -30,7 +30,7 @@ pub enum SourceConfig {
         context: Option<String>,
     },
     /// A file of Node and `UplinkState` manifests, or a directory of such files (`*.yaml`, `*.yml` and
-    /// `*.json`, without subdirectories). It may be created later, and is read again when it changes.
+    /// `*.json` in either case, without subdirectories). It may be created later, and is read again when it changes.
     Files(PathBuf),
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{Node, ObjectError, UplinkState};
+use super::{Node, ObjectError, UplinkState, fields::name};
 
 /// The group and version of `UplinkState`.
 pub const UPLINK_STATE_VERSION: &str = "k8s.ovn.org/v1alpha1";
@@ -33,6 +33,25 @@ pub enum Kind {
     UplinkState,
 }
 
+impl Kind {
+    /// The kind that an object was meant to have, and the spelling that Kubernetes requires. Other groups
+    /// have kinds named `Node` of their own.
+    fn misspelled(version: &str, kind: &str) -> Option<(Self, &'static str)> {
+        let is_core = !version.contains('/') || version.starts_with("core/");
+        match kind.to_ascii_lowercase().as_str() {
+            "node" | "nodes" if is_core => Some((
+                Self::Node,
+                "`apiVersion: v1` and `kind: Node` in this exact spelling",
+            )),
+            "uplinkstate" | "uplinkstates" => Some((
+                Self::UplinkState,
+                "`apiVersion: k8s.ovn.org/v1alpha1` and `kind: UplinkState` in this exact spelling",
+            )),
+            _ => None,
+        }
+    }
+}
+
 impl std::fmt::Display for Kind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
@@ -43,7 +62,7 @@ impl std::fmt::Display for Kind {
 }
 
 impl Manifest {
-    /// Adds one document. An empty one is none.
+    /// Adds one document. An empty one is none, and an array, as `jq .items` prints it, is a list.
     pub fn add(&mut self, document: &Value) {
         self.add_as(document, None);
     }
@@ -53,10 +72,13 @@ impl Manifest {
         let field = |name| object.get(name).and_then(Value::as_str);
         match (field("apiVersion"), field("kind"), listed) {
             _ if object.is_null() => {}
-            (Some("v1"), Some("List"), _) => self.add_items(object, None),
-            (Some("v1"), Some("NodeList"), _) => self.add_items(object, Some(Kind::Node)),
+            _ if object.is_array() => self.add_items(Some(object), listed),
+            (Some("v1"), Some("List"), _) => self.add_items(object.get("items"), None),
+            (Some("v1"), Some("NodeList"), _) => {
+                self.add_items(object.get("items"), Some(Kind::Node))
+            }
             (Some(UPLINK_STATE_VERSION), Some("UplinkStateList"), _) => {
-                self.add_items(object, Some(Kind::UplinkState));
+                self.add_items(object.get("items"), Some(Kind::UplinkState));
             }
             (Some("v1"), Some("Node"), _) | (None, None, Some(Kind::Node)) => {
                 match Node::read(object) {
@@ -69,15 +91,23 @@ impl Manifest {
                 Ok(uplink) => self.uplinks.push(uplink),
                 Err(error) => self.bad.push((Kind::UplinkState, error)),
             },
-            (Some(_), Some(_), _) => self.others = self.others.saturating_add(1),
+            (Some(version), Some(kind), _) => match Kind::misspelled(version, kind) {
+                Some((kind, field)) => {
+                    let error = name(object).map(|name| ObjectError::Missing { name, field });
+                    self.bad.push((kind, error.unwrap_or_else(|error| error)));
+                }
+                None => self.others = self.others.saturating_add(1),
+            },
             _ => self.not_objects = self.not_objects.saturating_add(1),
         }
     }
 
-    fn add_items(&mut self, list: &Value, listed: Option<Kind>) {
-        let items = list.get("items").and_then(Value::as_array);
-        for item in items.into_iter().flatten() {
-            self.add_as(item, listed);
+    fn add_items(&mut self, items: Option<&Value>, listed: Option<Kind>) {
+        match items {
+            Some(Value::Array(items)) => items.iter().for_each(|item| self.add_as(item, listed)),
+            // One item whose dash is missing.
+            Some(item) => self.add_as(item, listed),
+            None => {}
         }
     }
 }

@@ -464,7 +464,7 @@ fn lists_of_every_form_are_read() {
     assert_eq!(names, ["a", "b", "c"]);
     assert_eq!(manifest.uplinks.len(), 2);
     manifest.add(&json!(7));
-    assert_eq!((manifest.others, manifest.not_objects), (2, 2));
+    assert_eq!((manifest.others, manifest.not_objects), (1, 2));
     let bad: Vec<Kind> = manifest.bad.iter().map(|(kind, _)| *kind).collect();
-    assert_eq!(bad, [Kind::Node, Kind::UplinkState]);
+    assert_eq!(bad, [Kind::Node, Kind::UplinkState, Kind::Node]);
 }

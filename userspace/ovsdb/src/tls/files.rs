@@ -2,6 +2,7 @@
 
 use std::{fs, io, path::Path};
 
+use neighsteer_common::plain_file::text;
 use tokio_rustls::rustls::{
     RootCertStore,
     pki_types::{
@@ -15,7 +16,11 @@ use super::error::{Cause, TlsError};
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     // A FIFO would keep the thread for ever.
     let read = || match fs::metadata(path)?.is_file() {
-        true => fs::read(path),
+        // What is not text is reported as malformed PEM.
+        true => fs::read(path).map(|bytes| match text::decode(&bytes) {
+            Ok(text) => text.as_bytes().to_vec(),
+            Err(_) => bytes.clone(),
+        }),
         false => Err(io::Error::other("it is no ordinary file")),
     };
     read().map_err(|source| {

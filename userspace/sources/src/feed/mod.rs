@@ -14,11 +14,15 @@ use crate::nodes::{Inventory, Node, ObjectError, UplinkState, manifest::Kind};
 #[cfg(test)]
 mod tests;
 
+/// How many skipped files and objects are named.
+const MAX_WARNINGS: usize = 20;
+
 /// The newest inventory of a source, and the state of the source. Dropping it ends the source.
 #[derive(Debug)]
 pub struct NodeFeed {
     inventory: watch::Receiver<Option<Arc<Inventory>>>,
     status: watch::Receiver<SourceStatus>,
+    warnings: watch::Receiver<Vec<String>>,
     task: JoinHandle<()>,
 }
 
@@ -90,6 +94,19 @@ impl NodeFeed {
     pub fn status(&self) -> SourceStatus {
         self.status.borrow().clone()
     }
+
+    /// The files and objects that a source of files skips, one sentence for each.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.borrow().clone()
+    }
+
+    /// Waits until an attempt to read the nodes has failed, or the source has ended. The future does not
+    /// borrow the feed.
+    pub fn failed(&self) -> impl Future<Output = ()> + use<> {
+        let mut status = self.status.clone();
+        async move { drop(status.wait_for(|it| it.nodes.failures > 0).await) }
+    }
 }
 
 impl Drop for NodeFeed {
@@ -105,21 +122,25 @@ pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<(
         source,
         ..SourceStatus::default()
     });
+    let warnings = watch::Sender::default();
+    let subscribed = warnings.subscribe();
     let publisher = Publisher {
         inventory,
         status,
+        warnings,
         draft: Mutex::default(),
     };
     NodeFeed {
         inventory: inventories,
         status: statuses,
+        warnings: subscribed,
         task: spawn(publisher),
     }
 }
 
 /// A source without a single node: that cannot be true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not one node was given: the known nodes are kept")]
+#[error("no Node was found; any nodes that were known before are kept")]
 pub(super) struct NoNodes;
 
 /// The writing end of a feed.
@@ -127,6 +148,7 @@ pub(super) struct NoNodes;
 pub(super) struct Publisher {
     inventory: watch::Sender<Option<Arc<Inventory>>>,
     status: watch::Sender<SourceStatus>,
+    warnings: watch::Sender<Vec<String>>,
     draft: Mutex<Draft>,
 }
 
@@ -243,6 +265,21 @@ impl Publisher {
             status.last_error = Some(error);
         });
         is_news
+    }
+
+    /// Replaces the warnings, and logs the new ones of `skipped`. Those of `refused` were logged before.
+    pub(super) fn warn(&self, skipped: Vec<String>, refused: Vec<String>) {
+        for warning in skipped.iter().take(MAX_WARNINGS) {
+            if !self.warnings.borrow().contains(warning) {
+                tracing::warn!(warning, "manifests are skipped");
+            }
+        }
+        let mut all = [skipped, refused].concat();
+        if let more @ 2.. = all.len().saturating_sub(MAX_WARNINGS) {
+            all.truncate(MAX_WARNINGS);
+            all.push(format!("{more} more files or objects are skipped"));
+        }
+        self.warnings.send_replace(all);
     }
 
     /// An object without an identity was left out.

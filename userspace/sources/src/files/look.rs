@@ -1,7 +1,7 @@
 //! The files: which there are, which have changed, and their objects.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     fs::{self, Metadata},
     io,
     os::unix::fs::MetadataExt as _,
@@ -29,6 +29,8 @@ type Fingerprint = (u64, u64, u64, i64, i64);
 pub(super) struct Looker {
     path: PathBuf,
     present: BTreeMap<PathBuf, Fingerprint>,
+    /// Entries of the directory that are not manifests.
+    skipped: BTreeSet<PathBuf>,
     files: BTreeMap<PathBuf, Known>,
 }
 
@@ -47,6 +49,7 @@ impl Looker {
         Self {
             path,
             present: BTreeMap::new(),
+            skipped: BTreeSet::new(),
             files: BTreeMap::new(),
         }
     }
@@ -57,9 +60,10 @@ impl Looker {
     /// # Errors
     /// When the path, or the directory there, cannot be read: all stays as it was.
     pub(super) fn look(&mut self) -> io::Result<bool> {
-        let present = files(&self.path)?;
+        let (present, skipped) = files(&self.path)?;
         let former = std::mem::replace(&mut self.present, present);
-        let mut is_restless = former != self.present;
+        let mut is_restless = former != self.present || skipped != self.skipped;
+        self.skipped = skipped;
         // A file that is missing for the first time may be being replaced.
         let is_there =
             |path: &PathBuf| self.present.contains_key(path) || former.contains_key(path);
@@ -82,6 +86,12 @@ impl Looker {
         }
         let mut all = Inventory::default();
         let mut owners = BTreeMap::new();
+        let mut refused = Vec::new();
+        let skipped = self.skipped.iter().map(|path| {
+            let path = path.display();
+            format!("{path} is skipped: only regular files named *.yaml, *.yml or *.json are read")
+        });
+        let mut skipped: Vec<_> = skipped.collect();
         for (path, file) in &self.files {
             let path = path.display();
             let mut is_first = |kind, name| match owners.entry((kind, name)) {
@@ -93,7 +103,7 @@ impl Looker {
                     let first = first.get();
                     let error =
                         format!("{path}: {kind} {name} is left out: {first} has it already");
-                    publisher.refused(kind, error);
+                    refused.push((kind, error));
                     false
                 }
             };
@@ -107,9 +117,22 @@ impl Looker {
             let uplinks = uplinks.filter(|&(name, _)| is_first(Kind::UplinkState, name));
             all.uplinks.extend(uplinks.cloned());
             for (kind, error) in &manifest.bad {
-                publisher.refused(*kind, format!("{path}: a {kind} is left out: {error}"));
+                refused.push((*kind, format!("{path}: one {kind} is left out: {error}")));
             }
+            let others = match manifest.others {
+                0 => continue,
+                1 => "1 object is skipped, since it is".to_owned(),
+                count => format!("{count} objects are skipped, since they are"),
+            };
+            skipped.push(format!("{path}: {others} neither Node nor UplinkState"));
         }
+        for (kind, error) in &refused {
+            publisher.refused(*kind, error.clone());
+        }
+        publisher.warn(
+            skipped,
+            refused.into_iter().map(|(_, error)| error).collect(),
+        );
         let errors = self.files.values().filter_map(|it| it.error.clone());
         let mut errors: Vec<String> = errors.collect();
         let is_complete = self.files.values().all(|it| it.manifest.is_some());
@@ -122,7 +145,7 @@ impl Looker {
             [] => KINDS.iter().for_each(|kind| publisher.current(*kind, None)),
             [error] => publisher.failed(&KINDS, error.clone()),
             [error, more @ ..] => {
-                publisher.failed(&KINDS, format!("{error}, and {} more", more.len()));
+                publisher.failed(&KINDS, format!("{error} (and {} more)", more.len()));
             }
         }
     }
@@ -156,29 +179,34 @@ fn fingerprint(of: &Metadata) -> Fingerprint {
     (of.dev(), of.ino(), of.size(), of.ctime(), of.ctime_nsec())
 }
 
-/// The manifests; links are followed.
-fn files(path: &Path) -> io::Result<BTreeMap<PathBuf, Fingerprint>> {
+/// The manifests, and the other entries of their directory. Links are followed.
+fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<PathBuf>)> {
+    let (mut files, mut skipped) = (BTreeMap::new(), BTreeSet::new());
     let metadata = fs::metadata(path)?;
     if metadata.is_file() {
-        return Ok([(path.to_owned(), fingerprint(&metadata))].into());
+        files.insert(path.to_owned(), fingerprint(&metadata));
+        return Ok((files, skipped));
     }
-    let mut files = BTreeMap::new();
     for entry in fs::read_dir(path)? {
-        let path = entry?.path();
-        // A link without target, or a file that went meanwhile, is missing.
-        if is_manifest(&path)
-            && let Ok(metadata) = fs::metadata(&path)
-            && metadata.is_file()
-        {
-            files.insert(path, fingerprint(&metadata));
+        let entry = entry?;
+        // Editors and kubelet keep files of their own under such names.
+        if entry.file_name().as_encoded_bytes().starts_with(b".") {
+            continue;
+        }
+        let path = entry.path();
+        match fs::metadata(&path) {
+            Ok(metadata) if metadata.is_file() && is_manifest(&path) => {
+                files.insert(path, fingerprint(&metadata));
+            }
+            _ => drop(skipped.insert(path)),
         }
     }
-    Ok(files)
+    Ok((files, skipped))
 }
 
-/// By its name: editors and kubelet keep files of their own that start with a dot.
+/// By its name: backups such as `nodes.yaml.bak` would bring back old nodes.
 fn is_manifest(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
-    let extension = path.extension().and_then(|extension| extension.to_str());
-    !name.starts_with(b".") && matches!(extension, Some("yaml" | "yml" | "json"))
+    let extension = path.extension().unwrap_or_default();
+    let known = ["yaml", "yml", "json"];
+    known.iter().any(|it| extension.eq_ignore_ascii_case(it))
 }

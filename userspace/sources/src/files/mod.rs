@@ -3,6 +3,8 @@
 mod look;
 mod parse;
 #[cfg(test)]
+mod proptests;
+#[cfg(test)]
 mod tests;
 
 use std::{fs, path::PathBuf, time::Duration};
@@ -71,7 +73,10 @@ impl Files {
             match look {
                 Err(error) => {
                     let path = self.path.display();
-                    let error = format!("{path}: {error} (the known objects are kept)");
+                    let error = match publisher.is_synced() {
+                        true => format!("{path}: {error} (the known objects are kept)"),
+                        false => format!("{path}: {error}"),
+                    };
                     publisher.failed(&KINDS, error);
                 }
                 Ok(_) if std::mem::take(&mut differs) => looker.publish(&publisher),

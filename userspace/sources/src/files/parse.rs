@@ -2,35 +2,47 @@
 
 use serde_json::Value;
 
-use crate::{nodes::manifest::Manifest, with_causes};
+use crate::{nodes::manifest::Manifest, plain_file::text, with_causes};
 
-/// Reads documents: JSON if it starts as such, one value after the other; YAML otherwise.
+/// Reads documents of JSON or YAML, one after the other.
 ///
 /// # Errors
 /// Why none of its objects count: it cannot be read, or has something other than objects.
 pub(super) fn parse(bytes: &[u8]) -> Result<Manifest, String> {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let mut manifest = Manifest::default();
-    if bytes.trim_ascii_start().first() == Some(&b'{') {
-        for document in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
-            manifest.add(&document.map_err(|error| format!("it is no JSON: {error}"))?);
-        }
-    } else {
-        let documents: Vec<Value> =
-            serde_saphyr::from_slice_multiple_with_options(bytes, options())
-                .map_err(|error| format!("it is no YAML: {}", with_causes(&error)))?;
-        for document in &documents {
-            manifest.add(document);
-        }
-    }
+    let text = text::decode(bytes).map_err(|error| error.to_string())?;
+    let manifest = match text.trim_start().starts_with(['{', '[']) {
+        // YAML's flow style starts like JSON.
+        true => json(&text).or_else(|error| yaml(&text).map_err(|_| error))?,
+        false => yaml(&text)?,
+    };
     match manifest.not_objects {
         // As after an editor opened it to write it.
         0 if manifest == Manifest::default() => Err("it has no object".to_owned()),
         0 => Ok(manifest),
-        documents => Err(format!(
-            "{documents} of its documents have no apiVersion and kind"
-        )),
+        1 => Err("1 of its documents lacks apiVersion or kind".to_owned()),
+        count => Err(format!("{count} of its documents lack apiVersion or kind")),
     }
+}
+
+fn json(text: &str) -> Result<Manifest, String> {
+    let mut manifest = Manifest::default();
+    for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
+        manifest.add(&document.map_err(|error| format!("it is not valid JSON: {error}"))?);
+    }
+    Ok(manifest)
+}
+
+fn yaml(text: &str) -> Result<Manifest, String> {
+    let documents = serde_saphyr::from_slice_multiple_with_options(text.as_bytes(), options());
+    let documents: Vec<Value> = documents.map_err(|error| {
+        let error = with_causes(&error).replace('\n', " ");
+        format!("it is not valid YAML: {error}")
+    })?;
+    let mut manifest = Manifest::default();
+    for document in &documents {
+        manifest.add(document);
+    }
+    Ok(manifest)
 }
 
 /// Sized for whole clusters: a node is some thousand events.
@@ -126,26 +138,29 @@ mod tests {
         assert!(parse(whole.as_bytes()).is_ok());
         for end in 1..whole.len() {
             let error = parse(&whole.as_bytes()[..end]).unwrap_err();
-            assert!(error.starts_with("it is no JSON"), "{error}");
+            assert!(error.starts_with("it is not valid JSON"), "{error}");
         }
-        for empty in ["", "\n", "---\n", "# nothing\n", "---\n---\n"] {
+        for empty in ["", "\n", "---\n", "# nothing\n", "---\n---\n", "[]"] {
             let error = parse(empty.as_bytes()).unwrap_err();
             assert_eq!(error, "it has no object", "{empty:?}");
         }
-        for text in ["a: [", "a: 1\na: 2\n", "\u{0}"] {
+        for text in ["a: [", "a: 1\na: 2\n", "a:\n\tb: 1"] {
             let error = parse(text.as_bytes()).unwrap_err();
-            assert!(error.starts_with("it is no YAML"), "{text:?}: {error}");
+            assert!(
+                error.starts_with("it is not valid YAML"),
+                "{text:?}: {error}"
+            );
         }
         for text in [
             "7",
             "no manifest",
             "apiVersion: v1\nmetadata: {name: a}\n",
-            "[]",
+            "[7]",
         ] {
             let error = parse(text.as_bytes()).unwrap_err();
-            assert_eq!(error, "1 of its documents have no apiVersion and kind");
+            assert_eq!(error, "1 of its documents lacks apiVersion or kind");
         }
-        assert!(parse(b"a: \xff").unwrap_err().starts_with("it is no YAML"));
+        assert_eq!(parse(b"a: \0").unwrap_err(), "it is binary data, not text");
     }
 
     #[test]

@@ -186,7 +186,7 @@ async fn no_file_left_is_no_cluster_without_nodes() {
     becomes(&mut feed, &["a=10.0.0.1"]).await;
     fs::remove_file(manifests.join("a.json")).unwrap();
     let status = says(&feed, |status| !status.nodes.current).await;
-    assert!(status.last_error.unwrap().contains("not one node"));
+    assert!(status.last_error.unwrap().contains("no Node was found"));
     becomes(&mut feed, &["a=10.0.0.1"]).await;
     fs::remove_dir(&manifests).unwrap();
     let failures = feed.status().nodes.failures;
@@ -254,4 +254,87 @@ fn what_can_hold_no_manifests_is_refused() {
     let path = PathBuf::from("/dev/null");
     let error = start(SourceConfig::Files(path)).unwrap_err();
     assert!(error.to_string().starts_with("/dev/null is neither"));
+}
+
+/// The names of the nodes in a file or directory, and the warnings without that path.
+async fn read_once(path: &Path) -> (Vec<String>, Vec<String>) {
+    let mut feed = follow(path);
+    let inventory = timeout(DEADLINE, feed.changed()).await.unwrap().unwrap();
+    let names = inventory.nodes.keys().map(ToString::to_string).collect();
+    let warnings = feed.warnings().into_iter();
+    let warnings = warnings.map(|it| it.replace(path.to_str().unwrap(), ""));
+    (names, warnings.collect())
+}
+
+fn yaml(kind: &str, name: &str) -> String {
+    format!("apiVersion: v1\nkind: {kind}\nmetadata: {{name: {name}}}\n")
+}
+
+#[tokio::test]
+async fn a_misspelled_kind_and_objects_of_other_kinds_are_named() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let objects = [
+        yaml("Node", "worker-1"),
+        yaml("node", "worker-2"),
+        yaml("Pod", "p"),
+    ];
+    fs::write(&file, objects.join("---\n")).unwrap();
+    let (names, warnings) = read_once(file.path()).await;
+    assert_eq!(names, ["worker-1"]);
+    assert_eq!(
+        warnings,
+        [
+            ": 1 object is skipped, since it is neither Node nor UplinkState",
+            ": one Node is left out: worker-2 has no `apiVersion: v1` and `kind: Node` in this exact spelling"
+        ]
+    );
+}
+
+#[tokio::test]
+async fn extensions_count_in_either_case_and_other_files_are_named() {
+    let directory = TempDir::new().unwrap();
+    for name in [
+        "worker-1.yaml",
+        "worker-2.YAML",
+        "worker-3.example.com",
+        ".worker-4.yaml",
+    ] {
+        fs::write(directory.path().join(name), yaml("Node", &name[..8])).unwrap();
+    }
+    let (names, warnings) = read_once(directory.path()).await;
+    assert_eq!(names, ["worker-1", "worker-2"]);
+    assert_eq!(
+        warnings,
+        [
+            "/worker-3.example.com is skipped: only regular files named *.yaml, *.yml or *.json are read"
+        ]
+    );
+    for number in 0..100 {
+        fs::write(directory.path().join(number.to_string()), "").unwrap();
+    }
+    let (_, warnings) = read_once(directory.path()).await;
+    assert_eq!(warnings[20..], ["81 more files or objects are skipped"]);
+}
+
+#[tokio::test]
+async fn an_array_of_nodes_is_a_list() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, json!([node("worker-1", "10.0.0.1")]).to_string()).unwrap();
+    assert_eq!(
+        read_once(file.path()).await,
+        (vec!["worker-1".to_owned()], vec![])
+    );
+}
+
+#[tokio::test]
+async fn a_file_that_cannot_be_parsed_fails_the_first_attempt_with_its_place() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "kind: Node\nmetadata: a: b\n").unwrap();
+    let feed = follow(file.path());
+    timeout(DEADLINE, feed.failed()).await.unwrap();
+    let error = feed.status().last_error.unwrap();
+    assert!(
+        error.contains("not valid YAML") && error.contains("line 2"),
+        "{error}"
+    );
 }

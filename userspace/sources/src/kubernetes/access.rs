@@ -9,14 +9,11 @@ use hyper_util::{
 use kube::{
     Client, Config,
     client::{Body, ClientBuilder, ConfigExt as _},
-    config::Kubeconfig,
 };
 use tower::{BoxError, ServiceBuilder};
 
-use crate::{SourceError, plain_file};
-
-/// Bytes; it has keys and certificates, not files of data.
-const KUBECONFIG_LIMIT: u64 = 16 << 20;
+use super::kubeconfig;
+use crate::SourceError;
 
 /// A connection on which nothing comes is asked for a sign of life after so long,
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -48,33 +45,30 @@ impl Access {
         })
     }
 
-    /// The server's address.
+    /// The server's address, without a user name and password.
     pub(crate) fn url(&self) -> Result<String, SourceError> {
-        Ok(self.config()?.cluster_url.to_string())
+        let url = self.config()?.cluster_url;
+        let user = url.authority().and_then(|it| it.as_str().rsplit_once('@'));
+        Ok(match user {
+            Some((user, _)) => url.to_string().replacen(&format!("{user}@"), "", 1),
+            None => url.to_string(),
+        })
     }
 
     /// Makes a client. Blocks: it reads files, and may run the kubeconfig's credential plugin. Must be
     /// called on a tokio runtime.
     pub(super) fn client(&self) -> Result<Client, SourceError> {
-        let what = "no client can be made of the configuration";
-        build(self.config()?).map_err(|error| SourceError::new(what, error))
+        let mut config = self.config()?;
+        kubeconfig::trim_token(&mut config.auth_info)?;
+        build(config).map_err(|error| {
+            let cause = kubeconfig::redacted(&error).map_or_else(|| error.into(), BoxError::from);
+            SourceError::new("the credentials or TLS settings cannot be used", cause)
+        })
     }
 
     fn config(&self) -> Result<Config, SourceError> {
         let mut config = if let Some(path) = &self.kubeconfig {
-            let name = path.display();
-            // kube would wait for the writer of a FIFO, and read a device for ever.
-            plain_file::read(path, KUBECONFIG_LIMIT).map_err(|error| {
-                SourceError::new(format!("cannot read the kubeconfig {name}"), error)
-            })?;
-            let read = || {
-                let mut kubeconfig = Kubeconfig::read_from(path)?;
-                let context = self.context.clone();
-                kubeconfig.current_context = context.or(kubeconfig.current_context);
-                Config::try_from(kubeconfig)
-            };
-            let what = format!("kubeconfig {name} does not lead to an API server");
-            read().map_err(|error| SourceError::new(what, error))?
+            kubeconfig::read(path, self.context.as_deref())?
         } else {
             let what = "this is no pod with a service account, and no kubeconfig was given";
             Config::incluster().map_err(|error| SourceError::new(what, error))?

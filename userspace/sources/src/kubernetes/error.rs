@@ -2,6 +2,7 @@
 
 use std::{error::Error, time::Duration};
 
+use super::kubeconfig::redacted;
 use crate::{feed::NoNodes, with_causes};
 
 /// Why a list or a watch has failed.
@@ -26,8 +27,9 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    pub(super) fn lost(what: &str, error: &dyn Error) -> Self {
-        Self::Lost(format!("{what}: {}", with_causes(error)))
+    pub(super) fn lost(what: &str, error: &(dyn Error + 'static)) -> Self {
+        let cause = redacted(error).unwrap_or_else(|| with_causes(error));
+        Self::Lost(format!("{what}: {cause}"))
     }
 
     pub(super) fn silent(after: Duration) -> Self {

@@ -4,6 +4,7 @@
 pub(super) mod access;
 mod error;
 mod follow;
+mod kubeconfig;
 mod report;
 mod server;
 #[cfg(test)]

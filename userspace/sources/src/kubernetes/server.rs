@@ -58,7 +58,9 @@ impl Server {
         let made = timeout(patience.whole, make).await;
         let made =
             made.map_err(|_| Failure::slow("the kubeconfig's credential plugin", patience.whole))?;
-        let lost = |error: &dyn std::error::Error| Failure::lost("there is no client", error);
+        let lost = |error: &(dyn std::error::Error + 'static)| {
+            Failure::lost("cannot create an API client", error)
+        };
         let client = made.map_err(|error| lost(&error))?;
         let client = client.map_err(|error| lost(&error))?;
         Ok(Self { client, patience })

@@ -73,3 +73,92 @@ fn what_is_no_pod_needs_a_kubeconfig() {
     let error = with_causes(&start(config).unwrap_err());
     assert!(error.contains("no pod"), "{error}");
 }
+
+/// A kubeconfig that no test connects by.
+fn text(cluster: &str, user: &str) -> String {
+    format!(
+        "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
+         clusters: [{{name: c, cluster: {{server: 'https://u:made-up-secret@127.0.0.1:1', {cluster}}}}}]\n\
+         contexts: [{{name: c, context: {{cluster: c, user: u}}}}]\nusers:\n- name: u\n  user:\n    {user}\n"
+    )
+}
+
+fn access(directory: &Path, bytes: &[u8]) -> super::Access {
+    let path = directory.join("kubeconfig");
+    fs::write(&path, bytes).unwrap();
+    super::Access::new(Some(path), None).unwrap()
+}
+
+#[tokio::test]
+async fn no_error_quotes_the_kubeconfig() {
+    let directory = TempDir::new().unwrap();
+    let user = |user| text("insecure-skip-tls-verify: true", user);
+    let token = "token: made-up-secret";
+    let plugin = |script| {
+        let exec = format!(
+            "{{apiVersion: v1, command: sh, args: [-c, '{script}'], interactiveMode: Never}}"
+        );
+        text("insecure-skip-tls-verify: true", &format!("exec: {exec}"))
+    };
+    for (text, cause) in [
+        (
+            user("token: made-up-secret\n\tusername: x"),
+            "at line 10, column",
+        ),
+        (user("exec: made-up-secret"), "at line 9, column"),
+        (
+            user("tokenFile: made-up-secret"),
+            "cannot read the token file: No such file",
+        ),
+        (
+            user("token: \"made-up\\0secret\""),
+            "an HTTP header cannot hold",
+        ),
+        (
+            text("insecure-skip-tls-verify: made-up-secret", token),
+            "at line 4, column",
+        ),
+        (
+            text("certificate-authority-data: made-up-secret", token),
+            "not valid base64",
+        ),
+        (
+            text("certificate-authority: made-up-secret", token),
+            "No such file",
+        ),
+        (
+            text("proxy-url: 'ftp://u:made-up-secret@127.0.0.1:1'", token),
+            "proxy's protocol",
+        ),
+        (
+            user(token).replace("context: c", "context: made-up-secret"),
+            "not among its contexts",
+        ),
+        (
+            plugin("echo made-up-secret; exit 3"),
+            "plugin failed (exit status: 3)",
+        ),
+        (plugin("echo made-up-secret"), "no usable credentials"),
+    ] {
+        let error = access(directory.path(), text.as_bytes()).client().err();
+        let error = error.unwrap_or_else(|| panic!("{text}"));
+        let line = with_causes(&error);
+        assert!(
+            line.contains(cause) && !line.contains('\n'),
+            "{cause}: {line}"
+        );
+        assert!(
+            !format!("{line} {error:?}").contains("made-up"),
+            "{error:?}"
+        );
+    }
+}
+
+#[test]
+fn a_kubeconfig_in_utf_16_gives_its_server_without_the_password() {
+    let directory = TempDir::new().unwrap();
+    let text = format!("\u{feff}{}", text("", "token: t").replace('\n', "\r\n"));
+    let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let url = access(directory.path(), &bytes).url().unwrap();
+    assert_eq!(url, "https://127.0.0.1:1/");
+}

@@ -89,11 +89,20 @@ impl NodeArgs {
     }
 }
 
-/// The nodes that a source knows, looked at once.
-pub(crate) async fn inventory(source: SourceConfig) -> anyhow::Result<Arc<Inventory>> {
+/// Reads the nodes once, with warnings about what was skipped.
+pub(crate) async fn inventory(
+    source: SourceConfig,
+) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {
+    // An API server may answer the next attempt, but a file stays as it is.
+    let is_final = matches!(source, SourceConfig::Files(_));
     let mut feed = sources::start(source)?;
-    if let Ok(inventory) = timeout(live::TIMEOUT, feed.changed()).await {
-        return Ok(inventory?);
+    let failed = feed.failed();
+    tokio::select! {
+        biased;
+        inventory = timeout(live::TIMEOUT, feed.changed()) => if let Ok(inventory) = inventory {
+            return Ok((inventory?, feed.warnings()));
+        },
+        () = failed, if is_final => {}
     }
     let status = feed.status();
     let error = status.last_error.as_deref().unwrap_or("it does not answer");

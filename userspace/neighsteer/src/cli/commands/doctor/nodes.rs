@@ -24,7 +24,7 @@ pub(super) async fn check(
             "check --kubeconfig, and that the account may list nodes and uplinkstates"
         }
     };
-    let inventory = match inventory(source).await {
+    let (inventory, skipped) = match inventory(source).await {
         Ok(inventory) => inventory,
         Err(error) => {
             report.error("nodes", chain(error.as_ref()), advice);
@@ -33,6 +33,13 @@ pub(super) async fn check(
     };
     let (nodes, uplinks) = (inventory.nodes.len(), inventory.uplinks.len());
     report.ok("nodes", format!("{nodes} nodes, {uplinks} UplinkStates"));
+    for warning in skipped {
+        report.warn(
+            "nodes",
+            warning,
+            "correct it, or remove it if it is not needed",
+        );
+    }
     let model = model?;
     let own = OwnNode {
         name: config.name.as_deref(),

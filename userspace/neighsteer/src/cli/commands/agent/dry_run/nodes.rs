@@ -73,7 +73,8 @@ pub(super) async fn plan(
     };
     let mut mode = Mode::Withdraw;
     if let Some(source) = config.nodes.source.clone() {
-        let inventory = inventory(source).await?;
+        // The source has logged its warnings.
+        let (inventory, _) = inventory(source).await?;
         let own = OwnNode {
             name: config.nodes.name.as_deref(),
             masquerade,
