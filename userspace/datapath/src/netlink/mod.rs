@@ -17,6 +17,8 @@ pub(crate) mod filter;
 mod link;
 mod message;
 mod neighbour;
+#[cfg(test)]
+mod proptests;
 mod watch;
 
 pub(crate) use ethtool::rx_vlan_offload;

@@ -2,6 +2,8 @@
 //! (ovs-appctl(8), unixctl in ovs-vswitchd(8)).
 
 #[cfg(test)]
+mod proptests;
+#[cfg(test)]
 mod tests;
 
 use std::{

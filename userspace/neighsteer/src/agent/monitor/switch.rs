@@ -145,6 +145,23 @@ fn meter_names(text: &str) -> BTreeMap<u32, String> {
 mod tests {
     use super::*;
 
+    proptest::proptest! {
+        #[test]
+        fn the_size_of_a_table_is_read_whatever_the_bridge_is_called(
+            bridge in "\\PC{1,15}",
+            entries in 0..1_000_000_u32,
+            max in 10..1_000_000_u32,
+            end in proptest::prelude::any::<proptest::sample::Index>(),
+        ) {
+            let line = format!("  Current/maximum MAC entries in the table: {entries}/");
+            let start = format!("Statistics for bridge \"{bridge}\":\n{line}");
+            let table = size(&format!("{start}{max}\n  Total number of learned MAC entries: 7\n")).unwrap();
+            proptest::prop_assert_eq!(format!("{}/{}", table.entries, table.most), format!("{entries}/{max}"));
+            let cut = start.floor_char_boundary(end.index(start.len()));
+            proptest::prop_assert_eq!(size(&start[..cut]), None);
+        }
+    }
+
     #[test]
     fn the_size_of_a_table_and_the_names_of_limits_are_read() {
         let text = "Statistics for bridge \"br-ex\":\n  Current/maximum MAC entries in the table: 3/8192\n  \

@@ -4,6 +4,7 @@ mod mirrored;
 mod reach;
 mod rules;
 mod translation;
+mod translation_properties;
 
 use crate::fixtures::{BRIDGE_MAC, Network, Node};
 use crate::{

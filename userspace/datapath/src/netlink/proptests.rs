@@ -1,0 +1,63 @@
+//! Properties of netlink messages and attributes.
+
+use proptest::{collection::vec, prelude::*, sample::Index};
+
+use super::message::{Request, attributes, take};
+
+type Attributes = Vec<(u16, Vec<u8>)>;
+
+fn messages() -> impl Strategy<Value = Vec<Attributes>> {
+    vec(vec((0..0x4000_u16, vec(any::<u8>(), 0..20)), 0..6), 1..5)
+}
+
+fn encode(attributes: &Attributes) -> Vec<u8> {
+    let add = |request: Request, (kind, value): &(u16, Vec<u8>)| request.attribute(*kind, value);
+    attributes.iter().fold(Request::new(16), add).bytes()
+}
+
+fn decode(body: &[u8]) -> Attributes {
+    attributes(body)
+        .map(|(kind, value)| (kind, value.to_vec()))
+        .collect()
+}
+
+proptest! {
+    #[test]
+    fn a_datagram_gives_its_whole_messages_and_an_error_if_it_is_cut(
+        messages in messages(),
+        end in any::<Index>(),
+        is_cut: bool,
+    ) {
+        let encoded: Vec<_> = messages.iter().map(encode).collect();
+        let datagram = encoded.concat();
+        let end = if is_cut { end.index(datagram.len()) } else { datagram.len() };
+        let ends = encoded.iter().scan(0, |sum, it| {
+            *sum += it.len();
+            Some(*sum)
+        });
+        let whole: Vec<_> = ends.filter(|it| *it <= end).collect();
+        let mut bodies = Vec::new();
+        let ended = take(&datagram[..end], &mut bodies).ok();
+        prop_assert_eq!(ended, (whole.last().unwrap_or(&0) == &end).then_some(false));
+        let decoded: Vec<_> = bodies.iter().map(|body| decode(body)).collect();
+        prop_assert_eq!(&decoded[..], &messages[..whole.len()]);
+    }
+
+    #[test]
+    fn a_damaged_datagram_gives_no_more_bytes_than_it_has(
+        messages in messages(),
+        changes in vec((any::<Index>(), prop_oneof![any::<u8>(), 0..20_u8]), 1..8),
+    ) {
+        let mut datagram: Vec<_> = messages.iter().flat_map(encode).collect();
+        for (at, byte) in changes {
+            *at.get_mut(&mut datagram) = byte;
+        }
+        let mut bodies = Vec::new();
+        drop(take(&datagram, &mut bodies));
+        prop_assert!(bodies.iter().map(|body| 16 + body.len()).sum::<usize>() <= datagram.len());
+        for body in &bodies {
+            let sizes = attributes(body).take(1_000).map(|(_, value)| 4 + value.len());
+            prop_assert!(sizes.sum::<usize>() <= body.len());
+        }
+    }
+}
