@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer::sources::{self, NodeFeed, Patience, SourceConfig};
+use neighsteer::sources::{self, NodeFeed, SourceConfig, Timeouts};
 use neighsteer_tests::apiserver::{ApiServer, NODES};
 use nix::sys::resource::{UsageWho, getrusage};
 use serde_json::{Value, json};
@@ -144,7 +144,7 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
         kubeconfig: Some(kubeconfig),
         context: None,
     };
-    let mut feed = sources::start_with(config, Patience::default()).unwrap();
+    let mut feed = sources::start_with(config, Timeouts::default()).unwrap();
     reaches(&mut feed, 0).await;
     let listed = memory("RssAnon:").saturating_sub(before);
     let peak = memory("VmHWM:").saturating_sub(memory("VmRSS:"));

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use neighsteer::{
     nodes::Inventory,
     ovsdb::Backoff,
-    sources::{self, NodeFeed, Patience, SourceConfig, SourceStatus},
+    sources::{self, NodeFeed, SourceConfig, SourceStatus, Timeouts},
 };
 use neighsteer_tests::apiserver::{ApiServer, NODES, UPLINK_STATES};
 use serde_json::{Value, json};
@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Impatient, so that tests are quick.
-pub fn patience() -> Patience {
-    Patience {
+/// Short, so that tests are quick.
+pub fn timeouts() -> Timeouts {
+    Timeouts {
         backoff: Backoff {
             first: Duration::from_millis(10),
             longest: Duration::from_millis(200),
@@ -31,15 +31,15 @@ pub fn patience() -> Patience {
 }
 
 pub fn follow(server: &ApiServer) -> NodeFeed {
-    follow_with(server, patience())
+    follow_with(server, timeouts())
 }
 
-pub fn follow_with(server: &ApiServer, patience: Patience) -> NodeFeed {
+pub fn follow_with(server: &ApiServer, timeouts: Timeouts) -> NodeFeed {
     let config = SourceConfig::Kubernetes {
         kubeconfig: Some(server.kubeconfig()),
         context: None,
     };
-    sources::start_with(config, patience).unwrap()
+    sources::start_with(config, timeouts).unwrap()
 }
 
 /// As an API server has them, with much that is of no interest.
@@ -155,7 +155,7 @@ pub async fn watched(server: &ApiServer, watches: usize) {
     until(&format!("{watches} watches"), is_so, seen).await;
 }
 
-/// Nothing was asked for but lists and watches of the two kinds.
+/// Nothing was requested but lists and watches of the two kinds.
 pub fn only_lists_and_watches(server: &ApiServer) {
     let recorded = server.recorded();
     assert!(!recorded.is_empty());

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use neighsteer::sources::Patience;
+use neighsteer::sources::Timeouts;
 use neighsteer_tests::apiserver::{Fault, NODES, Verb};
 
 use crate::common::{
     MAC, addresses, becomes, count, follow, follow_with, has_nodes, node, only_lists_and_watches,
-    patience, says, serving, until, watched,
+    says, serving, timeouts, until, watched,
 };
 
 #[tokio::test]
@@ -117,9 +117,9 @@ async fn a_server_that_says_nothing_is_given_up() {
     let short = Duration::from_millis(300);
     let mut feed = follow_with(
         &server,
-        Patience {
+        Timeouts {
             answer: short,
-            ..patience()
+            ..timeouts()
         },
     );
     has_nodes(&mut feed, &["a"]).await;
@@ -135,11 +135,11 @@ async fn a_server_that_says_nothing_is_given_up() {
 async fn a_list_that_does_not_end_is_given_up() {
     let server = serving(&["a"]).await;
     server.fail(NODES, Verb::List, Fault::Silence);
-    let patience = Patience {
+    let timeouts = Timeouts {
         whole: Duration::from_secs(1),
-        ..patience()
+        ..timeouts()
     };
-    let mut feed = follow_with(&server, patience);
+    let mut feed = follow_with(&server, timeouts);
     has_nodes(&mut feed, &["a"]).await;
     let error = feed.status().last_error.unwrap();
     assert!(error.contains("has not ended within 1 s"), "{error}");
@@ -163,11 +163,11 @@ async fn a_credential_plugin_that_hangs_is_given_up() {
         "users": [{"name": "a", "user": {"exec": exec}}],
     });
     std::fs::write(&path, config.to_string()).unwrap();
-    let patience = Patience {
+    let timeouts = Timeouts {
         whole: Duration::from_secs(1),
-        ..patience()
+        ..timeouts()
     };
-    let mut feed = follow_with(&server, patience);
+    let mut feed = follow_with(&server, timeouts);
     says(&feed, "why", |status| {
         let error = status.last_error.as_deref();
         error.is_some_and(|error| error.contains("credential plugin has not ended"))
@@ -181,12 +181,12 @@ async fn a_credential_plugin_that_hangs_is_given_up() {
 async fn a_watch_that_is_dead_is_given_up() {
     let server = serving(&["a"]).await;
     server.fail(NODES, Verb::Watch, Fault::Mute);
-    let patience = Patience {
+    let timeouts = Timeouts {
         watch: Duration::from_secs(1),
         pause: Duration::from_millis(200),
-        ..patience()
+        ..timeouts()
     };
-    let mut feed = follow_with(&server, patience);
+    let mut feed = follow_with(&server, timeouts);
     has_nodes(&mut feed, &["a"]).await;
     server.put(NODES, node("b", "10.0.0.2", MAC));
     has_nodes(&mut feed, &["a", "b"]).await;
@@ -215,7 +215,7 @@ async fn a_new_token_is_taken_when_the_former_one_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_unwell_is_asked_again() {
+async fn a_server_that_is_unwell_is_retried() {
     let server = serving(&["a"]).await;
     for status in [500, 503, 429, 403, 404, 410] {
         server.fail(NODES, Verb::List, Fault::Status(status));
@@ -289,7 +289,7 @@ async fn the_last_node_is_never_removed() {
     server.remove(NODES, "a");
     server.remove(NODES, "b");
     has_nodes(&mut feed, &["b"]).await;
-    says(&feed, "no list that can be believed", |status| {
+    says(&feed, "no list that can be accepted", |status| {
         status.nodes.lists > 2 && !status.nodes.current
     })
     .await;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use neighsteer::sources::{Patience, SourceEnded};
+use neighsteer::sources::{SourceEnded, Timeouts};
 use neighsteer_tests::apiserver::{ApiServer, Fault, NODES, UPLINK_STATES, Verb};
 use serde_json::json;
 
 use crate::common::{
     MAC, addresses, becomes, count, follow, follow_with, has_nodes, node, only_lists_and_watches,
-    patience, says, serving, until, uplink_state, watched,
+    says, serving, timeouts, until, uplink_state, watched,
 };
 
 #[tokio::test]
@@ -72,11 +72,11 @@ async fn a_change_that_means_nothing_wakes_nobody() {
 #[tokio::test]
 async fn a_watch_that_ends_in_time_goes_on_where_it_was() {
     let server = serving(&["a"]).await;
-    let patience = Patience {
+    let timeouts = Timeouts {
         watch: Duration::from_secs(1),
-        ..patience()
+        ..timeouts()
     };
-    let mut feed = follow_with(&server, patience);
+    let mut feed = follow_with(&server, timeouts);
     has_nodes(&mut feed, &["a"]).await;
     says(&feed, "three watches", |status| status.nodes.watches >= 3).await;
     server.put(NODES, node("b", "10.0.0.2", MAC));
@@ -93,11 +93,11 @@ async fn a_watch_that_ends_in_time_goes_on_where_it_was() {
 #[tokio::test]
 async fn a_bookmark_spares_a_list() {
     let server = serving(&["a"]).await;
-    let patience = Patience {
+    let timeouts = Timeouts {
         watch: Duration::from_secs(1),
-        ..patience()
+        ..timeouts()
     };
-    let mut feed = follow_with(&server, patience);
+    let mut feed = follow_with(&server, timeouts);
     has_nodes(&mut feed, &["a"]).await;
     // Versions go on, but not because of nodes.
     for bridge in ["br1", "br2", "br3"] {
@@ -171,7 +171,7 @@ async fn a_long_list_is_taken_page_by_page() {
 }
 
 #[tokio::test]
-async fn an_object_that_cannot_be_told_from_others_costs_itself_only() {
+async fn an_object_that_has_no_name_of_its_own_costs_itself_only() {
     let server = serving(&["a"]).await;
     server.put(NODES, node("", "10.0.0.7", MAC));
     let mut feed = follow(&server);

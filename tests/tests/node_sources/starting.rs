@@ -7,12 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use neighsteer::sources::Patience;
+use neighsteer::sources::Timeouts;
 use neighsteer_tests::apiserver::{Fault, NODES, Verb};
 use tempfile::TempDir;
 use tracing::subscriber::DefaultGuard;
 
-use crate::common::{follow, follow_with, has_nodes, patience, says, serving, watched};
+use crate::common::{follow, follow_with, has_nodes, says, serving, timeouts, watched};
 
 /// The warnings of this test, whose tasks all run on its own thread.
 struct Warnings {
@@ -38,7 +38,7 @@ impl Warnings {
     }
 
     /// Those about nodes.
-    fn told(&self) -> Vec<String> {
+    fn logged(&self) -> Vec<String> {
         let text = fs::read_to_string(path(self.directory.path())).unwrap();
         let lines = text.lines().filter(|line| line.contains("Node"));
         lines.map(str::to_owned).collect()
@@ -63,7 +63,7 @@ async fn a_server_that_starts_is_waited_for_without_a_warning() {
     })
     .await;
     has_nodes(&mut feed, &["a"]).await;
-    assert_eq!((server.faults_left(), warnings.told()), (0, vec![]));
+    assert_eq!((server.faults_left(), warnings.logged()), (0, vec![]));
 }
 
 #[tokio::test]
@@ -73,21 +73,21 @@ async fn what_stays_wrong_for_long_is_one_warning() {
     for status in [503, 429, 500].repeat(4) {
         server.fail(NODES, Verb::List, Fault::Status(status));
     }
-    let patience = Patience {
+    let timeouts = Timeouts {
         busy: Duration::ZERO,
-        ..patience()
+        ..timeouts()
     };
     // What is listed in between is not followed yet.
     for _ in 0..3 {
         server.fail(NODES, Verb::Watch, Fault::Close);
     }
-    let mut feed = follow_with(&server, patience);
+    let mut feed = follow_with(&server, timeouts);
     has_nodes(&mut feed, &["a"]).await;
     watched(&server, 1).await;
     assert_eq!(server.faults_left(), 0);
-    let told = warnings.told();
-    assert_eq!(told.len(), 1, "{told:#?}");
-    assert!(told[0].contains("says 503"), "{told:#?}");
+    let logged = warnings.logged();
+    assert_eq!(logged.len(), 1, "{logged:#?}");
+    assert!(logged[0].contains("says 503"), "{logged:#?}");
 }
 
 #[tokio::test]

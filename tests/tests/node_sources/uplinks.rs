@@ -8,7 +8,7 @@ use crate::common::{
 };
 
 #[tokio::test]
-async fn a_server_without_the_kind_is_asked_again_for_it() {
+async fn a_server_without_the_kind_is_retried_for_it() {
     let server = serving(&["a"]).await;
     let mut feed = follow(&server);
     has_nodes(&mut feed, &["a"]).await;

@@ -1,13 +1,14 @@
 //! Where Node and `UplinkState` objects come from.
 //!
 //! [`start`] gives a [`NodeFeed`]: the newest inventory, and the state of its source. A feed has no
-//! inventory until its source has given every node once. An empty list of nodes is never believed: the
+//! inventory until its source has given every node once. An empty list of nodes is never accepted: the
 //! former inventory stays.
 #![forbid(unsafe_code)]
 
 mod feed;
 mod files;
 mod kubernetes;
+mod released;
 
 use std::{error::Error, path::PathBuf};
 
@@ -15,9 +16,10 @@ use feed::feed;
 pub use feed::{KindStatus, NodeFeed, SourceEnded, SourceStatus};
 use files::Files;
 use kubernetes::access::Access;
-pub use kubernetes::{NodeEvent, Patience, Reporter};
+pub use kubernetes::{NodeEvent, Reporter, Timeouts};
 use neighsteer_common::plain_file;
 use neighsteer_ovn::nodes;
+pub use released::*;
 
 /// Where objects are taken from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,14 +60,14 @@ impl SourceError {
 /// # Errors
 /// When the configuration cannot work. A missing file or directory of manifests is no error.
 pub fn start(config: SourceConfig) -> Result<NodeFeed, SourceError> {
-    start_with(config, Patience::default())
+    start_with(config, Timeouts::default())
 }
 
-/// [`start`], with another patience for Kubernetes API servers.
+/// [`start`], with other timeouts for Kubernetes API servers.
 ///
 /// # Errors
 /// As [`start`].
-pub fn start_with(config: SourceConfig, patience: Patience) -> Result<NodeFeed, SourceError> {
+pub fn start_with(config: SourceConfig, timeouts: Timeouts) -> Result<NodeFeed, SourceError> {
     match config {
         SourceConfig::Files(path) => Ok(Files::new(path)?.follow()),
         SourceConfig::Kubernetes {
@@ -75,7 +77,7 @@ pub fn start_with(config: SourceConfig, patience: Patience) -> Result<NodeFeed, 
             let access = Access::new(kubeconfig, context)?;
             let name = format!("Kubernetes API server {}", access.url()?);
             Ok(feed(name, |publisher| {
-                tokio::spawn(kubernetes::follow(access, patience, publisher))
+                tokio::spawn(kubernetes::follow(access, timeouts, publisher))
             }))
         }
     }

@@ -11,7 +11,7 @@ use crate::{ids::Mac, topology::Prefix};
 const QUOTED: usize = 80;
 
 /// How many addresses of one list count: OVN-Kubernetes writes one of each family.
-pub(super) const MOST: usize = 8;
+pub(super) const MAX_ENTRIES: usize = 8;
 
 /// An object without an identity, which counts for nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +42,7 @@ pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
     is_name.then(|| name.into())
 }
 
-/// A text, where there is one.
+/// A text, if there is one.
 pub(super) fn text<'a>(
     value: Option<&'a Value>,
     what: &'static str,
@@ -50,15 +50,18 @@ pub(super) fn text<'a>(
     match value {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
-        Some(other) => Err(unreadable(what, format!("{} is no text", quoted(other)))),
+        Some(other) => Err(unreadable(
+            what,
+            format!("{} is not a string", quoted(other)),
+        )),
     }
 }
 
-/// The JSON that an annotation holds, where there is one.
+/// The JSON that an annotation holds, if there is one.
 pub(super) fn json(value: Option<&Value>, what: &'static str) -> Result<Option<Value>, Problem> {
     let parse = |text| {
         serde_json::from_str(text)
-            .map_err(|error| unreadable(what, format!("{} is no JSON: {error}", shorten(text))))
+            .map_err(|error| unreadable(what, format!("{} is not JSON: {error}", shorten(text))))
     };
     text(value, what)?.map(parse).transpose()
 }
@@ -73,7 +76,7 @@ pub(super) fn entries<'a>(
         None | Some(Value::Null) => &[],
         Some(Value::Array(entries)) => entries,
         Some(other) => {
-            problems.push(unreadable(what, format!("{} is no list", quoted(other))));
+            problems.push(unreadable(what, format!("{} is not a list", quoted(other))));
             &[]
         }
     }
@@ -87,12 +90,15 @@ pub(super) fn first_entries<T>(
     read: impl Fn(&Value, &'static str) -> Result<T, Problem>,
 ) -> Vec<T> {
     let entries = entries(value, what, problems);
-    if entries.len() > MOST {
+    if entries.len() > MAX_ENTRIES {
         let count = entries.len();
-        let problem = format!("{what} has {count} entries: only the first {MOST} count");
+        let problem = format!("{what} has {count} entries: only the first {MAX_ENTRIES} count");
         problems.push(Problem::Other(problem));
     }
-    let read = entries.iter().take(MOST).map(|entry| read(entry, what));
+    let read = entries
+        .iter()
+        .take(MAX_ENTRIES)
+        .map(|entry| read(entry, what));
     read.filter_map(|entry| noted(entry, problems)).collect()
 }
 
@@ -107,7 +113,7 @@ pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Prob
     let text = text.ok_or(Problem::Missing(what))?;
     let mac: Mac = text
         .parse()
-        .map_err(|_| unreadable(what, format!("{} is no MAC address", shorten(text))))?;
+        .map_err(|_| unreadable(what, format!("{} is not a MAC address", shorten(text))))?;
     if mac.is_zero() || mac.is_multicast() {
         return Err(Problem::UnusableMac(mac));
     }
@@ -118,7 +124,12 @@ pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Prob
 pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Problem> {
     // A missing length would be taken as that of a single address.
     let text = entry.as_str().filter(|text| text.contains('/'));
-    let problem = || format!("{} is no node address with a prefix length", quoted(entry));
+    let problem = || {
+        format!(
+            "{} is not a node address with a prefix length",
+            quoted(entry)
+        )
+    };
     text.and_then(|text| text.parse::<Prefix>().ok())
         .filter(|prefix| is_node_address(prefix.address))
         .ok_or_else(|| unreadable(what, problem()))
@@ -129,7 +140,7 @@ pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Probl
     let address = entry.as_str().and_then(|text| text.parse::<IpAddr>().ok());
     address
         .filter(|address| is_node_address(*address))
-        .ok_or_else(|| unreadable(what, format!("{} is no node address", quoted(entry))))
+        .ok_or_else(|| unreadable(what, format!("{} is not a node address", quoted(entry))))
 }
 
 fn is_node_address(address: IpAddr) -> bool {

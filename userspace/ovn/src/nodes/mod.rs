@@ -36,14 +36,14 @@ pub struct Inventory {
 pub struct Node {
     /// The annotation `k8s.ovn.org/node-chassis-id`: Open_vSwitch's `external_ids:system-id` there.
     pub chassis: Option<Arc<str>>,
-    /// `status.addresses` of type `InternalIP` that the gateway has too; the first ones where the gateway
+    /// `status.addresses` of type `InternalIP` that the gateway has too; the first ones if the gateway
     /// is unreadable.
     pub internal_ips: BTreeSet<IpAddr>,
     /// The default network's gateway, from the annotation `k8s.ovn.org/l3-gateway-config`.
     pub gateway: Result<Gateway, Problem>,
     /// The routers for traffic that leaves the node's networks, by the same annotation.
     pub next_hops: BTreeSet<IpAddr>,
-    /// The host's address, where its gateway is on a DPU: the annotation
+    /// The host's address, if its gateway is on a DPU: the annotation
     /// `k8s.ovn.org/primary-dpu-host-addr`. Its IPv6 half has no meaning yet.
     pub dpu_host: Option<Prefix>,
     /// The gateway's masquerade subnets: the annotation `k8s.ovn.org/node-masquerade-subnet`.
@@ -98,7 +98,7 @@ pub enum Problem {
         problem: String,
     },
     /// A MAC that no node can have.
-    #[error("{0} is no MAC of a node")]
+    #[error("{0} cannot be the MAC of a node")]
     UnusableMac(Mac),
     /// Entries beyond what can be used.
     #[error("{0}")]

@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::{
     Gateway, Node, ObjectError, Problem, UplinkState,
     fields::{
-        MOST, address, entries, first_entries, json, mac, name, name_at, noted, prefix, quoted,
-        shorten, text, unreadable,
+        MAX_ENTRIES, address, entries, first_entries, json, mac, name, name_at, noted, prefix,
+        quoted, shorten, text, unreadable,
     },
 };
 use crate::topology::Prefix;
@@ -119,9 +119,9 @@ fn internal_ips(
     if listed.is_empty() && bad.is_empty() {
         problems.push(Problem::Missing("an InternalIP in status.addresses"));
     }
-    problems.extend(bad.into_iter().take(MOST));
+    problems.extend(bad.into_iter().take(MAX_ENTRIES));
     let Some(Gateway { networks, .. }) = gateway else {
-        return listed.into_iter().take(MOST).collect();
+        return listed.into_iter().take(MAX_ENTRIES).collect();
     };
     let is_gateways = |ip: &IpAddr| networks.iter().any(|it| it.address == *ip);
     let (known, others): (BTreeSet<_>, BTreeSet<_>) = listed.into_iter().partition(is_gateways);
@@ -179,7 +179,7 @@ fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<Ip
     const NEXT_HOPS: &str = "next-hops of k8s.ovn.org/l3-gateway-config";
     let by_network = config.and_then(Value::as_object).into_iter().flatten();
     let networks = by_network.map(|(_, network)| network);
-    let networks = networks.filter(|it| it.is_object()).take(MOST);
+    let networks = networks.filter(|it| it.is_object()).take(MAX_ENTRIES);
     let mut next_hops = BTreeSet::new();
     for network in config.into_iter().chain(networks) {
         let list = network.get("next-hops");

@@ -193,8 +193,8 @@ fn of_ten_thousand_addresses_of_a_node_a_handful_counts() {
     assert!(greedy.problems[0].to_string().contains("10000 entries"));
     assert!(greedy.problems[1].to_string().contains("and 9991 more"));
     // Nothing tells which of them are its own, and no row comes of them.
-    let untold = with_addresses(&[], &many(""));
-    assert_eq!(untold.internal_ips.len(), 8);
+    let unlogged = with_addresses(&[], &many(""));
+    assert_eq!(unlogged.internal_ips.len(), 8);
     let garbage = with_addresses(&[], &vec!["no address".to_owned(); 10_000]);
     assert_eq!(garbage.problems.len(), 8);
 }

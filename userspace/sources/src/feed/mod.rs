@@ -26,7 +26,7 @@ pub struct NodeFeed {
     task: JoinHandle<()>,
 }
 
-/// The source's task has ended: no news will come.
+/// The source's task has ended: no update will come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the task that follows the nodes has ended")]
 pub struct SourceEnded;
@@ -59,7 +59,7 @@ pub struct KindStatus {
     pub absent: Option<String>,
     /// How often all of them were read.
     pub lists: u64,
-    /// How often changes were asked for.
+    /// How many watches were started.
     pub watches: u64,
     /// How often the server had forgotten the changes since the last answer (410 Gone).
     pub expired: u64,
@@ -243,7 +243,7 @@ impl Publisher {
         self.status.send_modify(|status| change(status.kind(kind)));
     }
 
-    /// The known objects of these kinds are not, or no longer, the newest; logged where that is news.
+    /// The known objects of these kinds are not, or no longer, the newest; logged if that is new.
     pub(super) fn failed(&self, kinds: &[Kind], error: String) {
         if self.interrupted(kinds, error.clone()) {
             tracing::warn!(?kinds, error, "objects cannot be followed");
@@ -252,19 +252,19 @@ impl Publisher {
         }
     }
 
-    /// The same, not logged. Whether it is news.
+    /// The same, not logged. Whether it is new.
     pub(super) fn interrupted(&self, kinds: &[Kind], error: String) -> bool {
-        let mut is_news = false;
+        let mut is_new = false;
         self.status.send_modify(|status| {
             for kind in kinds {
                 let kind = status.kind(*kind);
-                is_news |= std::mem::take(&mut kind.current);
+                is_new |= std::mem::take(&mut kind.current);
                 kind.failures += 1;
             }
-            is_news |= status.last_error.as_ref() != Some(&error);
+            is_new |= status.last_error.as_ref() != Some(&error);
             status.last_error = Some(error);
         });
-        is_news
+        is_new
     }
 
     /// Replaces the warnings, and logs the new ones of `skipped`. Those of `refused` were logged before.
@@ -296,7 +296,7 @@ impl Publisher {
     /// The known objects of a kind are the newest. `absent`: why the source has none.
     pub(super) fn current(&self, kind: Kind, absent: Option<String>) {
         let mut known = 0;
-        let news = self.status.send_if_modified(|status| {
+        let is_new = self.status.send_if_modified(|status| {
             let kind = status.kind(kind);
             let differs = !kind.current || kind.absent != absent;
             known = kind.known;
@@ -305,7 +305,7 @@ impl Publisher {
             differs
         });
         match absent {
-            _ if !news => {}
+            _ if !is_new => {}
             Some(why) => tracing::info!(%kind, why, "the source does not have this kind"),
             None => tracing::info!(%kind, known, "objects are followed"),
         }
@@ -316,7 +316,7 @@ impl Publisher {
         self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Publishes the draft where `change` says that it is another one.
+    /// Publishes the draft if `change` says that it is another one.
     fn edit(
         &self,
         change: impl FnOnce(&mut Draft) -> Result<bool, NoNodes>,

@@ -111,7 +111,7 @@ async fn the_end_of_a_source_is_noticed() {
 }
 
 #[tokio::test]
-async fn an_error_that_is_over_is_still_told() {
+async fn an_error_that_is_over_is_still_logged() {
     let (feed, publisher) = tested();
     publisher.current(Kind::Node, None);
     publisher.failed(&[Kind::Node], "away".to_owned());

@@ -1,9 +1,9 @@
 //! Objects from manifests in files, for nodes without an API server and for labs.
 
-mod look;
 mod parse;
 #[cfg(test)]
 mod proptests;
+mod scan;
 #[cfg(test)]
 mod tests;
 
@@ -13,14 +13,14 @@ use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{NodeFeed, SourceError, feed::Publisher, feed::feed};
 use crate::nodes::manifest::Kind;
-use look::Looker;
+use scan::Scanner;
 
 /// A file counts once it has not changed for so long: its writer may not be done.
 const SETTLE: Duration = Duration::from_millis(100);
-/// Between looks at files that do not change.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// How many looks in a row may find files that are being written. After that, the others no longer wait.
-const RESTLESS_LOOKS: u32 = 50;
+/// Between scans of files that do not change.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// How many scans in a row may find files that are being written. After that, the others no longer wait.
+const MAX_UNSETTLED_SCANS: u32 = 50;
 
 const KINDS: [Kind; 2] = [Kind::Node, Kind::UplinkState];
 
@@ -28,7 +28,7 @@ const KINDS: [Kind; 2] = [Kind::Node, Kind::UplinkState];
 #[derive(Debug)]
 pub(super) struct Files {
     path: PathBuf,
-    look_again: Duration,
+    scan_interval: Duration,
 }
 
 impl Files {
@@ -40,8 +40,11 @@ impl Files {
             let what = format!("{path} is neither a file nor a directory of manifests");
             return Err(SourceError { what, source: None });
         }
-        let look_again = LOOK_AGAIN;
-        Ok(Self { path, look_again })
+        let scan_interval = SCAN_INTERVAL;
+        Ok(Self {
+            path,
+            scan_interval,
+        })
     }
 
     pub(super) fn follow(self) -> NodeFeed {
@@ -50,27 +53,27 @@ impl Files {
     }
 
     async fn run(self, publisher: Publisher) {
-        let mut looker = Looker::new(self.path.clone());
-        let mut restless = 0;
+        let mut scanner = Scanner::new(self.path.clone());
+        let mut unsettled = 0;
         let mut differs = true;
         loop {
-            let looked = spawn_blocking(move || {
-                let look = looker.look();
-                (looker, look)
+            let scanned = spawn_blocking(move || {
+                let scan = scanner.scan();
+                (scanner, scan)
             });
-            let Ok((returned, look)) = looked.await else {
-                tracing::error!("the look at the manifests has ended early");
+            let Ok((returned, scan)) = scanned.await else {
+                tracing::error!("the scan of the manifests has ended early");
                 return;
             };
-            looker = returned;
-            differs |= !matches!(look, Ok(false));
-            if matches!(look, Ok(true)) && restless < RESTLESS_LOOKS {
-                restless += 1;
+            scanner = returned;
+            differs |= !matches!(scan, Ok(false));
+            if matches!(scan, Ok(true)) && unsettled < MAX_UNSETTLED_SCANS {
+                unsettled += 1;
                 sleep(SETTLE).await;
                 continue;
             }
-            restless = 0;
-            match look {
+            unsettled = 0;
+            match scan {
                 Err(error) => {
                     let path = self.path.display();
                     let error = match publisher.is_synced() {
@@ -79,10 +82,10 @@ impl Files {
                     };
                     publisher.failed(&KINDS, error);
                 }
-                Ok(_) if std::mem::take(&mut differs) => looker.publish(&publisher),
+                Ok(_) if std::mem::take(&mut differs) => scanner.publish(&publisher),
                 Ok(_) => {}
             }
-            sleep(self.look_again).await;
+            sleep(self.scan_interval).await;
         }
     }
 }

@@ -28,7 +28,7 @@ fn list(nodes: &[(&str, &str)]) -> String {
 
 fn follow(path: &Path) -> NodeFeed {
     let files = Files {
-        look_again: Duration::from_millis(50),
+        scan_interval: Duration::from_millis(50),
         ..Files::new(path.to_owned()).unwrap()
     };
     files.follow()
@@ -144,12 +144,12 @@ async fn a_file_that_cannot_be_parsed_keeps_its_former_content() {
         "7",
     ] {
         fs::write(at("a.yaml"), broken).unwrap();
-        let told = at("a.yaml").display().to_string();
-        let is_told = |status: &SourceStatus| {
-            !status.nodes.current && status.last_error.as_ref().unwrap().contains(&told)
+        let path = at("a.yaml").display().to_string();
+        let warned = |status: &SourceStatus| {
+            !status.nodes.current && status.last_error.as_ref().unwrap().contains(&path)
         };
         let failures = feed.status().nodes.failures;
-        says(&feed, is_told).await;
+        says(&feed, warned).await;
         // What others hold goes on.
         let address = format!("10.0.1.{failures}");
         replace(&at("b.yaml"), &list(&[("b", &address)]));
@@ -236,7 +236,7 @@ async fn a_change_behind_a_link_is_seen() {
 }
 
 #[tokio::test]
-async fn an_object_that_cannot_be_told_from_others_costs_itself_only() {
+async fn an_object_that_has_no_name_of_its_own_costs_itself_only() {
     let directory = TempDir::new().unwrap();
     let at = |name: &str| directory.path().join(name);
     fs::write(at("a.json"), list(&[("a", "10.0.0.1"), ("", "10.0.0.7")])).unwrap();

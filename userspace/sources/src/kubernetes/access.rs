@@ -15,7 +15,7 @@ use tower::{BoxError, ServiceBuilder};
 use super::kubeconfig;
 use crate::SourceError;
 
-/// A connection on which nothing comes is asked for a sign of life after so long,
+/// An idle connection gets a TCP keepalive after so long,
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// again after so long,
 const KEEPALIVE_AGAIN: Duration = Duration::from_secs(10);
@@ -70,7 +70,7 @@ impl Access {
         let mut config = if let Some(path) = &self.kubeconfig {
             kubeconfig::read(path, self.context.as_deref())?
         } else {
-            let what = "this is no pod with a service account, and no kubeconfig was given";
+            let what = "this is not a pod with a service account, and no kubeconfig was given";
             Config::incluster().map_err(|error| SourceError::new(what, error))?
         };
         // Attempts are counted, and made again, in one place.

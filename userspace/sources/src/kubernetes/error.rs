@@ -21,7 +21,7 @@ pub(super) enum Failure {
         status: u16,
         /// In the server's words.
         message: String,
-        /// The server does not want to be asked again before this.
+        /// The server wants no further request before this.
         retry_after: Option<Duration>,
     },
 }

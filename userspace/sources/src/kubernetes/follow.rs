@@ -1,4 +1,4 @@
-//! Follows all objects of one kind: a list, then watches, and a list again where a watch cannot go on.
+//! Follows all objects of one kind: a list, then watches, and a list again if a watch cannot go on.
 //!
 //! `kube::runtime::watcher` (5.0) does the same, and does not fit. It begins a watch anew as soon as one has
 //! ended, without a pause or an event: a server or proxy that ends each watch gets requests without end from
@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Patience, access::Access, error::Failure, server::Server};
+use super::{Timeouts, access::Access, error::Failure, server::Server};
 use crate::{
     feed::{Object, Publisher},
     nodes::manifest::Kind,
@@ -29,14 +29,14 @@ const SHORTEST_WATCH: Duration = Duration::from_secs(1);
 /// After so many failures in a row the version of the last answer is not trusted: a list is wanted.
 const LIST_ANEW: u32 = 5;
 /// The server must say so many times in a row that known objects are gone.
-const BELIEVED: u32 = 3;
+const CONFIRMATIONS: u32 = 3;
 /// The server cannot make us wait longer than this.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Follows the objects of type `T`.
 pub(super) struct Follower<'a, T> {
     access: &'a Access,
-    patience: Patience,
+    timeouts: Timeouts,
     publisher: &'a Publisher,
     server: Option<Server>,
     /// Up to where all is known; `None` = a list is wanted.
@@ -54,7 +54,7 @@ pub(super) struct Follower<'a, T> {
 
 struct Outage {
     since: Instant,
-    is_told: bool,
+    warned: bool,
     /// Since when objects are followed again: the outage is over once that has lasted.
     followed: Option<Instant>,
 }
@@ -97,10 +97,10 @@ impl<'a, T: Object> Follower<'a, T> {
     const IS_OPTIONAL: bool = matches!(T::KIND, Kind::UplinkState);
 
     /// Never ends.
-    pub(super) async fn run(access: &'a Access, patience: Patience, publisher: &'a Publisher) {
+    pub(super) async fn run(access: &'a Access, timeouts: Timeouts, publisher: &'a Publisher) {
         let mut follower = Self {
             access,
-            patience,
+            timeouts,
             publisher,
             server: None,
             version: None,
@@ -120,7 +120,7 @@ impl<'a, T: Object> Follower<'a, T> {
 
     /// Takes the failure of an attempt that began at `since`; returns how long to wait.
     fn recover(&mut self, failure: &Failure, since: Instant) -> Duration {
-        if since.elapsed() >= self.patience.backoff.longest {
+        if since.elapsed() >= self.timeouts.backoff.longest {
             self.failures = 0;
         }
         if matches!(failure, Failure::Lost(_)) || failure.status() == Some(401) {
@@ -140,13 +140,13 @@ impl<'a, T: Object> Follower<'a, T> {
         let server = match &self.server {
             Some(server) => server.clone(),
             None => {
-                let server = Server::connect(self.access, self.patience).await?;
+                let server = Server::connect(self.access, self.timeouts).await?;
                 self.server.insert(server).clone()
             }
         };
         match self.version.clone() {
             None => {
-                let after = self.patience.whole;
+                let after = self.timeouts.whole;
                 let listed = timeout(after, self.list(&server)).await;
                 listed.map_err(|_| Failure::slow("the API server's list", after))?
             }
@@ -158,7 +158,7 @@ impl<'a, T: Object> Follower<'a, T> {
         // The first list may come from the server's cache, which costs the server less. A later one must
         // not be older than the known objects.
         let mut params = match self.was_listed {
-            true => ListParams::default().limit(self.patience.page),
+            true => ListParams::default().limit(self.timeouts.page),
             false => ListParams::default().at("0"),
         };
         let mut all = BTreeMap::new();
@@ -185,9 +185,9 @@ impl<'a, T: Object> Follower<'a, T> {
         let known = self.publisher.known::<T>();
         if Self::IS_OPTIONAL && all.is_empty() && known > 0 {
             self.denials += 1;
-            if self.denials < BELIEVED {
+            if self.denials < CONFIRMATIONS {
                 return Err(Failure::Unusable(format!(
-                    "the API server gives no object, but {known} were known: it is asked again"
+                    "the API server gives no object, but {known} were known: the list is repeated"
                 )));
             }
         }
@@ -201,7 +201,7 @@ impl<'a, T: Object> Follower<'a, T> {
 
     async fn watch(&mut self, server: &Server, version: String) -> Result<(), Failure> {
         self.publisher.count(T::KIND, |status| status.watches += 1);
-        let longest = self.patience.watch.as_secs().clamp(1, 290);
+        let longest = self.timeouts.watch.as_secs().clamp(1, 290);
         // Watches that began together do not end together.
         let seconds = longest - fastrand::u64(0..=longest / 5);
         let seconds = u32::try_from(seconds).unwrap_or(290);
@@ -265,14 +265,14 @@ impl<'a, T: Object> Follower<'a, T> {
         T::read(object).map_err(refuse).ok()
     }
 
-    /// Says that the server does not have the kind; returns how long to leave it at that. Where objects are
+    /// Says that the server does not have the kind; returns how long to leave it at that. If objects are
     /// known, the server must say it several times.
     fn absent(&mut self, failure: &Failure) -> Duration {
         self.denials = self.denials.saturating_add(1);
         self.failures = 0;
         let known = self.publisher.known::<T>();
-        if known == 0 || self.denials >= BELIEVED {
-            // Fails only where there must be some.
+        if known == 0 || self.denials >= CONFIRMATIONS {
+            // Fails only if there must be some.
             let _replaced = self.publisher.replace::<T>(BTreeMap::new());
             self.publisher.current(T::KIND, Some(failure.to_string()));
             self.outage = None;
@@ -280,7 +280,7 @@ impl<'a, T: Object> Follower<'a, T> {
             let text = format!("{failure} ({known} objects are known and kept)");
             self.publisher.failed(&[T::KIND], text);
         }
-        self.patience.absent.mul_f64(1.0 - fastrand::f64() / 5.0)
+        self.timeouts.absent.mul_f64(1.0 - fastrand::f64() / 5.0)
     }
 
     /// Reports a failure; returns how long to wait.
@@ -298,8 +298,8 @@ impl<'a, T: Object> Follower<'a, T> {
                 return Duration::ZERO;
             }
         }
-        self.tell(failure);
-        let wait = self.patience.backoff.wait(self.failures, fastrand::f64());
+        self.log_failure(failure);
+        let wait = self.timeouts.backoff.wait(self.failures, fastrand::f64());
         match failure {
             Failure::Refused {
                 retry_after: Some(wanted),
@@ -310,26 +310,26 @@ impl<'a, T: Object> Follower<'a, T> {
     }
 
     /// One warning for each outage; none for a server that is busy no longer than its start takes.
-    fn tell(&mut self, failure: &Failure) {
+    fn log_failure(&mut self, failure: &Failure) {
         let (kind, mut error) = (T::KIND, failure.to_string());
-        let lasted = |since: Instant| since.elapsed() >= self.patience.backoff.longest;
+        let lasted = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;
         self.outage = (self.outage.take()).filter(|outage| !outage.followed.is_some_and(lasted));
         let outage = self.outage.get_or_insert_with(|| Outage {
             since: Instant::now(),
-            is_told: false,
+            warned: false,
             followed: None,
         });
         outage.followed = None;
-        let mut is_quiet = outage.is_told;
+        let mut is_quiet = outage.warned;
         if matches!(failure.status(), Some(429 | 503)) {
             error = format!("waiting for it: {error}");
-            is_quiet |= outage.since.elapsed() < self.patience.busy;
+            is_quiet |= outage.since.elapsed() < self.timeouts.busy;
         }
         if is_quiet {
             tracing::debug!(%kind, error, "objects cannot be followed");
         } else {
             tracing::warn!(%kind, error, "objects cannot be followed");
-            outage.is_told = true;
+            outage.warned = true;
         }
         self.publisher.interrupted(&[kind], error);
     }

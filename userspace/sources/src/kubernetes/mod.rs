@@ -1,4 +1,4 @@
-//! Objects from a Kubernetes API server: `nodes`, and `uplinkstates` where the server has them. The only
+//! Objects from a Kubernetes API server: `nodes`, and `uplinkstates` if the server has them. The only
 //! requests are lists and watches of these two, and new events about this node.
 
 pub(super) mod access;
@@ -19,9 +19,9 @@ use follow::Follower;
 use neighsteer_common::backoff::Backoff;
 pub use report::{NodeEvent, Reporter};
 
-/// How patient the source is with a Kubernetes API server.
+/// The timeouts and retry intervals for a Kubernetes API server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct Timeouts {
     /// Between attempts that fail.
     pub backoff: Backoff,
     /// How long the server may take to begin an answer.
@@ -31,17 +31,17 @@ pub struct Patience {
     /// How long a credential plugin may take, or a list with all its pages.
     pub whole: Duration,
     /// How long a watch lasts, in whole seconds, less up to a fifth by chance; 290 at most. A silent
-    /// connection is given up after that and [`Patience::pause`].
+    /// connection is given up after that and [`Timeouts::pause`].
     pub watch: Duration,
-    /// Before the server is asked again for a kind that it does not have.
+    /// Between requests for a kind that the server does not have.
     pub absent: Duration,
     /// How long a server may be busy (429, 503), as it is while it starts, before that is a warning.
     pub busy: Duration,
-    /// How many objects are asked for at once, where a list cannot come from the server's cache.
+    /// How many objects are requested at once, if a list cannot come from the server's cache.
     pub page: u32,
 }
 
-impl Default for Patience {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             backoff: Backoff {
@@ -60,9 +60,9 @@ impl Default for Patience {
 }
 
 /// Publishes the objects of a server. Never ends.
-pub(super) async fn follow(access: Access, patience: Patience, publisher: Publisher) {
+pub(super) async fn follow(access: Access, timeouts: Timeouts, publisher: Publisher) {
     tokio::join!(
-        Follower::<Node>::run(&access, patience, &publisher),
-        Follower::<UplinkState>::run(&access, patience, &publisher),
+        Follower::<Node>::run(&access, timeouts, &publisher),
+        Follower::<UplinkState>::run(&access, timeouts, &publisher),
     );
 }

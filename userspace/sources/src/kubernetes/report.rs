@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::{Patience, access::Access, server::Server};
+use super::{Timeouts, access::Access, server::Server};
 
 /// How many events wait for the server. More are lost: the agent's log and `neighsteer incidents` have them.
 const WAITING: usize = 64;
@@ -38,7 +38,7 @@ impl Reporter {
         Self(sender)
     }
 
-    /// Has an event written soon. Where the server does not keep up, the event is lost.
+    /// Has an event written soon. If the server does not keep up, the event is lost.
     pub fn report(&self, event: NodeEvent) {
         match self.0.try_send(event) {
             Ok(()) => {}
@@ -52,21 +52,21 @@ impl Reporter {
 
 async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
     let mut server: Option<Server> = None;
-    let mut is_told = false;
+    let mut warned = false;
     while let Some(event) = events.recv().await {
         let send = async {
             let server = match &mut server {
                 Some(server) => server,
-                none => none.insert(Server::connect(&access, Patience::default()).await?),
+                none => none.insert(Server::connect(&access, Timeouts::default()).await?),
             };
             let object = object(&event, Timestamp::now());
             server.create(EVENTS, &object).await
         };
         match send.await {
-            Ok(()) => is_told = false,
+            Ok(()) => warned = false,
             Err(error) => {
                 server = None;
-                if !std::mem::replace(&mut is_told, true) {
+                if !std::mem::replace(&mut warned, true) {
                     tracing::warn!(%error, "events about this node are not written: may the agent `create` events in the namespace default?");
                 }
             }

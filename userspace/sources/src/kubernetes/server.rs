@@ -13,7 +13,7 @@ use kube::{
 use serde_json::Value;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
-use super::{Patience, access::Access, error::Failure};
+use super::{Timeouts, access::Access, error::Failure};
 
 /// No list may be longer, in bytes: some 10,000 nodes as large as nodes get.
 const MAX_LIST_LEN: usize = 128 << 20;
@@ -22,7 +22,7 @@ const MAX_EVENT_LEN: usize = 16 << 20;
 /// No more is read of a refusal.
 const MAX_STATUS_LEN: usize = 64 << 10;
 
-/// Threads that make clients. Where a credential plugin hangs, each attempt leaves one behind.
+/// Threads that make clients. If a credential plugin hangs, each attempt leaves one behind.
 static MAKERS: Semaphore = Semaphore::const_new(32);
 
 const BROKE_OFF: &str = "the answer of the API server broke off";
@@ -31,7 +31,7 @@ const BROKE_OFF: &str = "the answer of the API server broke off";
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) client: Client,
-    pub(super) patience: Patience,
+    pub(super) timeouts: Timeouts,
 }
 
 /// The body of an answer.
@@ -45,7 +45,7 @@ pub(super) struct Answer {
 
 impl Server {
     /// Makes a client of the configuration as it is now.
-    pub(super) async fn connect(access: &Access, patience: Patience) -> Result<Self, Failure> {
+    pub(super) async fn connect(access: &Access, timeouts: Timeouts) -> Result<Self, Failure> {
         let access = access.clone();
         let make = async {
             let thread = MAKERS.acquire().await;
@@ -55,15 +55,15 @@ impl Server {
             };
             spawn_blocking(make).await
         };
-        let made = timeout(patience.whole, make).await;
+        let made = timeout(timeouts.whole, make).await;
         let made =
-            made.map_err(|_| Failure::slow("the kubeconfig's credential plugin", patience.whole))?;
+            made.map_err(|_| Failure::slow("the kubeconfig's credential plugin", timeouts.whole))?;
         let lost = |error: &(dyn std::error::Error + 'static)| {
             Failure::lost("cannot create an API client", error)
         };
         let client = made.map_err(|error| lost(&error))?;
         let client = client.map_err(|error| lost(&error))?;
-        Ok(Self { client, patience })
+        Ok(Self { client, timeouts })
     }
 
     /// Creates an object.
@@ -96,7 +96,7 @@ impl Server {
     }
 
     async fn send(&self, request: http::Request<Vec<u8>>) -> Result<Answer, Failure> {
-        let after = self.patience.answer;
+        let after = self.timeouts.answer;
         let response = timeout(after, self.client.send(request.map(Body::from)))
             .await
             .map_err(|_| Failure::silent(after))?
@@ -108,7 +108,7 @@ impl Server {
             body: response.into_body(),
             buffer: BytesMut::new(),
             searched: 0,
-            pause: self.patience.pause,
+            pause: self.timeouts.pause,
         };
         if status.is_success() {
             return Ok(answer);
@@ -146,13 +146,13 @@ impl Answer {
         }
     }
 
-    async fn whole(mut self, most: usize) -> Result<Bytes, Failure> {
-        while self.read(most).await? {}
+    async fn whole(mut self, max: usize) -> Result<Bytes, Failure> {
+        while self.read(max).await? {}
         Ok(self.buffer.freeze())
     }
 
     /// Adds what comes next to the buffer; whether there was more.
-    async fn read(&mut self, most: usize) -> Result<bool, Failure> {
+    async fn read(&mut self, max: usize) -> Result<bool, Failure> {
         let frame = timeout(self.pause, self.body.frame())
             .await
             .map_err(|_| Failure::silent(self.pause))?;
@@ -163,9 +163,9 @@ impl Answer {
         // Trailers say nothing.
         self.buffer
             .extend_from_slice(&frame.into_data().unwrap_or_default());
-        if self.buffer.len() > most {
-            let most = most >> 20;
-            return Err(Failure::unusable(format!("it is longer than {most} MiB")));
+        if self.buffer.len() > max {
+            let max = max >> 20;
+            return Err(Failure::unusable(format!("it is longer than {max} MiB")));
         }
         Ok(true)
     }

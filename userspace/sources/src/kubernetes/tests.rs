@@ -71,7 +71,7 @@ fn what_is_no_pod_needs_a_kubeconfig() {
         return;
     }
     let error = with_causes(&start(config).unwrap_err());
-    assert!(error.contains("no pod"), "{error}");
+    assert!(error.contains("not a pod"), "{error}");
 }
 
 /// A kubeconfig that no test connects by.

@@ -19,14 +19,14 @@ use crate::{
 };
 
 /// No file may be larger than this, in bytes.
-const LARGEST: u64 = 256 << 20;
+const MAX_FILE_SIZE: u64 = 256 << 20;
 
 /// Device, inode, size and time of change: another one whenever a file is written or replaced.
 type Fingerprint = (u64, u64, u64, i64, i64);
 
 /// The files as they were last seen.
 #[derive(Debug)]
-pub(super) struct Looker {
+pub(super) struct Scanner {
     path: PathBuf,
     present: BTreeMap<PathBuf, Fingerprint>,
     /// Entries of the directory that are not manifests.
@@ -44,7 +44,7 @@ struct Known {
     error: Option<String>,
 }
 
-impl Looker {
+impl Scanner {
     pub(super) const fn new(path: PathBuf) -> Self {
         Self {
             path,
@@ -54,15 +54,15 @@ impl Looker {
         }
     }
 
-    /// Reads the files that have changed, but not since the last look. Whether any file has changed or
+    /// Reads the files that have changed, but not since the last scan. Whether any file has changed or
     /// was read: then related ones may be about to change too. Blocks.
     ///
     /// # Errors
     /// When the path, or the directory there, cannot be read: all stays as it was.
-    pub(super) fn look(&mut self) -> io::Result<bool> {
+    pub(super) fn scan(&mut self) -> io::Result<bool> {
         let (present, skipped) = files(&self.path)?;
         let former = std::mem::replace(&mut self.present, present);
-        let mut is_restless = former != self.present || skipped != self.skipped;
+        let mut has_changed = former != self.present || skipped != self.skipped;
         self.skipped = skipped;
         // A file that is missing for the first time may be being replaced.
         let is_there =
@@ -72,10 +72,10 @@ impl Looker {
             let file = self.files.entry(path.clone()).or_default();
             if former.get(path) == Some(now) && file.read != Some(*now) {
                 file.reread(path, *now);
-                is_restless = true;
+                has_changed = true;
             }
         }
-        Ok(is_restless)
+        Ok(has_changed)
     }
 
     /// Publishes the objects of all files, once each file could be read. Of two with one name, the one in the
@@ -152,13 +152,13 @@ impl Looker {
 }
 
 impl Known {
-    /// Reads it; its former objects stay where that fails.
+    /// Reads it; its former objects stay if that fails.
     fn reread(&mut self, path: &Path, now: Fingerprint) {
-        let parsed = plain_file::read(path, LARGEST)
+        let parsed = plain_file::read(path, MAX_FILE_SIZE)
             .map_err(|error| with_causes(&error))
             .and_then(|bytes| parse(&bytes));
         if fs::metadata(path).is_ok_and(|after| fingerprint(&after) != now) {
-            // It was written meanwhile: the next look sees it.
+            // It was written meanwhile: the next scan sees it.
             return;
         }
         self.read = Some(now);
