@@ -126,6 +126,9 @@ impl Scanner {
             };
             skipped.push(format!("{path}: {others} neither Node nor UplinkState"));
         }
+        // The likely reason if no node is left.
+        let first = refused.first().map(|(_, error)| error).or(skipped.first());
+        let reason = first.map(|it| format!(" ({it})")).unwrap_or_default();
         for (kind, error) in &refused {
             publisher.refused(*kind, error.clone());
         }
@@ -139,7 +142,7 @@ impl Scanner {
         if (is_complete || publisher.is_synced())
             && let Err(error) = publisher.replace_both(all)
         {
-            errors.push(format!("{}: {error}", self.path.display()));
+            errors.push(format!("{}: {error}{reason}", self.path.display()));
         }
         match errors.as_slice() {
             [] => KINDS.iter().for_each(|kind| publisher.current(*kind, None)),

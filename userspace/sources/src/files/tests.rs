@@ -338,3 +338,17 @@ async fn a_file_that_cannot_be_parsed_fails_the_first_attempt_with_its_place() {
         "{error}"
     );
 }
+
+#[tokio::test]
+async fn the_error_names_the_only_node_if_it_is_left_out() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, yaml("node", "worker-2")).unwrap();
+    let feed = follow(file.path());
+    timeout(DEADLINE, feed.failed()).await.unwrap();
+    let error = feed.status().last_error.unwrap();
+    assert!(error.contains("no Node was found"), "{error}");
+    assert!(
+        error.contains("worker-2 has no `apiVersion: v1`"),
+        "{error}"
+    );
+}

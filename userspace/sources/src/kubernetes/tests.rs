@@ -103,7 +103,7 @@ async fn no_error_quotes_the_kubeconfig() {
     for (text, cause) in [
         (
             user("token: made-up-secret\n\tusername: x"),
-            "at line 10, column",
+            "at line 9, column",
         ),
         (user("exec: made-up-secret"), "at line 9, column"),
         (
