@@ -129,6 +129,10 @@ impl<'a> HexText<'a> {
             self.begin(Layout::Wrapped(shape), line, text);
         } else if !is_summary(text.trim()) {
             self.is_about_option = line.starts_with([' ', '\t']) && line.contains(" option ");
+            // A typo in a frame is not another format.
+            let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
+            self.is_foreign &=
+                10 * count(u8::is_ascii_hexdigit) <= 8 * count(u8::is_ascii_alphanumeric);
             self.is_cut |= line.contains("[|");
             self.take_plain(plain(text));
         }

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{tests::*, *};
+use super::tests::{BRIDGE, run_on};
 use crate::cli::output::Format;
 
 fn file(name: &str) -> Vec<u8> {
