@@ -73,7 +73,14 @@ pub(super) fn trim_token(user: &mut AuthInfo) -> Result<(), SourceError> {
             user.token = Some(text.trim().into());
         }
     }
-    Ok(())
+    // kube panics at such a token.
+    match &user.token {
+        Some(token) if http::HeaderValue::from_str(token.expose_secret()).is_err() => {
+            let cause = "it has a character that an HTTP header cannot hold";
+            Err(SourceError::new("the token cannot be used", cause))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Our words for an error of kube that may quote the kubeconfig, a key or the output of a credential
