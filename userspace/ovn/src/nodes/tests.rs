@@ -249,20 +249,20 @@ fn a_node_without_annotation_keeps_its_addresses() {
 #[test]
 fn an_annotation_that_cannot_be_read_costs_the_gateway_only() {
     for (annotation, word) in [
-        (json!("{\"default\":{\"mode\":\"shared\""), "no JSON"),
-        (json!(""), "no JSON"),
-        (json!({"default": {}}), "no text"),
+        (json!("{\"default\":{\"mode\":\"shared\""), "not JSON"),
+        (json!(""), "not JSON"),
+        (json!({"default": {}}), "not a string"),
         (json!("[]"), "no configuration"),
         (json!("{\"default\":7}"), "no configuration"),
         (json!("{\"default\":{\"mode\":\"both\"}}"), "neither"),
-        (json!("{\"default\":{\"mode\":1}}"), "no text"),
+        (json!("{\"default\":{\"mode\":1}}"), "not a string"),
         (
             json!("{\"default\":{\"mode\":\"shared\",\"mac-address\":\"x\"}}"),
-            "no MAC",
+            "not a MAC",
         ),
         (
             json!("{\"default\":{\"mode\":\"shared\",\"mac-address\":9}}"),
-            "no text",
+            "not a string",
         ),
     ] {
         let read = node(
