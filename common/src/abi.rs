@@ -1,6 +1,6 @@
 //! What the eBPF programs and the agent agree upon: map keys and values and the settings that are
 //! written before load. Every type is `repr(C)` without padding; a change of any layout, name or
-//! number raises [`VERSION`].
+//! number raises [`VERSION`]. A further map does not: readers open maps by name.
 #![cfg_attr(
     feature = "user",
     expect(unsafe_code, reason = "`aya::Pod` is an unsafe trait")
@@ -19,6 +19,10 @@ pub const COUNTERS: &str = "COUNTERS";
 pub const CHECKS: &str = "CHECKS";
 /// Name of the map of neighbours.
 pub const NEIGHBOURS: &str = "NEIGHBOURS";
+/// Name of the map of the addresses that this node has sent ARP requests or NS for.
+pub const REQUESTS: &str = "REQUESTS";
+/// How many addresses it has room for. The least recently requested ones make room for new ones.
+pub const REQUESTS_MAX_ENTRIES: usize = 4_096;
 /// Name of the settings' global; it holds the version, so that an object of another one is recognised by
 /// not having it.
 pub const SETTINGS: &str = "SETTINGS_V5";
@@ -250,6 +254,30 @@ pub struct NeighbourCounts {
     pub last_answer_ns: u64,
 }
 
+/// The target of ARP requests or NS that have left with the bridge's MAC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[repr(C)]
+pub struct RequestKey {
+    /// Index of the interface, in the network namespace that the program runs in.
+    pub interface_index: u32,
+    /// The VLAN ID of the outermost tag, host order; 0 without one.
+    pub vlan: u16,
+    /// Zero.
+    pub reserved: [u8; 2],
+    /// The address; an IPv4 one as `::ffff:a.b.c.d`.
+    pub target: [u8; 16],
+}
+
+/// The requests for one target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct RequestCounts {
+    /// How many have left.
+    pub requests: u64,
+    /// When the last one did, as [`CounterValue::last_seen_ns`].
+    pub last_seen_ns: u64,
+}
+
 /// An ARP/NDP event: the first one of a neighbour, or one that failed a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
@@ -387,6 +415,7 @@ const _: () = {
     assert!(size_of::<NeighbourKey>() == 32 && align_of::<NeighbourKey>() == 4);
     assert!(offset_of!(NeighbourKey, direction) == 28);
     assert!(size_of::<NeighbourCounts>() == 48);
+    assert!(size_of::<RequestKey>() == 24 && size_of::<RequestCounts>() == 16);
     assert!(size_of::<FrameEvent>() == 32 + EVENT_BYTES && align_of::<FrameEvent>() == 8);
     assert!(EVENTS_BYTES.is_power_of_two() && EVENT_BYTES.is_power_of_two());
     assert!(KEYS_PER_INTERFACE <= COUNTERS_MAX_ENTRIES);
@@ -416,3 +445,9 @@ unsafe impl aya::Pod for Settings {}
 #[cfg(feature = "user")]
 // SAFETY: `repr(C)`, integers only, no padding (asserted above).
 unsafe impl aya::Pod for ObservedVerdict {}
+#[cfg(feature = "user")]
+// SAFETY: `repr(C)`, integers only, no padding (asserted above).
+unsafe impl aya::Pod for RequestKey {}
+#[cfg(feature = "user")]
+// SAFETY: `repr(C)`, integers only, no padding (asserted above).
+unsafe impl aya::Pod for RequestCounts {}

@@ -1,6 +1,6 @@
 //! The target and the sender of ARP and NDP messages.
 
-use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use core::net::{IpAddr, Ipv6Addr};
 
 use crate::{Frame, Kind, Recognised, ethernet, wire};
 
@@ -36,15 +36,23 @@ impl Recognised {
     /// The target address of an ARP request or a Neighbor Solicitation.
     #[must_use]
     pub fn target<F: Frame>(&self, frame: &F) -> Option<IpAddr> {
+        let target = Ipv6Addr::from(self.target_bytes(frame)?);
+        Some(match self.kind {
+            Kind::ArpRequest => target.to_canonical(),
+            _ => target.into(),
+        })
+    }
+
+    /// The same as bytes; an IPv4 address as `::ffff:a.b.c.d`.
+    #[inline(always)]
+    #[must_use]
+    pub fn target_bytes<F: Frame>(&self, frame: &F) -> Option<[u8; 16]> {
         match self.kind {
             Kind::ArpRequest => {
-                let target: [u8; 4] = frame.load_computed(self.message + wire::ARP_TARGET)?;
-                Some(Ipv4Addr::from(target).into())
+                let [a, b, c, d] = frame.load_computed(self.message + wire::ARP_TARGET)?;
+                Some([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, a, b, c, d])
             }
-            Kind::NeighborSolicitation => {
-                let target: [u8; 16] = frame.load_computed(self.message + wire::NDP_TARGET)?;
-                Some(Ipv6Addr::from(target).into())
-            }
+            Kind::NeighborSolicitation => frame.load_computed(self.message + wire::NDP_TARGET),
             _ => None,
         }
     }

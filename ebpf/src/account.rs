@@ -1,4 +1,4 @@
-//! The counters: by verdict, by failed check and by sender.
+//! The counters: by verdict, by failed check, by sender and by requested address.
 
 use aya_ebpf::{
     bindings::BPF_NOEXIST,
@@ -9,7 +9,8 @@ use neighsteer_common::{
     Act, Notes, Sender, Verdict,
     abi::{
         CHECKS_MAX_ENTRIES, COUNTERS_MAX_ENTRIES, CheckCounts, CheckKey, CounterKey, CounterValue,
-        Direction, NEIGHBOURS_MAX_ENTRIES, NeighbourCounts, NeighbourKey,
+        Direction, NEIGHBOURS_MAX_ENTRIES, NeighbourCounts, NeighbourKey, REQUESTS_MAX_ENTRIES,
+        RequestCounts, RequestKey,
     },
 };
 
@@ -23,6 +24,9 @@ static CHECKS: PerCpuHashMap<CheckKey, CheckCounts, CHECKS_MAX_ENTRIES> = PerCpu
 #[btf_map]
 static NEIGHBOURS: LruHashMap<NeighbourKey, NeighbourCounts, NEIGHBOURS_MAX_ENTRIES> =
     LruHashMap::new();
+
+#[btf_map]
+static REQUESTS: LruHashMap<RequestKey, RequestCounts, REQUESTS_MAX_ENTRIES> = LruHashMap::new();
 
 /// Counts one frame of `length` bytes.
 #[inline(always)]
@@ -130,4 +134,28 @@ pub fn count_sender(
     NEIGHBOURS
         .insert(key, first, u64::from(BPF_NOEXIST))
         .is_ok()
+}
+
+/// Counts one ARP request or NS of this node for its target.
+#[inline(always)]
+pub fn count_request(interface_index: u32, vlan: u16, target: [u8; 16], now: u64) {
+    let key = RequestKey {
+        interface_index,
+        vlan,
+        reserved: [0; 2],
+        target,
+    };
+    if let Some(counts) = REQUESTS.get_ptr_mut(key) {
+        // SAFETY: as in `count_sender`.
+        unsafe {
+            (*counts).requests += 1;
+            (*counts).last_seen_ns = now;
+        }
+        return;
+    }
+    let first = RequestCounts {
+        requests: 1,
+        last_seen_ns: now,
+    };
+    let _made_by_another_cpu = REQUESTS.insert(key, first, u64::from(BPF_NOEXIST));
 }

@@ -128,6 +128,13 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
             verdict.notes,
             now,
         );
+        // Pods of a localnet network have MACs of their own.
+        if is_leaving
+            && is_same(sender.mac, settings.bridge_mac)
+            && let Some(target) = recognised.target_bytes(&frame)
+        {
+            account::count_request(interface_index, vlan, target, now);
+        }
     }
     if is_new && is_of_note {
         events::report(context, direction, verdict, now);
@@ -142,6 +149,15 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
         verdict,
         is_dropped,
     })
+}
+
+/// Compares with one branch: the verifier walks each.
+#[inline(always)]
+const fn is_same(one: [u8; 6], other: [u8; 6]) -> bool {
+    const fn number([a, b, c, d, e, f]: [u8; 6]) -> u64 {
+        u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+    }
+    number(one) == number(other)
 }
 
 #[panic_handler]

@@ -213,7 +213,14 @@ pub fn pin_names(mode: Mode) -> Vec<&'static str> {
         Mode::Tcx => &["link", "link-egress"],
         Mode::XdpNative | Mode::XdpGeneric => &["link"],
     };
-    let others = ["counters", "checks", "neighbours", "events", "program"];
+    let others = [
+        "counters",
+        "checks",
+        "neighbours",
+        "requests",
+        "events",
+        "program",
+    ];
     [&others[..], links].concat()
 }
 

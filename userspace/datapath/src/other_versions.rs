@@ -50,7 +50,7 @@ pub(crate) fn reusable_maps(
 ) -> Vec<(&'static str, PathBuf)> {
     let has_shape = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
     let kept = pins.maps().into_iter().filter_map(|(name, pin)| {
-        if pin.exists() {
+        if pin.exists() && (name != abi::REQUESTS || has_shape(name, &pin)) {
             return Some((name, pin));
         }
         let mut maps = others.iter().flat_map(Pins::maps);

@@ -60,8 +60,15 @@ impl Pins {
     }
 
     /// The maps that outlive a program, with their pins.
-    pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 4] {
-        [abi::COUNTERS, abi::CHECKS, abi::NEIGHBOURS, abi::EVENTS].map(|it| (it, self.map(it)))
+    pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 5] {
+        [
+            abi::COUNTERS,
+            abi::CHECKS,
+            abi::NEIGHBOURS,
+            abi::REQUESTS,
+            abi::EVENTS,
+        ]
+        .map(|it| (it, self.map(it)))
     }
 
     /// The program.

@@ -15,7 +15,7 @@ use neighsteer_common::{
     Check, Decision, Kind,
     abi::{
         self, CheckCounts, CheckKey, CounterKey, CounterValue, Direction, NeighbourCounts,
-        NeighbourKey,
+        NeighbourKey, RequestCounts, RequestKey,
     },
     ids::Mac,
 };
@@ -197,6 +197,40 @@ pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathErr
         })
     });
     Ok(senders.collect())
+}
+
+/// The ARP requests or NS that this node has sent for one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Requested {
+    /// The VLAN ID, 0 for none.
+    pub vlan: u16,
+    /// The target.
+    pub address: IpAddr,
+    /// How many have left.
+    pub requests: u64,
+    /// When the last one did, as [`Counter::last_seen_ns`].
+    pub last_seen_ns: u64,
+}
+
+/// The last [`abi::REQUESTS_MAX_ENTRIES`] addresses for which requests with the bridge's MAC have left by an
+/// interface, in no order. Empty with XDP, which sees nothing leave.
+///
+/// # Errors
+/// If nothing is attached, the program is of a release without this map, or the map cannot be read.
+pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, DatapathError> {
+    let map: HashMap<_, RequestKey, RequestCounts> =
+        open(interface, bpffs, abi::REQUESTS, TryFrom::try_from)?;
+    let index = if_nametoindex(interface).unwrap_or_default();
+    // The same two precautions as in `senders`.
+    let entries = map.iter().take(2 * abi::REQUESTS_MAX_ENTRIES).flatten();
+    let entries = entries.filter(|(key, _)| key.interface_index == index);
+    let requested = entries.map(|(key, counts)| Requested {
+        vlan: key.vlan,
+        address: Ipv6Addr::from(key.target).to_canonical(),
+        requests: counts.requests,
+        last_seen_ns: counts.last_seen_ns,
+    });
+    Ok(requested.collect())
 }
 
 /// Those of `macs` from which an ARP reply or NA for `address` has come in by an interface since `since_ns`

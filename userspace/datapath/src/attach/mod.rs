@@ -196,8 +196,12 @@ pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached,
     let mut ebpf = load::load(object, &settings, &kept)?;
     let mut maps = Vec::new();
     for (name, pin) in pins.maps() {
-        let map = ebpf.take_map(name).ok_or(DatapathError::Missing { name })?;
-        maps.push((map, pin));
+        match ebpf.take_map(name) {
+            Some(map) => maps.push((map, pin)),
+            // The objects of earlier releases lack it.
+            None if name == abi::REQUESTS => {}
+            None => return Err(DatapathError::Missing { name }),
+        }
     }
     let replaced = earlier.link.is_some() || earlier.has_filter;
     let mut attempt = Attempt {
