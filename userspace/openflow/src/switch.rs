@@ -193,10 +193,33 @@ impl Switch {
             .await?;
         let parts = session.list(Request::MeterConfigs).await?;
         let there = parts.into_iter().filter_map(|part| match part {
-            Message::PacketInMeters(meters) => Some(meters),
+            Message::MeterConfigs(meters) => Some(meters),
             _ => None,
         });
-        Ok(there.flatten().filter(|it| meters.contains(it)).collect())
+        let ours = there.flatten().filter(|it| it.is_for_packet_ins);
+        Ok(ours
+            .map(|it| it.number)
+            .filter(|it| meters.contains(it))
+            .collect())
+    }
+
+    /// The number and the rate of each meter that limits packets a second.
+    ///
+    /// # Errors
+    /// As [`SwitchError`] says.
+    pub async fn meter_rates(&self, bridge: &str) -> Result<Vec<(u32, u32)>, SwitchError> {
+        let mut session = self
+            .connect(bridge, "list the meters", Version::V1_3)
+            .await?;
+        let parts = session.list(Request::MeterConfigs).await?;
+        let meters = parts.into_iter().filter_map(|part| match part {
+            Message::MeterConfigs(meters) => Some(meters),
+            _ => None,
+        });
+        Ok(meters
+            .flatten()
+            .filter_map(|it| Some((it.number, it.packet_rate?)))
+            .collect())
     }
 
     /// Deletes meters.

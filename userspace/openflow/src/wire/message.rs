@@ -8,7 +8,7 @@ use super::{
     actions::read_actions,
     error_names,
     fields::read_match,
-    meter::read_config,
+    meter::{MeterConfig, read_config},
     reader::{Reader, WireError},
 };
 use crate::{
@@ -59,8 +59,8 @@ pub enum Message {
     Ports(Vec<(PortDescription, Mac)>),
     /// Meters of a list.
     Meters(Vec<Meter>),
-    /// Of a list of meters, the numbers of those with the settings for [`Action::MeteredController`](crate::Action).
-    PacketInMeters(Vec<u32>),
+    /// The settings of the meters of a list.
+    MeterConfigs(Vec<MeterConfig>),
     /// What became of flows.
     FlowEvents(Vec<FlowEvent>),
     /// What became of a port; nothing for LOCAL.
@@ -160,9 +160,7 @@ fn part(version: Version, list: u16, mut body: Reader<'_>) -> Result<Message, Wi
     Ok(match list {
         FLOWS => Message::Flows(body.all(installed)?),
         METERS => Message::Meters(body.all(meter)?),
-        METER_CONFIGS => {
-            Message::PacketInMeters(body.all(read_config)?.into_iter().flatten().collect())
-        }
+        METER_CONFIGS => Message::MeterConfigs(body.all(read_config)?),
         MULTIPART_EXPERIMENTER if (body.u32()?, body.u32()?) == (ONF, FLOW_MONITOR) => {
             let events = body.all(flow_event)?;
             Message::FlowEvents(events.into_iter().flatten().collect())

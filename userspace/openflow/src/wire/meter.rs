@@ -16,6 +16,7 @@ const METER_ID: u16 = 5;
 
 /// The rate is in packets, there is a burst size, and packets are counted.
 const FLAGS: u16 = 0b1110;
+const IN_PACKETS: u16 = 0b10;
 const DROP: u16 = 1;
 
 /// Appends what comes after the action's type and length.
@@ -60,14 +61,29 @@ pub(super) fn put_config(meter: u32, to: &mut impl BufMut) {
     to.put_u32(0);
 }
 
-/// The number of the next meter of a list, if it is as [`put_config`] writes it.
-pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<Option<u32>, WireError> {
+/// The settings of a meter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MeterConfig {
+    /// Its number.
+    pub number: u32,
+    /// The rate of its first band, if that is in packets a second.
+    pub packet_rate: Option<u32>,
+    /// Whether it has the settings for [`Action::MeteredController`].
+    pub is_for_packet_ins: bool,
+}
+
+/// The next meter of a list.
+pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireError> {
     let length = reader.u16()?;
     let config = reader.inner("a meter of a list", length, 2)?;
     let mut fields = config.clone();
-    fields.skip(2)?;
-    let meter = fields.u32()?;
+    let (flags, number) = (fields.u16()?, fields.u32()?);
+    let rate = fields.skip(4).and_then(|()| fields.u32()).ok();
     let mut written = Vec::new();
-    put_config(meter, &mut written);
-    Ok((written == config.rest()).then_some(meter))
+    put_config(number, &mut written);
+    Ok(MeterConfig {
+        number,
+        packet_rate: rate.filter(|_| flags & IN_PACKETS != 0),
+        is_for_packet_ins: written == config.rest(),
+    })
 }

@@ -16,6 +16,7 @@ mod tests;
 mod writer;
 
 pub use message::{Message, Received};
+pub use meter::MeterConfig;
 pub use reader::WireError;
 pub(crate) use request::{Events, Request};
 pub(crate) use writer::Unwritable;
