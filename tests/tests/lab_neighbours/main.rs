@@ -1,5 +1,7 @@
 //! What is wrong on the external network is found, explained and closed: on a lab, with frames of real hosts.
 
+mod faults;
+mod healthy;
 mod incidents;
 mod ordinary;
 #[path = "../lab_agent/rig.rs"]

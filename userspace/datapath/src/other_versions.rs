@@ -9,6 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use neighsteer_common::abi;
+
 use crate::{
     load, owners,
     pins::{self, Pins},

@@ -102,7 +102,7 @@ pub(crate) mod monitor {
     pub use crate::agent::monitor::PollResult as Brought;
     use crate::{
         agent::monitor::{Known, Neighbours, Reading, SwitchStats, resubmits::Missed},
-        incidents::Incident,
+        incidents::{AgentMode, Incident, Listed},
         rows::Rows,
         topology::Topology,
     };
@@ -122,7 +122,22 @@ pub(crate) mod monitor {
             rows: &Rows,
             is_steered: impl Fn(&str) -> bool,
         ) {
-            self.start_reads(topology, rows, is_steered);
+            self.start_reads(topology, rows, |bridge| match is_steered(bridge) {
+                true => AgentMode::Steering {
+                    limits_scans: false,
+                },
+                false => AgentMode::Observing,
+            });
+        }
+
+        /// All neighbours that hosts claim to be, or that routers know.
+        #[deprecated = "the agent drives the monitor itself"]
+        #[must_use]
+        pub fn list(&self, known: Known<'_>) -> Vec<Listed> {
+            self.entries(known)
+                .into_iter()
+                .map(|it| it.listed)
+                .collect()
         }
 
         /// Applies the FDBs and meters.

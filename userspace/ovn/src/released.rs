@@ -13,6 +13,80 @@ pub(crate) mod incidents {
         Diagnosis as Issue, FdbKey as Station, FdbSnapshot as Look, NeighborTable as Book,
         SenderCounts as Claimed, VlanAddress as Place,
     };
+    use crate::{
+        gateway::Gateway,
+        incidents::{
+            AgentMode, Evidence, Finding, Incident, Incidents, Inspection, KernelTable, Listed,
+            MeterDrops, MeterHistory, OwnAddresses,
+        },
+        time::{Millis, Now},
+    };
+
+    fn inspect<T>(evidence: Evidence<'_>, now: Now, take: impl FnOnce(&Inspection<'_>) -> T) -> T {
+        take(&Inspection {
+            evidence,
+            gateway: &Gateway::of(evidence.group),
+            bindings: evidence.mirror.map(Into::into),
+            requests: None,
+            own: &OwnAddresses::default(),
+            mode: match evidence.mirror {
+                Some(_) => AgentMode::Steering {
+                    limits_scans: false,
+                },
+                None => AgentMode::Observing,
+            },
+            stalled: Millis(0),
+            now,
+        })
+    }
+
+    /// Everything that is wrong on a bridge at this moment.
+    #[deprecated = "use `Inspection::findings`"]
+    #[must_use]
+    pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
+        let findings = inspect(evidence, now, |it| it.findings());
+        findings.into_iter().map(|it| it.diagnosis).collect()
+    }
+
+    /// The neighbours of a bridge, by VLAN and address.
+    #[deprecated = "use `Inspection::list`"]
+    #[must_use]
+    pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
+        inspect(evidence, now, |it| it.list())
+    }
+
+    impl Incidents {
+        /// Takes everything that is wrong at this moment. Returns the incidents that have begun or ended.
+        #[deprecated = "use `update`"]
+        pub fn take(&mut self, issues: Vec<Issue>, now: Now) -> Vec<Incident> {
+            self.update(issues.into_iter().map(Finding::from), now)
+        }
+    }
+
+    impl KernelTable {
+        /// The table, if it is nearly full.
+        #[deprecated = "use `finding`"]
+        #[must_use]
+        pub fn issue(&self) -> Option<Issue> {
+            Some(self.finding()?.diagnosis)
+        }
+    }
+
+    impl MeterDrops {
+        /// What is wrong, if the meter is one of ARP or NDP.
+        #[deprecated = "use `MeterHistory`"]
+        #[must_use]
+        pub fn issue(&self) -> Option<Issue> {
+            let mut history = MeterHistory::default();
+            history.read(std::slice::from_ref(self), &[].into(), Millis(0));
+            Some(
+                history
+                    .findings(AgentMode::StandingDown, None)
+                    .pop()?
+                    .diagnosis,
+            )
+        }
+    }
 }
 
 pub(crate) mod mirror {

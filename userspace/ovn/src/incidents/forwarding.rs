@@ -8,24 +8,24 @@ use std::{
 use super::NeighborTable;
 use crate::{ids::Mac, time::Millis};
 
-/// An address goes back and forth where it is at two ports in so many looks. After one move, it is in two at most.
-const LOOKS: usize = 3;
-/// Between two such looks.
-const LATELY_MS: u64 = 8_000;
+/// An address goes back and forth if it is at two ports in so many reads. After one move, it is in two at most.
+const READS: usize = 3;
+/// Between two such reads.
+const MOVE_TIMEOUT_MS: u64 = 8_000;
 /// How many moving and how many missing addresses are kept.
-const MOST: usize = 64;
+const MAX_TRACKED: usize = 64;
 
 /// A VLAN ID, 0 for none, and a MAC address.
 pub type FdbKey = (u16, Mac);
 
-/// What ovs-vswitchd says of the table (`fdb/stats-show` and `fdb/show`, ovs-vswitchd(8)).
+/// The table as ovs-vswitchd reports it (`fdb/stats-show` and `fdb/show`, ovs-vswitchd(8)).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FdbSnapshot {
     /// Its entries.
     pub entries: u64,
     /// How many it has room for.
     pub most: u64,
-    /// The port of each address; `None` where the table was not listed.
+    /// The port of each address; `None` if the table was not listed.
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
 }
 
@@ -33,7 +33,7 @@ pub struct FdbSnapshot {
 #[derive(Clone, Debug, Default)]
 pub struct Forwarding {
     last: FdbSnapshot,
-    /// Those that were heard and not learnt: since which list, and whether they have talked since then, at this list
+    /// Those that were seen and not learnt: since which list, and whether they have sent since then, at this list
     /// and at the one before.
     missing: BTreeMap<FdbKey, (Millis, [bool; 2])>,
     moving: BTreeMap<FdbKey, Moves>,
@@ -43,62 +43,62 @@ pub struct Forwarding {
 #[derive(Clone, Debug, Default)]
 struct Moves {
     ports: BTreeSet<Arc<str>>,
-    /// At how many looks it had moved, and at which one last.
-    looks: usize,
+    /// At how many reads it had moved, and at which one last.
+    reads: usize,
     last: Millis,
-    /// When it had been heard at two ports by then.
+    /// When it had been seen at two ports by then.
     heard: Millis,
 }
 
 impl Forwarding {
-    /// Takes the next look at the table, and what hosts have said meanwhile.
-    pub fn take(&mut self, mut look: FdbSnapshot, book: &NeighborTable, now: Millis) {
+    /// Takes the next snapshot of the table, and what hosts have sent meanwhile.
+    pub fn take(&mut self, mut snapshot: FdbSnapshot, neighbors: &NeighborTable, now: Millis) {
         self.moving
-            .retain(|_, moves| now.since(moves.last) <= LATELY_MS);
-        // Open vSwitch follows a host that talks at two ports seldom or never: its flows are cached.
-        for (station, ports, both) in book.at_two_ports(now).take(MOST) {
-            // One move counts once, however many looks fall into this time.
-            let known = self.moving.get(&station);
+            .retain(|_, moves| now.since(moves.last) <= MOVE_TIMEOUT_MS);
+        // Open vSwitch follows a host that sends at two ports seldom or never: its flows are cached.
+        for (key, ports, both) in neighbors.at_two_ports(now).take(MAX_TRACKED) {
+            // One move counts once, however many reads fall into this time.
+            let known = self.moving.get(&key);
             if known.is_none_or(|moves| both > moves.heard) {
-                self.moves(station, ports, now);
+                self.moves(key, ports, now);
             }
-            if let Some(moves) = self.moving.get_mut(&station) {
+            if let Some(moves) = self.moving.get_mut(&key) {
                 moves.heard = both;
             }
         }
         let former = self.last.ports.take();
-        if let Some(ports) = &look.ports {
+        if let Some(ports) = &snapshot.ports {
             let mut missing = BTreeMap::new();
-            let heard = book.heard(now);
-            for (station, last) in heard.filter(|(station, _)| !ports.contains_key(station)) {
-                if missing.len() < MOST {
-                    let known = self.missing.get(&station);
-                    let (since, [had_talked, _]) = known.copied().unwrap_or((now, [false; 2]));
-                    let (_, [has_talked, _]) =
-                        (missing.entry(station)).or_insert((since, [false, had_talked]));
-                    // A table that was emptied has it again when it talks.
-                    *has_talked |= last > since;
+            let heard = neighbors.heard(now);
+            for (key, last) in heard.filter(|(key, _)| !ports.contains_key(key)) {
+                if missing.len() < MAX_TRACKED {
+                    let known = self.missing.get(&key);
+                    let (since, [had_sent, _]) = known.copied().unwrap_or((now, [false; 2]));
+                    let (_, [has_sent, _]) =
+                        (missing.entry(key)).or_insert((since, [false, had_sent]));
+                    // A table that was emptied has it again when it sends.
+                    *has_sent |= last > since;
                 }
             }
             self.missing = missing;
-            for (station, port) in ports {
-                let former = former.as_ref().and_then(|former| former.get(station));
+            for (key, port) in ports {
+                let former = former.as_ref().and_then(|former| former.get(key));
                 if let Some(former) = former.filter(|former| *former != port) {
-                    self.moves(*station, [former, port], now);
+                    self.moves(*key, [former, port], now);
                 }
             }
         } else {
-            look.ports = former;
+            snapshot.ports = former;
         }
-        self.last = look;
+        self.last = snapshot;
     }
 
     /// Notes that an address is at both ports.
-    fn moves(&mut self, station: FdbKey, ports: [&Arc<str>; 2], now: Millis) {
-        if self.moving.len() < MOST || self.moving.contains_key(&station) {
-            let moves = self.moving.entry(station).or_default();
+    fn moves(&mut self, key: FdbKey, ports: [&Arc<str>; 2], now: Millis) {
+        if self.moving.len() < MAX_TRACKED || self.moving.contains_key(&key) {
+            let moves = self.moving.entry(key).or_default();
             moves.ports.extend(ports.map(Arc::clone));
-            moves.looks += usize::from(moves.last != now);
+            moves.reads += usize::from(moves.last != now);
             moves.last = now;
         }
     }
@@ -111,22 +111,22 @@ impl Forwarding {
 
     /// The port of an address.
     #[must_use]
-    pub fn port(&self, station: FdbKey) -> Option<&Arc<str>> {
-        self.last.ports.as_ref()?.get(&station)
+    pub fn port(&self, key: FdbKey) -> Option<&Arc<str>> {
+        self.last.ports.as_ref()?.get(&key)
     }
 
-    /// The addresses that were missing, have talked since, and are missing still: also in the next list, since the
-    /// book may be newer than a list.
+    /// The addresses that were missing, have sent since, and are missing still: also in the next list, since the
+    /// neighbor table may be newer than a list.
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
-        let missing = (self.missing.iter()).filter(|(_, (_, [_, had_talked]))| *had_talked);
-        missing.map(|(station, _)| *station)
+        let missing = (self.missing.iter()).filter(|(_, (_, [_, had_sent]))| *had_sent);
+        missing.map(|(key, _)| *key)
     }
 
     /// The addresses that go back and forth between ports.
     pub fn moving(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
         let moving = self.moving.iter();
-        let moving = moving.filter(|(_, moves)| moves.looks >= LOOKS);
-        moving.map(|(station, moves)| (*station, &moves.ports))
+        let moving = moving.filter(|(_, moves)| moves.reads >= READS);
+        moving.map(|(key, moves)| (*key, &moves.ports))
     }
 }
 
@@ -139,8 +139,8 @@ mod tests {
     const ONE: FdbKey = (0, Mac([2, 0, 0, 0, 0, 1]));
     const OTHER: FdbKey = (0, Mac([2, 0, 0, 0, 0, 2]));
 
-    /// A look, with a list where there is a port.
-    fn look(port: Option<&str>) -> FdbSnapshot {
+    /// A snapshot, with a list if there is a port.
+    fn snapshot(port: Option<&str>) -> FdbSnapshot {
         FdbSnapshot {
             entries: 1,
             most: 8192,
@@ -153,13 +153,11 @@ mod tests {
         let mut table = Forwarding::default();
         let moving = |table: &mut Forwarding, port, second: u64| {
             table.take(
-                look(Some(port)),
+                snapshot(Some(port)),
                 &NeighborTable::default(),
                 Millis(second * 1_000),
             );
-            let moving = table
-                .moving()
-                .map(|(station, ports)| (station, ports.len()));
+            let moving = table.moving().map(|(key, ports)| (key, ports.len()));
             moving.collect::<Vec<_>>()
         };
         assert_eq!(moving(&mut table, "eth1", 0), []);
@@ -173,9 +171,9 @@ mod tests {
         assert_eq!(moving(&mut table, "eth1", 37), []);
     }
 
-    /// A book in which hosts were last heard at ports at these seconds.
-    fn book_of(hosts: &[(FdbKey, &str, u64)]) -> NeighborTable {
-        let mut book = NeighborTable::default();
+    /// A table in which hosts were last seen at ports at these seconds.
+    fn table_of(hosts: &[(FdbKey, &str, u64)]) -> NeighborTable {
+        let mut neighbors = NeighborTable::default();
         let claimed = hosts
             .iter()
             .map(|((vlan, mac), port, second)| SenderCounts {
@@ -191,16 +189,16 @@ mod tests {
                 last: Millis(second * 1_000),
                 last_answer: None,
             });
-        book.read(claimed, 1, Millis(0));
-        book
+        neighbors.read(claimed, 1, Millis(0));
+        neighbors
     }
 
     #[test]
-    fn a_host_that_talks_at_two_ports_moves_also_where_open_vswitch_does_not_follow() {
+    fn a_host_that_sends_at_two_ports_moves_also_if_open_vswitch_does_not_follow() {
         let mut table = Forwarding::default();
         let mut is_moving = |at_eth1, at_veth2, second: u64| {
-            let book = book_of(&[(ONE, "eth1", at_eth1), (ONE, "veth2", at_veth2)]);
-            table.take(look(Some("eth1")), &book, Millis(second * 1_000));
+            let neighbors = table_of(&[(ONE, "eth1", at_eth1), (ONE, "veth2", at_veth2)]);
+            table.take(snapshot(Some("eth1")), &neighbors, Millis(second * 1_000));
             table.moving().count() > 0
         };
         // A virtual machine migrates.
@@ -218,30 +216,34 @@ mod tests {
             if second > 5 {
                 hosts.extend([(OTHER, "eth1", 5), (OTHER, "veth2", second)]);
             }
-            table.take(look(Some("eth1")), &book_of(&hosts), Millis(second * 1_000));
+            table.take(
+                snapshot(Some("eth1")),
+                &table_of(&hosts),
+                Millis(second * 1_000),
+            );
             assert_eq!(table.moving().count(), 0);
         }
     }
 
     #[test]
-    fn a_host_that_moves_once_does_not_go_back_and_forth_where_open_vswitch_answers_late() {
+    fn a_host_that_moves_once_does_not_go_back_and_forth_if_open_vswitch_answers_late() {
         let mut table = Forwarding::default();
         for ms in [3_900, 4_050, 6_050] {
-            let book = book_of(&[(ONE, "eth1", 3), (ONE, "veth2", ms / 1_000)]);
-            table.take(look(Some("eth1")), &book, Millis(ms));
+            let neighbors = table_of(&[(ONE, "eth1", 3), (ONE, "veth2", ms / 1_000)]);
+            table.take(snapshot(Some("eth1")), &neighbors, Millis(ms));
             assert_eq!(table.moving().count(), 0, "{ms}");
         }
     }
 
     #[test]
-    fn a_host_that_talks_just_after_the_table_was_listed_is_learnt() {
+    fn a_host_that_sends_just_after_the_table_was_listed_is_learnt() {
         let mut table = Forwarding::default();
         let mut not_learnt = |port, heard: u64, now: u64| {
-            let book = book_of(&[(OTHER, "eth1", heard)]);
-            table.take(look(Some(port)), &book, Millis(now * 1_000));
+            let neighbors = table_of(&[(OTHER, "eth1", heard)]);
+            table.take(snapshot(Some(port)), &neighbors, Millis(now * 1_000));
             table.not_learnt().count()
         };
-        // The table was emptied, and the host talks between the list and the reading.
+        // The table was emptied, and the host sends between the list and the reading.
         assert_eq!(
             [(1, 2), (4, 4)].map(|(heard, now)| not_learnt("eth1", heard, now)),
             [0, 0]
@@ -249,17 +251,17 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_talks_while_it_is_missing_is_not_learnt() {
+    fn a_host_that_sends_while_it_is_missing_is_not_learnt() {
         let mut table = Forwarding::default();
         let mut not_learnt = |port, heard: u64, now: u64| {
-            let book = book_of(&[ONE, OTHER].map(|it| (it, "eth1", heard)));
-            table.take(look(port), &book, Millis(now * 1_000));
+            let neighbors = table_of(&[ONE, OTHER].map(|it| (it, "eth1", heard)));
+            table.take(snapshot(port), &neighbors, Millis(now * 1_000));
             table.not_learnt().collect::<Vec<_>>()
         };
         assert_eq!(not_learnt(Some("eth1"), 1, 2), []);
         // It has been silent since: the table may have been emptied.
         assert_eq!(not_learnt(Some("eth1"), 1, 4), []);
-        // The table may have been listed before it talked.
+        // The table may have been listed before it sent.
         assert_eq!(not_learnt(Some("eth1"), 5, 6), []);
         assert_eq!(not_learnt(Some("eth1"), 5, 8), [OTHER]);
         // A table with too many entries is not listed.

@@ -1,12 +1,16 @@
 //! Tables that are full, and limits that cut off.
 
-use super::{Cause, Diagnosis, Evidence, Rate};
-use crate::text::names;
+use super::{
+    AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection, Rate, finding::counted,
+};
+use crate::{text::names, time::Millis};
 
 /// So many ARP and NDP frames a second are a flood. Busy networks have some hundred.
 const FLOOD: u64 = 1_000;
 /// The share of a table that may be in use, percent.
 const FULL: u64 = 90;
+/// After a stall, the FDB has caught up and was read again within this time, ms.
+const SETTLE_MS: u64 = 4_000;
 
 /// A neighbour table of the host's kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,11 +24,11 @@ pub struct KernelTable {
 }
 
 impl KernelTable {
-    /// The table, where it is nearly full.
+    /// The table, if it is nearly full.
     #[must_use]
-    pub fn issue(&self) -> Option<Diagnosis> {
+    pub fn finding(&self) -> Option<Finding> {
         let (family, entries, most) = (self.family, self.entries, self.most);
-        let gate = match family {
+        let sysctl = match family {
             "IPv4" => "net.ipv4.neigh.default.gc_thresh3",
             _ => "net.ipv6.neigh.default.gc_thresh3",
         };
@@ -34,117 +38,175 @@ impl KernelTable {
             subject: family.to_owned(),
             what: format!("the host's {family} neighbour table has {entries} of {most} entries"),
             effect: "neither this node nor its pods can reach new neighbours: all network namespaces share this table".to_owned(),
-            advice: format!("raise {gate}"),
-        })
+            advice: format!("raise {sysctl}"),
+        }.with(table_figures(entries, most)))
     }
 }
 
-/// What a limit of ovn-controller has dropped lately (`Copp` and `Meter`, ovn-nb(5)).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MeterDrops {
-    /// The limit's name.
-    pub meter: String,
-    /// How many packets, in the last seconds.
-    pub packets: u64,
-}
-
-impl MeterDrops {
-    /// What is wrong, where the limit is one of ARP or NDP.
-    #[must_use]
-    pub fn issue(&self) -> Option<Diagnosis> {
-        let Self { meter, packets } = self;
-        let mut words = meter.split(|c: char| !c.is_ascii_alphanumeric());
-        let is_ours = words.any(|word| ["arp", "nd", "ndp"].contains(&word));
-        is_ours.then(|| Diagnosis {
-            cause: Cause::RateLimit,
-            bridge: None,
-            subject: meter.clone(),
-            what: format!(
-                "the limit {meter} of ovn-controller dropped {packets} packets in the last seconds"
-            ),
-            effect: "gateway routers learn new neighbours late: first packets are lost".to_owned(),
-            advice: "look who sends that much in `neighsteer top`; `ovn-nbctl meter-list` shows the limits".to_owned(),
+impl Inspection<'_> {
+    pub(super) fn flood(&self) -> Option<Finding> {
+        let table = self.evidence.book;
+        let Rate { frames, most } = table.rate();
+        let effect = "ovs-vswitchd and ovn-controller are busy with them: first packets of all networks are delayed".to_owned();
+        let figures = |count| Figures {
+            seconds: Some(1),
+            limit: Some(FLOOD),
+            ..Figures::of(count, "frames")
+        };
+        // The two counts are not read at the same instant: a small excess over many replies is no evidence.
+        if frames.saturating_sub(table.solicited()) >= FLOOD.max(table.solicited()) {
+            let sender = most.filter(|(_, most)| most * 2 >= frames);
+            let diagnosis = Diagnosis {
+                what: match sender {
+                    Some((mac, most)) => format!("{mac} sends {most} ARP and NDP frames a second"),
+                    None => format!(
+                        "many hosts, or one that forges addresses, send {frames} ARP and NDP frames a second"
+                    ),
+                },
+                effect,
+                advice: "find the host by its switch port, and limit it there".to_owned(),
+                ..self.about(Cause::Flood, "uplink")
+            };
+            return Some(diagnosis.with(Figures {
+                macs: Vec::from_iter(sender.map(|(mac, _)| mac)),
+                ..figures(frames)
+            }));
+        }
+        // One round of OVN's probes is a burst, which ends within a reading or two.
+        let replies = table.solicited();
+        (table.solicited_lately() >= FLOOD).then(|| {
+            let diagnosis = Diagnosis {
+                what: format!(
+                    "this node's own requests cause {replies} ARP and NDP replies a second"
+                ),
+                effect,
+                advice: format!("the hosts only answer; {}", self.mode.own_requests_advice()),
+                ..self.about(Cause::Flood, "this node")
+            };
+            diagnosis.with(figures(replies))
         })
     }
-}
 
-impl Evidence<'_> {
-    pub(super) fn flood(&self) -> Option<Diagnosis> {
-        let Rate { frames, most } = self.book.rate();
-        // Hosts are not to blame for replies to this node's own requests, such as OVN's probes.
-        (frames.saturating_sub(self.book.solicited()) >= FLOOD).then(|| Diagnosis {
-            what: match most.filter(|(_, most)| most * 2 >= frames) {
-                Some((mac, most)) => format!("{mac} sends {most} ARP and NDP frames a second"),
-                None => format!("many hosts, or one that forges addresses, send {frames} ARP and NDP frames a second"),
-            },
-            effect: "ovs-vswitchd and ovn-controller are busy with them: first packets of all networks are delayed".to_owned(),
-            advice: "find the host by its switch port, and limit it there".to_owned(),
-            ..self.issue(Cause::Flood, "uplink")
-        })
-    }
-
-    pub(super) fn fan_out(&self) -> Option<Diagnosis> {
-        let Evidence { group, missed, .. } = self;
+    pub(super) fn fan_out(&self) -> Option<Finding> {
+        let Evidence { group, missed, .. } = self.evidence;
         let (count, all) = (missed.len(), group.followers.len() + 1);
-        let networks = names(missed.iter().map(|port| self.network(port)));
-        (count > 0).then(|| Diagnosis {
+        if count == 0 {
+            return None;
+        }
+        let networks = names(missed.iter().map(|port| self.evidence.network(port)));
+        let advice = match self.mode {
+            AgentMode::Paused => "`neighsteer resume` steers this bridge again",
+            AgentMode::StandingDown => {
+                "another program steers this bridge: `neighsteer audit` names the flow that still fans out"
+            }
+            AgentMode::Observing | AgentMode::Steering { .. } => "steer this bridge",
+        };
+        let diagnosis = Diagnosis {
             what: format!(
-                "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 lookups: {networks}"
+                "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 resubmits: {networks}"
             ),
             effect: "these networks cannot reach new neighbours".to_owned(),
-            advice: "steer this bridge"
-                .to_owned(),
-            ..self.issue(Cause::LookupLimit, "uplink")
-        })
+            advice: advice.to_owned(),
+            ..self.about(Cause::LookupLimit, "uplink")
+        };
+        Some(diagnosis.with(Figures {
+            limit: Some(all as u64),
+            networks: self.network_names(missed),
+            ..Figures::of(count, "routers")
+        }))
     }
 
-    /// By which ports the bridge sends.
-    pub(super) fn forwarding(&self, found: &mut Vec<Diagnosis>) {
-        let (group, forwarding) = (self.group, self.forwarding);
+    /// Faults of the bridge's FDB.
+    pub(super) fn forwarding(&self, found: &mut Vec<Finding>) {
+        let Evidence {
+            group, forwarding, ..
+        } = self.evidence;
         let bridge = &group.bridge;
-        let (entries, most) = forwarding.size();
-        let is_full = entries * 100 >= most * FULL && most > 0;
+        let (entries, max) = forwarding.size();
+        let is_full = entries * 100 >= max * FULL && max > 0;
         if is_full {
-            found.push(Diagnosis {
-                what: format!("the forwarding table of {bridge} has {entries} of {most} entries"),
+            let diagnosis = Diagnosis {
+                what: format!("the forwarding table of {bridge} has {entries} of {max} entries"),
                 effect: format!("{bridge} floods frames for hosts that have no entry to all ports"),
-                advice: format!("look for forged MAC addresses in `neighsteer neighbors`, or raise other_config:mac-table-size of {bridge}"),
-                ..self.issue(Cause::ForwardingTableFull, "forwarding table")
-            });
+                advice: format!(
+                    "look for forged MAC addresses in `neighsteer neighbors`, or raise other_config:mac-table-size of {bridge}"
+                ),
+                ..self.about(Cause::ForwardingTableFull, "forwarding table")
+            };
+            found.push(diagnosis.with(table_figures(entries, max)));
         }
         // Until the bridge is steered, all gateway routers send with the node's own address.
-        let others = forwarding
+        for ((_, mac), ports) in forwarding
             .moving()
-            .filter(|((_, mac), _)| *mac != group.bridge_mac);
-        for ((_, mac), ports) in others {
-            found.push(Diagnosis {
+            .filter(|((_, mac), _)| *mac != group.bridge_mac)
+        {
+            let diagnosis = Diagnosis {
                 what: format!("{mac} goes back and forth between the ports {}", names(ports)),
-                effect: "frames for this host go now to one port, now to the other".to_owned(),
+                effect: "frames for this host go to each of these ports in turn".to_owned(),
                 advice: "look for a loop between these ports, or for a pod or host that sends with the address of another".to_owned(),
-                ..self.issue(Cause::MacMoves, mac)
-            });
+                ..self.about(Cause::MacMoves, mac)
+            };
+            found.push(diagnosis.with(Figures {
+                macs: vec![mac],
+                ..Figures::of(ports.len(), "ports")
+            }));
         }
-        // A full table forgets hosts that talk.
-        for (_, mac) in forwarding.not_learnt().filter(|_| !is_full) {
-            found.push(Diagnosis {
+        // A full table evicts hosts that send, and a stalled switch learns nothing.
+        let is_evidence = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
+        for (_, mac) in forwarding.not_learnt().filter(|_| is_evidence) {
+            let diagnosis = Diagnosis {
                 what: format!("{mac} sends to {bridge}, which does not learn its port"),
                 effect: format!("{bridge} floods frames for this host to all ports"),
                 advice: "look for a flow that takes its frames without the action NORMAL: `neighsteer audit` names flows that differ".to_owned(),
-                ..self.issue(Cause::NotLearnt, mac)
-            });
+                ..self.about(Cause::NotLearnt, mac)
+            };
+            found.push(diagnosis.with(Figures {
+                macs: vec![mac],
+                ..Figures::of(1_u64, "hosts")
+            }));
         }
     }
 
-    pub(super) fn mirror_full(&self) -> Option<Diagnosis> {
-        let (left_out, most) = self.mirror?.left_out();
-        (left_out > 0).then(|| Diagnosis {
-            what: format!("{left_out} neighbours are not mirrored: there are more than {most}"),
-            effect: "other networks than the default one resolve these neighbours themselves"
-                .to_owned(),
-            advice:
-                "look for forged neighbours in `neighsteer neighbors`, or raise --mirror-neighbours"
-                    .to_owned(),
-            ..self.issue(Cause::MirrorFull, "mirror")
+    pub(super) fn mirror_full(&self) -> Option<Finding> {
+        let (left_out, max) = self.evidence.mirror?.left_out();
+        (left_out > 0).then(|| {
+            let diagnosis = Diagnosis {
+                what: format!("the mirror leaves out {}: its limit is {max}", counted(left_out, "neighbour")),
+                effect: "user-defined networks resolve these neighbours themselves".to_owned(),
+                advice: "look for forged neighbours in `neighsteer neighbors`, or raise --mirror-neighbours".to_owned(),
+                ..self.about(Cause::MirrorFull, "mirror")
+            };
+            diagnosis.with(Figures {
+                limit: Some(max as u64),
+                ..Figures::of(left_out, "neighbours")
+            })
         })
+    }
+}
+
+impl AgentMode {
+    /// What to do if this node sends too many requests.
+    pub(super) const fn own_requests_advice(self) -> &'static str {
+        match self {
+            Self::Observing => {
+                "if these are OVN's probes of each router's rows, steering with --mirror asked leaves fewer rows to probe"
+            }
+            Self::Paused => {
+                "if these are OVN's probes of each router's rows, `neighsteer resume` with --mirror asked leaves fewer rows to probe"
+            }
+            Self::Steering { .. } => {
+                "if `neighsteer status` warns of OVN's probes, set --mirror asked; otherwise look for a pod that scans"
+            }
+            Self::StandingDown => {
+                "look for OVN's probes of each router's rows, or for a pod that scans"
+            }
+        }
+    }
+}
+
+fn table_figures(entries: u64, max: u64) -> Figures {
+    Figures {
+        limit: Some(max),
+        ..Figures::of(entries, "entries")
     }
 }

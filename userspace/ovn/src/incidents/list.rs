@@ -8,10 +8,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Evidence, VlanAddress};
-use crate::{ids::Mac, time::Now};
+use super::{Bindings, Inspection, VlanAddress};
+use crate::{gateway, ids::Mac};
 
-/// A neighbour: what hosts say, and what the gateway routers believe.
+/// A neighbour: what hosts claim, and what the gateway routers have learnt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
     /// The bridge.
@@ -23,7 +23,7 @@ pub struct Listed {
     /// What it is beside a neighbour.
     #[serde(default, deserialize_with = "crate::lenient::or_default")]
     pub role: Option<Role>,
-    /// The MAC addresses that claim it, the last one first; empty where no frame of it was seen.
+    /// The MAC addresses that claim it, the last one first; empty if no frame of it was seen.
     #[serde(default)]
     pub claims: Vec<ListedClaim>,
     /// Whether several hosts claim it in turn.
@@ -40,7 +40,7 @@ pub struct Listed {
     pub routers: usize,
     /// How many have another one.
     pub others: usize,
-    /// The networks whose routers ask for it now.
+    /// The networks whose routers are resolving it now.
     #[serde(default)]
     pub asked_by: Vec<Arc<str>>,
 }
@@ -74,11 +74,11 @@ impl Role {
 pub struct ListedClaim {
     /// The MAC address.
     pub mac: Mac,
-    /// The port that its frames come in by; `None` where they come from this node.
+    /// The port that its frames come in by; `None` if they come from this node.
     pub port: Option<Arc<str>>,
-    /// Frames that asked for a neighbour.
+    /// ARP requests and solicitations.
     pub asked: u64,
-    /// Frames that answered one host.
+    /// Unicast replies.
     pub answered: u64,
     /// Frames that announced the address to all.
     pub announced: u64,
@@ -88,79 +88,86 @@ pub struct ListedClaim {
     pub last_ms: i64,
 }
 
-/// The neighbours of a bridge, by VLAN and address. Of those that only routers know, no more than the book holds: a host can
-/// forge any number.
-#[must_use]
-pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
-    let (group, book, mirror) = (evidence.group, evidence.book, evidence.mirror);
-    let own_vlan = group.gateway_vlan.unwrap_or_default();
-    let mut asked = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
-    for (address, port, _) in mirror.iter().flat_map(|mirror| mirror.unanswered(now)) {
-        let network = evidence.network(&port);
-        asked.entry(address).or_default().push(network);
-    }
-    let own = |address| VlanAddress {
-        vlan: own_vlan,
-        address,
-    };
-    let known = mirror.iter().flat_map(|mirror| mirror.known());
-    let known = known.take(super::neighbor_table::MAX_NEIGHBOURS);
-    let places = known.chain(asked.keys().copied()).map(own);
-    let seen = book.neighbours().map(|(place, _)| *place);
-    let places: BTreeSet<VlanAddress> = seen.chain(places).collect();
-    let listed = places.into_iter().map(|place| {
-        let VlanAddress { vlan, address } = place;
-        let is_own = vlan == own_vlan;
-        let neighbour = book.get(place);
-        let mirror = mirror.filter(|_| is_own);
-        let beliefs = || {
-            mirror
-                .iter()
-                .flat_map(|mirror| mirror.macs_by_router(address))
-        };
-        let source = beliefs().find(|(port, _)| **port == group.source.external_port);
-        let source = source.map(|(_, mac)| mac);
-        let mac = neighbour.and_then(|it| it.mac()).or(source);
-        let routers = beliefs().filter(|(_, it)| Some(*it) == mac).count();
-        let node = evidence.node_mac(address).filter(|_| is_own);
-        let claims = neighbour.iter().flat_map(|it| &it.claims);
-        Listed {
-            bridge: Arc::clone(&group.bridge),
-            vlan,
-            address,
-            role: if is_own && group.node_addresses.contains(&address) {
-                Some(Role::ThisNode)
-            } else if is_own && group.on_link.is_next_hop(address) {
-                Some(Role::NextHop)
-            } else {
-                node.map(|_| Role::Node)
-            },
-            node,
-            claims: claims
-                .map(|claim| {
-                    let [asked, answered, announced] = claim.frames;
-                    ListedClaim {
-                        mac: claim.mac,
-                        port: claim.port.clone(),
-                        asked,
-                        answered,
-                        announced,
-                        first_ms: now.wall_ms_of(claim.first),
-                        last_ms: now.wall_ms_of(claim.last),
-                    }
-                })
-                .collect(),
-            is_disputed: neighbour.is_some_and(|it| it.is_disputed(now.at)),
-            source,
-            host: evidence.host.get(&address).copied().filter(|_| is_own),
-            port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
-            routers,
-            others: beliefs().count() - routers,
-            asked_by: match is_own {
-                true => asked.get(&address).cloned().unwrap_or_default(),
-                false => Vec::new(),
-            },
+impl Inspection<'_> {
+    /// The neighbours of the bridge, by VLAN and address. Those that only routers know are limited like the others: a host can
+    /// forge any number.
+    #[must_use]
+    pub fn list(&self) -> Vec<Listed> {
+        let (evidence, now) = (self.evidence, self.now);
+        let bindings = self.bindings.map(Bindings::index);
+        let (group, book, mirror) = (evidence.group, evidence.book, evidence.mirror);
+        let own_vlan = group.gateway_vlan.unwrap_or_default();
+        let mut asked = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
+        for (address, port, _) in mirror.iter().flat_map(|mirror| mirror.unanswered(now)) {
+            let network = evidence.network(&port);
+            asked.entry(address).or_default().push(network);
         }
-    });
-    listed.collect()
+        let own = |address| VlanAddress {
+            vlan: own_vlan,
+            address,
+        };
+        let known = bindings
+            .iter()
+            .flat_map(|it| it.addresses(super::neighbor_table::MAX_NEIGHBOURS));
+        let places = known.chain(asked.keys().copied()).map(own);
+        let seen = book.neighbours().map(|(place, _)| *place);
+        let places: BTreeSet<VlanAddress> = seen.chain(places).collect();
+        let listed = places.into_iter().map(|place| {
+            let VlanAddress { vlan, address } = place;
+            let is_own = vlan == own_vlan;
+            let neighbour = book.get(place);
+            let rows = bindings
+                .as_ref()
+                .filter(|_| is_own)
+                .map(|it| it.macs(address))
+                .unwrap_or_default();
+            let source = rows
+                .iter()
+                .find(|(port, _)| **port == group.source.external_port);
+            let source = source.map(|(_, mac)| *mac);
+            let mac = neighbour
+                .and_then(|it| it.mac())
+                .or(source)
+                .or_else(|| Some(rows.first()?.1));
+            let routers = rows.iter().filter(|(_, it)| Some(*it) == mac).count();
+            let node = evidence.node_mac(address).filter(|_| is_own);
+            let claims = neighbour.iter().flat_map(|it| &it.claims);
+            Listed {
+                bridge: Arc::clone(&group.bridge),
+                vlan,
+                address,
+                role: match self.gateway.role(address) {
+                    gateway::Role::Node | gateway::Role::Host if is_own => Some(Role::ThisNode),
+                    gateway::Role::NextHop if is_own => Some(Role::NextHop),
+                    _ => node.map(|_| Role::Node),
+                },
+                node,
+                claims: claims
+                    .map(|claim| {
+                        let [asked, answered, announced] = claim.frames;
+                        ListedClaim {
+                            mac: claim.mac,
+                            port: claim.port.clone(),
+                            asked,
+                            answered,
+                            announced,
+                            first_ms: now.wall_ms_of(claim.first),
+                            last_ms: now.wall_ms_of(claim.last),
+                        }
+                    })
+                    .collect(),
+                is_disputed: neighbour.is_some_and(|it| it.is_disputed(now.at)),
+                source,
+                host: evidence.host.get(&address).copied().filter(|_| is_own),
+                port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
+                routers,
+                others: rows.len() - routers,
+                asked_by: match is_own {
+                    true => asked.get(&address).cloned().unwrap_or_default(),
+                    false => Vec::new(),
+                },
+            }
+        });
+        listed.collect()
+    }
 }

@@ -1,24 +1,36 @@
-//! The neighbour book: who claims which address on a bridge's external network, and what is wrong there.
+//! Incidents: who claims which address on a bridge's external network, and what is wrong there.
 //!
-//! Pure: [`NeighborTable::read`] takes what the eBPF program has counted, [`examine()`] compares it with what routers
-//! believe, and [`Incidents`] follows each finding from its start to its end.
+//! Pure. [`NeighborTable`] and [`RequestTable`] take what the eBPF program has counted, an [`Inspection`] compares it
+//! with the routers' [`Bindings`], and [`Incidents`] follows each finding from its start to its end.
 
-mod examine;
+mod addresses;
+mod bindings;
 mod failover;
+mod finding;
 mod forwarding;
+mod inspection;
 mod limits;
 mod list;
+mod meters;
 mod neighbor_table;
+mod own_addresses;
+mod requests;
+mod resolution;
 mod tracker;
 
 #[cfg(test)]
 mod tests;
 
-pub use examine::{Evidence, examine};
+pub use bindings::{BindingTable, Bindings};
+pub use finding::{Cause, Diagnosis, Figures, Finding};
 pub use forwarding::{FdbKey, FdbSnapshot, Forwarding};
-pub use limits::{KernelTable, MeterDrops};
-pub use list::{Listed, ListedClaim, Role, list};
+pub use inspection::{AgentMode, Evidence, Inspection};
+pub use limits::KernelTable;
+pub use list::{Listed, ListedClaim, Role};
+pub use meters::{MeterDrops, MeterHistory};
 pub use neighbor_table::{Claim, NeighborTable, Neighbour, Rate, SenderCounts, VlanAddress};
-pub use tracker::{Cause, Diagnosis, Incident, Incidents};
+pub use own_addresses::OwnAddresses;
+pub use requests::{RequestCounts, RequestTable};
+pub use tracker::{Incident, Incidents};
 
 pub use crate::released::incidents::*;

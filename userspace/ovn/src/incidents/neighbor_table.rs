@@ -1,4 +1,4 @@
-//! What hosts on the wire say of themselves.
+//! Which MACs claim which addresses on the wire.
 
 use std::{
     cmp::Reverse,
@@ -12,25 +12,27 @@ use std::{
 use super::FdbKey;
 use crate::{ids::Mac, time::Millis};
 
-/// How many neighbours a book has room for. Of more, those that were here for the shortest time go.
+/// How many neighbours the table has room for. Of more, those that were here for the shortest time go.
 pub(super) const MAX_NEIGHBOURS: usize = 10_000;
 /// How many MAC addresses of one neighbour are kept.
 const MAX_CLAIMS: usize = 4;
-/// Two hosts have one address where it changes hands so often within [`DISPUTE_MS`].
+/// Two hosts have one address if it changes hands this often within [`DISPUTE_MS`].
 const TURNS: usize = 5;
 const DISPUTE_MS: u64 = 60_000;
-/// A host of this node whose frames leave was not heard on another port for so long.
+/// Two hosts have one address also if it changes hands this often within [`RECENT_MS`], while both send.
+const QUICK_TURNS: usize = 3;
+/// A host of this node whose frames leave was not seen on another port for so long.
 const FORWARDED_MS: u64 = 2_000;
-/// A host that was heard within this time is there.
-const HEARD_MS: u64 = 10_000;
-/// Less than two looks at the forwarding table: a host that moves once is at two ports for no more of them.
+/// A host that was seen within this time is there.
+const RECENT_MS: u64 = 10_000;
+/// Less than two reads of the forwarding table: a host that moves once is at two ports for no more of them.
 const BOTH_MS: u64 = 4_000;
-/// Hosts that answer one question do so within this time.
+/// Hosts that answer one request do so within this time.
 const TOGETHER_MS: u64 = 200;
-/// A question is repeated within this time. A reading may fall between the two.
+/// A request is repeated within this time. A reading may fall between the two.
 const REPEAT_MS: u64 = 1_000;
 /// A dispute is over when the address has stayed with one host for so long.
-const PEACE_MS: u64 = 12_000;
+const SETTLED_MS: u64 = 12_000;
 
 /// An address on a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,9 +52,9 @@ pub struct SenderCounts {
     pub mac: Mac,
     /// Whether its frames come from another MAC address, which is what a bridge learns.
     pub is_proxied: bool,
-    /// The port that the frames came in by; `None` where they left by the uplink.
+    /// The port that the frames came in by; `None` if they left by the uplink.
     pub port: Option<Arc<str>>,
-    /// Frames that asked for a neighbour, answered one host, and announced the address to all.
+    /// Requests, unicast replies and announcements.
     pub frames: [u64; 3],
     /// The first frame.
     pub first: Millis,
@@ -65,12 +67,14 @@ pub struct SenderCounts {
 /// A MAC address that claims a neighbour's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// All readings together: the frames go on where the program has counted from zero again.
+    /// All readings together: the frames go on if the program has counted from zero again.
     total: SenderCounts,
     /// What the program had counted at the last reading.
     counted: [u64; 3],
     /// What it has counted since then.
     new: [u64; 3],
+    /// The time of the last reading's last frame, if that reading had an announcement.
+    announced: Option<Millis>,
 }
 
 /// A neighbour on the wire.
@@ -80,11 +84,15 @@ pub struct Neighbour {
     pub claims: Vec<Claim>,
     /// When the address last changed hands.
     pub changed: Option<Millis>,
-    /// Which MAC address last asked, answered and announced. A host with several ports may do one by this port and one
-    /// by that (`balance-alb` bonds do).
-    speakers: [Option<Mac>; 3],
+    /// Which MAC last sent a request or an announcement, and which a reply. A host with several ports may use one for
+    /// each (`balance-alb` bonds do).
+    senders: [Option<Mac>; 2],
     /// When one of them changed lately.
     turns: VecDeque<Millis>,
+    /// Those of the last changes that fell into a reading with frames of several MACs.
+    overlaps: VecDeque<Millis>,
+    /// Until when the address counts as disputed.
+    disputed_until: Millis,
 }
 
 /// How many frames came in since the last reading.
@@ -103,6 +111,10 @@ pub struct NeighborTable {
     read_at: Option<Millis>,
     rate: Rate,
     solicited: u64,
+    /// The solicited rates of the last readings.
+    solicited_before: [u64; 2],
+    /// The VLANs that frames have come in on: no more than there are IDs.
+    vlans: BTreeSet<u16>,
 }
 
 impl Deref for Claim {
@@ -119,7 +131,12 @@ impl Claim {
             total: claimed.clone(),
             counted: claimed.frames,
             new: claimed.frames,
+            announced: (claimed.frames[2] > 0).then_some(claimed.last),
         }
+    }
+
+    pub(super) fn is_recent(&self, now: Millis) -> bool {
+        now.since(self.last) < RECENT_MS
     }
 
     /// Takes a later reading. Returns the frames since the one before. The program may have forgotten the sender
@@ -137,6 +154,9 @@ impl Claim {
         }
         self.total.last = claimed.last;
         self.total.last_answer = claimed.last_answer.or(self.last_answer);
+        if new[2] > 0 {
+            self.announced = Some(claimed.last);
+        }
         self.new = new;
         new
     }
@@ -152,12 +172,43 @@ impl Neighbour {
     /// Whether several hosts have the address: they claim it in turn.
     #[must_use]
     pub fn is_disputed(&self, now: Millis) -> bool {
-        let last = self.turns.back();
-        self.turns.len() >= TURNS && last.is_some_and(|last| now.since(*last) < PEACE_MS)
+        now < self.disputed_until
     }
 
-    /// Whether a host that was first heard around `before` or later answers, and one that was there already answers the
-    /// same question. One that gave the address away is silent.
+    /// The MACs that have claimed the address within the time that a dispute looks at.
+    pub(super) fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
+        let recent = self
+            .claims
+            .iter()
+            .filter(|it| now.since(it.last) <= DISPUTE_MS + SETTLED_MS);
+        recent.map(|it| it.mac).collect()
+    }
+
+    /// How often the MAC has changed lately at least, and within how many seconds.
+    pub(super) fn changes(&self, now: Millis) -> (usize, u64) {
+        let first = self.turns.front().map_or(0, |first| now.since(*first));
+        // A change is noted at the end of its reading.
+        (self.turns.len(), first.div_ceil(1_000) + 2)
+    }
+
+    /// A recent claim of another MAC than this one.
+    pub(super) fn claim_of_another(&self, mac: Mac, now: Millis) -> Option<&Claim> {
+        self.claims
+            .iter()
+            .find(|it| it.mac != mac && it.is_recent(now))
+    }
+
+    /// When a host last sent a reply or an announcement for the address.
+    pub(super) fn last_reply(&self) -> Option<Millis> {
+        let replies = self
+            .claims
+            .iter()
+            .map(|it| it.last_answer.max(it.announced));
+        replies.max().flatten()
+    }
+
+    /// Whether a host that was first seen around `before` or later answers, and one that was there already answers the
+    /// same request. One that gave the address away is silent.
     fn has_two_answers(&self, before: Millis) -> bool {
         let new = self
             .claims
@@ -178,18 +229,37 @@ impl Neighbour {
         self.claims.sort_by_key(|claim| Reverse(claim.last));
         let mut has_changed = former != self.mac();
         // How often the address went from one host to another.
-        let mut turns = 0;
-        for (way, speaker) in self.speakers.iter_mut().enumerate() {
-            let spoke = |it: &&Claim| it.new.get(way).is_some_and(|frames| *frames > 0);
-            let mut macs = self.claims.iter().filter(spoke).map(|it| it.mac);
-            let Some(last) = macs.next() else { continue };
-            let are_several = macs.any(|mac| mac != last);
-            has_changed |= are_several;
-            turns = turns.max(match speaker.replace(last) {
-                Some(former) if former != last => 1,
-                // There and back.
-                _ => 2 * usize::from(are_several),
+        let (mut turns, mut overlaps) = (0, 0);
+        for (is_reply, sender) in [false, true].into_iter().zip(&mut self.senders) {
+            let mut senders = self.claims.iter().filter(|it| {
+                let [requests, replies, announcements] = it.new;
+                (if is_reply {
+                    replies
+                } else {
+                    requests + announcements
+                }) > 0
             });
+            let Some(last) = senders.next() else { continue };
+            let other = senders.find(|it| it.mac != last.mac);
+            let former = sender.replace(last.mac);
+            let is_new = before.is_some_and(|before| last.first >= before);
+            let changes = match other {
+                // The other one, the new one, the other one again, and the new one again.
+                Some(other)
+                    if is_new
+                        && former == Some(other.mac)
+                        && other.last.since(last.first) >= TOGETHER_MS =>
+                {
+                    3
+                }
+                _ if former.is_some_and(|former| former != last.mac) => 1,
+                // There and back.
+                Some(_) => 2,
+                None => 0,
+            };
+            has_changed |= other.is_some();
+            turns = turns.max(changes);
+            overlaps = overlaps.max(changes * usize::from(other.is_some()));
         }
         self.claims.iter_mut().for_each(|claim| claim.new = [0; 3]);
         // The first reading has frames of unknown order.
@@ -197,13 +267,15 @@ impl Neighbour {
         if has_changed {
             self.changed = Some(now);
         }
-        if self.has_two_answers(before) {
-            turns = TURNS;
-        }
+        let has_two_answers = self.has_two_answers(before);
+        let turns = turns.max(usize::from(has_two_answers));
         self.turns.extend(repeat_n(now, turns));
-        let is_old = |it: &Millis| now.since(*it) > DISPUTE_MS;
-        while self.turns.len() > TURNS || self.turns.front().is_some_and(is_old) {
-            self.turns.pop_front();
+        self.turns.retain(|at| now.since(*at) <= DISPUTE_MS);
+        self.overlaps.extend(repeat_n(now, overlaps));
+        self.overlaps.retain(|at| now.since(*at) <= RECENT_MS);
+        let is_frequent = self.turns.len() >= TURNS || self.overlaps.len() >= QUICK_TURNS;
+        if has_two_answers || turns > 0 && (is_frequent || self.is_disputed(now)) {
+            self.disputed_until = now.after(SETTLED_MS);
         }
     }
 
@@ -249,7 +321,7 @@ impl NeighborTable {
         }
         for place in active {
             if let Some(neighbour) = self.neighbours.get_mut(&place) {
-                // Hosts without an address ask under the same one.
+                // Hosts without an address send with the same one.
                 let before = before.filter(|_| !place.address.is_unspecified());
                 neighbour.follow(before, now);
             }
@@ -263,12 +335,14 @@ impl NeighborTable {
             frames: per_second(frames),
             most: most.map(|(mac, frames)| (mac, per_second(frames))),
         };
+        self.solicited_before = [self.solicited, self.solicited_before[0]];
         self.solicited = per_second(requests_out.min(replies_in));
         self.make_room();
     }
 
     /// Takes one claim. Returns the frames since the last reading.
     fn note(&mut self, claimed: &SenderCounts) -> [u64; 3] {
+        self.vlans.insert(claimed.place.vlan);
         let neighbour = self.neighbours.entry(claimed.place).or_default();
         // What came in by one port goes out by another: it is the same frame.
         let is_forwarded = |claim: &Claim| {
@@ -322,16 +396,16 @@ impl NeighborTable {
         self.neighbours.get(&place)
     }
 
-    /// The hosts outside this node that were heard within the last seconds, each with the last time.
+    /// The hosts outside this node that were seen within the last seconds, each with the last time.
     pub fn heard(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let claims = self.neighbours.values().flat_map(|it| &it.claims);
         claims
-            .filter(move |it| !it.is_proxied && it.port.is_some() && now.since(it.last) < HEARD_MS)
+            .filter(move |it| !it.is_proxied && it.port.is_some() && now.since(it.last) < RECENT_MS)
             .map(|claim| ((claim.place.vlan, claim.mac), claim.last))
     }
 
-    /// The hosts outside this node that one address was heard of at two ports just now, these ports, and when it was
-    /// last heard at the former one.
+    /// The hosts outside this node that one address was seen at two ports just now, these ports, and when it was
+    /// last seen at the former one.
     pub fn at_two_ports(
         &self,
         now: Millis,
@@ -356,5 +430,34 @@ impl NeighborTable {
     /// How many of these frames a second are replies for which a request left by the uplink.
     pub(super) const fn solicited(&self) -> u64 {
         self.solicited
+    }
+
+    /// The lowest such rate of the last three readings.
+    pub(super) fn solicited_lately(&self) -> u64 {
+        self.solicited_before
+            .into_iter()
+            .fold(self.solicited, u64::min)
+    }
+
+    /// The VLANs on which frames of an address have come in lately. It looks at the first few VLANs only, since hosts
+    /// can forge thousands.
+    pub(super) fn vlans_of(&self, address: IpAddr, now: Millis) -> Vec<u16> {
+        let is_there = |vlan: &u16| {
+            let neighbour = self.get(VlanAddress {
+                vlan: *vlan,
+                address,
+            });
+            neighbour.is_some_and(|it| {
+                it.claims
+                    .iter()
+                    .any(|it| it.port.is_some() && it.is_recent(now))
+            })
+        };
+        self.vlans
+            .iter()
+            .copied()
+            .take(64)
+            .filter(is_there)
+            .collect()
     }
 }

@@ -42,7 +42,7 @@ pub struct Followed {
     pub client: Client,
     monitor: Monitor,
     task: JoinHandle<()>,
-    remotes: Vec<Remote>,
+    pub(crate) remotes: Vec<Remote>,
 }
 
 impl Followed {

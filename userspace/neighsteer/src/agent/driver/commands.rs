@@ -31,7 +31,7 @@ impl Driver {
                     mirrors: self.mirrors.as_ref(),
                     nodes: self.nodes.as_ref(),
                 };
-                serde_json::to_value(self.neighbours.list(known))?
+                serde_json::to_value(self.neighbours.entries(known))?
             }
             Command::Incidents => {
                 let incidents = &self.neighbours.incidents;

@@ -1,9 +1,12 @@
 //! Acts on what the neighbour monitor finds.
 
 use super::Driver;
-use crate::agent::{
-    monitor::{Known, event_of},
-    process::watchdog::Activity,
+use crate::{
+    agent::{
+        monitor::{Known, event_of},
+        process::watchdog::Activity,
+    },
+    incidents::AgentMode,
 };
 
 impl Driver {
@@ -17,8 +20,23 @@ impl Driver {
             nodes: self.nodes.as_ref(),
         };
         let duties = self.duties();
-        let is_steered = |bridge: &str| duties.expects_steering(bridge);
-        let update = self.neighbours.update(known, self.model.rows(), is_steered);
+        let mode_of = |bridge: &str| {
+            if duties.expects_steering(bridge) {
+                AgentMode::Steering {
+                    limits_scans: self.config.limit_scans,
+                }
+            } else if !self.config.gates.steering() {
+                AgentMode::Observing
+            } else if self.state.paused() {
+                AgentMode::Paused
+            } else {
+                AgentMode::StandingDown
+            }
+        };
+        let southbound = &self.databases.southbound.remotes;
+        let update = self
+            .neighbours
+            .update(known, self.model.rows(), southbound, mode_of);
         if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
             && !update.incidents.is_empty()
             && let Some(node) = nodes.own_name(topology)

@@ -6,7 +6,7 @@ use super::kernel;
 use crate::{
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     ids::Mac,
-    incidents::{KernelTable, SenderCounts, VlanAddress},
+    incidents::{KernelTable, RequestCounts, SenderCounts, VlanAddress},
     time::Millis,
 };
 
@@ -24,8 +24,12 @@ pub struct Reading {
 pub(super) struct BridgeReading {
     /// By interface, the uplink first.
     pub(super) interfaces: Vec<(Arc<str>, Counted)>,
-    /// What the host's kernel believes of its neighbours there.
+    /// The neighbour table of the host's kernel.
     pub(super) host: BTreeMap<IpAddr, Mac>,
+    /// The addresses of the bridge's own interface.
+    pub(super) host_addresses: Vec<IpAddr>,
+    /// The requests that have left by the uplink; `None` if they cannot be read.
+    pub(super) requests: Option<Vec<RequestCounts>>,
 }
 
 /// What the program on an interface has counted.
@@ -84,9 +88,14 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path)
         })
     });
     let hosts: Vec<_> = hosts.collect();
+    let mut addresses = kernel::addresses();
     let now_ns = read::now_ns();
     let bridges = bridges.into_iter().zip(hosts);
     let bridges = bridges.map(|((bridge, interfaces), host)| {
+        // Before the senders, so that the reply to each of them is there.
+        let requests = interfaces
+            .first()
+            .and_then(|uplink| requests(uplink, bpffs));
         let interfaces = interfaces.into_iter().filter_map(|it| {
             // `status` says why nothing is attached.
             let counted = read(&it).inspect_err(
@@ -97,6 +106,8 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path)
         let reading = BridgeReading {
             interfaces: interfaces.collect(),
             host,
+            host_addresses: addresses.remove(&*bridge).unwrap_or_default(),
+            requests,
         };
         (bridge, reading)
     });
@@ -105,4 +116,18 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path)
         now_ns,
         kernel: kernel::tables(),
     }
+}
+
+fn requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
+    let requested = read::requested(uplink, bpffs)
+        .inspect_err(|error| tracing::debug!(interface = uplink, %error, "requests not read"));
+    let counts = requested.ok()?.into_iter().map(|it| RequestCounts {
+        target: VlanAddress {
+            vlan: it.vlan,
+            address: it.address,
+        },
+        requests: it.requests,
+        last: at(it.last_seen_ns),
+    });
+    Some(counts.collect())
 }

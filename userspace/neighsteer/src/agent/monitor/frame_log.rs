@@ -1,4 +1,4 @@
-//! The last frames of note.
+//! The last ARP and NDP events: first frames of a neighbour, and frames that failed a check.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// How many frames are kept.
-const MOST: usize = 2_000;
+const MAX_EVENTS: usize = 2_000;
 
-/// A frame of note, as `neighsteer events --output json` prints it.
+/// An event, as `neighsteer events --output json` prints it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptEvent {
@@ -39,7 +39,7 @@ pub struct KeptEvent {
     pub notes: Vec<Word>,
     /// Its length on the wire, bytes.
     pub length: u32,
-    /// Frames of note before it that were not kept: there were too many.
+    /// Events before it that were not kept: there were too many.
     pub lost: u32,
     /// Its first bytes in hex, from the destination MAC on.
     pub frame: String,
@@ -77,11 +77,11 @@ impl Events {
                 frame: hex(&event),
             });
         }
-        let excess = self.kept.len().saturating_sub(MOST);
+        let excess = self.kept.len().saturating_sub(MAX_EVENTS);
         self.kept.drain(..excess);
     }
 
-    /// Those behind a number.
+    /// Those after a number.
     pub(super) fn after(&self, number: u64) -> impl Iterator<Item = &KeptEvent> {
         let first = self.kept.partition_point(|event| event.number <= number);
         self.kept.range(first..)
@@ -125,11 +125,16 @@ mod tests {
             wall_ms: 10_000,
         };
         let mut events = Events::default();
-        events.take(&"br-ex".into(), &"eth1".into(), vec![event; MOST + 10], now);
+        events.take(
+            &"br-ex".into(),
+            &"eth1".into(),
+            vec![event; MAX_EVENTS + 10],
+            now,
+        );
         let kept: Vec<_> = events.after(0).collect();
         assert_eq!(
             (kept.len(), kept[0].number, kept[0].at_ms),
-            (MOST, 11, 8_000)
+            (MAX_EVENTS, 11, 8_000)
         );
         assert_eq!(kept[0].frame, "000102030405060708090a0b810000050c0d");
         assert_eq!(kept[0].notes, ["odd-sender"]);

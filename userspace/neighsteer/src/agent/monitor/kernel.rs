@@ -1,6 +1,6 @@
-//! How full the kernel's neighbour tables are.
+//! The host's addresses, and how full the kernel's neighbour tables are.
 
-use std::fs;
+use std::{collections::BTreeMap, fs, net::IpAddr};
 
 use crate::incidents::KernelTable;
 
@@ -22,6 +22,27 @@ pub(super) fn tables() -> Vec<KernelTable> {
         })
     });
     tables.collect()
+}
+
+/// The host's addresses by interface.
+pub(super) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
+    let all = nix::ifaddrs::getifaddrs()
+        .inspect_err(|error| tracing::debug!(%error, "the host's addresses are not read"));
+    let mut addresses = BTreeMap::<String, Vec<IpAddr>>::new();
+    for entry in all.into_iter().flatten() {
+        let Some(address) = entry.address else {
+            continue;
+        };
+        let ipv4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
+        let ipv6 = address.as_sockaddr_in6().map(|it| IpAddr::from(it.ip()));
+        // An IPv4 address may have a label, such as `br-ex:vip`.
+        let interface = entry.interface_name.split(':').next().unwrap_or_default();
+        addresses
+            .entry(interface.to_owned())
+            .or_default()
+            .extend(ipv4.or(ipv6));
+    }
+    addresses
 }
 
 /// The first column of any line but the first: the entries, in hex.

@@ -1,5 +1,6 @@
 //! Monitors the ARP and NDP of each bridge, and tracks incidents.
 
+mod bridge;
 mod counters;
 pub(crate) mod frame_log;
 mod kernel;
@@ -7,37 +8,41 @@ mod poller;
 mod report;
 pub(crate) mod resubmits;
 mod samples;
+mod southbound;
 mod switch;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use serde::{Deserialize, Serialize};
 
 pub(crate) use self::switch::SwitchStats;
-pub use self::{counters::Reading, poller::PollResult, report::event_of};
 use self::{
-    counters::{Counted, at, claimed},
+    bridge::{Bridge, Rates},
+    counters::at,
     frame_log::{Events, KeptEvent},
     poller::Poller,
     report::IncidentLog,
     resubmits::Missed,
+    southbound::Southbound,
+    switch::Dropped,
 };
+pub use self::{counters::Reading, poller::PollResult, report::event_of};
 use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
     config::AgentConfig,
+    tasks::if_any,
 };
 use crate::{
     audit::PortNames,
-    datapath::Direction,
+    datapath::Hook,
     ids::Mac,
     incidents::{
-        Diagnosis, Evidence, Forwarding, Incident, Incidents, KernelTable, Listed, MeterDrops,
-        NeighborTable, VlanAddress, examine, list,
+        AgentMode, Bindings, Diagnosis, Evidence, Finding, Incident, Incidents, Inspection,
+        KernelTable, Listed, MeterHistory, VlanAddress,
     },
     mirror::RequestDrops,
+    ovsdb::{Event, Remote, TlsFiles},
     rows::Rows,
     time::Millis,
     topology::{BridgeGroup, Topology},
@@ -45,20 +50,10 @@ use crate::{
 
 pub use crate::released::monitor::*;
 
-/// How many rates are kept of a bridge: one for each of the last hour's readings.
-const RATES: usize = 1_800;
 /// Fewer routers never exceed Open vSwitch's limit of resubmits.
 const FEW_ROUTERS: usize = 20;
-
-/// What is known of a bridge's external network.
-#[derive(Debug, Default)]
-struct Network {
-    book: NeighborTable,
-    /// By interface.
-    counted: BTreeMap<Arc<str>, Counted>,
-    host: BTreeMap<IpAddr, Mac>,
-    forwarding: Forwarding,
-}
+/// If ovs-vswitchd's last answer is older than this at a reading, it or the agent has stalled, ms. It is read every 2 s.
+const STALL_MS: u64 = 4_000;
 
 /// What the databases say.
 #[derive(Clone, Copy, Debug)]
@@ -82,41 +77,79 @@ pub(super) struct Update {
     pub have_drops_changed: bool,
 }
 
+/// A neighbour, as `neighsteer neighbors --output json` prints it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    #[serde(flatten)]
+    pub listed: Listed,
+    /// How many routers count neither in `routers` nor in `others`, since their rows are not read.
+    #[serde(default)]
+    pub routers_not_read: usize,
+}
+
+impl std::ops::Deref for Entry {
+    type Target = Listed;
+
+    fn deref(&self) -> &Listed {
+        &self.listed
+    }
+}
+
+/// What the next update applies.
+#[derive(Debug)]
+enum Pending {
+    Poll(PollResult),
+    Southbound(Event),
+}
+
 /// The neighbours and incidents of all bridges.
 #[derive(Debug)]
 pub struct Neighbours {
     clock: Clock,
     pub(crate) poller: Poller,
-    /// What the next update applies.
-    pending: Option<PollResult>,
-    /// What each meter of ovn-controller has dropped.
-    dropped: BTreeMap<u32, u64>,
-    drops: Vec<MeterDrops>,
+    pending: Option<Pending>,
+    /// There is one while a bridge has no mirror.
+    southbound: Option<Southbound>,
+    tls: Option<TlsFiles>,
+    /// Whether the programs see frames leave: XDP does not.
+    sees_egress: bool,
+    dropped: Option<Dropped>,
+    meters: MeterHistory,
     request_drops: RequestDrops,
     /// Whether OVN's shared meter keeps dropping ARP requests.
     pub(super) drops_requests: bool,
-    networks: BTreeMap<Arc<str>, Network>,
+    /// When ovs-vswitchd last answered.
+    switch_answered: Millis,
+    /// When the last stall of the agent or of ovs-vswitchd was noticed.
+    stalled: Millis,
+    bridges: BTreeMap<Arc<str>, Bridge>,
     missed: Missed,
     pub(super) incidents: Incidents,
     log: IncidentLog,
     events: Events,
-    /// By bridge: when, in ms since the epoch, and how many frames a second came in, over the last hour.
-    pub(super) rates: BTreeMap<Arc<str>, VecDeque<(i64, u64)>>,
+    /// By bridge, over the last hour.
+    pub(super) rates: BTreeMap<Arc<str>, Rates>,
 }
 
 impl Neighbours {
     /// A monitor that has read nothing yet.
     #[must_use]
     pub fn new(config: &AgentConfig, clock: Clock) -> Self {
+        let now = clock.now().at;
         Self {
             clock,
             poller: Poller::new(config),
             pending: None,
-            dropped: BTreeMap::new(),
-            drops: Vec::new(),
+            southbound: None,
+            tls: config.connection.tls.clone(),
+            sees_egress: config.hook == Some(Hook::Tc),
+            dropped: None,
+            meters: MeterHistory::default(),
             request_drops: RequestDrops::default(),
             drops_requests: false,
-            networks: BTreeMap::new(),
+            switch_answered: now,
+            stalled: now,
+            bridges: BTreeMap::new(),
             missed: Missed::new(),
             incidents: Incidents::default(),
             log: IncidentLog::default(),
@@ -128,27 +161,39 @@ impl Neighbours {
     /// Waits until [`update`](Self::update) has work. Cancel-safe.
     pub(super) async fn ready(&mut self) {
         if self.pending.is_none() {
-            self.pending = Some(self.poller.next().await);
+            self.pending = Some(tokio::select! {
+                result = self.poller.next() => Pending::Poll(result),
+                event = if_any(self.southbound.as_mut().map(Southbound::next)) => Pending::Southbound(event),
+            });
         }
     }
 
-    /// Starts the reads that are due, or applies one that has finished.
+    /// Starts the reads that are due, or applies one that has finished. `southbound` is where that database is now.
     pub(super) fn update(
         &mut self,
         known: Known<'_>,
         rows: &Rows,
-        is_steered: impl Fn(&str) -> bool,
+        southbound: &[Remote],
+        mode_of: impl Fn(&str) -> AgentMode,
     ) -> Update {
         let mut update = Update::default();
         let dropped_requests = self.drops_requests;
         match self.pending.take() {
-            Some(PollResult::Due) => self.start_reads(known.topology, rows, is_steered),
-            Some(PollResult::Reading(reading)) => {
+            Some(Pending::Poll(PollResult::Due)) => {
+                self.start_reads(known.topology, rows, mode_of);
+                self.follow_bindings(known.topology, southbound);
+            }
+            Some(Pending::Poll(PollResult::Reading(reading))) => {
                 update.has_new_counters = true;
                 update.incidents = self.apply_counters(reading, known);
             }
-            Some(PollResult::Tables(stats)) => self.apply_switch_stats(stats, rows),
-            Some(PollResult::Missed(missed)) => self.apply_trace(missed),
+            Some(Pending::Poll(PollResult::Tables(stats))) => self.apply_switch_stats(stats, rows),
+            Some(Pending::Poll(PollResult::Missed(missed))) => self.apply_trace(missed),
+            Some(Pending::Southbound(event)) => {
+                if let Some(southbound) = &mut self.southbound {
+                    southbound.apply(event, self.clock.now().at);
+                }
+            }
             None => {}
         }
         update.have_drops_changed = dropped_requests != self.drops_requests;
@@ -159,21 +204,49 @@ impl Neighbours {
         &mut self,
         topology: &Topology,
         rows: &Rows,
-        is_steered: impl Fn(&str) -> bool,
+        mode_of: impl Fn(&str) -> AgentMode,
     ) {
         let groups = &topology.groups;
-        let bridges: BTreeSet<&Arc<str>> = groups.iter().map(|group| &group.bridge).collect();
-        self.networks.retain(|bridge, _| bridges.contains(bridge));
-        self.rates.retain(|bridge, _| bridges.contains(bridge));
+        self.bridges
+            .retain(|name, _| topology.group(name).is_some());
+        self.rates.retain(|name, _| topology.group(name).is_some());
+        for group in groups {
+            let bridge = self.bridges.entry(Arc::clone(&group.bridge));
+            bridge.or_insert_with(|| Bridge::new(group)).configure(
+                group,
+                rows,
+                mode_of(&group.bridge),
+            );
+        }
         self.poller.read_counters(groups);
-        let bridges = self.networks.keys().cloned().collect();
-        self.poller.read_switch(bridges, rows, &self.dropped);
-        let fanning_out = groups
-            .iter()
-            .filter(|group| group.followers.len() >= FEW_ROUTERS && !is_steered(&group.bridge));
+        let names = self.bridges.keys().cloned().collect();
+        self.poller.read_switch(names, rows, self.dropped.as_ref());
+        let mut fanning_out = self.unsteered(topology);
+        fanning_out.retain(|group| group.followers.len() >= FEW_ROUTERS);
         self.missed
-            .retain(|bridge, _| fanning_out.clone().any(|group| group.bridge == *bridge));
-        self.poller.trace(fanning_out, rows, &self.missed);
+            .retain(|bridge, _| fanning_out.iter().any(|group| group.bridge == *bridge));
+        self.poller
+            .trace(fanning_out.into_iter(), rows, &self.missed);
+    }
+
+    /// The groups that this agent neither steers nor mirrors.
+    fn unsteered<'a>(&self, topology: &'a Topology) -> Vec<&'a BridgeGroup> {
+        let is_steered = |it: &Bridge| matches!(it.mode, AgentMode::Steering { .. });
+        let groups = topology.groups.iter();
+        groups
+            .filter(|it| !self.bridges.get(&it.bridge).is_some_and(is_steered))
+            .collect()
+    }
+
+    fn follow_bindings(&mut self, topology: &Topology, remotes: &[Remote]) {
+        let groups = self.unsteered(topology);
+        if groups.is_empty() {
+            self.southbound = None;
+            return;
+        }
+        let connect = || Southbound::connect(remotes, self.tls.as_ref());
+        let southbound = self.southbound.get_or_insert_with(connect);
+        southbound.follow(&groups, remotes, self.clock.now().at);
     }
 
     pub(crate) fn apply_trace(&mut self, missed: Missed) {
@@ -181,82 +254,75 @@ impl Neighbours {
         self.poller.trace_ended();
     }
 
-    pub(crate) fn apply_switch_stats(&mut self, look: SwitchStats, rows: &Rows) {
+    pub(crate) fn apply_switch_stats(&mut self, stats: SwitchStats, rows: &Rows) {
         let now = self.clock.now().at;
-        for (bridge, (mut look, entries)) in look.tables {
-            look.ports = entries.map(|it| switch::named(it, &PortNames::of(rows, &bridge)));
-            if let Some(network) = self.networks.get_mut(&bridge) {
-                network.forwarding.take(look, &network.book, now);
+        self.note_stall(now);
+        if !stats.tables.is_empty() {
+            self.switch_answered = now;
+        }
+        for (name, (mut fdb, entries)) in stats.tables {
+            fdb.ports = entries.map(|it| switch::named(it, &PortNames::of(rows, &name)));
+            if let Some(bridge) = self.bridges.get_mut(&name) {
+                bridge.forwarding.take(fdb, &bridge.neighbors, now);
             }
         }
-        let meters = look.drops.iter().map(|it| &*it.meter);
-        self.drops_requests = self.request_drops.read(meters, now);
-        (self.dropped, self.drops) = (look.dropped, look.drops);
+        self.drops_requests = self
+            .request_drops
+            .read(stats.drops.iter().map(|it| &*it.meter), now);
+        if stats.dropped.is_some() {
+            self.meters.read(&stats.drops, &stats.rates, now);
+            self.dropped = stats.dropped;
+        }
     }
 
-    /// Takes the counters, and looks for what is wrong. Returns the incidents that were told.
-    pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
-        let now = self.clock.now();
-        for (bridge, reading_of) in reading.bridges {
-            let network = self.networks.entry(Arc::clone(&bridge)).or_default();
-            network.host = reading_of.host;
-            // Where nothing can be read, nothing is known.
-            if reading_of.interfaces.is_empty() {
-                network.book = NeighborTable::default();
-            }
-            let mut counted = BTreeMap::new();
-            let (mut incoming, mut leaving, mut frames) = (Vec::new(), Vec::new(), 0);
-            for (interface, mut new) in reading_of.interfaces {
-                let events = std::mem::take(&mut new.events);
-                self.events.take(&bridge, &interface, events, now);
-                // What leaves by another port has come in by one, or by a pod's.
-                let is_uplink = counted.is_empty();
-                for sender in std::mem::take(&mut new.senders) {
-                    match sender.direction {
-                        Direction::Ingress => incoming.push(claimed(&sender, Some(&interface))),
-                        Direction::Egress if is_uplink => leaving.push(claimed(&sender, None)),
-                        Direction::Egress => {}
-                    }
-                }
-                // A program that was attached anew counts from zero.
-                let total = new.frames();
-                let before = network.counted.get(&interface);
-                let before = before.map_or(total, Counted::frames);
-                frames += total.checked_sub(before).unwrap_or(total);
-                counted.insert(interface, new);
-            }
-            let senders = incoming.into_iter().chain(leaving);
-            network.book.read(senders, frames, at(reading.now_ns));
-            network.counted = counted;
-            let rates = self.rates.entry(bridge).or_default();
-            rates.push_back((now.wall_ms, network.book.rate().frames));
-            if rates.len() > RATES {
-                rates.pop_front();
-            }
+    const fn note_stall(&mut self, now: Millis) {
+        if now.since(self.switch_answered) > STALL_MS {
+            self.stalled = now;
         }
-        let full = reading.kernel.iter().filter_map(KernelTable::issue);
-        let dropped = self.drops.iter().filter_map(MeterDrops::issue);
-        let mut issues: Vec<_> = full.chain(dropped).collect();
-        let nothing = Network::default();
-        let evidence = self.evidence(known, &nothing);
-        issues.extend(evidence.flat_map(|evidence| examine(evidence, now)));
-        // `examine` does not know that static rows have followed a node.
+    }
+
+    /// Applies the counters, and updates the incidents. Returns those that were logged.
+    pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
+        let (read_at, now) = (at(reading.now_ns), self.clock.now());
+        self.note_stall(now.at);
+        for (name, mut of_bridge) in reading.bridges {
+            let (Some(bridge), Some(group)) =
+                (self.bridges.get_mut(&name), known.topology.group(&name))
+            else {
+                continue;
+            };
+            of_bridge.requests.take_if(|_| !self.sees_egress);
+            let bindings = bindings(group, known, self.southbound.as_ref());
+            bridge.apply(group, of_bridge, bindings, &mut self.events, (read_at, now));
+            bridge.record_rate(self.rates.entry(name).or_default(), now);
+        }
+        let mut findings: Vec<_> = reading
+            .kernel
+            .iter()
+            .filter_map(KernelTable::finding)
+            .collect();
+        let busiest = self
+            .bridges
+            .values()
+            .max_by_key(|it| it.neighbors.rate().frames);
+        let mode = busiest.map(|it| it.mode).unwrap_or_default();
+        findings.extend(self.meters.findings(mode, busiest.map(|it| &it.neighbors)));
+        findings.extend(self.inspections(known).flat_map(|it| it.findings()));
+        // An inspection does not know that static rows have followed a node.
         let failovers = known
             .nodes
             .iter()
             .flat_map(|it| it.probes.failovers.active())
             .map(Diagnosis::from);
         let failovers: Vec<_> = failovers.collect();
-        issues.retain(|issue| {
-            let key = (issue.cause, &issue.bridge, &issue.subject);
-            !failovers
-                .iter()
-                .any(|it| (it.cause, &it.bridge, &it.subject) == key)
-        });
-        issues.extend(failovers);
-        let mut news = self.incidents.take(issues, now);
-        news.retain(|news| self.log.log(news, now.at));
-        news
+        let is_same = |one: &Diagnosis, other: &Diagnosis| {
+            (one.cause, &one.bridge, &one.subject) == (other.cause, &other.bridge, &other.subject)
+        };
+        findings.retain(|found| !failovers.iter().any(|it| is_same(it, &found.diagnosis)));
+        findings.extend(failovers.into_iter().map(Finding::from));
+        let mut changes = self.incidents.update(findings, now);
+        changes.retain(|incident| self.log.log(incident, now.at));
+        changes
     }
 
     /// The MACs that have claimed an address from outside, each with the time of its last frame; the latest last.
@@ -266,46 +332,69 @@ impl Neighbours {
         address: IpAddr,
     ) -> impl Iterator<Item = (Mac, Millis)> {
         let vlan = group.gateway_vlan.unwrap_or_default();
-        let network = self.networks.get(&group.bridge);
-        let neighbour = network.and_then(|it| it.book.get(VlanAddress { vlan, address }));
+        let bridge = self.bridges.get(&group.bridge);
+        let neighbour = bridge.and_then(|it| it.neighbors.get(VlanAddress { vlan, address }));
         let claims = neighbour.into_iter().flat_map(|it| it.claims.iter().rev());
         claims
             .filter(|it| it.port.is_some())
             .map(|it| (it.mac, it.last))
     }
 
-    /// The last frames of note, behind the one with this number.
+    /// The last ARP and NDP events after the one with this number.
     #[must_use]
     pub fn events(&self, number: u64) -> Vec<&KeptEvent> {
         self.events.after(number).collect()
     }
 
-    fn evidence<'a>(
-        &'a self,
-        known: Known<'a>,
-        nothing: &'a Network,
-    ) -> impl Iterator<Item = Evidence<'a>> {
-        known.topology.groups.iter().map(move |group| {
-            let bridge = &group.bridge;
-            let network = self.networks.get(bridge).unwrap_or(nothing);
-            Evidence {
-                group,
-                book: &network.book,
-                mirror: known.mirrors.and_then(|mirrors| mirrors.of_bridge(bridge)),
-                missed: self.missed.get(bridge).map_or(&[], Vec::as_slice),
-                forwarding: &network.forwarding,
-                host: &network.host,
-                nodes: known.nodes.and_then(|nodes| nodes.of_bridge(bridge)),
-            }
+    fn inspections<'a>(&'a self, known: Known<'a>) -> impl Iterator<Item = Inspection<'a>> {
+        let now = self.clock.now();
+        known.topology.groups.iter().filter_map(move |group| {
+            let name = &group.bridge;
+            let bridge = self.bridges.get(name)?;
+            Some(Inspection {
+                evidence: Evidence {
+                    group,
+                    book: &bridge.neighbors,
+                    mirror: known.mirrors.and_then(|mirrors| mirrors.of_bridge(name)),
+                    missed: self.missed.get(name).map_or(&[], Vec::as_slice),
+                    forwarding: &bridge.forwarding,
+                    host: &bridge.host,
+                    nodes: known.nodes.and_then(|nodes| nodes.of_bridge(name)),
+                },
+                gateway: &bridge.gateway,
+                bindings: bindings(group, known, self.southbound.as_ref()),
+                requests: bridge.requests.as_ref(),
+                own: &bridge.own,
+                mode: bridge.mode,
+                stalled: self.stalled,
+                now,
+            })
         })
     }
 
     /// All neighbours that hosts claim to be, or that routers know.
-    #[must_use]
-    pub fn list(&self, known: Known<'_>) -> Vec<Listed> {
-        let now = self.clock.now();
-        let nothing = Network::default();
-        let evidence = self.evidence(known, &nothing);
-        evidence.flat_map(|evidence| list(evidence, now)).collect()
+    pub(crate) fn entries(&self, known: Known<'_>) -> Vec<Entry> {
+        let entries = self.inspections(known).flat_map(|inspection| {
+            let all = inspection.evidence.group.followers.len() + 1;
+            let routers_not_read = inspection.bindings.map_or(all, Bindings::routers_not_read);
+            let listed = inspection.list().into_iter();
+            listed.map(move |listed| Entry {
+                listed,
+                routers_not_read,
+            })
+        });
+        entries.collect()
     }
+}
+
+/// The bindings of a group's routers: the mirror's if there is one.
+fn bindings<'a>(
+    group: &'a BridgeGroup,
+    known: Known<'a>,
+    southbound: Option<&'a Southbound>,
+) -> Option<Bindings<'a>> {
+    let mirror = known.mirrors.and_then(|it| it.of_bridge(&group.bridge));
+    mirror
+        .map(Bindings::from)
+        .or_else(|| southbound?.table()?.of_group(group))
 }

@@ -1,6 +1,6 @@
 //! Runs the periodic reads in the background, so that a slow kernel or ovs-vswitchd never blocks the agent.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{
     task::JoinSet,
@@ -10,7 +10,7 @@ use tokio::{
 use super::{
     counters::{Reading, read_all},
     resubmits::{Missed, missed},
-    switch::{self, SwitchStats, integration_bridge},
+    switch::{self, Dropped, SwitchStats, integration_bridge},
 };
 use crate::{
     agent::{config::AgentConfig, errors::chain},
@@ -116,17 +116,19 @@ impl Poller {
         &mut self,
         bridges: Vec<Arc<str>>,
         rows: &Rows,
-        dropped: &BTreeMap<u32, u64>,
+        dropped: Option<&Dropped>,
     ) {
         if !self.switch.is_empty() {
             return;
         }
-        let (integration, dropped) = (integration_bridge(rows), dropped.clone());
+        let (integration, dropped) = (integration_bridge(rows), dropped.cloned());
         let run_directory = self.ovs_run_directory.clone();
         self.switch.spawn(async move {
             // Between two reads of the counters, so that each FDB is compared with frames from before it.
             sleep(PERIOD / 2).await;
-            PollResult::Tables(switch::read(&run_directory, &bridges, &integration, &dropped).await)
+            PollResult::Tables(
+                switch::read(&run_directory, &bridges, &integration, dropped.as_ref()).await,
+            )
         });
     }
 

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum as _;
 
-use super::{Neighbours, Network};
+use super::{Neighbours, bridge::Bridge};
 use crate::{
     agent::api::metrics::{self, Samples},
     incidents::Cause,
@@ -19,10 +19,20 @@ impl Neighbours {
             let opened = self.incidents.opened(cause);
             samples.add(metrics::INCIDENTS_OPENED, [&name], opened as f64);
         }
-        for (bridge, Network { book, counted, .. }) in &self.networks {
-            let neighbours = book.neighbours().count();
+        for (
+            bridge,
+            Bridge {
+                neighbors, counted, ..
+            },
+        ) in &self.bridges
+        {
+            let neighbours = neighbors.neighbours().count();
             samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
-            samples.add(metrics::FRAME_RATE, [bridge], book.rate().frames as f64);
+            samples.add(
+                metrics::FRAME_RATE,
+                [bridge],
+                neighbors.rate().frames as f64,
+            );
             for (interface, counted) in counted {
                 for counter in &counted.counters {
                     let labels = [

@@ -1,4 +1,4 @@
-//! What Open vSwitch and ovn-controller say of their tables and limits. Only looks.
+//! Reads the FDBs of Open vSwitch and the meters of ovn-controller.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -16,14 +16,19 @@ use crate::{
 /// Tables with more entries are not listed.
 const MAX_LISTED: u64 = 20_000;
 
-/// The answers.
+/// How many packets each meter has dropped, by its number.
+pub(super) type Dropped = BTreeMap<u32, u64>;
+
+/// The results of one read.
 #[derive(Debug, Default)]
 pub struct SwitchStats {
-    /// The forwarding tables by bridge, and their entries where they were listed.
+    /// The forwarding tables by bridge, and their entries if they were listed.
     pub(super) tables: BTreeMap<Arc<str>, (FdbSnapshot, Option<Vec<FdbEntry>>)>,
-    /// What each limit has dropped since it was made.
-    pub(super) dropped: BTreeMap<u32, u64>,
-    /// What was dropped since the last look.
+    /// What each meter has dropped since it was made; `None` if the meters were not read.
+    pub(super) dropped: Option<Dropped>,
+    /// The rates of the meters that have dropped packets, by name.
+    pub(super) rates: BTreeMap<String, u32>,
+    /// What was dropped since the last read.
     pub(super) drops: Vec<MeterDrops>,
 }
 
@@ -34,20 +39,20 @@ pub(super) fn integration_bridge(rows: &Rows) -> Arc<str> {
     named.cloned().unwrap_or_else(|| "br-int".into())
 }
 
-/// Looks at the forwarding tables of `bridges`, and at the limits on the integration bridge, which had `dropped`
-/// so much at the last look. What does not answer is left out.
+/// Reads the forwarding tables of `bridges`, and the meters on the integration bridge, which had `dropped`
+/// so much at the last read. What does not answer is left out.
 pub(super) async fn read(
     run_directory: &Path,
     bridges: &[Arc<str>],
     integration_bridge: &str,
-    dropped: &BTreeMap<u32, u64>,
+    dropped: Option<&Dropped>,
 ) -> SwitchStats {
     let mut found = SwitchStats::default();
     if let Err(error) = tables(run_directory, bridges, &mut found).await {
         tracing::debug!(error = %chain(&*error), "forwarding tables not read");
     }
     if let Err(error) = meters(run_directory, integration_bridge, dropped, &mut found).await {
-        tracing::debug!(error = %chain(&*error), "limits of ovn-controller not read");
+        tracing::debug!(error = %chain(&*error), "meters of ovn-controller not read");
     }
     found
 }
@@ -97,22 +102,33 @@ fn size(text: &str) -> Option<FdbSnapshot> {
 async fn meters(
     run_directory: &Path,
     bridge: &str,
-    dropped: &BTreeMap<u32, u64>,
+    dropped: Option<&Dropped>,
     found: &mut SwitchStats,
 ) -> anyhow::Result<()> {
-    let mut drops = Vec::new();
-    for meter in Switch::new(run_directory).meters(bridge).await? {
-        found.dropped.insert(meter.number, meter.dropped);
-        let before = dropped.get(&meter.number);
-        let new = before.map_or(0, |before| meter.dropped.saturating_sub(*before));
-        if new > 0 {
-            drops.push((meter.number, new));
-        }
-    }
+    let switch = Switch::new(run_directory);
+    let meters = switch.meters(bridge).await?;
+    found.dropped = Some(meters.iter().map(|it| (it.number, it.dropped)).collect());
+    // At the first read, drops are of unknown age. A meter that is new or was made anew has counted from zero.
+    let Some(dropped) = dropped else {
+        return Ok(());
+    };
+    let drops = meters.iter().map(|meter| {
+        let before = dropped.get(&meter.number).copied().unwrap_or_default();
+        (
+            meter.number,
+            meter.dropped.checked_sub(before).unwrap_or(meter.dropped),
+        )
+    });
+    let drops: BTreeMap<_, _> = drops.filter(|(_, new)| *new > 0).collect();
     if drops.is_empty() {
         return Ok(());
     }
     let names = names(run_directory).await?;
+    let rates = switch.meter_rates(bridge).await?.into_iter();
+    let rates = rates.filter(|(number, _)| drops.contains_key(number));
+    found.rates = rates
+        .filter_map(|(number, rate)| Some((names.get(&number)?.clone(), rate)))
+        .collect();
     let named = drops.into_iter().filter_map(|(number, packets)| {
         let meter = names.get(&number)?.clone();
         Some(MeterDrops { meter, packets })
@@ -121,7 +137,7 @@ async fn meters(
     Ok(())
 }
 
-/// The names that ovn-controller has for its limits.
+/// The names that ovn-controller has for its meters.
 async fn names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, String>> {
     let elsewhere = OVN_RUN_DIRECTORIES.map(Path::new);
     let mut places = [run_directory].into_iter().chain(elsewhere);
@@ -131,7 +147,7 @@ async fn names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, String>> {
     Ok(meter_names(&text))
 }
 
-/// Reads lines such as `arp-rate-limiter: 3`. A limit of which each flow has its own has more behind its name.
+/// Reads lines such as `arp-rate-limiter: 3`. A meter of which each flow has its own has more behind its name.
 fn meter_names(text: &str) -> BTreeMap<u32, String> {
     let names = text.lines().filter_map(|line| {
         let (name, number) = line.rsplit_once(':')?;
@@ -163,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_a_table_and_the_names_of_limits_are_read() {
+    fn the_size_of_a_table_and_the_names_of_meters_are_read() {
         let text = "Statistics for bridge \"br-ex\":\n  Current/maximum MAC entries in the table: 3/8192\n  \
                     Current static MAC entries in the table : 1\n";
         let look = size(text).unwrap();

@@ -1,4 +1,4 @@
-//! `neighsteer neighbors`: who is who on the external network.
+//! `neighsteer neighbors`: the hosts of the external network, and what the routers have learnt of them.
 
 use std::{collections::BTreeMap, net::IpAddr, pin::pin, time::Duration};
 
@@ -10,6 +10,7 @@ use crate::{
     agent::{
         api::socket::{Command, request_as},
         clock::Clock,
+        monitor::Entry,
     },
     cli::{
         args::connection::StateArgs,
@@ -20,7 +21,7 @@ use crate::{
     incidents::{Listed, ListedClaim, Role},
 };
 
-/// How often a watcher looks.
+/// How often `--watch` polls the agent.
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// The flags of `neighsteer neighbors`.
@@ -90,13 +91,20 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
         }
         let header =
             "bridge|vlan|address|mac|port|asked|answered|announced|last seen|routers|other|";
-        output.table(header, rows, [1, 5, 6, 7, 9, 10])
+        output.table(header, rows, [1, 5, 6, 7, 9, 10])?;
+        match neighbours.iter().map(|it| it.routers_not_read).max() {
+            Some(routers @ 1..) => writeln!(
+                output,
+                "gateway routers whose rows are not read, and not counted here: {routers}"
+            ),
+            _ => Ok(()),
+        }
     })?;
     Ok(Finding::Clean)
 }
 
-async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Listed>>> {
-    let mut neighbours: Vec<Answer<Listed>> =
+async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Entry>>> {
+    let mut neighbours: Vec<Answer<Entry>> =
         request_as(&args.state.state_dir, Command::Neighbours).await?;
     neighbours.retain(|it| {
         let bridge = args.bridge.as_deref();
@@ -114,7 +122,7 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
         if let Some(known) = &known {
             for neighbour in &neighbours {
                 let (place, seen) = Seen::of(neighbour);
-                if let Some(text) = seen.news(known.get(&place)) {
+                if let Some(text) = seen.change(known.get(&place)) {
                     let [bridge, _, address] = place;
                     output.record(neighbour, |output| {
                         writeln!(output, "{bridge} {address} {text}")
@@ -153,7 +161,7 @@ impl Seen {
     }
 
     /// What is worth a line after what was known before.
-    fn news(&self, before: Option<&Self>) -> Option<String> {
+    fn change(&self, before: Option<&Self>) -> Option<String> {
         let mac = self.mac.as_deref()?;
         let former = before.and_then(|before| before.mac.as_deref());
         match (former, before.is_some_and(|before| before.is_disputed)) {
@@ -168,12 +176,12 @@ impl Seen {
     }
 }
 
-/// A line for each MAC that claims the address; one without a claim where only routers know it.
+/// A line for each MAC that claims the address; one without a claim if only routers know it.
 fn rows(neighbour: &Listed, now_ms: i64) -> Vec<[String; 12]> {
     let role = neighbour.role.map(|it| role_name(it).to_owned());
     let disputed = neighbour.is_disputed.then(|| "disputed".to_owned());
-    let askers = neighbour.asked_by.len();
-    let asked = (askers > 0).then(|| format!("asked by {askers}"));
+    let networks = neighbour.asked_by.len();
+    let asked = (networks > 0).then(|| format!("asked by {networks}"));
     let notes: Vec<_> = role.into_iter().chain(disputed).chain(asked).collect();
     let row = |(position, claim): (usize, Option<&ListedClaim>)| {
         let once = |text| if position == 0 { text } else { String::new() };
@@ -255,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_is_told_of_new_moved_and_disputed_neighbours() {
+    fn watch_prints_new_moved_and_disputed_neighbours() {
         let seen = |mac: &str, is_disputed| Seen {
             mac: Some(mac.to_owned()),
             is_disputed,
@@ -273,7 +281,7 @@ mod tests {
                 Some("is at b, and in dispute no more"),
             ),
         ] {
-            assert_eq!(now.news(before).as_deref(), expected);
+            assert_eq!(now.change(before).as_deref(), expected);
         }
     }
 }

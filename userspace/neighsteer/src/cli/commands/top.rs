@@ -1,4 +1,4 @@
-//! `neighsteer top`: the external network at a glance, as long as it is looked at.
+//! `neighsteer top`: the external network on one screen.
 
 use std::{
     cmp::Reverse,
@@ -35,7 +35,7 @@ use crate::{
     one_line::on_one_line,
 };
 
-/// How often the agent is asked.
+/// How often the agent is polled.
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// The flags of `neighsteer top`.
@@ -114,7 +114,7 @@ impl View {
     fn draw(&mut self, frame: &mut Frame<'_>) {
         let incidents =
             u16::try_from(self.status.incidents.len() * 2).map_or(8, |it| it.clamp(1, 8));
-        let [head, rates, wrong, who] = Layout::vertical([
+        let [head, rates, incidents_area, table_area] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(4),
             Constraint::Length(incidents + 2),
@@ -142,7 +142,7 @@ impl View {
         };
         let block = Block::bordered().title(format!("Incidents: {}", self.status.incidents.len()));
         let paragraph = Paragraph::new(lines).wrap(Wrap { trim: true });
-        frame.render_widget(paragraph.block(block), wrong);
+        frame.render_widget(paragraph.block(block), incidents_area);
 
         let rows = self.neighbours.iter().map(|it| self.row(it));
         let widths = [
@@ -158,7 +158,7 @@ impl View {
             .header(Row::new(["address", "mac", "frames", "last seen", "routers", ""]).style(bold))
             .row_highlight_style(Style::new().reversed())
             .block(Block::bordered().title(format!("Neighbours: {}", self.neighbours.len())));
-        frame.render_stateful_widget(table, who, &mut self.table);
+        frame.render_stateful_widget(table, table_area, &mut self.table);
     }
 
     fn head(&self) -> String {

@@ -19,8 +19,11 @@ fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_cl
         "{what}"
     );
     segment.answer("172.18.0.9", B, 1);
-    let news = segment.pass(13);
-    assert!(matches!(&*news, [incident] if incident.is_over), "{news:?}");
+    let changes = segment.pass(13);
+    assert!(
+        matches!(&*changes, [incident] if incident.is_over),
+        "{changes:?}"
+    );
     assert_eq!(segment.open(), []);
     assert_eq!(segment.incidents.over().count(), 1);
 }
@@ -56,7 +59,7 @@ fn an_address_that_was_on_many_hosts_is_no_dispute_while_one_has_it() {
 fn a_next_hop_is_named_however_many_other_addresses_are_in_dispute() {
     let mut segment = Segment::new();
     let hop = "172.18.0.99".to_owned();
-    segment.group.on_link = Arc::new(OnLink::new([], [ip(&hop)]));
+    segment.group.on_link = Arc::new(OnLink::new(["172.18.0.3/16".parse().unwrap()], [ip(&hop)]));
     for _ in 0..3 {
         for host in 10..60 {
             segment.answer(&format!("172.18.0.{host}"), A, 1);
@@ -94,13 +97,13 @@ fn many_addresses_in_dispute_are_one_incident() {
 }
 
 #[test]
-fn two_hosts_that_answer_one_question_after_another_have_one_address() {
+fn two_hosts_that_answer_one_request_after_another_have_one_address() {
     let mut segment = Segment::new();
     let mut answer = |mac, after| {
         segment.now.at = segment.now.at.after(after);
         segment.answer("172.18.0.9", mac, 1);
     };
-    // The question is asked twice, and both answer it.
+    // The request is sent twice, and both answer it.
     answer(A, 1);
     answer(B, 1);
     answer(A, 20);
@@ -118,9 +121,9 @@ fn two_hosts_that_answer_one_question_after_another_have_one_address() {
 }
 
 #[test]
-fn two_hosts_with_one_address_are_found_where_a_reading_falls_between_their_answers() {
+fn two_hosts_with_one_address_are_found_if_a_reading_falls_between_their_answers() {
     let mut segment = Segment::new();
-    for _question in 0..2 {
+    for _request in 0..2 {
         for mac in [A, B] {
             segment.now.at = segment.now.at.after(10);
             segment.answer("172.18.0.9", mac, 1);
@@ -133,7 +136,7 @@ fn two_hosts_with_one_address_are_found_where_a_reading_falls_between_their_answ
 }
 
 #[test]
-fn a_host_that_asks_by_one_port_and_answers_by_another_is_one_host() {
+fn a_host_that_sends_requests_on_one_port_and_replies_on_another_is_one_host() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 1);
     segment.answer("172.18.0.9", B, 0);
@@ -142,5 +145,38 @@ fn a_host_that_asks_by_one_port_and_answers_by_another_is_one_host() {
         segment.answer("172.18.0.9", A, 1);
         segment.sent[1].last = segment.now.at;
         assert_eq!(segment.pass(1), []);
+    }
+}
+
+#[test]
+fn a_host_that_sends_requests_and_one_that_announces_for_three_seconds_are_in_dispute() {
+    let mut segment = Segment::new();
+    let address = ip("172.18.0.9");
+    segment.send(address, A, Some("eth1"), [1, 0, 0]);
+    segment.pass(1);
+    for _ in 0..3 {
+        for (mac, frames) in [(A, [1, 0, 0]), (B, [0, 0, 1])] {
+            segment.now.at = segment.now.at.after(500);
+            segment.send(address, mac, Some("eth1"), frames);
+        }
+    }
+    let changes = segment.pass(1);
+    assert_eq!(changes[0].issue.cause, Cause::AddressDisputed);
+    let figures = changes[0].figures.as_ref().unwrap();
+    assert_eq!((figures.count, &figures.macs), (3, &vec![A, B]));
+}
+
+#[test]
+fn a_vip_of_this_node_is_taken_only_if_the_other_host_outlasts_a_failover() {
+    for (claims, expected) in [(2, None), (6, Some(Cause::NodeAddressTaken))] {
+        let mut segment = Segment::new();
+        segment.host_addresses.push(ip("172.18.0.60"));
+        let mut changes = Vec::new();
+        for _ in 0..claims {
+            segment.answer("172.18.0.60", B, 1);
+            changes.extend(segment.pass(1));
+        }
+        changes.extend(segment.pass(10));
+        assert_eq!(changes.first().map(|it| it.issue.cause), expected);
     }
 }

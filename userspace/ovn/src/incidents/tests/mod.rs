@@ -2,12 +2,15 @@
 
 mod disputes;
 mod probes;
+mod recorded;
+mod resolution;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::*;
 use crate::{
     fixtures::{Network, Node},
+    gateway::Gateway,
     ids::Mac,
     mirror::{BindingRow, GroupMembers, Mirror, Recipients, Settings},
     time::{Millis, Now},
@@ -28,6 +31,11 @@ struct Segment {
     forwarding: Forwarding,
     host: BTreeMap<IpAddr, Mac>,
     sent: Vec<SenderCounts>,
+    requested: BTreeMap<IpAddr, RequestCounts>,
+    requests: RequestTable,
+    own: OwnAddresses,
+    host_addresses: Vec<IpAddr>,
+    stalled: Millis,
     counted: u64,
     now: Now,
 }
@@ -44,7 +52,10 @@ impl Segment {
             Network::user_defined("green", 7),
         ];
         let topology = Node::new(&networks).topology();
-        let group = topology.group("breth0").unwrap().clone();
+        Self::of(topology.group("breth0").unwrap().clone())
+    }
+
+    fn of(group: BridgeGroup) -> Self {
         let now = Now {
             at: Millis(1_000_000),
             wall_ms: 1_700_000_000_000,
@@ -64,44 +75,84 @@ impl Segment {
             forwarding: Forwarding::default(),
             host: BTreeMap::new(),
             sent: Vec::new(),
+            requested: BTreeMap::new(),
+            requests: RequestTable::default(),
+            own: OwnAddresses::default(),
+            host_addresses: Vec::new(),
+            stalled: Millis(0),
             counted: 0,
             now,
         };
-        // The agent's first look at counters that may be old.
+        // The agent's first read of counters that may be old.
         segment.pass(1);
         segment
     }
 
     /// A host answers so many times for an address.
     fn answer(&mut self, address: &str, mac: Mac, times: u64) {
-        let place = VlanAddress {
-            vlan: 0,
-            address: ip(address),
-        };
-        let now = self.now.at;
-        let mut sent = self.sent.iter_mut();
-        match sent.find(|it| it.place == place && it.mac == mac) {
-            Some(claimed) => {
-                claimed.frames[1] += times;
-                claimed.last = now;
-                claimed.last_answer = Some(now);
-            }
-            None => self.sent.push(SenderCounts {
+        self.send(ip(address), mac, Some("eth1"), [0, times, 0]);
+    }
+
+    /// So many requests, replies and announcements come in by a port, or leave.
+    fn send(&mut self, address: IpAddr, mac: Mac, port: Option<&str>, frames: [u64; 3]) {
+        let vlan = self.group.gateway_vlan.unwrap_or_default();
+        let (place, now) = (VlanAddress { vlan, address }, self.now.at);
+        let before = self
+            .sent
+            .iter()
+            .position(|it| it.place == place && it.mac == mac);
+        let index = before.unwrap_or_else(|| {
+            self.sent.push(SenderCounts {
                 place,
                 mac,
                 is_proxied: false,
-                port: Some("eth1".into()),
-                frames: [0, times, 0],
+                port: port.map(Into::into),
+                frames: [0; 3],
                 first: now,
                 last: now,
-                last_answer: Some(now),
-            }),
+                last_answer: None,
+            });
+            self.sent.len() - 1
+        });
+        let counts = &mut self.sent[index];
+        counts.frames = [0, 1, 2].map(|kind| counts.frames[kind] + frames[kind]);
+        counts.last = now;
+        counts.last_answer = (frames[1] > 0).then_some(now).or(counts.last_answer);
+    }
+
+    /// So many requests for an address leave by the uplink.
+    fn request(&mut self, address: IpAddr, times: u64) {
+        let before = self.requested.get(&address).map_or(0, |it| it.requests);
+        let counts = RequestCounts {
+            target: VlanAddress {
+                vlan: self.group.gateway_vlan.unwrap_or_default(),
+                address,
+            },
+            requests: before + times,
+            last: self.now.at,
+        };
+        self.requested.insert(address, counts);
+    }
+
+    /// The first so many routers get a row.
+    fn learn(&mut self, address: &str, mac: Mac, routers: usize) {
+        for (number, router) in self.group.routers().take(routers).enumerate() {
+            let row = BindingRow {
+                uuid: crate::fixtures::uuid(900 + number as u128),
+                port: Arc::clone(&router.external_port),
+                datapath: router.datapath.unwrap(),
+                ip: ip(address),
+                ip_text: address.into(),
+                mac: Some(mac),
+                timestamp: self.now.wall_ms,
+            };
+            self.mirror.upsert(&row, self.now);
         }
     }
 
     /// So many periods pass. Returns what was said in the log.
     fn pass(&mut self, periods: u64) -> Vec<Incident> {
-        let mut news = Vec::new();
+        let mut changes = Vec::new();
         for _ in 0..periods {
             self.now.at = self.now.at.after(PERIOD);
             self.now.wall_ms += i64::try_from(PERIOD).unwrap();
@@ -117,9 +168,28 @@ impl Segment {
                 host: &self.host,
                 nodes: None,
             };
-            news.extend(self.incidents.take(examine(evidence, self.now), self.now));
+            let gateway = Gateway::of(&self.group).with_host_addresses(self.host_addresses.clone());
+            let (bindings, now) = (Some((&self.mirror).into()), self.now);
+            let requested = self.requested.values().copied();
+            self.requests
+                .read(requested, &self.book, &gateway, bindings, now.at);
+            self.own
+                .read(&self.book, &gateway, self.group.bridge_mac, now.at);
+            let inspection = Inspection {
+                evidence,
+                gateway: &gateway,
+                bindings,
+                requests: Some(&self.requests),
+                own: &self.own,
+                mode: AgentMode::Steering {
+                    limits_scans: false,
+                },
+                stalled: self.stalled,
+                now,
+            };
+            changes.extend(self.incidents.update(inspection.findings(), now));
         }
-        news
+        changes
     }
 
     fn open(&self) -> Vec<(Cause, &str, &str)> {
@@ -181,21 +251,7 @@ fn a_host_that_claims_the_nodes_own_address_is_named_at_once() {
 #[test]
 fn routers_that_keep_the_old_mac_of_a_neighbour_are_named_by_their_networks() {
     let mut segment = Segment::new();
-    for (number, router) in [&segment.group.source, &segment.group.followers[0]]
-        .into_iter()
-        .enumerate()
-    {
-        let row = BindingRow {
-            uuid: crate::fixtures::uuid(900 + number as u128),
-            port: Arc::clone(&router.external_port),
-            datapath: router.datapath.unwrap(),
-            ip: ip("172.18.0.9"),
-            ip_text: "172.18.0.9".into(),
-            mac: Some(A),
-            timestamp: segment.now.wall_ms,
-        };
-        segment.mirror.upsert(&row, segment.now);
-    }
+    segment.learn("172.18.0.9", A, 2);
     segment.answer("172.18.0.9", A, 1);
     assert_eq!(segment.pass(4), []);
     segment.answer("172.18.0.9", B, 1);
@@ -223,6 +279,7 @@ fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
             segment
                 .mirror
                 .request(port, ip(address), false, segment.now);
+            segment.request(ip(address), 1);
         }
     };
     for _ in 0..3 {
@@ -258,13 +315,15 @@ fn a_network_that_scans_is_one_incident() {
         segment
             .mirror
             .request(&port, [172, 18, 0, host].into(), false, segment.now);
+        segment.request([172, 18, 0, host].into(), 1);
     }
     segment.pass(2);
     let [(Cause::Scan, _, what)] = *segment.open() else {
         panic!("{:?}", segment.open());
     };
     assert!(
-        what.contains("network blue ask for 180 neighbours") && what.ends_with("and 175 more"),
+        what.contains("network blue sends requests for 180 addresses")
+            && what.ends_with("and 175 more"),
         "{what}"
     );
 }
@@ -314,7 +373,7 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
 }
 
 #[test]
-fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
+fn a_program_that_counts_anew_loses_no_frame_of_the_table() {
     let mut book = NeighborTable::default();
     let mut claimed = SenderCounts {
         place: VlanAddress {
@@ -351,7 +410,7 @@ fn a_program_that_counts_anew_loses_no_frame_of_the_book() {
 }
 
 #[test]
-fn an_incident_that_changes_says_when_and_is_no_news() {
+fn an_incident_that_changes_says_when_and_is_not_logged_again() {
     let mut incidents = Incidents::default();
     let looks = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
     let seen = looks.map(|(wall_ms, what)| {
@@ -364,8 +423,8 @@ fn an_incident_that_changes_says_when_and_is_no_news() {
             advice: String::new(),
         };
         let at = Millis(1);
-        let news = incidents.take(vec![issue], Now { at, wall_ms });
-        (news.len(), incidents.open().next().unwrap().changed_ms)
+        let changes = incidents.update([issue.into()], Now { at, wall_ms });
+        (changes.len(), incidents.open().next().unwrap().changed_ms)
     });
     assert_eq!(seen, [(1, None), (0, None), (0, Some(3)), (0, Some(3))]);
 }
@@ -385,13 +444,13 @@ fn incidents_are_bounded() {
         effect: String::new(),
         advice: String::new(),
     });
-    assert_eq!(incidents.take(issues.collect(), now).len(), 200);
+    assert_eq!(incidents.update(issues.map(Finding::from), now).len(), 200);
     assert_eq!((incidents.open().count(), incidents.left_out()), (200, 800));
     let later = Now {
         at: Millis(20_000),
         ..now
     };
-    assert_eq!(incidents.take(Vec::new(), later).len(), 200);
+    assert_eq!(incidents.update([], later).len(), 200);
     assert_eq!(
         (incidents.open().count(), incidents.over().count()),
         (0, 20)
@@ -431,7 +490,7 @@ fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
 }
 
 #[test]
-fn the_hosts_kernel_is_named_where_it_keeps_an_old_mac() {
+fn the_hosts_kernel_is_named_if_it_keeps_an_old_mac() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 1);
     segment.host.insert(ip("172.18.0.9"), B);
@@ -456,13 +515,38 @@ fn frames_from_a_multicast_mac_move_no_neighbour() {
 }
 
 #[test]
-fn only_limits_of_arp_and_ndp_are_told() {
-    let told = |meter: &str| {
-        let meter = meter.to_owned();
-        MeterDrops { meter, packets: 9 }.issue().is_some()
-    };
-    assert!(told("arp-rate-limiter") && told("arp-resolve-rate-limiter") && told("nd-ns"));
-    assert!(!told("acl-logging") && !told("reject-rate-limiter") && !told("standard"));
+fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
+    let mut history = MeterHistory::default();
+    let drops = ["arp-rate-limiter", "nd-ns", "acl-logging", "standard"].map(|meter| MeterDrops {
+        meter: meter.to_owned(),
+        packets: 9,
+    });
+    let rates = [("arp-rate-limiter".to_owned(), 25)].into();
+    history.read(&[], &rates, Millis(1_000));
+    history.read(&drops, &rates, Millis(3_000));
+    history.read(&drops[..1], &rates, Millis(5_000));
+    history.read(&[], &rates, Millis(60_000));
+    let findings = history.findings(AgentMode::Observing, None).into_iter();
+    assert_eq!(
+        findings.map(|it| it.diagnosis.what).collect::<Vec<_>>(),
+        [
+            "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 18 packets in 4 s",
+            "OVN's meter nd-ns dropped 9 packets in 2 s"
+        ]
+    );
+    assert_eq!(history.findings(AgentMode::Observing, None), []);
+}
+
+#[test]
+fn rows_that_stay_old_during_a_stall_are_no_incident() {
+    let mut segment = Segment::new();
+    segment.learn("172.18.0.9", A, 2);
+    segment.answer("172.18.0.9", B, 1);
+    for _ in 0..10 {
+        segment.stalled = segment.now.at;
+        assert_eq!(segment.pass(1), []);
+    }
+    assert_eq!(segment.pass(3)[0].issue.cause, Cause::OldMac);
 }
 
 #[test]

@@ -58,14 +58,19 @@ fn other_nodes_with_the_same_masquerade_address_are_in_no_dispute() {
 }
 
 #[test]
-fn replies_are_a_flood_only_beyond_the_nodes_own_requests() {
-    for (requests, expected) in [(5_000, None), (2_000, Some(Cause::Flood))] {
+fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node_and_one_round_is_none() {
+    for (requests, rounds, expected) in [
+        (5_000, 2, None),
+        (5_000, 5, Some("this node")),
+        (2_000, 1, Some("uplink")),
+    ] {
         let mut segment = Segment::with_masquerade();
-        for _ in 0..5 {
+        for _ in 0..rounds {
             segment.probe(MASQUERADE, requests);
             segment.answer("172.18.0.9", A, 5_000);
             segment.pass(1);
         }
-        assert_eq!(segment.open().first().map(|it| it.0), expected);
+        let found = segment.open().first().map(|it| (it.0, it.1));
+        assert_eq!(found, expected.map(|subject| (Cause::Flood, subject)));
     }
 }

@@ -1,0 +1,378 @@
+//! Faults that an observer finds as well as an agent that steers. The cases of a test share one lab.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, UdpSocket},
+    time::Duration,
+};
+
+use neighsteer_tests::{
+    frames::{Mac, arp_announcement, arp_reply, who_has},
+    lab::{
+        AgentProcess, BRIDGE_MAC, Builder, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4,
+        Network, wait_until,
+    },
+};
+use serde_json::{Value, json};
+
+use crate::{
+    NOBODY, ONE, OTHER, SHARED, ask,
+    ordinary::run,
+    rig::{PING, Rig, TIMEOUT},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Observing,
+    Steering,
+}
+
+/// A node with two UDNs and OVN-Kubernetes' fan-out, whose agent has read its counters.
+pub(crate) fn node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
+    let rig = Rig::build(builder, 2, &[0, 1]);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let agent = match mode {
+        Mode::Observing => rig.agent(&[]),
+        Mode::Steering => rig.steering_agent(),
+    };
+    // The second reading is the first that has a rate, and the meters are read between the two.
+    wait_for_reading(&rig, 1);
+    wait_for_reading(&rig, 2);
+    (rig, agent)
+}
+
+/// Waits until the agent has read all frames so far. Each call needs another `number`.
+pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
+    let marker = Ipv4Addr::new(172, 18, 9, number);
+    wait_until(TIMEOUT, "a reading of the counters", || {
+        send(
+            rig,
+            &[arp_announcement(Mac([2, 0, 0, 0, 9, number]), marker)],
+        );
+        let (listed, _) = ask(rig, &["neighbors", &marker.to_string()]);
+        listed[0]["claims"][0]
+            .is_object()
+            .then_some(())
+            .ok_or(listed)
+    })
+    .unwrap();
+}
+
+pub(crate) fn send(rig: &Rig, frames: &[Vec<u8>]) {
+    rig.lab
+        .send_from_outside(frames, Duration::from_millis(100))
+        .unwrap();
+}
+
+/// A pod sends one packet to each address.
+pub(crate) fn send_from_pod(rig: &Rig, network: Network, addresses: &[IpAddr]) {
+    let send = || {
+        for address in addresses {
+            let any = if address.is_ipv4() {
+                "0.0.0.0:0"
+            } else {
+                "[::]:0"
+            };
+            UdpSocket::bind(any)
+                .unwrap()
+                .send_to(b"", (*address, 9))
+                .unwrap();
+        }
+    };
+    rig.lab.pod_netns(network).enter(send).unwrap();
+    // The pace of the pod, which keeps it below OVN's meter.
+    std::thread::sleep(Duration::from_millis(100) * u32::try_from(addresses.len() + 2).unwrap());
+}
+
+pub(crate) fn add_host_address(rig: &Rig, address: Ipv4Addr) {
+    let mut ip = rig.lab.node_netns().command("ip");
+    ip.args(["addr", "add", &format!("{address}/32"), "dev", "br-ex"]);
+    assert!(ip.status().unwrap().success());
+}
+
+/// The incidents that are open or over.
+fn all(rig: &Rig) -> Vec<Value> {
+    let (report, _) = ask(rig, &["incidents", "--all"]);
+    let lists = ["open", "over"].map(|key| report[key].as_array().cloned().unwrap_or_default());
+    lists.concat()
+}
+
+fn key(incident: &Value) -> String {
+    let [cause, subject] = ["cause", "subject"].map(|it| incident[it].as_str().unwrap());
+    format!("{cause} {subject}")
+}
+
+/// Repeats a fault until there is an incident for each key, whose text has the words beside it. Returns them in order.
+fn provoke<const N: usize>(
+    rig: &Rig,
+    expected: [(String, &str); N],
+    fault: impl Fn(),
+) -> [Value; N] {
+    wait_until(TIMEOUT * 2, format!("{expected:?}"), || {
+        fault();
+        let all = all(rig);
+        let found = expected.iter().filter_map(|(wanted, words)| {
+            let has_words = |it: &Value| {
+                ["what", "effect", "advice"]
+                    .map(|key| it[key].as_str().unwrap())
+                    .join("; ")
+                    .contains(words)
+            };
+            all.iter()
+                .find(|it| key(it) == *wanted && has_words(it))
+                .cloned()
+        });
+        let found = <[Value; N]>::try_from(found.collect::<Vec<_>>());
+        found.map_err(|_| {
+            Vec::from_iter(all.iter().map(|it| format!("{}: {}", key(it), it["what"]))).join("\n")
+        })
+    })
+    .unwrap()
+    .map(|incident| {
+        println!(
+            "{}: {}; {}; {}",
+            key(&incident),
+            incident["what"],
+            incident["effect"],
+            incident["advice"]
+        );
+        incident
+    })
+}
+
+/// The addresses that incidents are about.
+fn addresses(rig: &Rig) -> BTreeSet<IpAddr> {
+    all(rig)
+        .iter()
+        .filter_map(|it| it["subject"].as_str()?.parse().ok())
+        .collect()
+}
+
+fn unanswered_requests(mode: Mode) {
+    let (rig, _agent) = node(Lab::builder(), mode);
+    let lost = Ipv4Addr::new(172, 18, 0, 78);
+    rig.lab.add_external_host(lost.into()).unwrap();
+    rig.lab.pause_manager().unwrap();
+    let flow = format!("priority=200,arp,arp_op=2,arp_spa={lost},actions=drop");
+    rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
+    let sender = match mode {
+        Mode::Observing => "this node has sent",
+        Mode::Steering => "for network tenant-1",
+    };
+    let expected = [
+        (format!("no-answer {NOBODY}"), sender),
+        (format!("answer-lost {lost}"), sender),
+    ];
+    provoke(&rig, expected, || {
+        send_from_pod(&rig, Network(1), &[NOBODY.into(), lost.into()])
+    });
+
+    // The gateway dies, and only the default network sends.
+    let hops = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
+    for hop in hops {
+        rig.lab.remove_external_host(hop).unwrap();
+    }
+    rig.lab.clear_mac_bindings().unwrap();
+    let remote = ["192.0.2.1", "2001:db8::1"].map(|it| it.parse().unwrap());
+    let expected = hops.map(|hop| (format!("no-answer {hop}"), "whole networks are cut off"));
+    for incident in provoke(&rig, expected, || {
+        send_from_pod(&rig, Network::DEFAULT, &remote)
+    }) {
+        let figures = &incident["figures"];
+        assert!(
+            incident["what"].as_str().unwrap().contains("the next hop"),
+            "{incident}"
+        );
+        assert!(
+            figures["is_next_hop"] == true && figures["count"].as_u64() >= Some(3),
+            "{incident}"
+        );
+    }
+    assert_eq!(
+        addresses(&rig),
+        [NOBODY.into(), lost.into(), hops[0], hops[1]].into()
+    );
+
+    let scanned: Vec<IpAddr> = (100..112).map(|host| [172, 18, 0, host].into()).collect();
+    let expected = match mode {
+        Mode::Observing => (
+            "scan this node".to_owned(),
+            "an agent that steers names the network",
+        ),
+        Mode::Steering => (
+            format!("scan {}", Network(1).external_port()),
+            "set --scan-limit",
+        ),
+    };
+    provoke(&rig, [expected], || {
+        send_from_pod(&rig, Network(1), &scanned)
+    });
+}
+
+#[test]
+fn an_observer_finds_a_silent_host_a_lost_reply_a_dead_gateway_and_a_scan() {
+    unanswered_requests(Mode::Observing);
+}
+
+#[test]
+fn an_agent_that_steers_finds_them_too_and_names_the_network() {
+    unanswered_requests(Mode::Steering);
+}
+
+#[test]
+fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let mut peer = rig.lab.add_peer_node(1).unwrap();
+    let (address, old) = (peer.ipv4(), peer.mac());
+    assert!(
+        rig.lab
+            .ping(Network(1), address.into(), PING)
+            .unwrap()
+            .is_some()
+    );
+    rig.wait_for_bindings(address.into(), &[0, 1, 2]);
+    wait_until(TIMEOUT, "three routers with the MAC", || {
+        let (listed, _) = ask(&rig, &["neighbors", &address.to_string()]);
+        let found = ["source", "routers", "others", "routers_not_read"].map(|it| &listed[0][it]);
+        (json!(found) == json!([old.to_string(), 3, 0, 0]))
+            .then_some(())
+            .ok_or(listed)
+    })
+    .unwrap();
+
+    // The host has another MAC and announces nothing. Its reply to a probe of the node's kernel reaches no router.
+    rig.lab.pause_manager().unwrap();
+    let flow = format!("priority=200,dl_src={OTHER},actions=LOCAL");
+    rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
+    rig.lab.sync_datapath().unwrap();
+    peer.set_mac(OTHER).unwrap();
+    let expected = [(format!("old-mac {address}"), "delete the MAC_Binding rows")];
+    let [incident] = provoke(&rig, expected, || {
+        send(&rig, &[arp_reply(OTHER, address, BRIDGE_MAC, NODE_IPV4)])
+    });
+    let networks = ["default", "tenant-1", "tenant-2"];
+    assert_eq!(
+        incident["figures"]["networks"],
+        json!(networks),
+        "{incident}"
+    );
+    assert_eq!(
+        incident["figures"]["macs"],
+        json!([OTHER, old].map(|it| it.to_string()))
+    );
+}
+
+#[test]
+fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_the_drops() {
+    for mode in [Mode::Observing, Mode::Steering] {
+        let (rig, _agent) = node(Lab::builder(), mode);
+        let hosts =
+            (1..=200).map(|host| (Mac([2, 0, 0, 0, 3, host]), Ipv4Addr::new(172, 18, 3, host)));
+        let burst: Vec<_> = hosts
+            .map(|(mac, ip)| arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4))
+            .collect();
+        rig.lab
+            .send_from_outside(&burst, Duration::from_millis(1))
+            .unwrap();
+        let expected = [(
+            "rate-limit arp-rate-limiter".to_owned(),
+            "allows 25 packets a second",
+        )];
+        let [incident] = provoke(&rig, expected, || {});
+        let figures = &incident["figures"];
+        assert!(
+            figures["limit"] == 25 && figures["count"].as_u64() > Some(0),
+            "{incident}"
+        );
+    }
+}
+
+#[test]
+fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dispute() {
+    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    // For three seconds one host sends requests, and the other announcements.
+    let pair = || {
+        [
+            who_has(ONE, SHARED, GATEWAY_IPV4),
+            arp_announcement(OTHER, SHARED),
+        ]
+    };
+    let expected = [(
+        format!("address-disputed {SHARED}"),
+        "its MAC changed at least",
+    )];
+    provoke(&rig, expected, || {
+        send(&rig, &Vec::from_iter((0..15).flat_map(|_| pair())));
+    });
+}
+
+#[test]
+fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice() {
+    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    // Two nodes answer for a load balancer's address, and one has kept an EgressIP that this node has now.
+    let (balanced, egress) = (Ipv4Addr::new(172, 18, 4, 1), Ipv4Addr::new(172, 18, 4, 2));
+    let nodes = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
+    for node in &nodes {
+        run(
+            node,
+            &[
+                "ip",
+                "addr",
+                "add",
+                &format!("{balanced}/16"),
+                "dev",
+                "eth0",
+            ],
+        );
+    }
+    add_host_address(&rig, egress);
+    // A router with proxy ARP answers after each of three hosts.
+    let proxy = Mac([2, 0, 0, 0, 4, 0xff]);
+    let proxied =
+        [11, 12, 13].map(|host| (Mac([2, 0, 0, 0, 4, host]), Ipv4Addr::new(172, 18, 4, host)));
+    let replies = proxied
+        .iter()
+        .flat_map(|(mac, ip)| [*mac, proxy].map(|mac| arp_reply(mac, *ip, BRIDGE_MAC, NODE_IPV4)));
+    let mut frames: Vec<_> = replies.collect();
+    frames.push(arp_announcement(nodes[0].mac(), egress));
+    let expected = [
+        (
+            format!("address-disputed {balanced}"),
+            "load balancer nodes",
+        ),
+        (
+            format!("node-address-taken {egress}"),
+            "a VIP or EgressIP of this node",
+        ),
+        (
+            format!("address-disputed {}", proxied[0].1),
+            "turn off proxy ARP",
+        ),
+    ];
+    provoke(&rig, expected, || {
+        rig.lab.clear_mac_bindings().unwrap();
+        send_from_pod(&rig, Network(1), &[balanced.into()]);
+        send(&rig, &frames);
+    });
+}
+
+#[test]
+fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    // As OVN's probes leave the uplink. The bridge need not handle the replies for the program to count them.
+    rig.lab.pause_manager().unwrap();
+    rig.lab
+        .ofctl_on("br-ex", &["add-flow"], &["priority=200,arp,actions=drop"])
+        .unwrap();
+    let probes = vec![who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4); 8_000];
+    let expected = [(
+        "flood this node".to_owned(),
+        "this node's own requests cause",
+    )];
+    provoke(&rig, expected, || {
+        let (uplink, pace) = (rig.lab.uplink(), Duration::from_micros(250));
+        rig.lab
+            .send(rig.lab.node_netns(), &uplink, &probes, pace)
+            .unwrap();
+    });
+}

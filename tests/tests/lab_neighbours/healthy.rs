@@ -1,0 +1,94 @@
+//! What a healthy node of OVN-Kubernetes does is no incident, whether the agent observes or steers.
+
+use std::{
+    net::Ipv4Addr,
+    thread,
+    time::{Duration, Instant},
+};
+
+use neighsteer_tests::{
+    frames::{Mac, arp_reply, who_has},
+    lab::{BRIDGE_MAC, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Network, OvnVersion},
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use serde_json::json;
+
+use crate::{
+    ONE, OTHER, ask,
+    faults::{Mode, add_host_address, node, send, send_from_pod, wait_for_reading},
+};
+
+/// Longer than any fault needs to be found.
+const DURATION: Duration = Duration::from_secs(14);
+const STALL: Duration = Duration::from_secs(6);
+
+fn healthy(mode: Mode) {
+    // This OVN probes unused rows every 3 s, from masquerade addresses. After a stall, the meter would rightly drop.
+    let builder = Lab::builder().version(OvnVersion::newest());
+    let (rig, agent) = node(builder.age_threshold(16).meter(false), mode);
+    let vip = Ipv4Addr::new(172, 18, 0, 60);
+    add_host_address(&rig, vip);
+    // Hosts that routers learn, and that are gone at once.
+    let gone = (1..=12).map(|host| {
+        arp_reply(
+            Mac([2, 0, 0, 0, 6, host]),
+            Ipv4Addr::new(172, 18, 6, host),
+            BRIDGE_MAC,
+            NODE_IPV4,
+        )
+    });
+    send(&rig, &Vec::from_iter(gone));
+    let masquerade = Network(1).snat_ipv4();
+    let probes_of_other_nodes = [ONE, OTHER].map(|mac| who_has(mac, masquerade, GATEWAY_IPV4));
+    let for_nobody = [who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED)];
+    let start = Instant::now();
+    while start.elapsed() < DURATION {
+        send(&rig, &probes_of_other_nodes);
+        rig.lab
+            .send(
+                rig.lab.node_netns(),
+                &rig.lab.uplink(),
+                &for_nobody,
+                Duration::ZERO,
+            )
+            .unwrap();
+        send_from_pod(
+            &rig,
+            Network(1),
+            &[vip.into(), NODE_IPV4.into(), GATEWAY_IPV4.into()],
+        );
+    }
+
+    // A host gets another MAC while the switch stalls; then the agent stalls.
+    let moved = Ipv4Addr::new(172, 18, 6, 100);
+    send(&rig, &[arp_reply(ONE, moved, BRIDGE_MAC, NODE_IPV4)]);
+    wait_for_reading(&rig, 3);
+    rig.lab
+        .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
+        .unwrap();
+    send(&rig, &[arp_reply(OTHER, moved, BRIDGE_MAC, NODE_IPV4)]);
+    thread::sleep(STALL + Duration::from_secs(3));
+    rig.lab
+        .signal_daemon(Daemon::Vswitchd, Signal::SIGCONT)
+        .unwrap();
+    let pid = Pid::from_raw(agent.pid().try_into().unwrap());
+    kill(pid, Signal::SIGSTOP).unwrap();
+    thread::sleep(STALL);
+    kill(pid, Signal::SIGCONT).unwrap();
+    (4..8).for_each(|number| wait_for_reading(&rig, number));
+    let (report, _) = ask(&rig, &["incidents", "--all"]);
+    assert_eq!(report, json!({"open": [], "over": [], "left_out": 0}));
+}
+
+#[test]
+fn own_addresses_probes_and_stalls_are_no_incident_for_an_observer() {
+    healthy(Mode::Observing);
+}
+
+#[test]
+fn own_addresses_probes_and_stalls_are_no_incident_for_an_agent_that_steers() {
+    healthy(Mode::Steering);
+}

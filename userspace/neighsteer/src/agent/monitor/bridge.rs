@@ -1,0 +1,133 @@
+//! What is known of one bridge's external network.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{
+    counters::{BridgeReading, Counted, claimed},
+    frame_log::Events,
+};
+use crate::{
+    datapath::Direction,
+    gateway::Gateway,
+    ids::Mac,
+    incidents::{AgentMode, Bindings, Forwarding, NeighborTable, OwnAddresses, RequestTable},
+    rows::Rows,
+    time::{Millis, Now},
+    topology::BridgeGroup,
+};
+
+/// How many rates are kept: one for each of the last hour's readings.
+const MAX_RATES: usize = 1_800;
+
+/// When, in ms since the epoch, how many frames a second came in.
+pub(super) type Rates = VecDeque<(i64, u64)>;
+
+#[derive(Debug)]
+pub(super) struct Bridge {
+    pub(super) mode: AgentMode,
+    /// The model as the databases give it.
+    configured: Gateway,
+    /// The same with the host's addresses of the last reading.
+    pub(super) gateway: Gateway,
+    pub(super) neighbors: NeighborTable,
+    /// `None` if no program sees what leaves by the uplink.
+    pub(super) requests: Option<RequestTable>,
+    pub(super) own: OwnAddresses,
+    /// By interface.
+    pub(super) counted: BTreeMap<Arc<str>, Counted>,
+    pub(super) host: BTreeMap<IpAddr, Mac>,
+    pub(super) forwarding: Forwarding,
+}
+
+impl Bridge {
+    pub(super) fn new(group: &BridgeGroup) -> Self {
+        Self {
+            mode: AgentMode::default(),
+            configured: Gateway::of(group),
+            gateway: Gateway::of(group),
+            neighbors: NeighborTable::default(),
+            requests: None,
+            own: OwnAddresses::default(),
+            counted: BTreeMap::new(),
+            host: BTreeMap::new(),
+            forwarding: Forwarding::default(),
+        }
+    }
+
+    pub(super) fn configure(&mut self, group: &BridgeGroup, rows: &Rows, mode: AgentMode) {
+        self.configured = Gateway::of(group).with_nat_addresses(rows);
+        self.mode = mode;
+    }
+
+    /// Applies the counters that were read at `read_at`.
+    pub(super) fn apply(
+        &mut self,
+        group: &BridgeGroup,
+        reading: BridgeReading,
+        bindings: Option<Bindings<'_>>,
+        events: &mut Events,
+        (read_at, now): (Millis, Now),
+    ) {
+        self.host = reading.host;
+        self.gateway = self
+            .configured
+            .clone()
+            .with_host_addresses(reading.host_addresses);
+        // If nothing can be read, nothing is known.
+        if reading.interfaces.is_empty() {
+            self.neighbors = NeighborTable::default();
+        }
+        let mut counted = BTreeMap::new();
+        let (mut incoming, mut leaving, mut frames) = (Vec::new(), Vec::new(), 0);
+        for (interface, mut new) in reading.interfaces {
+            events.take(
+                &group.bridge,
+                &interface,
+                std::mem::take(&mut new.events),
+                now,
+            );
+            // What leaves by another port has come in by one, or by a pod's.
+            let is_uplink = interface == group.uplink.name;
+            for sender in std::mem::take(&mut new.senders) {
+                match sender.direction {
+                    Direction::Ingress => incoming.push(claimed(&sender, Some(&interface))),
+                    Direction::Egress if is_uplink => leaving.push(claimed(&sender, None)),
+                    Direction::Egress => {}
+                }
+            }
+            // A program that was attached anew counts from zero.
+            let total = new.frames();
+            let before = self.counted.get(&interface).map_or(total, Counted::frames);
+            frames += total.checked_sub(before).unwrap_or(total);
+            counted.insert(interface, new);
+        }
+        self.neighbors
+            .read(incoming.into_iter().chain(leaving), frames, read_at);
+        self.own
+            .read(&self.neighbors, &self.gateway, group.bridge_mac, read_at);
+        // Without the uplink's senders, every request would look unanswered.
+        match reading
+            .requests
+            .filter(|_| counted.contains_key(&group.uplink.name))
+        {
+            Some(counts) => {
+                let requests = self.requests.get_or_insert_default();
+                requests.read(counts, &self.neighbors, &self.gateway, bindings, read_at);
+            }
+            None => self.requests = None,
+        }
+        self.counted = counted;
+    }
+
+    /// Appends the rate of the last reading.
+    pub(super) fn record_rate(&self, rates: &mut Rates, now: Now) {
+        rates.push_back((now.wall_ms, self.neighbors.rate().frames));
+        if rates.len() > MAX_RATES {
+            rates.pop_front();
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! What was recorded on healthy nodes of OVN-Kubernetes is no incident.
+
+use neighsteer_common::{Act, Bytes, Recognised};
+
+use super::*;
+use crate::fixtures::Recorded;
+
+/// The frames of a little-endian pcap file, each with its time in ms.
+fn frames(capture: &[u8]) -> Vec<(u64, &[u8])> {
+    let (mut rest, mut frames) = (&capture[24..], Vec::new());
+    while let Some((header, body)) = rest.split_at_checked(16) {
+        let word = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().unwrap());
+        let (frame, next) = body.split_at(word(8) as usize);
+        frames.push((
+            u64::from(word(0)) * 1_000 + u64::from(word(4)) / 1_000,
+            frame,
+        ));
+        rest = next;
+    }
+    frames
+}
+
+#[test]
+fn the_recorded_probes_of_unused_rows_are_no_incident_on_any_recorded_node() {
+    let frames = frames(Recorded::STALE_PROBES);
+    for node in [
+        Recorded::WITHOUT_AGENT,
+        Recorded::STEERED,
+        Recorded::EGRESS_IP,
+        Recorded::LOCAL_GATEWAY,
+        Recorded::VLAN,
+        Recorded::SCAN_LIMIT,
+    ] {
+        let mut segment = Segment::of(node.topology().group("br-ex").unwrap().clone());
+        let own = segment.group.bridge_mac;
+        let (mut read_at, mut requests) = (frames[0].0, 0);
+        for (at, frame) in &frames {
+            while *at >= read_at + PERIOD {
+                assert_eq!(segment.pass(1), []);
+                read_at += PERIOD;
+            }
+            let bytes = Bytes::from(*frame);
+            let recognised = Recognised::in_frame(&bytes);
+            let Some(sender) = recognised.sender(&bytes) else {
+                continue;
+            };
+            let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
+            let counts =
+                [Act::Asks, Act::Answers, Act::Announces].map(|it| u64::from(it == sender.act));
+            let is_leaving = Mac(sender.mac) == own;
+            segment.send(
+                address,
+                Mac(sender.mac),
+                (!is_leaving).then_some("eth1"),
+                counts,
+            );
+            if let Some(target) = recognised.target(&bytes).filter(|_| is_leaving) {
+                segment.request(target, 1);
+                requests += 1;
+            }
+            // As ovnkube's permanent entries are.
+            if let (true, IpAddr::V4(masquerade)) =
+                (segment.group.on_link.is_masquerade(address), address)
+            {
+                let [a, b, c, d] = masquerade.octets();
+                segment.host.insert(address, Mac([0x0a, 0x58, a, b, c, d]));
+            }
+        }
+        assert_eq!(segment.pass(10), []);
+        assert!(requests > 10 && !segment.host.is_empty(), "{requests}");
+    }
+}
