@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Mac;
 
+/// The page that the alert rules link to as well.
+const RUNBOOK: &str = "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md";
+
 /// What is wrong.
 #[derive(
     Clone,
@@ -66,8 +69,7 @@ impl Cause {
     /// The URL of its section in docs/troubleshooting.md.
     #[must_use]
     pub fn runbook(self) -> String {
-        let repository = env!("CARGO_PKG_REPOSITORY");
-        format!("{repository}/blob/main/docs/troubleshooting.md#{self}")
+        format!("{RUNBOOK}#{self}")
     }
 }
 
