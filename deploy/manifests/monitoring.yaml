@@ -344,6 +344,17 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: NeighsteerNextHopFails
+      annotations:
+        description: Whole networks of this node lose what is routed through this next
+          hop. `neighsteer incidents` on the node names it.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
+          $labels.cause }}
+        summary: '{{ $labels.instance }}: {{ $labels.cause }} of a next hop'
+      expr: neighsteer_next_hop_incidents > 0
+      for: 1m
+      labels:
+        severity: critical
     - alert: NeighsteerIncident
       annotations:
         description: '`neighsteer incidents` on the node says what is wrong, and what

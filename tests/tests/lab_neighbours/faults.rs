@@ -1,9 +1,10 @@
 //! Faults that an observer finds as well as an agent that steers. The cases of a test share one lab.
 
 use std::{
+    cell::Cell,
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, UdpSocket},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use neighsteer_tests::{
@@ -16,9 +17,9 @@ use neighsteer_tests::{
 use serde_json::{Value, json};
 
 use crate::{
-    NOBODY, ONE, OTHER, SHARED, ask,
+    HTTP, NOBODY, ONE, OTHER, SHARED, ask, get,
     ordinary::run,
-    rig::{PING, Rig, TIMEOUT},
+    rig::{PING, Rig, STEER, TIMEOUT},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +33,8 @@ pub(crate) fn node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
     let rig = Rig::build(builder, 2, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let agent = match mode {
-        Mode::Observing => rig.agent(&[]),
-        Mode::Steering => rig.steering_agent(),
+        Mode::Observing => rig.agent(&["--http", HTTP]),
+        Mode::Steering => rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat()),
     };
     // The second reading is the first that has a rate, and the meters are read between the two.
     wait_for_reading(&rig, 1);
@@ -188,6 +189,13 @@ fn unanswered_requests(mode: Mode) {
             "{incident}"
         );
     }
+    wait_until(TIMEOUT, "both next hops in the metrics", || {
+        send_from_pod(&rig, Network::DEFAULT, &remote);
+        let metrics = get(&rig, "/metrics");
+        let line = "\nneighsteer_next_hop_incidents{cause=\"no-answer\"} 2";
+        metrics.contains(line).then_some(()).ok_or(metrics)
+    })
+    .unwrap();
     assert_eq!(
         addresses(&rig),
         [NOBODY.into(), lost.into(), hops[0], hops[1]].into()
@@ -271,14 +279,20 @@ fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_th
         let burst: Vec<_> = hosts
             .map(|(mac, ip)| arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4))
             .collect();
-        rig.lab
-            .send_from_outside(&burst, Duration::from_millis(1))
-            .unwrap();
+        let sent = Cell::new(None::<Instant>);
         let expected = [(
             "rate-limit arp-rate-limiter".to_owned(),
             "allows 25 packets a second",
         )];
-        let [incident] = provoke(&rig, expected, || {});
+        let [incident] = provoke(&rig, expected, || {
+            // A second burst is needed only if a stall has put the first before the agent's first read of the meters.
+            if sent.get().is_none_or(|at| at.elapsed() > TIMEOUT / 2) {
+                rig.lab
+                    .send_from_outside(&burst, Duration::from_millis(1))
+                    .unwrap();
+                sent.set(Some(Instant::now()));
+            }
+        });
         let figures = &incident["figures"];
         assert!(
             figures["limit"] == 25 && figures["count"].as_u64() > Some(0),

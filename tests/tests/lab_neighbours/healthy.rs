@@ -74,6 +74,8 @@ fn healthy(mode: Mode) {
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGCONT)
         .unwrap();
+    // The switch may have dropped the first one.
+    send(&rig, &[arp_reply(OTHER, moved, BRIDGE_MAC, NODE_IPV4)]);
     let pid = Pid::from_raw(agent.pid().try_into().unwrap());
     kill(pid, Signal::SIGSTOP).unwrap();
     thread::sleep(STALL);

@@ -9,6 +9,8 @@ tests:
         values: 0 1 1 1 0 0
       - series: 'neighsteer_incidents{instance="a", cause="no-answer"}'
         values: 0 1x30
+      - series: 'neighsteer_next_hop_incidents{instance="a", cause="no-answer"}'
+        values: 0 1x30
       - series: 'neighsteer_database_connected{instance="a", database="OVN_Southbound"}'
         values: 1 0x10
       - series: 'neighsteer_contended{instance="a", bridge="br-ex"}'
@@ -28,6 +30,14 @@ tests:
               summary: "a: lookup-limit"
               description: Networks of this node lose neighbours. `neighsteer incidents` on the node says which, and what to do.
               runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#lookup-limit"
+      - eval_time: 3m
+        alertname: NeighsteerNextHopFails
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, cause: no-answer }
+            exp_annotations:
+              summary: "a: no-answer of a next hop"
+              description: Whole networks of this node lose what is routed through this next hop. `neighsteer incidents` on the node names it.
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#no-answer"
       - eval_time: 5m
         alertname: NeighsteerNodeAtRisk
         exp_alerts: []

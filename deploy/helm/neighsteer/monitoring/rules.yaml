@@ -11,6 +11,15 @@ groups:
           summary: "{{ $labels.instance }}: {{ $labels.cause }}"
           description: Networks of this node lose neighbours. `neighsteer incidents` on the node says which, and what to do.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
+      - alert: NeighsteerNextHopFails
+        expr: neighsteer_next_hop_incidents > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $labels.cause }} of a next hop"
+          description: Whole networks of this node lose what is routed through this next hop. `neighsteer incidents` on the node names it.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerIncident
         expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full"} > 0
         for: 15m

@@ -116,6 +116,11 @@ pub(crate) const INCIDENTS_OPENED: Metric = counter(
     &["cause"],
     "Incidents since the start",
 );
+pub(crate) const NEXT_HOP_INCIDENTS: Metric = gauge(
+    "neighsteer_next_hop_incidents",
+    &["cause"],
+    "Those of the open incidents that are about a next hop of the gateway routers",
+);
 const BINDINGS: Metric = gauge(
     "neighsteer_bindings",
     &["bridge"],
@@ -154,7 +159,7 @@ const MEMORY: Metric = gauge(
 const CPU: Metric = counter("process_cpu_seconds", &[], "The agent's CPU time");
 
 /// Every metric, in the order of the output.
-pub const ALL: [Metric; 22] = [
+pub const ALL: [Metric; 23] = [
     BUILD_INFO,
     STEERING,
     CONVERGED,
@@ -169,6 +174,7 @@ pub const ALL: [Metric; 22] = [
     FRAME_RATE,
     INCIDENTS,
     INCIDENTS_OPENED,
+    NEXT_HOP_INCIDENTS,
     BINDINGS,
     LEFT_OUT,
     LAG,

@@ -14,8 +14,20 @@ impl Neighbours {
     pub fn sample(&self, samples: &mut Samples) {
         for &cause in Cause::value_variants() {
             let name = cause.to_string();
-            let open = self.incidents.open().filter(|it| it.issue.cause == cause);
-            samples.add(metrics::INCIDENTS, [&name], open.count() as f64);
+            let open = || self.incidents.open().filter(|it| it.issue.cause == cause);
+            samples.add(metrics::INCIDENTS, [&name], open().count() as f64);
+            if [
+                Cause::AddressDisputed,
+                Cause::OldMac,
+                Cause::NoAnswer,
+                Cause::AnswerLost,
+            ]
+            .contains(&cause)
+            {
+                let figures = open().filter_map(|it| it.figures.as_ref());
+                let hops = figures.filter(|it| it.is_next_hop).count();
+                samples.add(metrics::NEXT_HOP_INCIDENTS, [&name], hops as f64);
+            }
             let opened = self.incidents.opened(cause);
             samples.add(metrics::INCIDENTS_OPENED, [&name], opened as f64);
         }
