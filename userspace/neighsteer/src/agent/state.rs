@@ -13,18 +13,20 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{ids::Mac, plain_file, topology::Incumbents};
 
 /// Bytes; a thousand ports take some tens of thousands.
 const LIMIT: u64 = 64 << 20;
 
-/// The version of the file's format that this agent reads and writes.
+/// The version of the file's format. A later release may add fields, but must keep the shape and meaning of those that
+/// exist: after a rollback this one reads them, and writes the others back as they were.
 const FORMAT: u32 = 2;
 
 /// What was changed, by bridge name, and what was decided.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct State {
     /// Version of the file's format.
     pub format: u32,
@@ -41,7 +43,7 @@ pub struct State {
 
 /// What was changed on one bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct BridgeState {
     /// Names of ports whose no-flood flag was clear before we set it.
     pub no_flood_set: BTreeSet<String>,
@@ -55,7 +57,6 @@ pub struct BridgeState {
 
 /// One static entry of a bridge's forwarding database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct FdbEntry {
     /// The address that the entry is for.
     pub mac: Mac,
@@ -92,12 +93,14 @@ struct Shared {
     state: State,
     /// What the file says. It lags behind while it cannot be written.
     written: State,
+    /// The same with the fields of a later release.
+    document: Value,
     damage: Option<String>,
 }
 
 impl StateFile {
     /// Reads `state.json` in `directory`; a missing file means that nothing was changed. So does a damaged
-    /// file, or one of another version: see [`StateFile::damage`].
+    /// file: see [`StateFile::damage`].
     ///
     /// # Errors
     /// If this user may not read the file.
@@ -123,14 +126,16 @@ impl StateFile {
                 (None, Some(damage))
             }
         };
-        let state = state.unwrap_or_else(|| State {
+        let empty = State {
             format: FORMAT,
             ..State::default()
-        });
+        };
+        let (state, document) = state.unwrap_or((empty, Value::Null));
         Ok(Self(Arc::new(Mutex::new(Shared {
             path,
             written: state.clone(),
             state,
+            document,
             damage,
         }))))
     }
@@ -245,18 +250,61 @@ impl State {
     }
 }
 
-fn parse(text: &[u8]) -> io::Result<State> {
-    // A later version may have fields that this one refuses: its number says more than they do.
-    #[derive(Deserialize)]
-    struct Version {
-        format: u32,
+fn parse(text: &[u8]) -> io::Result<(State, Value)> {
+    let document: Value = serde_json::from_slice(text)?;
+    let format = document.get("format").and_then(Value::as_u64);
+    let format = format.ok_or_else(|| io::Error::other("it has no format number"))?;
+    let mut state = match State::deserialize(&document) {
+        Ok(state) if state.format >= FORMAT => state,
+        Err(error) if format == u64::from(FORMAT) => return Err(error.into()),
+        _ => {
+            return Err(io::Error::other(format!(
+                "it has format {format}, which this version cannot read"
+            )));
+        }
+    };
+    // Such a bridge has only records of a later release.
+    state.bridges.retain(|_, it| *it != BridgeState::default());
+    Ok((state, document))
+}
+
+/// The state as JSON, with all fields of the former document that this release does not know. Those of an FDB entry go
+/// with the entry. Those of a bridge stay: they may record changes that only their release can undo.
+fn with_unknown_fields(state: &State, former: &Value) -> serde_json::Result<Value> {
+    fn keep(ours: &mut Value, former: &Value) {
+        match (ours, former) {
+            (Value::Object(ours), Value::Object(former)) => {
+                for (key, value) in former {
+                    ours.entry(key).or_insert_with(|| value.clone());
+                }
+            }
+            (Value::Array(ours), Value::Array(former)) => {
+                let entry = |it: &Value| FdbEntry::deserialize(it).ok();
+                for ours in ours.iter_mut().filter(|it| it.is_object()) {
+                    if let Some(former) = former.iter().find(|it| entry(it) == entry(ours)) {
+                        keep(ours, former);
+                    }
+                }
+            }
+            _ => {}
+        }
     }
-    match serde_json::from_slice(text)? {
-        Version { format: FORMAT } => Ok(serde_json::from_slice(text)?),
-        Version { format } => Err(io::Error::other(format!(
-            "it has format {format}, and this version reads {FORMAT}"
-        ))),
+    let empty = serde_json::to_value(BridgeState::default())?;
+    let mut document = serde_json::to_value(state)?;
+    keep(&mut document, former);
+    let former = former.get("bridges").and_then(Value::as_object);
+    let bridges = document.get_mut("bridges").and_then(Value::as_object_mut);
+    if let (Some(bridges), Some(former)) = (bridges, former) {
+        for (name, former) in former {
+            let bridge = bridges.entry(name).or_insert_with(|| empty.clone());
+            for (key, ours) in bridge.as_object_mut().into_iter().flatten() {
+                keep(ours, former.get(key).unwrap_or(&Value::Null));
+            }
+            keep(bridge, former);
+        }
+        bridges.retain(|_, bridge| *bridge != empty);
     }
+    Ok(document)
 }
 
 impl Shared {
@@ -264,7 +312,7 @@ impl Shared {
     fn change(&mut self, change: impl FnOnce(&mut State)) -> Result<(), StateError> {
         change(&mut self.state);
         if self.state != self.written {
-            self.write()?;
+            self.document = self.write()?;
             self.written = self.state.clone();
         }
         Ok(())
@@ -284,14 +332,15 @@ impl Shared {
 
     /// Writes beside the file and renames, so that a crash leaves the old one or the new one. It does not wait for a disk:
     /// the agent has one thread, and the file's usual place does not outlast the machine anyway.
-    fn write(&self) -> Result<(), StateError> {
+    fn write(&self) -> Result<Value, StateError> {
         let temporary = self.path.with_extension("json.new");
         let write = || {
             // Whatever is in the way, such as a FIFO that would block, is not written to.
             let _not_there = fs::remove_file(&temporary);
             let mut file = fs::File::create_new(&temporary)?;
-            file.write_all(&serde_json::to_vec_pretty(&self.state)?)?;
-            fs::rename(&temporary, &self.path)
+            let document = with_unknown_fields(&self.state, &self.document)?;
+            file.write_all(&serde_json::to_vec_pretty(&document)?)?;
+            fs::rename(&temporary, &self.path).map(|()| document)
         };
         write().map_err(|source| {
             // On a full file system the part that was written takes others' room.
@@ -307,6 +356,8 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn changed() -> BridgeState {
@@ -390,7 +441,8 @@ mod tests {
             &b""[..],
             b"{\"format\":2,\"bri",
             b"[1]",
-            b"{\"format\":2,\"bridges\":{},\"extra\":1}",
+            b"{\"format\":2,\"bridges\":1}",
+            b"{\"format\":1}",
             b"{}",
             &[0, 255, 7],
         ] {
@@ -409,9 +461,36 @@ mod tests {
     }
 
     #[test]
-    fn a_later_versions_file_is_not_misread() {
+    fn a_later_releases_file_is_read_and_its_fields_are_written_back() {
+        for format in [FORMAT, 9] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("state.json");
+            let entry = json!({"mac": "02:00:00:00:00:01", "vlan": 0, "port": "br-ex", "since": 7});
+            let bridge = json!({"no_flood_set": ["patch-a"], "static_fdb": [entry], "queues": [1]});
+            let later = json!({"format": format, "paused": true, "new": {"a": 1}, "bridges": {"br-ex": bridge}});
+            fs::write(&path, later.to_string()).unwrap();
+            let written = || serde_json::from_slice::<Value>(&fs::read(&path).unwrap()).unwrap();
+
+            let file = StateFile::open(directory.path()).unwrap();
+            assert_eq!((file.put_aside(), file.paused()), (None, true));
+            assert_eq!(file.bridge("br-ex"), changed());
+            file.set_paused(false).unwrap();
+            assert_eq!(written()["paused"], false);
+            assert_eq!(written()["bridges"]["br-ex"]["static_fdb"], json!([entry]));
+
+            file.settle("br-ex", BridgeState::default());
+            for kept in ["/format", "/new", "/bridges/br-ex/queues"] {
+                assert_eq!(written().pointer(kept), later.pointer(kept), "{kept}");
+            }
+            let next = StateFile::open(directory.path()).unwrap();
+            assert!(next.state().bridges.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_later_format_whose_known_fields_have_another_shape_is_not_misread() {
         let directory = tempfile::tempdir().unwrap();
-        let later = b"{\"format\":9,\"bridges\":{},\"paused\":true,\"new\":{}}";
+        let later = json!({"format": 9, "bridges": ["br-ex"]}).to_string();
         fs::write(directory.path().join("state.json"), later).unwrap();
         let damage = put_aside(directory.path());
         assert!(damage.contains("format 9"), "{damage}");
