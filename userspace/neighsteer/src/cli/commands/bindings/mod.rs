@@ -40,12 +40,17 @@ Examples:
       one line a change, until Ctrl-C, such as
       2026-01-31T09:30:00.250Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 3 followers 3 right
   neighsteer bindings --watch --output json | jq --unbuffered 'select(.event == \"moved\")'")]
-pub(crate) struct BindingsArgs {
+pub struct BindingsArgs {
     /// Only this bridge [default: every bridge that gateway routers share]
     #[arg(long, value_name = "NAME")]
     pub(crate) bridge: Option<String>,
     /// An address that the agent does not mirror (`neighsteer agent --node-address`). Repeatable
-    #[arg(long, value_name = "IP")]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_NODE_ADDRESS",
+        value_delimiter = ',',
+        value_name = "IP"
+    )]
     pub(crate) node_address: Vec<IpAddr>,
     /// List followers that lack nothing, too
     #[arg(long, conflicts_with = "watch")]
@@ -157,6 +162,8 @@ struct SourceBinding {
     age_ms: Option<i64>,
     /// Whether it is a node's address: the source's row for it is not mirrored.
     node: bool,
+    /// Always `source`. Earlier releases also had `node`.
+    origin: &'static str,
     /// Why followers get no row for it.
     refused: Option<Skip>,
     /// The other bridge on which it was learned, if any: the router came from there and has kept its
@@ -298,6 +305,7 @@ fn source_bindings(
         mac: row.mac,
         age_ms: age(row, now),
         node: members.node_ips.contains(&row.ip),
+        origin: "source",
         refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
         learned_on: others.copied(row).map(str::to_owned),
         followers: Tally::default(),

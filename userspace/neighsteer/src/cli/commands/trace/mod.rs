@@ -31,7 +31,7 @@ Examples:
   neighsteer trace --na --from fd00::1/02:42:ac:12:00:01 --to ff02::1 --output json
   neighsteer trace --pcap node.pcapng --each --in-port eth0
   echo 0242ac120003 0242ac120001 0806 0001 0800 0604 0002 | neighsteer trace")]
-pub(crate) struct TraceArgs {
+pub struct TraceArgs {
     #[command(flatten)]
     frame: FrameArgs,
     /// The bridge [default: the only one that gateway routers share, else the default network's]
@@ -118,6 +118,7 @@ async fn trace(
     Ok(Report {
         bridge: group.bridge.clone(),
         in_port: names.name(in_port),
+        mark: (),
         unsaid: fields.unsaid.iter().map(ToString::to_string).collect(),
         frame: hex(frame),
         classifier: verdict.into(),

@@ -16,6 +16,8 @@ use crate::{
 pub(super) struct Report {
     pub(super) bridge: Arc<str>,
     pub(super) in_port: Arc<str>,
+    /// Always null. Earlier releases could steer by a mark.
+    pub(super) mark: (),
     /// The frame, in hex.
     pub(super) frame: String,
     /// What of it flows do not match on, so that it was not traced.

@@ -38,6 +38,7 @@ fn report(decision_of: &[u8]) -> Report {
     Report {
         bridge: group.bridge.clone(),
         in_port: group.uplink.name.clone(),
+        mark: (),
         unsaid: (Fields::of(decision_of).unsaid.iter())
             .map(ToString::to_string)
             .collect(),

@@ -16,8 +16,11 @@ use crate::{
         client::live,
         output::{Finding, Output},
     },
-    mirror::{BindingRow, GroupMembers, Mirror, Mode, RowOperation, RowWrite, Settings, Status},
-    openflow::Switch,
+    mirror::{
+        BindingRow, GroupMembers, Mirror, MirrorTo, Mode, ModeStatus, RowOperation, RowWrite,
+        Settings, Status,
+    },
+    openflow::{Action, Flow, Switch},
     statics::northd_version,
     time::Now,
     topology::Skipped,
@@ -44,10 +47,14 @@ struct BridgeChanges {
     delete_flows: Vec<String>,
     add_flows: Vec<String>,
     foreign_flows: Vec<String>,
+    add_meters: Vec<u32>,
+    delete_meters: Vec<u32>,
     no_flood: Vec<String>,
     static_fdb: Vec<String>,
     /// Neighbours that are not mirrored because there are too many (`--mirror-neighbours`).
     neighbours_left_out: usize,
+    /// Which followers get rows, and why; `None` = nothing is mirrored.
+    mirror: Option<ModeStatus>,
 }
 
 #[derive(Debug, Serialize)]
@@ -78,7 +85,7 @@ pub(super) async fn dry_run(
     Ok(Finding::Clean)
 }
 
-/// Fails where an agent with these settings would end at its start, or wait for a database. Writes nothing.
+/// Fails if an agent with these settings would end at its start, or wait for a database. Writes nothing.
 pub(super) async fn check(config: &AgentConfig) -> anyhow::Result<()> {
     if config.connection.host.mode == NodeMode::DpuHost {
         return agent::observed_interfaces(&config.connection.host).map(drop);
@@ -133,9 +140,12 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
             delete_flows: texts(&difference.flows.delete),
             add_flows: texts(&difference.flows.add),
             foreign_flows: texts(&difference.flows.foreign),
+            add_meters: missing_meters(&switch, name, &difference.flows.add).await?,
+            delete_meters: difference.meters.clone(),
             no_flood: flags.collect(),
             static_fdb: texts(difference.fdb()),
             neighbours_left_out: 0,
+            mirror: None,
         });
     }
     let steering = config.gates.steering() && !paused;
@@ -162,6 +172,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         let mut bridges = report.bridges.iter_mut();
         if let Some(bridge) = bridges.find(|it| it.bridge == group.bridge) {
             bridge.neighbours_left_out = status.left_out;
+            bridge.mirror = status.mode;
         }
         let changes = writes.into_iter().map(|write| BindingChange {
             bridge: Arc::clone(&group.bridge),
@@ -176,6 +187,22 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         report.bindings.extend(changes);
     }
     Ok(report)
+}
+
+/// The meters that these flows use and the bridge does not have.
+async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow::Result<Vec<u32>> {
+    let actions = flows.iter().flat_map(|flow| &flow.actions);
+    let used = actions.filter_map(|action| match action {
+        Action::MeteredController { meter, .. } => Some(*meter),
+        _ => None,
+    });
+    let mut missing: BTreeSet<u32> = used.collect();
+    if !missing.is_empty() {
+        for meter in switch.meters(bridge).await? {
+            missing.remove(&meter.number);
+        }
+    }
+    Ok(missing.into_iter().collect())
 }
 
 /// What an agent with these settings chooses the recipients of rows by.
@@ -242,12 +269,23 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         }
         for (verb, changes) in [
             ("delete flow ", &bridge.delete_flows),
+            ("delete meter ", &texts(&bridge.delete_meters)),
+            ("add meter ", &texts(&bridge.add_meters)),
             ("add flow ", &bridge.add_flows),
             ("leave another program's flow ", &bridge.foreign_flows),
             ("", &bridge.no_flood),
             ("", &bridge.static_fdb),
         ] {
             output.lines(&format!("{name}: {verb}"), changes)?;
+        }
+        if let Some(mode) = &bridge.mirror {
+            let in_use = if mode.in_use == MirrorTo::Asked {
+                "asked"
+            } else {
+                "all"
+            };
+            writeln!(output, "{name}: mirror mode {in_use}: {}", mode.why)?;
+            output.lines(&format!("{name}: "), &mode.warning)?;
         }
         if bridge.neighbours_left_out > 0 {
             let left_out = bridge.neighbours_left_out;
@@ -273,7 +311,7 @@ mod tests {
     };
 
     #[test]
-    fn no_more_neighbours_are_mirrored_than_the_agent_is_told() {
+    fn no_more_neighbours_are_mirrored_than_the_limit() {
         let member = |port: &str, datapath| Member {
             port: port.into(),
             datapath: Uuid(uuid::Uuid::from_u128(datapath)),

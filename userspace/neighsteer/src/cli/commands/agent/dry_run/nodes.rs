@@ -19,6 +19,15 @@ use crate::{
     },
 };
 
+/// What happens to the bindings of node IPs.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Standing {
+    Wanted,
+    Withdrawn,
+    Kept,
+}
+
 /// What would be done about node IPs.
 #[derive(Debug, Serialize)]
 pub(super) struct PlannedNodes {
@@ -26,6 +35,7 @@ pub(super) struct PlannedNodes {
     /// `None` without a source of nodes.
     strategy: Option<Strategy>,
     why: String,
+    standing: Standing,
     /// What the agent does with static bindings.
     summary: String,
     warnings: Vec<String>,
@@ -65,6 +75,14 @@ pub(super) async fn plan(
     let mut planned = PlannedNodes {
         nodes: 0,
         strategy: None,
+        standing: match (
+            config.nodes.keep_rows,
+            steering && config.nodes.source.is_some(),
+        ) {
+            (true, _) => Standing::Kept,
+            (false, true) => Standing::Wanted,
+            (false, false) => Standing::Withdrawn,
+        },
         why: "--nodes is not given".to_owned(),
         summary: "static bindings of node IPs are deleted: --nodes is not given".to_owned(),
         warnings: Vec::new(),
@@ -116,7 +134,7 @@ pub(super) async fn plan(
 }
 
 impl PlannedNodes {
-    /// The addresses that a bridge's mirror leaves alone, and those that routers ask for themselves.
+    /// The addresses that a bridge's mirror leaves alone, and those that routers resolve themselves.
     pub(super) fn node_ips(&self, bridge: &str) -> Option<(BTreeSet<IpAddr>, BTreeSet<IpAddr>)> {
         let (wanted, strategy) = (self.wanted.as_ref()?.bridges.get(bridge)?, self.strategy?);
         Some((wanted.not_mirrored(strategy), wanted.asked(strategy)))

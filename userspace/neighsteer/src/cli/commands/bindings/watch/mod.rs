@@ -168,6 +168,7 @@ impl Watch {
         let about = About::Bridge {
             source: source.map(|source| Arc::clone(&source.port)),
             bindings: neighbours.len(),
+            pinned: 0,
             follower_count: members.map_or(0, |members| members.followers.len()),
             rows: neighbours.values().map(|it| it.followers).sum(),
         };
@@ -209,6 +210,7 @@ impl Watch {
         Some(About::Neighbour {
             ip,
             mac: neighbour.mac,
+            origin: "source",
             former_mac: before.map(|it| it.mac).filter(|mac| *mac != neighbour.mac),
             node: neighbour.node,
             followers: Followers {

@@ -65,6 +65,8 @@ pub(super) enum About {
         source: Option<Arc<str>>,
         /// The number of the source's bindings.
         bindings: usize,
+        /// Always 0. Earlier releases pinned node IPs in southbound rows.
+        pinned: usize,
         follower_count: usize,
         /// All followers' rows together.
         rows: Tally,
@@ -79,6 +81,8 @@ pub(super) enum About {
         former_mac: Option<Mac>,
         /// Whether it is a node's address: the source's row for it is not mirrored.
         node: bool,
+        /// Always `source`. Earlier releases also had `node`.
+        origin: &'static str,
         followers: Followers,
     },
 }
@@ -107,6 +111,7 @@ impl fmt::Display for Record {
                 bindings,
                 follower_count,
                 rows,
+                ..
             } => write!(
                 f,
                 "bindings of {source}: {bindings}, followers: {follower_count}, their rows: {}",
@@ -118,6 +123,7 @@ impl fmt::Display for Record {
                 former_mac,
                 node,
                 followers,
+                ..
             } => {
                 let event = match self.event {
                     Event::Learnt => "learnt",
