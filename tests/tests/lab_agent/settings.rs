@@ -1,4 +1,4 @@
-//! The configuration file, and SIGHUP.
+//! Settings from flags, variables and the configuration file, and SIGHUP.
 
 use std::fs;
 
@@ -38,8 +38,7 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
 
     fs::write(&file, format!("{GATES}colour = 1\nmirror = \"some\"\n")).unwrap();
     hang_up(&agent);
-    let fault =
-        "colour is no setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
+    let fault = "colour is not a setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
     agent.wait_for_log(fault, TIMEOUT).unwrap();
     rig.wait_for_status("the same agent", steers(true));
 
@@ -58,7 +57,13 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
         agent.wait_for_log(fault, TIMEOUT).unwrap();
         rig.wait_for_status("the same agent", steers(true));
     }
-    assert_eq!(agent.log().matches("beginning anew").count(), 1);
+    assert_eq!(
+        agent
+            .log()
+            .matches("restarting with the current settings")
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -100,9 +105,171 @@ fn signals_during_a_reload_are_neither_lost_nor_deadly() {
     wait_until(TIMEOUT, "three reloads", || {
         hang_up(&agent);
         assert_eq!(agent.try_wait().unwrap(), None);
-        let reloads = agent.log().matches("beginning anew").count();
+        let reloads = agent
+            .log()
+            .matches("restarting with the current settings")
+            .count();
         (reloads >= 3).then_some(()).ok_or(reloads)
     })
     .unwrap();
     assert!(agent.terminate(TIMEOUT).unwrap().success());
+}
+
+/// `neighsteer config show` with these flags, variables and file: the settings that are not at their defaults as
+/// `name=value`, or `None` if it exits with 2; and its standard error.
+fn show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>, String) {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("config.toml"), file).unwrap();
+    let output = std::process::Command::new(binary().unwrap())
+        .args(["config", "show", "--config=config.toml"])
+        .args(flags.split_whitespace())
+        .env_clear()
+        .envs(
+            variables
+                .split_whitespace()
+                .map(|it| it.split_once('=').unwrap()),
+        )
+        .current_dir(directory.path())
+        .output()
+        .unwrap();
+    let table = String::from_utf8(output.stdout).unwrap();
+    let rows = table
+        .lines()
+        .skip(1)
+        .filter(|row| !row.ends_with("default"));
+    let settings = rows.map(|row| Vec::from_iter(row.split_whitespace().take(2)).join("="));
+    let settings = (output.status.code() != Some(2)).then(|| Vec::from_iter(settings).join(" "));
+    (settings, String::from_utf8(output.stderr).unwrap())
+}
+
+fn quiet(settings: &str) -> (Option<String>, String) {
+    (Some(settings.to_owned()), String::new())
+}
+
+#[test]
+fn a_setting_reads_the_same_in_each_usual_spelling() {
+    let expected = quiet("enable-network-segmentation=true check-interval=120 mirror-neighbours=9");
+    let flags = "--enable-network-segmentation=yes --check-interval 2m --mirror-neighbors 9";
+    assert_eq!(show(flags, "", ""), expected);
+    let variables = "NEIGHSTEER_ENABLE_NETWORK_SEGMENTATION=On NEIGHSTEER_CHECK_INTERVAL=120s \
+                     NEIGHSTEER_MIRROR_NEIGHBORS=9 NEIGHSTEER_HTTP=";
+    assert_eq!(show("", variables, ""), expected);
+    let plain = "enable-network-segmentation = true\ncheck-interval = 120\nmirror-neighbours = 9\n";
+    let utf16 = [0xfeff]
+        .into_iter()
+        .chain(plain.encode_utf16())
+        .flat_map(u16::to_le_bytes);
+    for file in [
+        plain.into(),
+        plain
+            .replace("true", "\"true\"")
+            .replace("120", "'2m'")
+            .into_bytes(),
+        plain
+            .replace('-', "_")
+            .replace("bours", "bors")
+            .into_bytes(),
+        format!("\u{feff}{}", plain.replace('\n', "\r\n")).into_bytes(),
+        utf16.collect(),
+    ] {
+        assert_eq!(show("", "", &file), expected, "{}", file.escape_ascii());
+    }
+    let context = show("--kube-context lab", "", "kubeconfig = '/file'");
+    assert_eq!(context, quiet("kubeconfig=/file kube-context=lab"));
+}
+
+#[test]
+fn a_bad_file_or_variable_is_refused_in_one_line_that_names_the_cause() {
+    for (variables, file, cause) in [
+        (
+            "",
+            "# a\nmirror = asked\n",
+            "line 2, column 10: string values must be quoted",
+        ),
+        ("", "token: s3cret\n", "invalid TOML at line 1"),
+        (
+            "",
+            "[agent]\nmirror = 'all'\n",
+            "settings must be at the top level",
+        ),
+        ("", "miror = 'all'", "(did you mean mirror?)"),
+        (
+            "",
+            "mirror_rows = 1\nmirror-rows = 2",
+            "mirror-rows is set twice",
+        ),
+        (
+            "NEIGHSTEER_MIRROR=some",
+            "tag = 1",
+            "variable NEIGHSTEER_MIRROR: invalid value 'some'",
+        ),
+        ("NEIGHSTEER_KEEP_ROWS=2", "", "expected true or false"),
+        ("NEIGHSTEER_LOG=kube=loud", "", "loud is not a log level"),
+    ] {
+        let (settings, error) = show("", variables, file);
+        assert_eq!((settings, error.lines().count()), (None, 1), "{error}");
+        assert!(
+            error.contains(cause) && !error.contains("\\u00") && !error.contains("s3cret"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn a_variable_that_has_no_effect_is_named_unless_it_is_of_kubernetes_or_the_lab() {
+    for (variables, settings, warning) in [
+        (
+            "NEIGHSTEER_DATAPATH=xdp NEIGHSTEER_CHECK_INTERVAL=5 NEIGHSTEER_MATCH=mark",
+            "datapath=xdp check-interval=5",
+            "NEIGHSTEER_MATCH is deprecated and has no effect",
+        ),
+        (
+            "NEIGHSTEER_NODE_BINDINGS=auto",
+            "node-bindings=static",
+            "auto is deprecated",
+        ),
+        (
+            "NEIGHSTEER_MIROR=all",
+            "",
+            "NEIGHSTEER_MIROR is unknown and ignored (did you mean NEIGHSTEER_MIRROR?)",
+        ),
+        ("NEIGHSTEER_PORT=9478", "", "NEIGHSTEER_PORT is unknown"),
+        ("NEIGHSTEER_LOG=verbose", "", "verbose is not a log level"),
+    ] {
+        let (shown, error) = show("", variables, "");
+        assert_eq!(
+            (shown.as_deref(), error.lines().count()),
+            (Some(settings), 1),
+            "{error}"
+        );
+        assert!(error.contains(warning), "{error}");
+    }
+    let of_others = "NEIGHSTEER_SERVICE_HOST=10.96.0.9 NEIGHSTEER_PORT=tcp://10.96.0.9:9478 \
+                     NEIGHSTEER_METRICS_SERVICE_HOST=10.96.0.8 NEIGHSTEER_METRICS_PORT_9478_TCP_PORT=9478 \
+                     NEIGHSTEER_LAB_MEMBER=/lab NEIGHSTEER_TREES=/trees";
+    assert_eq!(show("", of_others, ""), quiet(""));
+}
+
+#[test]
+fn the_log_level_warning_is_warn() {
+    // With JSON output, a warning is a line of the log.
+    for (level, warnings) in [("warning", 1), ("error", 0)] {
+        let (_, log) = show(
+            "-o json --match mark",
+            &format!("NEIGHSTEER_LOG={level}"),
+            "",
+        );
+        assert_eq!(log.matches("\"level\":\"WARN\"").count(), warnings, "{log}");
+        assert_eq!(log.lines().count(), warnings, "{log}");
+    }
+}
+
+#[test]
+fn the_command_neighbors_has_both_spellings() {
+    let help = ["neighbors", "neighbours"].map(|name| {
+        let mut command = std::process::Command::new(binary().unwrap());
+        command.args([name, "-h"]).output().unwrap()
+    });
+    assert!(help[0].status.success());
+    assert_eq!(help[0], help[1]);
 }

@@ -36,7 +36,7 @@ pub struct AgentConfig {
     pub bpffs: PathBuf,
     /// Where the datapath attaches to the uplink; `None` = nowhere.
     pub hook: Option<Hook>,
-    /// The skb mark's base value, where frames are tagged.
+    /// The skb mark's base value, if frames are tagged.
     pub tag: Option<u32>,
     /// What the program does with frames that every receiver must discard.
     pub validate: Validate,
@@ -65,7 +65,7 @@ pub struct AgentConfig {
 pub struct NodeConfig {
     /// Where the agent reads the nodes; `None` = it does not know them.
     pub source: Option<SourceConfig>,
-    /// This node's name, where its chassis does not tell.
+    /// This node's name, if its chassis does not identify it.
     pub name: Option<String>,
     /// How followers know node IPs.
     pub bindings: Strategy,
@@ -78,7 +78,7 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// Tries the configuration of the source of nodes, and asks it nothing. Must be called on a tokio runtime.
+    /// Tries the configuration of the source of nodes, and sends no request. Must be called on a tokio runtime.
     ///
     /// # Errors
     /// If it cannot work.
@@ -125,7 +125,7 @@ pub fn in_both_folders(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Re
         _ => None,
     };
     let both = remotes.into_iter().flat_map(|remote| {
-        // Named last where none answers: the usual one.
+        // Named last if none answers: the usual one.
         beside(&remote).into_iter().chain([remote])
     });
     both.collect()

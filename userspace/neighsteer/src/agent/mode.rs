@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{plan::Gates, representor::Configured};
 
-/// What kind of node this is, as ovnkube-node tells them (`ovnkube-node-mode`).
+/// What kind of node this is, as in ovnkube-node (`ovnkube-node-mode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeMode {
@@ -33,7 +33,7 @@ impl NodeMode {
     /// Refuses a gate that the mode has nothing to do with.
     ///
     /// # Errors
-    /// If steering is asked for on the host of a DPU (OKEP-6691: on the DPU only).
+    /// If steering is enabled on the host of a DPU (OKEP-6691: on the DPU only).
     pub const fn check(self, gates: Gates) -> Result<(), ModeError> {
         if matches!(self, Self::DpuHost) && gates.steering() {
             return Err(ModeError::GateOnHost);

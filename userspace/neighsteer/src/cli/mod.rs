@@ -10,11 +10,14 @@ mod signals;
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use self::output::{
-    Finding, Format, Output,
-    terminal::{Terminal, say},
+use self::{
+    args::parse::Parsed,
+    output::{
+        Finding, Format, Output,
+        terminal::{Terminal, say},
+    },
 };
 pub use crate::released::cli::*;
 
@@ -38,8 +41,8 @@ Examples:
                    --disable-udn-arp-ndp-flood --dry-run  print what that would write
   neighsteer stats                                      what the datapath has counted
   neighsteer incidents                                  what is wrong on the external network
-  neighsteer neighbors                                  who is who there
-  neighsteer events                                     new hosts and odd frames, as they come
+  neighsteer neighbors                                  the hosts there, with their MACs
+  neighsteer events                                     ARP and NDP events, as they come
   neighsteer why blue 172.18.0.9                        why a network cannot reach an address
   neighsteer bindings                                   which followers lack which binding
   neighsteer audit                                      where a bridge differs from the design
@@ -51,6 +54,7 @@ Exit codes: 0 done, 1 done and something was found, 2 not done (one line says wh
 struct Cli {
     /// The output format
     #[arg(
+        short,
         long,
         value_enum,
         value_name = "FORMAT",
@@ -58,11 +62,11 @@ struct Cli {
         global = true
     )]
     output: Format,
-    /// The log level on standard error: error, warn, info, debug, trace, or a filter such as
-    /// neighsteer::mirror=trace [default: warn; the agent: info]
+    /// The log level on standard error: off, error, warn, info, debug, trace, or a filter such as
+    /// info,neighsteer::agent::bindings=trace [default: warn; the agent: info]
     #[arg(long, value_name = "FILTER", global = true, env = "NEIGHSTEER_LOG")]
     log: Option<String>,
-    /// The file with the agent's settings [default: /etc/neighsteer/config.toml, where it exists]
+    /// The file with the agent's settings [default: /etc/neighsteer/config.toml, if it exists]
     #[arg(long, value_name = "FILE", global = true, env = "NEIGHSTEER_CONFIG")]
     config: Option<PathBuf>,
     /// What to do
@@ -77,7 +81,7 @@ enum Command {
     Agent(Box<commands::agent::AgentArgs>),
     /// Show the state of the running agent
     Status(commands::status::StatusArgs),
-    /// Stop steering and mirroring until `resume`. Counting goes on
+    /// Stop steering and mirroring until `resume`. Counting continues
     Pause(commands::pause::PauseArgs),
     /// Steer and mirror again after `pause`
     Resume(commands::pause::PauseArgs),
@@ -98,22 +102,22 @@ enum Command {
     Flows(commands::flows::FlowsArgs),
     /// Show the source's bindings, and which followers lack them
     Bindings(commands::bindings::BindingsArgs),
-    /// Show who is who on the external network, and what the gateway routers believe
+    /// Show the hosts of the external network, and the gateway routers' MAC bindings for them
     ///
     /// The eBPF program counts the ARP and NDP frames of each host by the address that it claims. This command
-    /// asks the running agent, and sends nothing.
+    /// queries the running agent, and sends nothing.
     Neighbors(commands::neighbors::NeighborsArgs),
     /// Show rates, incidents and neighbours on the terminal, again every two seconds
     Top(commands::top::TopArgs),
-    /// Show frames of note as they come: new hosts, hosts with another MAC, odd frames
+    /// Show ARP and NDP events as they come: new hosts, changed MACs, invalid frames
     Events(commands::events::EventsArgs),
     /// Show what is wrong on the external network, what it does to pods, and what to do
     ///
-    /// The running agent looks every two seconds.
+    /// The running agent checks every two seconds.
     Incidents(commands::incidents::IncidentsArgs),
     /// Show which gateway routers share which bridge, and what was left out
     ///
-    /// This command reads the databases once and writes nothing. A running agent says how the followers know
+    /// This command reads the databases once and writes nothing. A running agent adds how the followers resolve
     /// node IPs.
     Topology(commands::topology::TopologyArgs),
     /// Compare each bridge with the design
@@ -123,17 +127,17 @@ enum Command {
     /// frames. It sends, learns and changes nothing.
     ///
     /// A finding is a rule of the design that does not hold, a flow that hands neighbour or multicast traffic to
-    /// several gateway routers, or a frame that needs more lookups than Open vSwitch makes.
+    /// several gateway routers, or a frame that needs more than Open vSwitch's limit of 4096 resubmits.
     Audit(commands::audit::AuditArgs),
     /// Show what happens to a frame: the classifier's decision beside the flows that it takes
     ///
     /// The frame comes as hex, as a capture, or as a neighbour's message. Open vSwitch gets the fields of the
     /// frame and never the frame itself: nothing is sent, learned or changed. The answer names the parts of the
-    /// frame that have no field. Exit code 1 where the decision and the flows disagree.
+    /// frame that have no field. Exit code 1 if the decision and the flows disagree.
     Trace(Box<commands::trace::TraceArgs>),
     /// Say why a network, a gateway router or a pod cannot reach an address
     ///
-    /// This command follows the way to the address and back: route, the host on the wire, the router's binding,
+    /// This command follows the path to the address and back: route, the host on the wire, the router's binding,
     /// the bridge's forwarding table, its flows. It stops at the first thing that is wrong, and says what to do.
     Why(Box<commands::why::WhyArgs>),
     /// Check that the agent finds what it needs here
@@ -143,8 +147,8 @@ enum Command {
     Doctor(Box<commands::doctor::DoctorArgs>),
     /// Show the agent's settings, and where each comes from
     ///
-    /// A setting has the name of the agent's flag, without the dashes in front. The command line goes before the
-    /// environment, and the environment before the file. The agent reads the file again at SIGHUP.
+    /// A setting has the name of the agent's flag, without the dashes in front. The command line overrides the
+    /// environment, and the environment overrides the file. The agent reads the file again at SIGHUP.
     Config(commands::config::ConfigArgs),
     /// Remove neighsteer's flows, flags, entries, programs and pins from the node
     Cleanup(commands::cleanup::CleanupArgs),
@@ -161,27 +165,26 @@ enum Command {
 /// Runs the command line and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let arguments = args::config_file::arguments();
-    let command = match args::config_file::command(Cli::command(), &arguments) {
-        Ok(command) => command,
-        Err(error) => return failed(&error),
+    let parsed = args::parse::parse(Cli::command());
+    let parsed = parsed.and_then(|it| Ok((Cli::from_arg_matches(&it.matches)?, it)));
+    let (cli, parsed) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => match error.downcast_ref::<clap::Error>() {
+            Some(usage) => usage.exit(),
+            None => return failed(&error),
+        },
     };
-    let matches = command.clone().try_get_matches_from(&arguments);
-    let parsed = matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it)));
-    let (cli, matches) = parsed.unwrap_or_else(|error| {
-        if let Some(variable) = args::config_file::variable(&error, &command, &arguments) {
-            say(&format!("the environment variable {variable} is at fault:"));
-        }
-        error.exit()
-    });
     let mut stdout = Terminal::new(std::io::stdout());
     let is_agent = matches!(cli.command, Command::Agent(_));
     let result = output::log::start(cli.log.as_deref(), cli.output, is_agent).and_then(|()| {
+        for warning in &parsed.warnings {
+            output::log::warn(cli.output, warning);
+        }
         let mut output = Output {
             format: cli.output,
             writer: &mut stdout,
         };
-        let finding = run(&cli, &matches, &mut output)?;
+        let finding = run(&cli, &parsed, &mut output)?;
         output.writer.flush()?;
         Ok(finding)
     });
@@ -199,7 +202,7 @@ fn failed(error: &anyhow::Error) -> ExitCode {
     ExitCode::from(2)
 }
 
-fn run(cli: &Cli, matches: &ArgMatches, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+fn run(cli: &Cli, parsed: &Parsed, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     match &cli.command {
         Command::Agent(args) => block_on(commands::agent::run(args, &Cli::command(), output)),
         Command::Status(args) => block_on(commands::status::run(args, output)),
@@ -222,7 +225,7 @@ fn run(cli: &Cli, matches: &ArgMatches, output: &mut Output<'_>) -> anyhow::Resu
         Command::Doctor(args) => block_on(commands::doctor::run(args, output)),
         Command::Cleanup(args) => block_on(commands::cleanup::run(args, output)),
         Command::Config(args) => {
-            commands::config::show(args, &Cli::command(), matches, output).map(|()| Finding::Clean)
+            commands::config::show(args, parsed, output).map(|()| Finding::Clean)
         }
         Command::Version => version(output),
         Command::Manual(args) => {

@@ -5,16 +5,14 @@ use std::{
     time::Duration,
 };
 
-use clap::{
-    Arg, ArgAction,
-    builder::{BoolishValueParser, RangedU64ValueParser as Ranged},
-};
+use clap::builder::RangedU64ValueParser as Ranged;
 use neighsteer_common::Validate;
 
 use super::{
     connection::{ConnectionArgs, StateArgs},
     nodes::NodeArgs,
     policy::{self, BpffsArgs},
+    values::{Switch as _, seconds},
 };
 use crate::{
     agent::{AgentConfig, MirrorTo, NodeConfig},
@@ -24,33 +22,14 @@ use crate::{
     topology::Prefix,
 };
 
-/// For `#[arg]`, which calls methods of a flag.
-trait Gate {
-    /// A gate as OVN-Kubernetes reads it: `--gate`, `--gate=true` or `--gate=false`.
-    fn gate(self) -> Self;
-}
-
-impl Gate for Arg {
-    fn gate(self) -> Self {
-        self.action(ArgAction::Set)
-            .value_name("BOOL")
-            .value_parser(BoolishValueParser::new())
-            .hide_possible_values(true)
-            .num_args(0..=1)
-            .require_equals(true)
-            .default_value("false")
-            .default_missing_value("true")
-    }
-}
-
 /// The agent's settings. `doctor` has them, too.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct AgentSettings {
+pub struct AgentSettings {
     /// User-defined networks have gateway routers of their own on the shared bridge
     #[arg(
         long,
         env = "NEIGHSTEER_ENABLE_NETWORK_SEGMENTATION",
-        gate(),
+        switch(),
         help_heading = "Feature gates"
     )]
     enable_network_segmentation: bool,
@@ -59,7 +38,7 @@ pub(crate) struct AgentSettings {
     #[arg(
         long,
         env = "NEIGHSTEER_DISABLE_UDN_ARP_NDP_FLOOD",
-        gate(),
+        switch(),
         help_heading = "Feature gates"
     )]
     disable_udn_arp_ndp_flood: bool,
@@ -76,10 +55,23 @@ pub(crate) struct AgentSettings {
     )]
     pub(crate) flows: Install,
     /// Where the program attaches to the uplink
-    #[arg(long, value_enum, value_name = "HOOK", default_value_t = HookArg::Tc, help_heading = "Datapath")]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_DATAPATH",
+        value_enum,
+        value_name = "HOOK",
+        default_value_t = HookArg::Tc,
+        help_heading = "Datapath"
+    )]
     pub(crate) datapath: HookArg,
     /// Set skb->mark of ARP and NDP to this number plus the decision's number (tc only)
-    #[arg(long, value_name = "MARK", value_parser = policy::parse_tag, help_heading = "Datapath")]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_TAG",
+        value_name = "MARK",
+        value_parser = policy::parse_tag,
+        help_heading = "Datapath"
+    )]
     tag: Option<u32>,
     /// What happens to invalid NDP, which every receiver must discard (RFC 4861, RFC 6980)
     #[arg(
@@ -105,28 +97,50 @@ pub(crate) struct AgentSettings {
         env = "NEIGHSTEER_METRICS_FROM"
     )]
     metrics_from: Vec<Prefix>,
-    /// The interval at which the agent compares what is installed with what is wanted
-    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = Ranged::<u64>::new().range(1..=3600))]
+    /// The interval at which the agent reconciles flows, port flags and FDB entries
+    #[arg(
+        long,
+        env = "NEIGHSTEER_CHECK_INTERVAL",
+        value_name = "SECONDS",
+        default_value_t = 15,
+        value_parser = seconds(1..=3600)
+    )]
     check_interval: u64,
-    /// How long each database may take to answer at start. The databases of a node that boots may come late
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = Ranged::<u64>::new().range(1..=3600))]
+    /// The timeout for each database at start. The databases of a node that boots may come late
+    #[arg(
+        long,
+        env = "NEIGHSTEER_STARTUP_TIMEOUT",
+        value_name = "SECONDS",
+        default_value_t = 3600,
+        value_parser = seconds(1..=3600)
+    )]
     startup_timeout: u64,
     /// Give a router that scans a meter of its own for ARP requests, so that other networks can still resolve new
     /// neighbours. This writes the router's column copp, which ovnkube owns
-    #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", gate())]
+    #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", switch())]
     scan_limit: bool,
     /// Give no router a meter of its own, even with --scan-limit
-    #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT")]
+    #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT", switch())]
     no_scan_limit: bool,
     /// An address that is never mirrored. Repeatable
-    #[arg(long, value_name = "IP")]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_NODE_ADDRESS",
+        value_delimiter = ',',
+        value_name = "IP"
+    )]
     node_address: Vec<IpAddr>,
     #[command(flatten)]
     mirror: MirrorArgs,
     #[command(flatten)]
     pub(crate) nodes: NodeArgs,
     /// Keep the static bindings of node IPs while the gate is off. They never age
-    #[arg(long, help_heading = "Node IPs")]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_KEEP_ROWS",
+        switch(),
+        help_heading = "Node IPs"
+    )]
     keep_rows: bool,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
@@ -150,7 +164,7 @@ fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
 /// How bindings are mirrored.
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
-pub(crate) struct MirrorArgs {
+pub struct MirrorArgs {
     /// all: every follower gets every neighbour. asked: a follower gets next hops, and resolves other neighbours
     /// when it needs them. auto: all, unless OVN probes unused rows or there would be more than 5,000 rows
     #[arg(
@@ -164,23 +178,45 @@ pub(crate) struct MirrorArgs {
     to: MirrorTo,
     /// The time before a follower's row is refreshed again. At most three quarters of the age threshold
     /// [default: half of the age threshold]
-    #[arg(long, value_name = "SECONDS", value_parser = Ranged::<u64>::new().range(0..=86_400))]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_MIRROR_COOLDOWN",
+        value_name = "SECONDS",
+        value_parser = seconds(0..=86_400)
+    )]
     mirror_cooldown: Option<u64>,
     /// The interval at which the agent compares all bindings
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = Ranged::<u64>::new().range(1..=3600))]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_MIRROR_COMPARE_INTERVAL",
+        value_name = "SECONDS",
+        default_value_t = 60,
+        value_parser = seconds(1..=3600)
+    )]
     mirror_compare_interval: u64,
-    /// Rows in a transaction
-    #[arg(long, value_name = "ROWS", default_value_t = Settings::default().rows, value_parser = Ranged::<usize>::new().range(1..=100_000))]
+    /// The maximum number of rows in a transaction
+    #[arg(
+        long,
+        env = "NEIGHSTEER_MIRROR_ROWS",
+        value_name = "ROWS",
+        default_value_t = Settings::default().rows,
+        value_parser = Ranged::<usize>::new().range(1..=100_000)
+    )]
     mirror_rows: usize,
-    /// Neighbours that every follower of a bridge gets at most. Next hops do not count [default: 4000, or fewer
-    /// with many followers: at most 250,000 rows in all]
-    #[arg(long, value_name = "NEIGHBOURS", value_parser = Ranged::<usize>::new().range(1..=1_000_000))]
+    /// The maximum number of neighbours that are mirrored on a bridge. Next hops do not count [default: 4000, or
+    /// fewer with many followers: at most 250,000 rows in all]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_MIRROR_NEIGHBOURS",
+        value_name = "NEIGHBOURS",
+        value_parser = Ranged::<usize>::new().range(1..=1_000_000)
+    )]
     mirror_neighbours: Option<usize>,
 }
 
 /// Where the datapath attaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum HookArg {
+pub enum HookArg {
     /// TCX, or clsact before Linux 6.6
     Tc,
     /// Before a userspace datapath takes the frames

@@ -16,7 +16,7 @@ type List<T> = Vec<T>;
 /// Where the databases and the switch are.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Where things are")]
-pub(crate) struct ConnectionArgs {
+pub struct ConnectionArgs {
     /// The Open_vSwitch database: `unix:<path>`, `tcp:<host>:<port>` or `ssl:<host>:<port>`. Separate the
     /// members of a cluster by commas
     #[arg(
@@ -91,7 +91,7 @@ impl ConnectionArgs {
 
 /// Where the agent's state is.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct StateArgs {
+pub struct StateArgs {
     /// The agent's directory for its state file, lock and control socket
     #[arg(
         long,

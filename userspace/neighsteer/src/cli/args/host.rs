@@ -12,7 +12,7 @@ use crate::{
 /// What kind of node this is.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Kind of node")]
-pub(crate) struct HostArgs {
+pub struct HostArgs {
     /// full: the host, Open vSwitch and OVN are on this machine. dpu: the host is behind a representor; IPv4
     /// only. dpu-host: Open vSwitch and OVN are on the DPU
     #[arg(long, value_name = "MODE", default_value_t, env = "NEIGHSTEER_MODE")]

@@ -1,8 +1,13 @@
-//! Flags that several commands share, and the configuration file.
+//! Flags that several commands share, and their sources: command line, environment and configuration file.
 
 pub(crate) mod agent;
 pub(crate) mod config_file;
 pub(crate) mod connection;
+mod deprecated;
+mod environment;
 pub(crate) mod host;
 pub(crate) mod nodes;
+pub(crate) mod parse;
 pub mod policy;
+mod spelling;
+pub(crate) mod values;

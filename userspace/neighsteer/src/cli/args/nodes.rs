@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 use clap::builder::RangedU64ValueParser as Ranged;
 use tokio::time::timeout;
 
-use super::connection::StateArgs;
+use super::{connection::StateArgs, deprecated, values::milliseconds};
 use crate::{
     agent::{
         NodeConfig,
@@ -26,7 +26,7 @@ use crate::{
 /// What is known of nodes.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Node IPs")]
-pub(crate) struct NodeArgs {
+pub struct NodeArgs {
     /// The source of Node and UplinkState objects: `kubernetes`, or a file or directory of manifests. Every
     /// follower gets the addresses of the other nodes [default: none]
     #[arg(long, value_name = "kubernetes|PATH", env = "NEIGHSTEER_NODES")]
@@ -35,32 +35,54 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE", env = "NEIGHSTEER_KUBECONFIG")]
     kubeconfig: Option<PathBuf>,
     /// The context of the kubeconfig [default: its current context]
-    #[arg(long, value_name = "NAME", requires = "kubeconfig")]
-    kube_context: Option<String>,
-    /// The name of this node. Needed where no Node has this chassis in k8s.ovn.org/node-chassis-id
-    #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
-    node_name: Option<String>,
-    /// static: every follower has a static binding for each node IP. asked: each gateway router asks for a
-    /// node when it needs it
     #[arg(
         long,
-        value_enum,
+        env = "NEIGHSTEER_KUBE_CONTEXT",
+        value_name = "NAME",
+        requires = "kubeconfig"
+    )]
+    kube_context: Option<String>,
+    /// The name of this node. Needed if no Node has this chassis in k8s.ovn.org/node-chassis-id
+    #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
+    node_name: Option<String>,
+    /// static: every follower has a static binding for each node IP. asked: each gateway router resolves a
+    /// node by ARP or NDP when it needs it
+    #[arg(
+        long,
+        value_parser = deprecated::node_bindings(),
         hide_possible_values = true,
         value_name = "static|asked",
         default_value_t,
         env = "NEIGHSTEER_NODE_BINDINGS"
     )]
     node_bindings: Strategy,
-    /// Static bindings that an OVN before 25.03 gets at most. Where more are needed it gets none, as with
+    /// The maximum number of static bindings on an OVN before 25.03. If more are needed it gets none, as with
     /// --node-bindings asked
-    #[arg(long, value_name = "ROWS", default_value_t = 5_000, value_parser = Ranged::<usize>::new().range(0..=10_000_000))]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_NODE_STATIC_ROWS",
+        value_name = "ROWS",
+        default_value_t = 5_000,
+        value_parser = Ranged::<usize>::new().range(0..=10_000_000)
+    )]
     node_static_rows: usize,
     /// A masquerade subnet besides the node's own and OVN-Kubernetes' defaults, such as a former one. No
     /// address in it gets a static binding. Repeatable
-    #[arg(long, value_name = "CIDR")]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_MASQUERADE_SUBNET",
+        value_delimiter = ',',
+        value_name = "CIDR"
+    )]
     masquerade_subnet: Vec<Prefix>,
-    /// The quiet time before changes of nodes are written. Five times as long at most
-    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = Ranged::<u64>::new().range(10..=60_000))]
+    /// The debounce time for changes of nodes. No change waits more than five times as long
+    #[arg(
+        long,
+        env = "NEIGHSTEER_NODE_GATHER",
+        value_name = "MS",
+        default_value_t = 1_000,
+        value_parser = milliseconds(10..=60_000)
+    )]
     node_gather: u64,
 }
 

@@ -10,8 +10,8 @@ use crate::ids::Mac;
 /// What the classifier decides by.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct PolicyArgs {
-    /// The MAC address that the gateway routers share with the bridge. Without it frames are told apart by
-    /// kind, and no decision is made
+    /// The MAC address that the gateway routers share with the bridge. Without it frames are classified by
+    /// kind only, and no decision is made
     #[arg(long, value_name = "MAC", value_parser = parse_bridge_mac)]
     pub bridge_mac: Option<Mac>,
     /// The gateway VLAN, if the node has one
@@ -29,7 +29,7 @@ pub struct PolicyArgs {
 }
 
 impl PolicyArgs {
-    /// The policy that was asked for, if any.
+    /// The policy that the flags give, if any.
     #[must_use]
     pub fn policy(&self) -> Option<Policy> {
         self.bridge_mac.map(|mac| Policy {
@@ -48,7 +48,7 @@ fn parse_bridge_mac(text: &str) -> Result<Mac, String> {
     Ok(mac)
 }
 
-/// Reads what `--validate` says.
+/// Reads `--validate`.
 pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
     let values = Validate::ALL.map(|it| {
         PossibleValue::new(it.name()).help(match it {
@@ -71,17 +71,17 @@ pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
     };
     let tag = parsed.map_err(|error| format!("not a 32-bit number, decimal or 0x…: {error}"))?;
     let last = Decision::ALL.iter().map(|decision| *decision as u32).max();
-    let most = u32::MAX - last.unwrap_or_default();
-    match tag <= most {
+    let max = u32::MAX - last.unwrap_or_default();
+    match tag <= max {
         true => Ok(tag),
-        false => Err(format!("more than {most:#x}: the decision is added to it")),
+        false => Err(format!("more than {max:#x}: the decision is added to it")),
     }
 }
 
 /// Where the pins are.
 #[derive(Clone, Debug, clap::Args)]
 pub struct BpffsArgs {
-    /// The BPF file system. It is mounted where it is missing
+    /// The BPF file system. It is mounted if it is missing
     #[arg(
         long,
         value_name = "DIRECTORY",

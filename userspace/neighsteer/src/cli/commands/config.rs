@@ -6,12 +6,12 @@ use anyhow::Context as _;
 use clap::{ArgMatches, parser::ValueSource};
 use serde::Serialize;
 
-use crate::cli::{
-    args::{
-        agent::AgentSettings,
-        config_file::{Settings, read},
+use crate::{
+    cli::{
+        args::{agent::AgentSettings, config_file::ConfigFile, parse::Parsed},
+        output::Output,
     },
-    output::Output,
+    statics::Strategy,
 };
 
 /// `neighsteer config`.
@@ -19,7 +19,7 @@ use crate::cli::{
 #[command(after_help = "\
 Examples:
   neighsteer config show
-  neighsteer config show --mirror asked   # what would hold with this flag")]
+  neighsteer config show --mirror asked   # the settings with this flag")]
 pub(crate) struct ConfigArgs {
     #[command(subcommand)]
     verb: Verb,
@@ -45,19 +45,17 @@ struct Shown {
 /// If an agent with these settings would not start.
 pub(crate) fn show(
     args: &ConfigArgs,
-    command: &clap::Command,
-    matches: &ArgMatches,
+    parsed: &Parsed,
     output: &mut Output<'_>,
 ) -> anyhow::Result<()> {
     let Verb::Show(settings) = &args.verb;
     settings.config()?;
-    let settings = read(Some(matches), command)?;
-    let given = matches.subcommand_matches("config");
+    let given = parsed.matches.subcommand_matches("config");
     let given = given.and_then(|matches| matches.subcommand_matches("show"));
     let given = given.context("there is nothing to show")?;
-    let agent = command.find_subcommand("agent");
+    let agent = parsed.command.find_subcommand("agent");
     let arguments = agent.into_iter().flat_map(clap::Command::get_arguments);
-    let shown = arguments.filter_map(|arg| shown(arg, given, &settings));
+    let shown = arguments.filter_map(|arg| shown(arg, given, &parsed.file));
     let shown: Vec<Shown> = shown.collect();
     output.report(&shown, |output| {
         let rows = shown.iter().map(|it| {
@@ -69,27 +67,39 @@ pub(crate) fn show(
     Ok(())
 }
 
-fn shown(arg: &clap::Arg, given: &ArgMatches, settings: &Settings) -> Option<Shown> {
+fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Shown> {
     let (id, name) = (arg.get_id().as_str(), arg.get_long()?);
-    if ["config", "dry_run", "help", "log", "output", "version"].contains(&id) {
+    if arg.is_hide_set() || ["config", "dry_run", "help", "log", "output", "version"].contains(&id)
+    {
         return None;
     }
     let values = given.try_get_raw(id).ok()?;
     let values = values.map(|it| Vec::from_iter(it.map(OsStr::to_string_lossy)).join(","));
+    // As the agent takes it, for values that can be written in several ways.
+    let value = typed::<bool>(given, id)
+        .or_else(|| typed::<u64>(given, id))
+        .or_else(|| typed::<Strategy>(given, id))
+        .or(values);
     let from = match given.value_source(id) {
         Some(ValueSource::CommandLine) => "command line".to_owned(),
         Some(ValueSource::EnvVariable) => {
             let variable = arg.get_env().unwrap_or_default().to_string_lossy();
             format!("environment: {variable}")
         }
-        _ => match &settings.file {
-            Some(file) if settings.values.contains_key(name) => file.display().to_string(),
-            _ => "default".to_owned(),
-        },
+        _ => file
+            .source_of(name)
+            .map_or("default".to_owned(), |it| it.display().to_string()),
     };
     Some(Shown {
         name: name.to_owned(),
-        value: values,
+        value,
         from,
     })
+}
+
+fn typed<T: ToString + Clone + Send + Sync + 'static>(
+    given: &ArgMatches,
+    id: &str,
+) -> Option<String> {
+    given.try_get_one::<T>(id).ok()?.map(T::to_string)
 }

@@ -29,7 +29,7 @@ Examples:
   neighsteer attach ens3 --validate drop
       drop invalid NDP
   nsenter --net=/run/netns/blue neighsteer attach eth0")]
-pub(crate) struct AttachArgs {
+pub struct AttachArgs {
     /// The interface, such as the bridge's uplink
     interface: String,
     /// Where the program runs. A userspace datapath takes frames before tc: use xdp there
@@ -55,7 +55,7 @@ pub(crate) struct AttachArgs {
 #[command(after_help = "\
 Example:
   neighsteer detach ens3")]
-pub(crate) struct DetachArgs {
+pub struct DetachArgs {
     /// The interface. It may be gone already
     interface: String,
     #[command(flatten)]

@@ -32,7 +32,7 @@ it restarts, until `resume` or a reboot of the node.
 Examples:
   neighsteer pause
   neighsteer resume --output json")]
-pub(crate) struct PauseArgs {
+pub struct PauseArgs {
     #[command(flatten)]
     state: StateArgs,
 }

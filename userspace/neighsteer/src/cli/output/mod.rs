@@ -13,26 +13,26 @@ use serde::Serialize;
 
 use crate::one_line::on_one_line;
 
-/// The form of what is printed on standard output.
+/// The format of what is printed on standard output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// For people
     #[default]
     Text,
-    /// One document, or one line a record where records stream
+    /// One document, or one line a record for commands that stream
     Json,
 }
 
-/// Standard output, and the form that was asked for. `write!` and `writeln!` print text to it.
+/// Standard output, and the requested format. `write!` and `writeln!` print text to it.
 pub struct Output<'a> {
-    /// The form.
+    /// The format.
     pub format: Format,
     /// Where it goes.
     pub writer: &'a mut dyn Write,
 }
 
 impl Output<'_> {
-    /// Whether JSON was asked for.
+    /// Whether JSON was requested.
     pub(super) fn is_json(&self) -> bool {
         self.format == Format::Json
     }
@@ -117,7 +117,7 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// [`Finding::Found`] where something was found.
+    /// [`Finding::Found`] if something was found.
     pub(super) const fn if_any(found: bool) -> Self {
         if found { Self::Found } else { Self::Clean }
     }

@@ -7,7 +7,7 @@ use crate::one_line::{escape, is_obeyed, on_one_line};
 
 /// Prints one line on standard error.
 pub(crate) fn say(text: &str) {
-    // Nothing is left that could tell of a closed standard error.
+    // A closed standard error cannot be reported anywhere.
     let _ = writeln!(io::stderr(), "{}", on_one_line(text));
 }
 

@@ -23,7 +23,7 @@ Examples:
   neighsteer agent --mode dpu --host-representor pf0hpf --enable-network-segmentation \\
                    --disable-udn-arp-ndp-flood
       the same on a DPU: pf0hpf leads to the host")]
-pub(crate) struct AgentArgs {
+pub struct AgentArgs {
     #[command(flatten)]
     settings: AgentSettings,
     /// Print what the agent would write, and write nothing

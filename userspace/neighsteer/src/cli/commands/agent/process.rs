@@ -1,4 +1,4 @@
-//! The agent's process: it ends at a signal, and begins anew at SIGHUP.
+//! The agent's process: it ends at a signal, and re-executes itself at SIGHUP.
 
 use std::{
     cell::Cell,
@@ -20,13 +20,13 @@ use super::dry_run;
 use crate::{
     agent::{self, AgentConfig, process::watchdog},
     cli::{
-        args::{agent::AgentSettings, config_file},
+        args::{agent::AgentSettings, parse::parse},
         output::log,
         signals,
     },
 };
 
-/// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it begins anew with the settings as they are then, unless no agent
+/// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it restarts with the current settings, unless no agent
 /// would start with them.
 pub(super) async fn run(config: AgentConfig, command: &clap::Command) -> anyhow::Result<()> {
     let ended = signals::ended()?;
@@ -39,29 +39,29 @@ pub(super) async fn run(config: AgentConfig, command: &clap::Command) -> anyhow:
     }
     caught().thread_unblock().context("cannot catch signals")?;
 
-    let (former, begins_anew) = (config.clone(), Cell::new(false));
+    let (former, restarts) = (config.clone(), Cell::new(false));
     let reload = async {
         loop {
             hangup.recv().await;
             let Err(error) = check_settings(&former, command).await else {
-                tracing::info!("beginning anew with the settings as they are now");
-                return begins_anew.set(true);
+                tracing::info!("restarting with the current settings");
+                return restarts.set(true);
             };
             let error = agent::chain(&*error);
-            tracing::error!(%error, "not reloaded; going on with the former settings");
+            tracing::error!(%error, "not reloaded; keeping the former settings");
         }
     };
     let stop = async {
         tokio::select! {
             () = ended => {}
             () = reload => {}
-            never = log::tell_of_losses() => match never {},
+            never = log::report_losses() => match never {},
         }
     };
     watchdog::start().context("cannot start the watchdog's thread")?;
     watchdog::task("running the main loop", agent::run(config, stop)).await?;
-    if begins_anew.get() {
-        begin_anew(&mut this_command(), &is_ending).context("cannot begin anew")?;
+    if restarts.get() {
+        restart(&mut this_command(), &is_ending).context("cannot restart")?;
     }
     Ok(())
 }
@@ -72,15 +72,15 @@ fn caught() -> SigSet {
 }
 
 fn this_command() -> Command {
-    let mut arguments = config_file::arguments().into_iter();
+    let mut arguments = std::env::args_os();
     let mut command = Command::new(arguments.next().unwrap_or_default());
     command.args(arguments);
     command
 }
 
-/// Replaces this process, unless it was told to end. The new one has nothing of it but its number, and the signals that
-/// come until it catches them. The datapath goes on.
-fn begin_anew(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
+/// Replaces this process, unless a signal to end has come. The new one keeps only the PID, and the signals that
+/// arrive until it catches them. The datapath keeps running.
+fn restart(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
     caught().thread_block()?;
     match is_ending.load(Ordering::SeqCst) {
         true => Ok(()),
@@ -88,7 +88,7 @@ fn begin_anew(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
     }
 }
 
-/// Fails where an agent with this command line could not take the place of the former one now.
+/// Fails if an agent with this command line could not take the place of the former one now.
 async fn check_settings(former: &AgentConfig, command: &clap::Command) -> anyhow::Result<()> {
     let now = settings_now(command)?;
     anyhow::ensure!(
@@ -103,11 +103,9 @@ async fn check_settings(former: &AgentConfig, command: &clap::Command) -> anyhow
 
 /// The configuration that an agent with this command line would have now.
 fn settings_now(command: &clap::Command) -> anyhow::Result<AgentConfig> {
-    let arguments = config_file::arguments();
-    let matches =
-        config_file::command(command.clone(), &arguments)?.try_get_matches_from(&arguments)?;
+    let matches = parse(command.clone())?.matches;
     let agent = matches
         .subcommand_matches("agent")
-        .context("this is no agent")?;
+        .context("the command is not agent")?;
     AgentSettings::from_arg_matches(agent)?.config()
 }

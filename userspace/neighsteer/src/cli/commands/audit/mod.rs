@@ -30,7 +30,7 @@ Exit code 1 where there is a finding.
 Examples:
   neighsteer audit
   neighsteer audit --bridge br-ex --output json | jq '.[].findings'")]
-pub(crate) struct AuditArgs {
+pub struct AuditArgs {
     /// Only this bridge [default: every bridge that gateway routers share]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,

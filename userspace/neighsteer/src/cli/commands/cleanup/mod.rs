@@ -54,7 +54,7 @@ Examples:
   neighsteer cleanup --dry-run
   neighsteer cleanup
   neighsteer cleanup --keep-rows")]
-pub(crate) struct CleanupArgs {
+pub struct CleanupArgs {
     /// Only say what would go. An agent may run meanwhile
     #[arg(long)]
     dry_run: bool,
@@ -64,7 +64,12 @@ pub(crate) struct CleanupArgs {
     keep_rows: bool,
     /// A masquerade subnet besides those of the node's routes and OVN-Kubernetes' defaults, such as a former
     /// one. Its static bindings are not reported. Repeatable
-    #[arg(long, value_name = "CIDR")]
+    #[arg(
+        long,
+        env = "NEIGHSTEER_MASQUERADE_SUBNET",
+        value_delimiter = ',',
+        value_name = "CIDR"
+    )]
     masquerade_subnet: Vec<Prefix>,
     #[command(flatten)]
     connection: ConnectionArgs,

@@ -40,7 +40,7 @@ Examples:
   neighsteer doctor --mode dpu
   neighsteer doctor --nodes kubernetes --kubeconfig /etc/neighsteer/kubeconfig
   neighsteer doctor --output json | jq '.[] | select(.verdict != \"ok\")'")]
-pub(crate) struct DoctorArgs {
+pub struct DoctorArgs {
     #[command(flatten)]
     settings: AgentSettings,
 }

@@ -27,7 +27,7 @@ Examples:
       in the syntax of ovs-ofctl(8)
   neighsteer flows --diff
       exit code 1 where the installed flows differ")]
-pub(crate) struct FlowsArgs {
+pub struct FlowsArgs {
     /// Only this bridge [default: every bridge that gateway routers share]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,

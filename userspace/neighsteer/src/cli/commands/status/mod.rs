@@ -31,7 +31,7 @@ Exit code 1 where there is a problem.
 Examples:
   neighsteer status
   neighsteer status --output json | jq .mirror")]
-pub(crate) struct StatusArgs {
+pub struct StatusArgs {
     #[command(flatten)]
     state: StateArgs,
 }

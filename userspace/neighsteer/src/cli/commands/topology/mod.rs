@@ -31,7 +31,7 @@ use crate::{
 Examples:
   neighsteer topology
   neighsteer topology --output json | jq '.skipped[]'")]
-pub(crate) struct TopologyArgs {
+pub struct TopologyArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]

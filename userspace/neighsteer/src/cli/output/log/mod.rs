@@ -1,4 +1,6 @@
-//! The log on standard error. The agent loses lines that are not read, and goes on steering.
+//! The log on standard error. The agent loses lines that are not read, and keeps steering.
+
+mod filter;
 
 use std::{
     convert::Infallible,
@@ -8,21 +10,23 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context as _;
 use nix::{
     libc::PIPE_BUF,
     poll::{PollFd, PollFlags, poll},
 };
-use tracing_subscriber::{EnvFilter, fmt, prelude::*};
+use tracing_subscriber::{fmt, prelude::*};
 
-use super::{Format, terminal::Terminal};
+use super::{
+    Format,
+    terminal::{Terminal, say},
+};
 
 /// How long the agent waits for a slow reader, ms.
 const TIMEOUT_MS: u8 = 100;
-/// How often lost lines are told of.
+/// How often lost lines are reported.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Lines that were lost, and not yet told of.
+/// Lines that were lost, and not yet reported.
 static LOST: AtomicU64 = AtomicU64::new(0);
 /// Whether the log ends in the middle of a line.
 static IS_CUT: AtomicBool = AtomicBool::new(false);
@@ -30,15 +34,14 @@ static IS_CUT: AtomicBool = AtomicBool::new(false);
 /// Starts the log.
 ///
 /// # Errors
-/// If `--log` is no filter.
+/// If `--log` is not a filter.
 pub(in crate::cli) fn start(
     filter: Option<&str>,
     format: Format,
     is_agent: bool,
 ) -> anyhow::Result<()> {
     let default = if is_agent { "info" } else { "warn" };
-    let filter = filter.unwrap_or(default);
-    let filter = EnvFilter::try_new(filter).with_context(|| format!("--log {filter}"))?;
+    let (filter, warning) = filter::parse(filter.unwrap_or(default), default)?;
     let ansi = anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never;
     let writer = move || {
         let writer: Box<dyn Write> = match is_agent {
@@ -53,7 +56,18 @@ pub(in crate::cli) fn start(
         Format::Json => registry.with(layer.json()).init(),
         Format::Text => registry.with(layer).init(),
     }
+    if let Some(warning) = warning {
+        warn(format, &warning);
+    }
     Ok(())
+}
+
+/// Prints a warning about the settings. As text, no filter hides it; among JSON lines it must be one of them.
+pub(in crate::cli) fn warn(format: Format, warning: &str) {
+    match format {
+        Format::Json => tracing::warn!("{warning}"),
+        Format::Text => say(&format!("warning: {warning}")),
+    }
 }
 
 /// One line of the log. It is lost from the byte on for which there is no room.
@@ -98,16 +112,16 @@ impl<W: Write + AsFd> Write for Line<W> {
 
 /// Whether `PIPE_BUF` bytes would be taken at once. Only the first line of those that are lost is waited for.
 fn has_room(log: impl AsFd) -> bool {
-    let patience = match LOST.load(Ordering::Relaxed) {
+    let timeout = match LOST.load(Ordering::Relaxed) {
         0 => TIMEOUT_MS,
         _ => 0,
     };
     let mut polled = [PollFd::new(log.as_fd(), PollFlags::POLLOUT)];
-    poll(&mut polled, patience).is_ok_and(|ready| ready > 0)
+    poll(&mut polled, timeout).is_ok_and(|ready| ready > 0)
 }
 
 /// Logs how many lines were lost, once the log is read again.
-pub(crate) async fn tell_of_losses() -> Infallible {
+pub(crate) async fn report_losses() -> Infallible {
     loop {
         tokio::time::sleep(PERIOD).await;
         if LOST.load(Ordering::Relaxed) > 0 && has_room(io::stderr()) {

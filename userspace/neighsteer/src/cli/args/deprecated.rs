@@ -1,0 +1,95 @@
+//! Flags and values of earlier releases. They are still accepted, with a warning, and are not in the help.
+
+use clap::{
+    Arg, ArgMatches, Command,
+    builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
+    parser::ValueSource,
+};
+
+use crate::statics::Strategy;
+
+/// A flag that has no effect any more.
+struct Ignored {
+    long: &'static str,
+    variable: &'static str,
+    commands: &'static [&'static str],
+    instead: &'static str,
+}
+
+/// The commands that have the agent's settings.
+const AGENT: &[&str] = &["agent", "doctor", "show"];
+const STEERING: &[&str] = &["agent", "doctor", "show", "flows"];
+const BY_HEADERS: &str = "frames are always steered by their headers";
+
+const IGNORED: [Ignored; 3] = [
+    Ignored {
+        long: "match",
+        variable: "NEIGHSTEER_MATCH",
+        commands: STEERING,
+        instead: BY_HEADERS,
+    },
+    Ignored {
+        long: "steering-mark",
+        variable: "NEIGHSTEER_STEERING_MARK",
+        commands: STEERING,
+        instead: BY_HEADERS,
+    },
+    Ignored {
+        long: "mirror-first-rows",
+        variable: "NEIGHSTEER_MIRROR_FIRST_ROWS",
+        commands: AGENT,
+        instead: "--mirror-rows sets the size of all transactions",
+    },
+];
+
+/// Former values of `--node-bindings`, and the nearest ones of today.
+const NODE_BINDINGS: [(&str, Strategy); 2] =
+    [("auto", Strategy::Static), ("dynamic", Strategy::Asked)];
+
+/// Adds the flags to the commands that had them.
+pub(super) fn add_flags(command: Command) -> Command {
+    let flags = IGNORED
+        .iter()
+        .filter(|it| it.commands.contains(&command.get_name()));
+    let flags = flags.map(|it| Arg::new(it.long).long(it.long).env(it.variable).hide(true));
+    let flags: Vec<Arg> = flags.collect();
+    command.args(flags).mut_subcommands(add_flags)
+}
+
+/// Reads `--node-bindings`.
+pub(super) fn node_bindings() -> impl TypedValueParser<Value = Strategy> {
+    let present = [("static", Strategy::Static), ("asked", Strategy::Asked)];
+    let former = NODE_BINDINGS.map(|(name, _)| PossibleValue::new(name).hide(true));
+    let names = present
+        .map(|(name, _)| PossibleValue::new(name))
+        .into_iter()
+        .chain(former);
+    PossibleValuesParser::new(names).try_map(move |given| {
+        let mut all = present.into_iter().chain(NODE_BINDINGS);
+        all.find(|(name, _)| *name == given)
+            .map(|(_, it)| it)
+            .ok_or("expected static or asked")
+    })
+}
+
+/// One warning for each deprecated flag or value that is used.
+pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
+    if let Some((_, matches)) = matches.subcommand() {
+        return warnings(matches);
+    }
+    let value = |id| matches.try_get_raw(id).ok()??.next();
+    let used = IGNORED.iter().filter(|it| value(it.long).is_some());
+    let ignored = used.map(|it| {
+        let name = match matches.value_source(it.long) {
+            Some(ValueSource::EnvVariable) => it.variable.to_owned(),
+            _ => format!("--{}", it.long),
+        };
+        format!("{name} is deprecated and has no effect: {}", it.instead)
+    });
+    let replaced = NODE_BINDINGS
+        .iter()
+        .filter(|(name, _)| value("node_bindings").is_some_and(|it| it == *name));
+    let replaced = replaced
+        .map(|(name, now)| format!("--node-bindings {name} is deprecated and is taken as {now}"));
+    ignored.chain(replaced).collect()
+}

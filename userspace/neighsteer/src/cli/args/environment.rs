@@ -1,0 +1,106 @@
+//! The `NEIGHSTEER_` environment variables.
+
+use std::{collections::BTreeSet, env, ffi::OsString};
+
+use clap::{
+    Arg, Command,
+    error::{ContextKind, ContextValue},
+};
+
+use super::spelling;
+
+const PREFIX: &str = "NEIGHSTEER_";
+/// How the variables of the build, the lab and the tests go on after the prefix.
+const OF_DEVELOPMENT: [&str; 8] = [
+    "BIN",
+    "BPF_OBJECT",
+    "LAB_",
+    "ROOT",
+    "SETUP",
+    "TEST_",
+    "TREES",
+    "VM",
+];
+
+/// Has each flag read its variable in either spelling. An empty variable counts as not set.
+pub(super) fn apply(command: Command) -> Command {
+    let is_set = |name: &String| env::var_os(name).is_some_and(|it| !it.is_empty());
+    let flag = |flag: Arg| {
+        let Some(name) = name(&flag) else { return flag };
+        match names(name).find(is_set) {
+            Some(name) => flag.env(name),
+            None if env::var_os(name).is_some() => flag.env(None),
+            None => flag,
+        }
+    };
+    command.mut_args(flag).mut_subcommands(apply)
+}
+
+fn name(flag: &Arg) -> Option<&str> {
+    flag.get_env()?.to_str()
+}
+
+fn names(name: &str) -> impl Iterator<Item = String> + use<> {
+    [name.to_owned()].into_iter().chain(spelling::other(name))
+}
+
+fn flags(command: &Command) -> Vec<&Arg> {
+    let below = command.get_subcommands().flat_map(flags);
+    command.get_arguments().chain(below).collect()
+}
+
+/// A warning for each variable with our prefix that no command reads. No warning has a variable's value.
+pub(super) fn unknown(command: &Command) -> Vec<String> {
+    let known = flags(command).into_iter().filter_map(name).flat_map(names);
+    let known: BTreeSet<String> = known.collect();
+    let set = env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+    let set: BTreeSet<String> = set
+        .filter(|name| name.to_ascii_uppercase().starts_with(PREFIX))
+        .collect();
+    // Kubernetes gives each pod these variables for each Service of its namespace.
+    let services: Vec<&str> = set
+        .iter()
+        .filter_map(|name| name.strip_suffix("SERVICE_HOST"))
+        .collect();
+    let is_of_others = |name: &str| {
+        let has = |prefix: &str, rests: &[&str]| {
+            name.strip_prefix(prefix)
+                .is_some_and(|rest| rests.iter().any(|it| rest.starts_with(it)))
+        };
+        has(PREFIX, &OF_DEVELOPMENT) || services.iter().any(|it| has(it, &["SERVICE_", "PORT"]))
+    };
+    let warning = |name: &String| {
+        let suggestion =
+            spelling::suggestion(&name.to_ascii_uppercase(), known.iter().map(String::as_str));
+        format!("the environment variable {name} is unknown and ignored{suggestion}")
+    };
+    set.difference(&known)
+        .filter(|name| !is_of_others(name))
+        .map(warning)
+        .collect()
+}
+
+/// The variable whose value clap has refused, if the error is about one.
+pub(super) fn refused<'a>(
+    error: &clap::Error,
+    command: &'a Command,
+    arguments: &[OsString],
+) -> Option<&'a str> {
+    let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else {
+        return None;
+    };
+    let long = flag.split([' ', '[']).next()?;
+    let is_given = |long: String| {
+        let mut arguments = arguments.iter().map(|it| it.to_string_lossy());
+        arguments.any(|it| it.split('=').next() == Some(&long))
+    };
+    if names(long).any(is_given) {
+        return None;
+    }
+    let flags = flags(command)
+        .into_iter()
+        .filter(|it| it.get_long() == long.strip_prefix("--"));
+    flags
+        .filter_map(name)
+        .find(|name| env::var_os(name).is_some())
+}

@@ -1,0 +1,74 @@
+//! Merges the three sources of a value. The command line overrides the environment, and that the configuration file.
+
+use std::{env, ffi::OsString, path::PathBuf};
+
+use anyhow::anyhow;
+use clap::{ArgMatches, Command};
+
+use super::{
+    config_file::{self, ConfigFile},
+    deprecated, environment, spelling,
+};
+use crate::agent::chain;
+
+/// What this process was given.
+#[derive(Debug)]
+pub(crate) struct Parsed {
+    /// The values, from whichever source.
+    pub(crate) matches: ArgMatches,
+    /// The commands and flags that were matched.
+    pub(crate) command: Command,
+    /// The configuration file.
+    pub(crate) file: ConfigFile,
+    /// What was ignored or replaced.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Reads this process' arguments, its environment and the configuration file.
+///
+/// # Errors
+/// A [`clap::Error`] for the command line, `--help` included. A bad configuration file is an error only for the agent
+/// and for commands that check it: `cleanup` must work with any file.
+pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
+    let arguments: Vec<OsString> = env::args_os().collect();
+    let command = spelling::add_aliases(deprecated::add_flags(command));
+    let mut warnings = environment::unknown(&command);
+    let command = environment::apply(command);
+
+    let early = command.clone().ignore_errors(true);
+    let early = early.try_get_matches_from(&arguments).unwrap_or_default();
+    let path = early.try_get_one::<PathBuf>("config").unwrap_or_default();
+    let file = match ConfigFile::read(path.map(PathBuf::as_path), &command) {
+        Ok(file) => file,
+        Err(error) if matches!(early.subcommand_name(), Some("agent" | "config" | "doctor")) => {
+            return Err(error);
+        }
+        Err(error) => {
+            warnings.push(format!(
+                "the configuration file is ignored: {}",
+                chain(&*error)
+            ));
+            ConfigFile::default()
+        }
+    };
+
+    let command = file.as_defaults(command);
+    let matches = command.clone().try_get_matches_from(&arguments);
+    let matches =
+        matches.map_err(
+            |error| match environment::refused(&error, &command, &arguments) {
+                Some(variable) => anyhow!(
+                    "the environment variable {variable}: {}",
+                    config_file::in_one_line(&error)
+                ),
+                None => error.into(),
+            },
+        )?;
+    warnings.extend(deprecated::warnings(&matches));
+    Ok(Parsed {
+        matches,
+        command,
+        file,
+        warnings,
+    })
+}

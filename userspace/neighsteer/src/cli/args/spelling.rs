@@ -1,0 +1,37 @@
+//! Other spellings of the names of commands, flags, settings and variables.
+
+use clap::{Arg, Command};
+
+/// Adds an alias to each command and flag that has "neighbor" or "neighbour" in its name.
+pub(super) fn add_aliases(command: Command) -> Command {
+    let aliases = other(command.get_name());
+    let flag = |flag: Arg| {
+        let aliases = flag.get_long().and_then(other);
+        flag.aliases(aliases)
+    };
+    command
+        .aliases(aliases)
+        .mut_args(flag)
+        .mut_subcommands(add_aliases)
+}
+
+/// The name with the other spelling of "neighbor", if it has that word.
+pub(super) fn other(name: &str) -> Option<String> {
+    let spellings = [("neighbor", "neighbour"), ("NEIGHBOR", "NEIGHBOUR")];
+    let mut both_ways = spellings
+        .into_iter()
+        .flat_map(|(us, uk)| [(us, uk), (uk, us)]);
+    let (from, to) = both_ways.find(|(from, _)| name.contains(from))?;
+    Some(name.replace(from, to))
+}
+
+/// "(did you mean …?)" after a space, if one of the known names is close to a mistyped one.
+pub(super) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let distances = known
+        .into_iter()
+        .map(|known| (strsim::damerau_levenshtein(name, known), known));
+    match distances.min() {
+        Some((..=2, known)) => format!(" (did you mean {known}?)"),
+        _ => String::new(),
+    }
+}

@@ -1,0 +1,110 @@
+//! Booleans and durations, which read the same in a flag, a variable and the configuration file.
+
+use std::{ops::RangeInclusive, time::Duration};
+
+use clap::{Arg, ArgAction, builder::TypedValueParser};
+use jiff::SignedDuration;
+
+/// For `#[arg]`, which calls methods of a flag.
+pub(crate) trait Switch {
+    /// A boolean as OVN-Kubernetes reads it: `--flag`, `--flag=true` or `--flag=false`.
+    fn switch(self) -> Self;
+}
+
+impl Switch for Arg {
+    fn switch(self) -> Self {
+        self.action(ArgAction::Set)
+            .value_name("BOOL")
+            .value_parser(boolean)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_value("false")
+            .default_missing_value("true")
+    }
+}
+
+fn boolean(text: &str) -> Result<bool, &'static str> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
+        "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
+        _ => Err("expected true or false"),
+    }
+}
+
+/// A duration in whole seconds: `90`, `90s` or `1m30s`.
+pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
+    move |text: &str| duration(text, Duration::from_secs(1), "seconds", &range)
+}
+
+/// A duration in whole milliseconds: `1500`, `1500ms` or `1.5s`.
+pub(crate) fn milliseconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
+    move |text: &str| duration(text, Duration::from_millis(1), "milliseconds", &range)
+}
+
+fn duration(
+    text: &str,
+    unit: Duration,
+    units: &str,
+    range: &RangeInclusive<u64>,
+) -> Result<u64, String> {
+    let text = text.trim();
+    let count = text.parse().ok().or_else(|| {
+        let duration = Duration::try_from(text.parse::<SignedDuration>().ok()?).ok()?;
+        let (nanos, unit) = (duration.as_nanos(), unit.as_nanos());
+        u64::try_from(nanos / unit)
+            .ok()
+            .filter(|_| nanos % unit == 0)
+    });
+    match count {
+        Some(count) if range.contains(&count) => Ok(count),
+        Some(count) => Err(format!("{count} is not in {range:?} {units}")),
+        None => Err(format!(
+            "expected a whole number of {units}, or a duration such as 30s or 2m"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_is_a_number_of_the_flags_unit_or_has_its_own() {
+        let read = |text| duration(text, Duration::from_secs(1), "seconds", &(1..=3600));
+        for text in [
+            "90",
+            " 90\r",
+            "90s",
+            "90 s",
+            "1m30s",
+            "1.5m",
+            "90000ms",
+            "90 seconds",
+        ] {
+            assert_eq!(read(text), Ok(90), "{text}");
+        }
+        assert_eq!(read("2h").unwrap_err(), "7200 is not in 1..=3600 seconds");
+        for text in [
+            "",
+            "1.5",
+            "1500ms",
+            "-5",
+            "-5s",
+            "soon",
+            "99999999999999999999999h",
+        ] {
+            assert!(read(text).unwrap_err().contains("whole number"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_boolean_is_read_in_any_case_and_nothing_else_is_one() {
+        for (texts, value) in [
+            (["true", "Yes", "ON\r", "1"], true),
+            (["False", "no", "off", "0"], false),
+        ] {
+            assert_eq!(texts.map(boolean), [Ok(value); 4]);
+        }
+        assert!(["", "2", "ture"].into_iter().all(|it| boolean(it).is_err()));
+    }
+}

@@ -1,0 +1,263 @@
+//! `--log`: a level, or directives such as `neighsteer_ovsdb=debug`.
+
+use anyhow::{Context as _, bail};
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::EnvFilter;
+
+const LEVELS: &str = "off, error, warn, info, debug and trace";
+
+/// Log targets of earlier releases, and the modules that log their messages now.
+const MOVED: [(&str, &str); 33] = [
+    (
+        "neighsteer::agent::attachments",
+        "neighsteer::agent::ebpf::attach",
+    ),
+    (
+        "neighsteer::agent::control",
+        "neighsteer::agent::api::socket",
+    ),
+    (
+        "neighsteer::agent::database_locks",
+        "neighsteer::agent::db::transact",
+    ),
+    (
+        "neighsteer::agent::databases",
+        "neighsteer::agent::db::connect",
+    ),
+    (
+        "neighsteer::agent::dropping",
+        "neighsteer::agent::ebpf::drop_support",
+    ),
+    (
+        "neighsteer::agent::host_side",
+        "neighsteer::agent::dpu::representors",
+    ),
+    ("neighsteer::agent::http", "neighsteer::agent::api::http"),
+    (
+        "neighsteer::agent::lock",
+        "neighsteer::agent::process::lock",
+    ),
+    (
+        "neighsteer::agent::mirroring",
+        "neighsteer::agent::bindings::mirrors",
+    ),
+    (
+        "neighsteer::agent::neighbours",
+        "neighsteer::agent::monitor",
+    ),
+    (
+        "neighsteer::agent::neighbours::told",
+        "neighsteer::agent::monitor::report",
+    ),
+    (
+        "neighsteer::agent::node_bindings",
+        "neighsteer::agent::bindings::node_ips",
+    ),
+    (
+        "neighsteer::agent::observing",
+        "neighsteer::agent::dpu::host_agent",
+    ),
+    (
+        "neighsteer::agent::questions",
+        "neighsteer::agent::bindings::packet_ins",
+    ),
+    (
+        "neighsteer::agent::scans",
+        "neighsteer::agent::bindings::scan_limits",
+    ),
+    (
+        "neighsteer::agent::static_rows",
+        "neighsteer::agent::bindings::static_rows",
+    ),
+    (
+        "neighsteer::agent::transactions",
+        "neighsteer::agent::db::transact",
+    ),
+    (
+        "neighsteer::agent::watchdog",
+        "neighsteer::agent::process::watchdog",
+    ),
+    (
+        "neighsteer::agent::writing",
+        "neighsteer::agent::db::transact",
+    ),
+    ("neighsteer::cli::agent", "neighsteer::cli::commands::agent"),
+    (
+        "neighsteer::cli::datapath",
+        "neighsteer::cli::commands::datapath",
+    ),
+    ("neighsteer::cli::log", "neighsteer::cli::output::log"),
+    ("neighsteer::cli::nodes", "neighsteer::cli::args::nodes"),
+    ("neighsteer::cli::pause", "neighsteer::cli::commands::pause"),
+    ("neighsteer::datapath", "neighsteer_datapath"),
+    (
+        "neighsteer::datapath::attach",
+        "neighsteer_datapath::attach",
+    ),
+    (
+        "neighsteer::datapath::attach",
+        "neighsteer_datapath::other_versions",
+    ),
+    // The example in the help of both releases.
+    ("neighsteer::mirror", "neighsteer::agent::bindings::mirrors"),
+    ("neighsteer::openflow", "neighsteer_openflow"),
+    ("neighsteer::ovsdb", "neighsteer_ovsdb"),
+    ("neighsteer::ovsdb::link", "neighsteer_ovsdb::connection"),
+    ("neighsteer::sources", "neighsteer_sources"),
+    (
+        "neighsteer_datapath::attach",
+        "neighsteer_datapath::other_versions",
+    ),
+];
+
+/// A filter, and a warning if a word in it is probably a mistyped level.
+///
+/// # Errors
+/// If the text is not a filter.
+pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Option<String>)> {
+    let (directives, warning) = directives(text, default)?;
+    let filter = EnvFilter::try_new(directives.join(","));
+    let filter = filter.with_context(|| format!("--log {text} is not a valid filter"))?;
+    Ok((filter, warning))
+}
+
+/// Of two directives for one target, the later one counts.
+fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<String>)> {
+    let (mut given, mut unknown) = (Vec::new(), None);
+    for directive in text.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+        given.push(match directive.split_once('=') {
+            // A filter by span or field.
+            _ if text.contains('[') => directive.to_owned(),
+            Some((target, word)) => match level(word) {
+                Some(level) => format!("{}={level}", target.trim()),
+                None if word.is_empty() => directive.to_owned(),
+                None => bail!("--log: {word} is not a log level; the levels are {LEVELS}"),
+            },
+            None => level(directive).map_or_else(
+                || {
+                    if !directive.starts_with("neighsteer") && !directive.contains("::") {
+                        unknown = Some(directive);
+                    }
+                    directive.to_owned()
+                },
+                |level| level.to_string(),
+            ),
+        });
+    }
+    // A single word also names a crate, so it stays. But alone it would silence the log.
+    let default = (unknown.is_some() || given.is_empty()).then(|| default.to_owned());
+    let warning = unknown.map(|word| {
+        format!("--log: {word} is not a log level and is taken as the name of a crate; the levels are {LEVELS}")
+    });
+    let mut by_length: Vec<&String> = given.iter().collect();
+    by_length.sort_by_key(|it| target_of(it).len());
+    let moved: Vec<String> = by_length.into_iter().flat_map(|it| moved(it)).collect();
+    Ok((
+        default.into_iter().chain(moved).chain(given).collect(),
+        warning,
+    ))
+}
+
+/// Also by the names that syslog and Open vSwitch have for it.
+fn level(word: &str) -> Option<LevelFilter> {
+    match word.trim().to_ascii_lowercase().as_str() {
+        "" => None,
+        "warning" => Some(LevelFilter::WARN),
+        "err" => Some(LevelFilter::ERROR),
+        "dbg" => Some(LevelFilter::DEBUG),
+        word => word.parse().ok(),
+    }
+}
+
+fn target_of(directive: &str) -> &str {
+    directive.split(['=', '[']).next().unwrap_or_default()
+}
+
+/// The same directive for the present modules of all former targets that it matches.
+fn moved(directive: &str) -> Vec<String> {
+    let target = target_of(directive);
+    let rest = directive.strip_prefix(target).unwrap_or_default();
+    // A directive matches each target that starts with its own.
+    let below = MOVED
+        .iter()
+        .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target));
+    let below = below.map(|(_, new)| format!("{new}{rest}"));
+    let above = MOVED.iter().rev().find(|(old, _)| target.starts_with(old));
+    let above = above.and_then(|(old, new)| {
+        let child = target.strip_prefix(old).filter(|it| it.starts_with("::"))?;
+        Some(format!("{new}{child}{rest}"))
+    });
+    below.chain(above).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn read(text: &str) -> String {
+        let (directives, warning) = directives(text, "info").unwrap();
+        assert_eq!(warning, None);
+        directives.join(",")
+    }
+
+    #[test]
+    fn a_level_is_read_by_its_usual_names() {
+        assert_eq!(
+            ["warning", "WARN", " dbg\r", ""].map(read),
+            ["warn", "warn", "debug", "info"]
+        );
+        assert_eq!(read("info, kube=Warning"), "info,kube=warn");
+    }
+
+    #[test]
+    fn an_unknown_level_is_named_and_does_not_silence_the_log() {
+        let (directives, warning) = directives("verbose", "info").unwrap();
+        assert_eq!(directives, ["info", "verbose"]);
+        assert!(warning.unwrap().contains("verbose is not a log level"));
+        let error = parse("neighsteer=loud", "info").unwrap_err().to_string();
+        assert!(error.contains("loud is not a log level"), "{error}");
+    }
+
+    #[test]
+    fn a_former_target_also_selects_its_present_module() {
+        for (old, new) in [
+            (
+                "neighsteer::agent::mirroring",
+                "neighsteer::agent::bindings::mirrors",
+            ),
+            (
+                "neighsteer::agent::mirror",
+                "neighsteer::agent::bindings::mirrors",
+            ),
+            (
+                "neighsteer::agent::neighbours::told",
+                "neighsteer::agent::monitor::report",
+            ),
+            ("neighsteer::ovsdb::session", "neighsteer_ovsdb::session"),
+        ] {
+            assert_eq!(
+                read(&format!("{old}=trace")),
+                format!("{new}=trace,{old}=trace")
+            );
+        }
+        assert_eq!(read("neighsteer=debug"), "neighsteer=debug");
+    }
+
+    #[test]
+    fn each_present_target_is_a_module() {
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for (_, target) in MOVED {
+            let (name, module) = target.split_once("::").unwrap_or((target, "lib"));
+            let source = crates
+                .join(name.trim_start_matches("neighsteer_"))
+                .join("src");
+            let path = source.join(module.replace("::", "/"));
+            assert!(
+                path.is_dir() || path.with_extension("rs").is_file(),
+                "{target} has moved: change it in MOVED"
+            );
+        }
+    }
+}
