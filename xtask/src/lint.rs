@@ -117,6 +117,15 @@ fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
     exec::inherit(&mut userspace(workspace, "check")?)
 }
 
+/// The part of the checks that covers tests/api.
+///
+/// # Errors
+/// If a library does not compile, or its documentation has a broken link.
+pub(crate) fn libraries(workspace: &Workspace) -> anyhow::Result<()> {
+    exec::inherit(&mut userspace(workspace, "check")?)?;
+    docs(workspace)
+}
+
 /// Runs cargo on all crates with clippy as their compiler, as `cargo clippy` does. So rustdoc reuses clippy's work.
 fn userspace(workspace: &Workspace, verb: &str) -> anyhow::Result<Command> {
     component("clippy-driver", "clippy")?;

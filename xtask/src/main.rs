@@ -1,6 +1,7 @@
 //! Every developer command of neighsteer: `cargo xtask --help`.
 #![forbid(unsafe_code)]
 
+mod api;
 mod arm64;
 mod bench;
 mod build_ebpf;
@@ -71,6 +72,8 @@ enum Verb {
     Vm(vm::Verb),
     /// Check formatting, lints, docs, dependencies and paths
     Lint(lint::Args),
+    /// Check that the crates still have the public items of each release
+    Api(api::Args),
     /// Run the benchmark scenarios, and print tables or write a page with charts
     Bench(bench::Args),
     /// Render the Helm chart into deploy/manifests
@@ -103,6 +106,7 @@ fn run(verb: Verb) -> anyhow::Result<ExitCode> {
         Verb::Test(args) => test::run(&workspace, &args),
         Verb::Vm(args) => vm::run(&workspace, &args),
         Verb::Lint(args) => lint::run(&workspace, &args),
+        Verb::Api(args) => api::run(&workspace, &args),
         Verb::Bench(args) => bench::run(&workspace, &args),
         Verb::Chart(args) => chart::run(&workspace, &args),
         Verb::Package(args) => package::run(&workspace, &args),

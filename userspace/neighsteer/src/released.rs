@@ -89,6 +89,16 @@ pub(crate) mod agent {
         ebpf::attach as attachments, ebpf::drop_support as dropping, monitor as neighbours,
         process::lock, process::watchdog, steering::reconcile as converge,
     };
+
+    /// The former place of this check.
+    pub mod managed {
+        pub use crate::agent::steering::reconcile::refuse_managed;
+    }
+
+    /// The former place of these checks.
+    pub mod marking {
+        pub use crate::agent::ebpf::drop_support::{drops_in_vain, warn_of_drops_in_vain};
+    }
 }
 
 pub(crate) mod cli {
@@ -96,6 +106,76 @@ pub(crate) mod cli {
         args::policy,
         commands::{bindings, datapath},
     };
+
+    /// The former place of these flags.
+    pub mod agent {
+        pub use crate::cli::{
+            args::agent::AgentSettings, args::agent::HookArg, args::agent::MirrorArgs,
+            commands::agent::AgentArgs,
+        };
+    }
+
+    /// The former place of these flags.
+    pub mod audit {
+        pub use crate::cli::commands::audit::AuditArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod classify {
+        pub use crate::cli::commands::classify::ClassifyArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod cleanup {
+        pub use crate::cli::commands::cleanup::CleanupArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod connection {
+        pub use crate::cli::{
+            args::connection::ConnectionArgs, args::connection::StateArgs, args::policy::BpffsArgs,
+        };
+    }
+
+    /// The former place of these flags.
+    pub mod doctor {
+        pub use crate::cli::commands::doctor::DoctorArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod flows {
+        pub use crate::cli::commands::flows::FlowsArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod host {
+        pub use crate::cli::args::host::HostArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod nodes {
+        pub use crate::cli::args::nodes::NodeArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod pause {
+        pub use crate::cli::commands::pause::PauseArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod status {
+        pub use crate::cli::commands::status::StatusArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod topology {
+        pub use crate::cli::commands::topology::TopologyArgs;
+    }
+
+    /// The former place of these flags.
+    pub mod trace {
+        pub use crate::cli::commands::trace::TraceArgs;
+    }
 }
 
 pub(crate) mod monitor {

@@ -90,7 +90,14 @@ pub(crate) mod incidents {
 }
 
 pub(crate) mod mirror {
-    pub use crate::time::{Millis, Now};
+    pub use crate::{
+        time::{Millis, Now},
+        writer::{BatchId, Errors, Failure, FailureKind},
+    };
+}
+
+pub(crate) mod statics {
+    pub use crate::writer::{BatchId, Errors, Failure, FailureKind, Guard};
 }
 
 pub(crate) mod topology {

@@ -11,6 +11,7 @@ mod lock;
 mod lock_state;
 mod options;
 mod pending;
+mod released;
 mod remote;
 mod replica;
 mod served;

@@ -56,3 +56,5 @@ pub use strategy::{BOUND, Strategy, Why, northd_version, rows_wanted, strategy};
 pub use targets::{Target, Treatment, targets};
 pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, wanted};
 pub use warning::Warning;
+
+pub use crate::released::statics::*;

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::Error as _};
 use serde_json::value::RawValue;
 
-use super::outcome::ServerError;
+pub use crate::released::message::*;
 
 /// A message from the server; the parts are slices of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
