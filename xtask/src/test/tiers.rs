@@ -15,7 +15,7 @@ pub(crate) enum Tier {
     Pure,
     /// Integration tests against this machine's kernel (kernel_*)
     Kernel,
-    /// Integration tests against real OVS and OVN (lab_*, ovs_*, ovsdb_*, openflow_*)
+    /// Integration tests against real OVS and OVN (lab_*, ovs_*, ovsdb_*, openflow_*, released)
     Lab,
     /// The labs of steering, mirroring and incidents again, on the OVN of Debian's sid
     Newest,
@@ -25,7 +25,7 @@ pub(crate) enum Tier {
 }
 
 /// Prefixes of the files whose tests start real daemons.
-const LAB_PREFIXES: [&str; 4] = ["lab_", "ovs_", "ovsdb_", "openflow_"];
+const LAB_PREFIXES: [&str; 5] = ["lab_", "ovs_", "ovsdb_", "openflow_", "released"];
 
 /// The files that run on the newest OVN too. `lab_resolving`, `lab_demo` and `lab_versions` choose it themselves.
 const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_neighbours", "lab_steering"];

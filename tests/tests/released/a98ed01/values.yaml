@@ -1,0 +1,57 @@
+# The agents observe. values-steer.yaml has them steer, too.
+
+# Which nodes get an agent: ordinary ones, DPUs (k8s.ovn.org/dpu), and hosts of DPUs (k8s.ovn.org/dpu-host).
+tags:
+  neighsteer-node: true
+  neighsteer-dpu: false
+  neighsteer-dpu-host: false
+
+# In the chart of OVN-Kubernetes, these values are in its own `global`.
+global:
+  # The agent's image, where this chart is installed alone. In the chart of OVN-Kubernetes it is the image of ovnkube.
+  # image:
+  #   repository: neighsteer
+  #   tag: "" # the chart's appVersion
+  #   pullPolicy: IfNotPresent
+  neighsteer:
+    # The same keys. They go before those of `global.image`, and count in a subchart, too.
+    image: {}
+    # Settings of all agents, by the names of flags: see `neighsteer agent --help`.
+    settings:
+      nodes: kubernetes
+      # Static rows for 500 networks and 500 nodes would take gigabytes.
+      node-bindings: asked
+    # ["DAC_OVERRIDE"] where Open vSwitch runs as a user of its own, as on OpenShift.
+    addedCapabilities: []
+    # Where all can read the metrics: "[::]" in a cluster that has only IPv6.
+    metricsAddress: 0.0.0.0
+    metricsPort: 9478
+    # Who can read them, such as ["10.0.0.7/32"]; empty = all. A pod of OVN-Kubernetes has its node's address on other nodes.
+    metricsFrom: []
+    # The loopback port for probes, metrics and the page.
+    localPort: 9477
+    # Before `helm uninstall`: each pod runs `neighsteer cleanup`, and is ready once its node has nothing of neighsteer.
+    remove: false
+
+monitoring:
+  # Needs the custom resources of the Prometheus operator.
+  enableServiceMonitor: false
+  enablePrometheusRule: false
+  # A ConfigMap that Grafana's sidecar loads.
+  enableDashboard: false
+  commonServiceMonitorSelectorLabels: {}
+
+# Who can reach the agents' pods: `from` as in a NetworkPolicy, and only the metrics port. OVN-Kubernetes applies none to
+# pods on the host's network. metricsFrom holds everywhere.
+networkPolicy:
+  enabled: false
+  from:
+    - namespaceSelector:
+        matchLabels: { kubernetes.io/metadata.name: monitoring }
+
+neighsteer-node:
+  mode: full
+neighsteer-dpu:
+  mode: dpu
+neighsteer-dpu-host:
+  mode: dpu-host

@@ -1,0 +1,209 @@
+//! Commands, flags, settings and variables. A line of `flags.txt` has a flag with a value, its variable or `-`, and
+//! the commands that have the flag.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    process::{Command, Output},
+};
+
+use neighsteer_tests::lab::binary;
+use serde_json::Value;
+
+use crate::fixtures;
+
+fn neighsteer<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Command {
+    let mut command = Command::new(binary().unwrap());
+    command.env_clear().args(arguments);
+    command
+}
+
+fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// The flags of all releases: flag with value, variable, commands.
+fn released() -> Vec<(String, Option<String>, Vec<String>)> {
+    let read = |line: String| {
+        let mut words = line.split(' ').map(str::to_owned);
+        (
+            words.next().unwrap(),
+            words.next().filter(|it| it != "-"),
+            words.collect(),
+        )
+    };
+    fixtures::lines("flags.txt").into_iter().map(read).collect()
+}
+
+#[test]
+fn each_command_accepts_its_released_flags_and_values() {
+    if let Some(folder) = fixtures::recording() {
+        return fixtures::write_lines(&folder.join("flags.txt"), flags_in_the_help());
+    }
+    for (flag, _, commands) in released() {
+        for command in commands {
+            // What stands before `--help` is checked, and nothing is run.
+            let arguments = command.split('/').chain([&*flag, "--help"]);
+            let output = neighsteer(arguments).output().unwrap();
+            assert!(
+                output.status.success(),
+                "{command} {flag}: {}",
+                stderr(&output)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_released_setting_is_the_same_as_a_flag_as_a_variable_and_in_the_file() {
+    if fixtures::recording().is_some() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("config.toml");
+    for (flag, variable, commands) in released() {
+        let (name, value) = flag[2..].split_once('=').unwrap_or((&flag[2..], "true"));
+        if !commands.contains(&"agent".to_owned())
+            || ["config", "dry-run", "log", "output"].contains(&name)
+        {
+            continue;
+        }
+        let show = |flag: Option<&str>, variable: Option<&str>, text: &str| {
+            fs::write(&file, text).unwrap();
+            let mut command = neighsteer(["config", "show", "--output=json"]);
+            command
+                .arg("--config")
+                .arg(&file)
+                .args(required_by(name))
+                .args(flag);
+            let output = command
+                .envs(variable.map(|it| (it, value)))
+                .output()
+                .unwrap();
+            assert!(
+                output.status.success(),
+                "{name}={value}: {}",
+                stderr(&output)
+            );
+            let shown: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+            let shown = shown.into_iter().find(|it| it["name"] == name);
+            assert!(
+                shown.as_ref().is_none_or(|it| it["from"] != "default"),
+                "{name}"
+            );
+            (
+                shown.map(|it| it["value"].clone()),
+                stderr(&output).lines().count(),
+            )
+        };
+        let expected = match (name, value) {
+            ("match" | "steering-mark" | "mirror-first-rows", _) => (None, 1),
+            ("node-bindings", "auto") => (Some("static".into()), 1),
+            ("node-bindings", "dynamic") => (Some("asked".into()), 1),
+            _ => (Some(value.into()), 0),
+        };
+        let variable = variable
+            .unwrap_or_else(|| format!("NEIGHSTEER_{}", name.to_uppercase().replace('-', "_")));
+        assert_eq!(show(Some(&flag), None, ""), expected, "{flag}");
+        assert_eq!(show(None, Some(&variable), ""), expected, "{variable}");
+        let value = if value.parse::<u64>().is_ok() || value == "true" {
+            value.to_owned()
+        } else {
+            format!("'{value}'")
+        };
+        assert_eq!(
+            show(None, None, &format!("{name} = {value}")),
+            expected,
+            "{name}"
+        );
+    }
+}
+
+/// The flags without which the agent refuses a setting.
+fn required_by(name: &str) -> &'static [&'static str] {
+    match name {
+        "disable-udn-arp-ndp-flood" => &["--enable-network-segmentation"],
+        "host-representor" => &["--mode=dpu"],
+        "host-interface" => &["--mode=dpu-host"],
+        "kube-context" => &["--kubeconfig=/file"],
+        "private-key" => &["--certificate=/file", "--ca-cert=/file"],
+        "certificate" => &["--private-key=/file", "--ca-cert=/file"],
+        "ca-cert" => &["--private-key=/file", "--certificate=/file"],
+        _ => &[],
+    }
+}
+
+/// The lines of `flags.txt` for the binary.
+fn flags_in_the_help() -> Vec<String> {
+    let help = |command: &str| {
+        let arguments = command.split_terminator('/').chain(["-h"]);
+        let output = neighsteer(arguments)
+            .env("COLUMNS", "9999")
+            .output()
+            .unwrap();
+        String::from_utf8(output.stdout)
+            .unwrap()
+            .split("\nExamples:")
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    let overview = help("");
+    let commands = overview.lines().skip_while(|it| *it != "Commands:").skip(1);
+    let commands = commands
+        .map_while(|it| it.split_whitespace().next())
+        .filter(|it| *it != "help");
+    let mut flags = BTreeMap::<String, String>::new();
+    for command in commands.map(|it| it.replace("config", "config/show")) {
+        for entry in help(&command).split("\n      --").skip(1) {
+            let entry =
+                Vec::from_iter(entry.split("\n\n").next().unwrap().split_whitespace()).join(" ");
+            let note = |name: &str| {
+                entry
+                    .split_once(&format!("[{name}: "))?
+                    .1
+                    .split([']', '='])
+                    .next()
+            };
+            let mut words = entry.split(' ');
+            let (name, kind) = (words.next().unwrap(), words.next().unwrap_or_default());
+            let (name, kind) = (name.trim_end_matches("[=<BOOL>]"), kind.strip_prefix('<'));
+            let values = kind.map(|it| {
+                note("possible values").unwrap_or_else(|| examples(it.trim_end_matches('>')))
+            });
+            let values = values
+                .map(|it| Vec::from_iter(it.split(['|', ',']).map(|it| format!("={}", it.trim()))));
+            for value in values.unwrap_or_else(|| vec![String::new()]) {
+                let line = format!("--{name}{value} {}", note("env").unwrap_or("-"));
+                *flags.entry(line).or_default() += &format!(" {command}");
+            }
+        }
+    }
+    flags
+        .into_iter()
+        .map(|(flag, commands)| flag + &commands)
+        .collect()
+}
+
+/// Values for a placeholder of the help, with `|` between them.
+fn examples(placeholder: &str) -> &str {
+    match placeholder {
+        "ADDRESS:PORT" => "127.0.0.1:9477",
+        "CIDR" => "10.9.0.0/24",
+        "DIRECTORY" | "FILE" | "PATH" => "/dev/null",
+        "FILTER" => "debug",
+        "HEX" => "ffffffffffff0200000000010806",
+        "ID" | "MS" | "NEIGHBOURS" | "NUMBER" | "ROWS" | "SECONDS" => "20",
+        "INTERFACE" | "NAME" | "PORT" | "[BRIDGE=]INTERFACE" => "eth1",
+        "IP" => "172.18.0.9",
+        "IP/MAC" => "172.18.0.9/02:00:00:00:00:09",
+        "MAC" => "02:00:00:00:00:09",
+        "MARK" => "0x6e730034",
+        "MODE" => "full|dpu|dpu-host",
+        "REMOTE" => "unix:/run/db.sock",
+        "SET" => "overlay|complete",
+        "kubernetes|PATH" => "kubernetes|/etc/nodes",
+        choices if choices.contains('|') => choices,
+        other => panic!("no example of {other}"),
+    }
+}

@@ -1,0 +1,11 @@
+//! What each release accepted, printed and stored, against today's build. Each release has a folder of fixtures, which
+//! these tests recorded from its binary: see "Released interfaces" in docs/development.md.
+
+mod chart;
+mod command_line;
+mod fixtures;
+mod output;
+#[path = "../lab_agent/rig.rs"]
+#[expect(dead_code, reason = "the other tests with an agent use more of it")]
+mod rig;
+mod stored;

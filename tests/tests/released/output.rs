@@ -1,0 +1,336 @@
+//! JSON fields, exit codes, routes, metrics and log filters. In `output.txt` a line that is not indented names a step,
+//! and each line below it is a fact of that step's output, or a `#` comment on a fact that was taken out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::Ipv4Addr,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    frames,
+    lab::{BRIDGE_MAC, GATEWAY_IPV4, Network, wait_until},
+    monitoring::http_get,
+};
+use serde_json::Value;
+
+use crate::{
+    fixtures,
+    rig::{PING, Rig, STEER, TIMEOUT},
+};
+
+const HTTP: &str = "127.0.0.1:9477";
+const CONTESTED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+
+type Facts = BTreeSet<String>;
+
+/// The steps of one run of the scenario.
+struct Steps<'a> {
+    rig: &'a Rig,
+    /// What the releases printed, by step; while recording, what this binary prints.
+    facts: BTreeMap<String, Facts>,
+    lost: Vec<String>,
+}
+
+impl<'a> Steps<'a> {
+    fn new(rig: &'a Rig) -> Self {
+        let mut facts = BTreeMap::<String, Facts>::new();
+        if fixtures::recording().is_none() {
+            let mut step = String::new();
+            for line in fixtures::read("output.txt")
+                .iter()
+                .flat_map(|it| it.lines())
+            {
+                match line.strip_prefix("  ") {
+                    Some(comment) if comment.starts_with('#') => {}
+                    Some(fact) => facts
+                        .entry(step.clone())
+                        .or_default()
+                        .extend([fact.to_owned()]),
+                    None => line.clone_into(&mut step),
+                }
+            }
+        }
+        Self {
+            rig,
+            facts,
+            lost: Vec::new(),
+        }
+    }
+
+    /// Waits until the output has all facts of the releases.
+    fn expect(&mut self, step: &str, observe: impl Fn() -> Facts) {
+        if fixtures::recording().is_some() {
+            // Without the containers whose content implies them.
+            let all = observe();
+            let has_content = |fact: &String| {
+                let path = fact.strip_suffix(" object").map(|it| format!("{it}."));
+                let path = path.or_else(|| fact.strip_suffix(" array").map(|it| format!("{it}[]")));
+                path.is_some_and(|path| all.iter().any(|it| it.starts_with(&path)))
+            };
+            let facts = all.iter().filter(|it| !has_content(it)).cloned().collect();
+            self.facts.insert(step.to_owned(), facts);
+            return;
+        }
+        let former = self.facts.remove(step).unwrap_or_default();
+        let timeout = if self.lost.is_empty() {
+            // An incident opens only after its cause has lasted.
+            TIMEOUT * 3
+        } else {
+            TIMEOUT / 2
+        };
+        let result = wait_until(timeout, step, || {
+            let present = observe();
+            let is_kept = |fact: &&String| match fact.strip_suffix("null") {
+                Some(path) => present.iter().any(|it| it.starts_with(path)),
+                None => present.contains(*fact),
+            };
+            let lost = former
+                .iter()
+                .filter(|it| !is_kept(it))
+                .map(|it| format!("\n  {it}"));
+            let lost = String::from_iter(lost);
+            lost.is_empty().then_some(()).ok_or(lost)
+        });
+        self.lost.extend(result.err().map(|it| it.to_string()));
+    }
+
+    /// A command line, in which `$NAME` stands for a value of this lab.
+    fn command(&mut self, when: &str, line: &str) {
+        let lab = &self.rig.lab;
+        let line_here = line
+            .replace("$UPLINK", &lab.uplink())
+            .replace("$LAB", &lab.directory().to_string_lossy());
+        let bpffs = self.rig.bpffs();
+        self.expect(&format!("{when}: {line}"), || {
+            let mut command = lab.neighsteer(&["--output=json"]).unwrap();
+            command
+                .envs(lab.shell_environment())
+                .env("NEIGHSTEER_BPFFS", bpffs);
+            let output = command.args(line_here.split(' ')).output().unwrap();
+            let mut facts = fields(&String::from_utf8_lossy(&output.stdout));
+            // What `doctor` finds depends on the machine.
+            if !facts.is_empty() && line != "doctor" {
+                facts.insert(format!("exit code {}", output.status.code().unwrap()));
+            }
+            facts
+        });
+    }
+
+    fn route(&mut self, path: &str) {
+        let node = self.rig.lab.node_netns();
+        self.expect(&format!("GET {path}"), || {
+            let answer = http_get(node, HTTP, path).unwrap_or_default();
+            let Some((head, body)) = answer.split_once("\r\n\r\n") else {
+                return Facts::new();
+            };
+            let head = head
+                .lines()
+                .filter(|it| it.starts_with("HTTP/") || it.starts_with("content-type"));
+            let body = if path == "/metrics" {
+                metrics(body)
+            } else {
+                fields(body)
+            };
+            head.map(str::to_owned).chain(body).collect()
+        });
+    }
+
+    fn finish(self) {
+        if let Some(folder) = fixtures::recording() {
+            let steps = self
+                .facts
+                .into_iter()
+                .filter(|(_, facts)| !facts.is_empty());
+            let lines = steps.flat_map(|(step, facts)| {
+                [step]
+                    .into_iter()
+                    .chain(facts.into_iter().map(|it| format!("  {it}")))
+            });
+            return fixtures::write_lines(&folder.join("output.txt"), lines);
+        }
+        assert!(self.lost.is_empty(), "{}", self.lost.join("\n"));
+        assert!(self.facts.is_empty(), "not run: {:?}", self.facts.keys());
+    }
+}
+
+/// The path and the type of each value in one or more JSON documents.
+fn fields(text: &str) -> Facts {
+    let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
+    let documents: Vec<Value> = documents.map_while(Result::ok).collect();
+    let fact = |(path, value): (String, &Value)| {
+        let kind = match value {
+            Value::Null => "null",
+            Value::Bool(_) => "boolean",
+            Value::Number(_) => "number",
+            Value::String(_) => "string",
+            Value::Array(_) => "array",
+            Value::Object(_) => "object",
+        };
+        format!("{path} {kind}")
+    };
+    documents
+        .iter()
+        .flat_map(fixtures::values)
+        .map(fact)
+        .collect()
+}
+
+/// The name and type of each metric, and the names of its labels.
+fn metrics(text: &str) -> Facts {
+    let mut facts = Facts::new();
+    for line in text.lines() {
+        if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
+            facts.insert(name_and_type.to_owned());
+        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#'))
+        {
+            let labels = labels.split(',').filter_map(|it| it.split_once('='));
+            facts.extend(labels.map(|(label, _)| format!("{name} label {label}")));
+        }
+    }
+    facts
+}
+
+#[test]
+fn commands_and_routes_print_all_that_the_releases_printed() {
+    let rig = Rig::start(2, &[1]);
+    let lab = &rig.lab;
+    let (manifests, peer) = (lab.manifests().unwrap(), lab.add_peer_node(1).unwrap());
+    manifests.put(&peer).unwrap();
+    let nodes = manifests
+        .directory()
+        .strip_prefix(lab.directory())
+        .unwrap()
+        .display()
+        .to_string();
+    // Requests for a third host, so that no gateway router learns from them.
+    let claims =
+        [0xa, 0xb].map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED, NOBODY));
+    fs::write(lab.directory().join("frame.hex"), frames::hex(&claims[0])).unwrap();
+    rig.source_learns("172.18.7.7");
+
+    let mut steps = Steps::new(&rig);
+    let dry_run = format!("agent --dry-run {} --nodes $LAB/{nodes}", STEER.join(" "));
+    let classify = format!("classify --bridge-mac {BRIDGE_MAC} $LAB/frame.hex");
+    let trace = "trace --arp-reply --from 172.18.0.9/52:00:00:00:00:0a";
+    for line in [
+        "version",
+        "config show",
+        &classify,
+        &dry_run,
+        "flows",
+        "flows --diff",
+        "bindings",
+        "doctor",
+        "audit",
+    ] {
+        steps.command("without an agent", line);
+    }
+
+    let mut flags = [
+        &STEER[..],
+        &["--nodes", manifests.directory().to_str().unwrap()],
+    ]
+    .concat();
+    // The first release has no HTTP port.
+    let help = lab.neighsteer(&["agent", "-h"]).unwrap().output().unwrap();
+    if String::from_utf8_lossy(&help.stdout).contains("--http") {
+        flags.extend(["--http", HTTP]);
+    }
+    let mut agent = rig.agent(&flags);
+    rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1, 2]);
+    let ping = || {
+        lab.ping(Network(1), GATEWAY_IPV4.into(), PING)
+            .unwrap()
+            .ok_or("no reply")
+    };
+    wait_until(TIMEOUT, "a reply of the gateway", ping).unwrap();
+    let mut watch = lab
+        .neighsteer(&["bindings", "--watch", "--output=json"])
+        .unwrap();
+    watch.envs(lab.shell_environment());
+    let watch = lab.start_agent(watch).unwrap();
+    let has_started = || {
+        watch
+            .log()
+            .contains("follower_count")
+            .then_some(())
+            .ok_or_else(|| watch.log())
+    };
+    wait_until(TIMEOUT, "the first record of bindings --watch", has_started).unwrap();
+    rig.source_learns("172.18.7.8");
+    // A recording has no facts to wait for.
+    let settle = || fixtures::recording().inspect(|_| thread::sleep(Duration::from_secs(10)));
+    if let Some(folder) = settle() {
+        fs::copy(
+            lab.state_directory().join("state.json"),
+            folder.join("state.json"),
+        )
+        .unwrap();
+    }
+    for line in [
+        "status",
+        "stats",
+        "bindings --all",
+        "topology",
+        "audit",
+        trace,
+        "doctor",
+        "why default 172.18.0.1 --passive",
+    ] {
+        steps.command("with an agent", line);
+    }
+    thread::scope(|scope| {
+        // Two hosts claim one address until this closure ends.
+        let (_running, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+                lab.send_from_outside(&claims, Duration::ZERO).unwrap();
+            }
+        });
+        settle();
+        for line in ["neighbors", "incidents", "events --recent"] {
+            steps.command("with an incident", line);
+        }
+        for path in [
+            "/",
+            "/metrics",
+            "/healthz",
+            "/readyz",
+            "/status",
+            "/neighbors",
+            "/incidents",
+            "/rates",
+        ] {
+            steps.route(path);
+        }
+    });
+    steps.expect("with an agent: bindings --watch", || fields(&watch.log()));
+    for line in ["pause", "resume"] {
+        steps.command("with an agent", line);
+    }
+    agent.terminate(TIMEOUT).unwrap();
+    for line in ["cleanup", "attach $UPLINK", "detach $UPLINK"] {
+        steps.command("after the agent", line);
+    }
+    steps.finish();
+}
+
+#[test]
+fn a_log_filter_by_the_module_paths_of_a_release_selects_their_messages() {
+    if fixtures::recording().is_some() {
+        return;
+    }
+    let rig = Rig::start(1, &[]);
+    let filter = "--log=neighsteer::agent::attachments=trace,neighsteer::ovsdb=trace";
+    let mut agent = rig.agent(&[filter]);
+    for target in ["neighsteer::agent::ebpf::attach", "neighsteer_ovsdb::"] {
+        agent.wait_for_log(target, TIMEOUT).unwrap();
+    }
+    assert!(!agent.log().contains("neighsteer::agent::driver"));
+}
