@@ -93,7 +93,8 @@ spec:
             capabilities:
               drop: ["ALL"]
               # To load and attach the eBPF programs, and to pass the verifier's rules for packet pointers.
-              add: ["BPF","NET_ADMIN","PERFMON"]
+              # NET_RAW is for the probe of `neighsteer why`.
+              add: ["BPF","NET_ADMIN","NET_RAW","PERFMON"]
           resources:
             limits:
               memory: 512Mi

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_tests::lab::{Daemon, NODE_IPV4, Network, UPLINK_BRIDGE, wait_until};
+use neighsteer_tests::lab::{Daemon, Network, UPLINK_BRIDGE, wait_until};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -222,15 +222,7 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_l
             .any(|it| it["ip"] == HOST && it["bridge"] == "br-ex"),
         "{report:#}"
     );
-    // Routers of both bridges may have learnt the node's own address from OVN's announcements at its start.
-    let stayed = of_bridge("br-ex");
-    let learned = stayed["followers"][0]["learned_elsewhere"]
-        .as_array()
-        .unwrap();
-    let of_node = learned
-        .iter()
-        .filter(|it| it["ip"] == NODE_IPV4.to_string());
-    assert_eq!(stayed["learned_elsewhere"], of_node.count(), "{report:#}");
+    assert_eq!(of_bridge("br-ex")["learned_elsewhere"], 0, "{report:#}");
 
     // The routers that moved still have the same rows.
     let after = rig.lab.mac_bindings(HOST.parse().unwrap()).unwrap();

@@ -99,7 +99,12 @@ fn a_mac_that_goes_back_and_forth_between_ports_is_named_with_both() {
         arping_at(rig.lab.node_netns(), "vm1", ONE, SHARED, 1).wait();
     });
     let to_it = ["tenant-1", &SHARED.to_string(), "--passive"];
-    assert_eq!(wrong(&rig, &to_it).as_deref(), Some("incident"));
+    // While the MAC is on vm0, the router's packets miss it too.
+    let part = wrong(&rig, &to_it);
+    assert!(
+        matches!(part.as_deref(), Some("incident" | "flows")),
+        "{part:?}"
+    );
     assert_eq!(wrong(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]), None);
     let (report, _) = ask(&rig, &["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();

@@ -32,6 +32,7 @@ mod links;
 pub mod load;
 #[cfg(feature = "log")]
 pub mod log;
+pub mod neighbor_socket;
 pub mod netlink;
 mod other_versions;
 mod owners;

@@ -159,3 +159,7 @@ mod methods {
         }
     }
 }
+
+pub(crate) mod why {
+    pub use crate::why::legacy::{Answer, Facts, Step, Wire, follow};
+}

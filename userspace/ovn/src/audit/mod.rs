@@ -24,7 +24,7 @@ pub use finding::{FanOut, Finding};
 pub use mirrored::{RouterRows, mirrored};
 pub use observed::{Observed, PortNames};
 pub use reach::TrafficKind;
-pub use sight::{Disagreement, Question, Sight, disagreements, sights};
+pub use sight::{Disagreement, Question, Sight, disagreements, sights, unrequested};
 pub use translation::{DatapathPorts, LOOKUP_LIMIT, Step, Translation, Visit};
 
 use super::frames::ALL_NODES;

@@ -6,7 +6,11 @@ use neighsteer_common::Decision;
 use serde::Serialize;
 
 use super::{PortNames, Translation, translation::Step};
-use crate::{openflow::Port, plan::STEERING_PRIORITY, topology::BridgeGroup};
+use crate::{
+    openflow::Port,
+    plan::{REPLIES_TABLE, STEERING_PRIORITY},
+    topology::BridgeGroup,
+};
 
 /// A gateway router, or a network behind another patch port, that a frame gets to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -61,6 +65,26 @@ pub fn sights(group: &BridgeGroup, names: &PortNames, translation: &Translation)
         });
     }
     sights
+}
+
+/// The routers that see a frame by design, not only because they have just sent a request: a learnt flow hands a
+/// follower the replies for a while, and matches only some bits of the address.
+pub fn unrequested<'a>(
+    translation: &'a Translation,
+    sights: &'a [Sight],
+) -> impl Iterator<Item = &'a Sight> {
+    let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
+    let learnt = visits
+        .flat_map(|it| &it.steps)
+        .filter(|it| it.table == REPLIES_TABLE);
+    let outputs = learnt.flat_map(|step| &step.actions);
+    let mut ports: Vec<_> = outputs
+        .filter_map(|it| it.strip_prefix("output:"))
+        .collect();
+    sights.iter().filter(move |sight| {
+        let requested = ports.iter().position(|port| **port == *sight.port);
+        requested.map(|at| ports.remove(at)).is_none() && sight.router.is_some()
+    })
 }
 
 /// A difference between the classifier and the flow table.
@@ -145,7 +169,7 @@ pub fn disagreements(
         _ => {}
     }
     if decision.is_steered() || decision == Decision::Flood {
-        let routers = sights.iter().filter(|it| it.router.is_some());
+        let routers = unrequested(translation, sights);
         let followers = routers.filter(|it| !it.is_source).count();
         if followers > 0 {
             found.push(Disagreement::SeenByFollowers { followers });

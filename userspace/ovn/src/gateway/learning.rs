@@ -126,6 +126,12 @@ impl Gateway {
         }
     }
 
+    /// Whether a frame resolves its sender's address for a router that it reaches.
+    #[must_use]
+    pub fn is_resolved_by(&self, frame: &Received) -> bool {
+        self.learns_from(frame) == Ok(Learning::Creates)
+    }
+
     /// What a frame does to the binding of a router that it reaches.
     ///
     /// # Errors

@@ -2,11 +2,13 @@
 //!
 //! * [`Gateway::role`]: whose an address is.
 //! * [`Gateway::accepts`], [`Gateway::learns_from`]: which ARP and NDP frames make a MAC binding.
+//! * [`Northbound::path`]: where a pod's packet goes, by routes and policies.
 //! * [`network_name`], [`network_of_router`]: networks by their names in Kubernetes.
 
 mod addresses;
 mod learning;
 mod names;
+mod routing;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -14,6 +16,7 @@ pub use self::{
     addresses::Role,
     learning::{Form, Learning, Received, Rejection},
     names::{is_network_named, network_name, network_of_router},
+    routing::{Northbound, Path, Pod},
 };
 use crate::{
     ids::Mac,

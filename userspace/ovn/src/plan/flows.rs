@@ -27,7 +27,7 @@ const BROADCAST_METER: u32 = 0x6e74;
 pub const METERS: [u32; 2] = [UNICAST_METER, BROADCAST_METER];
 
 /// The table of the learnt flows, which lead a reply to the router that sent the request. OVN-Kubernetes uses no table beyond 11.
-pub(super) const REPLIES_TABLE: u8 = 52;
+pub(crate) const REPLIES_TABLE: u8 = 52;
 
 /// Frames from OVN with the shared address go on.
 const EGRESS_PRIORITY: u16 = 10;

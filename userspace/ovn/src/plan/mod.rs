@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use flows::is_for_followers;
+pub(crate) use flows::{REPLIES_TABLE, is_for_followers};
 pub use flows::{INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
 pub use learn_flows::CONTROLLER_ID;
 pub use others::{

@@ -18,6 +18,18 @@ impl Prefix {
         self.length == bits(self.address).1
     }
 
+    /// The same with its host bits cleared.
+    #[must_use]
+    pub fn network(self) -> Self {
+        let (bits, width) = bits(self.address);
+        let bits = bits & !self.host_mask(width);
+        let address = match u32::try_from(bits) {
+            Ok(bits) if self.address.is_ipv4() => IpAddr::V4(bits.into()),
+            _ => IpAddr::V6(bits.into()),
+        };
+        Self { address, ..self }
+    }
+
     /// Whether an address is in the network.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {

@@ -1,78 +1,107 @@
-//! Which next hops a gateway router takes to an address.
+//! The first check: which neighbors a pod's packet is sent to, if it leaves by the bridge at all.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 
+use super::{Check, Part, joined};
 use crate::{
-    rows::{Rows, StaticRoute},
-    topology::{GatewayRouter, Prefix},
+    gateway::{Gateway, Northbound, Path, Role, network_name},
+    topology::{BridgeGroup, GatewayRouter},
 };
 
-/// The next hops of the router's routes with the longest prefix that contains the address. Those of routes by source
-/// are among them, since it is not known which pod sends.
+/// The route to an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// What was found.
+    pub check: Check,
+    /// The neighbors to check next.
+    pub neighbors: Vec<IpAddr>,
+    /// Whether the host sends to them, not the gateway router.
+    pub is_by_host: bool,
+    /// The packet's source address on the bridge, if it is known.
+    pub source: Option<IpAddr>,
+}
+
+/// Checks the route from a router's network, or from the pod with these addresses, to `address`.
 #[must_use]
-pub fn next_hops(rows: &Rows, router: &GatewayRouter, address: IpAddr) -> Vec<IpAddr> {
-    let routes = rows.routes.values();
-    let routes = routes.filter(|it| it.output_port.as_deref() == Some(&*router.external_port));
-    let (by_source, others): (Vec<_>, Vec<_>) = routes.partition(|route| route.is_by_source);
-    let longest = others.iter().filter_map(|it| matched(it, address)).max();
-    let others = others.into_iter();
-    let others = others.filter(|it| longest.is_some() && matched(it, address) == longest);
-    let hops = others.chain(by_source);
-    let hops = hops.filter_map(|route| route.next_hop.parse::<IpAddr>().ok());
-    let hops = hops.filter(|hop| hop.is_ipv4() == address.is_ipv4());
-    BTreeSet::from_iter(hops).into_iter().collect()
-}
-
-/// The length of the route's prefix, if it contains the address.
-fn matched(route: &StaticRoute, address: IpAddr) -> Option<u8> {
-    if route.prefix.parse() == Ok(address) {
-        return Some(if address.is_ipv4() { 32 } else { 128 });
-    }
-    let prefix: Prefix = route.prefix.parse().ok()?;
-    prefix.contains(address).then_some(prefix.length)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::fixtures::{Recorded, uuid};
-
-    /// The next hops of a recorded UDN's router, with further routes: prefix, next hop, whether by source.
-    fn hops(address: &str, more: &[(&str, &str, bool)]) -> String {
-        let node = Recorded::WITHOUT_AGENT;
-        let (mut rows, topology) = (node.rows(), node.topology());
-        let router = &topology.groups[0].followers[0];
-        for (number, &(prefix, next_hop, is_by_source)) in (10_000..).zip(more) {
-            let route = StaticRoute {
-                prefix: prefix.into(),
-                is_by_source,
-                next_hop: next_hop.into(),
-                output_port: Some(Arc::clone(&router.external_port)),
-            };
-            rows.routes.insert(uuid(number), route);
+pub fn check_route(
+    northbound: &Northbound,
+    (group, gateway): (&BridgeGroup, &Gateway),
+    router: &GatewayRouter,
+    pod: &[IpAddr],
+    address: IpAddr,
+) -> Route {
+    let (name, bridge, role) = (&router.name, &group.bridge, gateway.role(address));
+    let (mut neighbors, mut is_by_host, mut snat) = (Vec::new(), false, None);
+    let not_checked = |what: String, advice: &str| {
+        let found = format!("{address} is {what}: no neighbor on {bridge} is resolved for it");
+        Part::Route.unknown(found, advice)
+    };
+    let trace = "trace the packet with ovnkube-trace or ovn-trace";
+    let own = "check the host's firewall and the service that listens there";
+    let mut pods = northbound.pods().filter(|_| role == Role::Remote);
+    let other_pod = pods.find(|it| it.network != router.network && it.addresses.contains(&address));
+    let check = match (role, northbound.path(router, pod, address)) {
+        (Role::Node, _) if router.network.is_none() => {
+            Part::Route.ok(format!("{address} is this node's own address"))
         }
-        format!("{:?}", next_hops(&rows, router, address.parse().unwrap()))
-    }
-
-    #[test]
-    fn the_masquerade_next_hop_is_for_the_masquerade_subnet_only() {
-        assert_eq!(hops("192.0.2.1", &[]), "[172.18.0.1]");
-        assert_eq!(hops("2001:db8::1", &[]), "[fd00:172:18::1]");
-        assert_eq!(hops("169.254.0.77", &[]), "[169.254.0.4]");
-    }
-
-    #[test]
-    fn all_routes_with_the_longest_prefix_count_and_those_by_source() {
-        let more = [
-            ("192.0.2.0/24", "172.18.0.7", false),
-            ("192.0.2.0/24", "172.18.0.8", false),
-            ("192.0.2.9", "172.18.0.9", false),
-        ];
-        assert_eq!(hops("192.0.2.1", &more), "[172.18.0.7, 172.18.0.8]");
-        assert_eq!(hops("192.0.2.9", &more), "[172.18.0.9]");
-        let of_pod = [("10.22.0.5/32", "172.18.0.6", true)];
-        assert_eq!(hops("192.0.2.1", &of_pod), "[172.18.0.1, 172.18.0.6]");
+        (Role::Node, _) => not_checked("this node's own address".to_owned(), own),
+        (_, Path::Service(service)) => not_checked(
+            format!("an address of the Service {service}"),
+            "check the Service's endpoints, and run this command for one that is outside the cluster",
+        ),
+        (Role::Nat, _) => not_checked(
+            "this node's own EgressIP or NAT address".to_owned(),
+            "run this command for the address that the pod sends to",
+        ),
+        (Role::Host, _) => not_checked(format!("this node's own address on {bridge}"), own),
+        (Role::Masquerade, _) => not_checked("this node's own masquerade address".to_owned(), trace),
+        (_, Path::Internal(subnet)) => not_checked(
+            format!("in {subnet}, a pod subnet or internal subnet of this network"),
+            trace,
+        ),
+        (_, Path::NoRoute(router)) => Part::Route.wrong(
+            format!("{router} has no route to {address}"),
+            "check the node's routes and next hops of this address family: ovnkube-node copies them",
+        ),
+        (_, Path::Dropped { router, rule }) => Part::Route.wrong(
+            format!("{router} drops packets for {address} by {rule}"),
+            "find out who wrote it: see its external_ids in the northbound database",
+        ),
+        (_, Path::Undecided { router, rule }) => Part::Route.unknown(
+            format!("the path depends on {rule} of {router}, which addresses alone do not decide"),
+            trace,
+        ),
+        (_, Path::OtherNode(hop)) => Part::Route.unknown(
+            format!("a policy reroutes the packet to {hop}, off this node, as for an EgressIP"),
+            "run this command on the node that has the EgressIP",
+        ),
+        _ if let Some(pod) = other_pod => not_checked(
+            format!("a pod's address in the network {}", network_name(pod.network.as_deref())),
+            "networks are isolated from each other: use a Service with an external address",
+        ),
+        (_, Path::Host) => {
+            is_by_host = true;
+            neighbors.extend(role.is_neighbor().then_some(address));
+            Part::Route.unknown(
+                format!(
+                    "pods leave by the management port, not by {name} (gateway mode local): the host's routes, \
+                     firewall and neighbor table are not checked"
+                ),
+                format!("on the node, run `ip route get {address}` and `ip neigh show dev {bridge}`"),
+            )
+        }
+        (_, Path::External { next_hops, source }) => {
+            (neighbors, snat) = (next_hops, source);
+            Part::Route.ok(match neighbors == [address] {
+                true => format!("{address} is a neighbor of {name} on {bridge}"),
+                false => format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors)),
+            })
+        }
+    };
+    Route {
+        check,
+        neighbors,
+        is_by_host,
+        source: snat,
     }
 }

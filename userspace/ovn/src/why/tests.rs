@@ -1,75 +1,131 @@
+use std::sync::Arc;
+
 use super::*;
-use crate::fixtures::{Network, Node};
+use crate::{
+    fixtures::Recorded,
+    gateway::{Form, Gateway, Received},
+    ids::Mac,
+};
 
 const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
-/// Changes the facts of a neighbour with which nothing is wrong. Returns the steps.
-fn followed(change: impl FnOnce(&mut Facts<'_>)) -> Vec<Step> {
-    let networks = [Network::default_network(), Network::user_defined("blue", 6)];
-    let topology = Node::new(&networks).topology();
-    let group = topology.group("breth0").unwrap();
-    let mut facts = Facts {
+/// The checks of a follower's healthy neighbor on a recorded node, after a change of the evidence.
+fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
+    let topology = Recorded::EGRESS_IP.topology();
+    let group = &topology.groups[0];
+    let (neighbor, uplink) = ("172.18.0.9".parse().unwrap(), &group.uplink.name);
+    let mut evidence = Evidence {
         group,
+        gateway: &Gateway::of(group),
         router: Arc::clone(&group.followers[0].name),
-        neighbour: "172.18.0.9".parse().unwrap(),
-        wire: Wire {
-            is_asked: true,
-            macs: vec![A],
+        neighbor,
+        agent: Agent::Steering,
+        wire: OnWire::Probed(vec![Received {
+            vlan: 0,
+            source: A,
+            destination: group.bridge_mac,
+            form: Form::Reply,
+            address: neighbor,
+            mac: A,
+        }]),
+        static_binding: None,
+        before: [None, Some(A)],
+        after: [None, Some(A)],
+        port: Some(Arc::clone(uplink)),
+        egress: Egress {
+            ports: vec![Arc::clone(uplink)],
+            request_ports: vec![Arc::clone(uplink)],
+            ..Egress::default()
         },
-        static_mac: None,
-        learnt_mac: Some(A),
-        source_mac: Some(A),
-        port: Some((A, Arc::clone(&group.uplink.name))),
-        leaves: true,
-        answer: Answer {
-            router: false,
+        reply: ReplyPath {
             source: true,
-            is_over_limit: false,
+            is_switched: true,
+            is_pinned: true,
+            steering: Steering::Ours,
+            ..ReplyPath::default()
         },
     };
-    change(&mut facts);
-    follow(&facts)
+    change(&mut evidence);
+    evidence.checks()
 }
 
 #[test]
-fn a_neighbour_with_which_nothing_is_wrong_is_followed_to_the_end() {
-    let steps = followed(|_| {});
-    assert!(steps.iter().all(|step| step.is_right), "{steps:?}");
-    assert_eq!(steps.len(), 5);
-    let unknown = followed(|facts| {
-        (facts.wire, facts.learnt_mac, facts.port) = (Wire::default(), None, None);
-    });
-    assert_eq!(unknown.iter().filter(|step| step.is_right).count(), 5);
+fn a_learnt_mac_goes_before_a_static_row_unless_that_overrides_it() {
+    for (overrides, expected) in [(false, Outcome::Ok), (true, Outcome::Wrong)] {
+        let checks = checks(|it| {
+            (it.before, it.after) = ([Some(A); 2], [Some(A); 2]);
+            it.static_binding = Some(StaticBinding {
+                mac: B,
+                overrides,
+                is_ours: false,
+            });
+        });
+        assert_eq!(verdict(&checks), expected, "{checks:?}");
+    }
 }
 
 #[test]
-fn the_first_thing_that_is_wrong_ends_the_way() {
-    type Change = fn(&mut Facts<'_>);
-    let cases: [(Part, &str, Change); 8] = [
-        (Part::Wire, "no host answers", |it| it.wire.macs.clear()),
-        (Part::Wire, "2 hosts answer", |it| it.wire.macs.push(B)),
-        (Part::Binding, "52:00:00:00:00:0b (MAC_Binding)", |it| {
-            it.learnt_mac = Some(B)
-        }),
-        (Part::Binding, "(Static_MAC_Binding)", |it| {
-            it.static_mac = Some(B)
-        }),
-        (Part::Forwarding, "on pod7", |it| {
-            it.port = Some((A, "pod7".into()))
-        }),
-        (Part::Flows, "do not leave", |it| it.leaves = false),
-        (Part::Answer, "do not reach", |it| it.answer.source = false),
-        (Part::Answer, "4,096", |it| it.answer.is_over_limit = true),
-    ];
-    for (part, found, change) in cases {
-        let steps = followed(change);
-        let (last, before) = steps.split_last().unwrap();
-        assert!(before.iter().all(|step| step.is_right), "{steps:?}");
-        assert_eq!((last.part, last.is_right), (part, false));
-        assert!(
-            last.found.contains(found) && last.advice.is_some(),
-            "{last:?}"
-        );
+fn a_follower_without_a_binding_is_ok_only_if_something_hands_it_the_reply() {
+    for (steering, agent, expected) in [
+        (Steering::Ours, Agent::Absent, Outcome::Ok),
+        (Steering::Incomplete, Agent::Steering, Outcome::Unknown),
+        (Steering::Incomplete, Agent::Absent, Outcome::Wrong),
+        (Steering::Theirs, Agent::Observing, Outcome::Unknown),
+        (Steering::None, Agent::Observing, Outcome::Wrong),
+    ] {
+        let checks = checks(|it| (it.reply.steering, it.agent) = (steering, agent));
+        assert_eq!(verdict(&checks), expected, "{checks:?}");
+    }
+}
+
+#[test]
+fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
+    for node in [Recorded::EGRESS_IP, Recorded::VLAN, Recorded::LOCAL_GATEWAY] {
+        let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+        let group = &topology.groups[0];
+        let gateway = Gateway::of(group);
+        let route = |address: &str| {
+            let router = &group.followers[0];
+            check_route(
+                &northbound,
+                (group, &gateway),
+                router,
+                &[],
+                address.parse().unwrap(),
+            )
+        };
+        let is_local = route("192.0.2.1").is_by_host;
+        let (remote, neighbor, outcome) = match is_local {
+            true => ("gateway mode local", "gateway mode local", Outcome::Unknown),
+            false => ("through 172.18.0.1 on", "is a neighbor", Outcome::Ok),
+        };
+        for (address, found, outcome) in [
+            ("192.0.2.1", remote, outcome),
+            ("172.18.0.9", neighbor, outcome),
+            ("172.18.0.3", "this node's own address", Outcome::Unknown),
+            ("169.254.0.4", "masquerade address", Outcome::Unknown),
+            (
+                "10.20.1.7",
+                "in 10.20.1.0/24, a pod subnet",
+                Outcome::Unknown,
+            ),
+            (
+                "10.244.0.3",
+                "a pod's address in the network default",
+                Outcome::Unknown,
+            ),
+            (
+                "10.96.0.1",
+                "the Service default/kubernetes",
+                Outcome::Unknown,
+            ),
+        ] {
+            let check = route(address).check;
+            assert!(
+                check.found.contains(found) && check.outcome == outcome,
+                "{check:?}"
+            );
+        }
     }
 }

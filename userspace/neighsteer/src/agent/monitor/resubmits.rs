@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use crate::{
     audit::{
         DatapathPorts, Fields, Lookups, Observed, PortNames, Sight, Translation, probes, sights,
+        unrequested,
     },
     openflow::{
         Port, Switch,
@@ -53,7 +54,7 @@ pub(crate) async fn measure(
             frame: kind,
             lookups: translation.lookups,
             over_limit: translation.over_limit,
-            routers: sights.iter().filter(|it| it.router.is_some()).count(),
+            routers: unrequested(&translation, &sights).count(),
             source: sights.iter().any(|it| it.is_source),
         });
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
 use crate::{
     agent::{
@@ -15,7 +15,7 @@ use crate::{
         dpu::representors::{self, HostSide},
         model::Model,
     },
-    cli::output::terminal::say,
+    gateway::Northbound,
     mirror::{BindingRow, GroupMembers},
     openflow::unixctl::{UnixCtl, UnixCtlSession},
     ovsdb::{
@@ -148,42 +148,43 @@ fn of_ports<'a>(
     MonitorRequest::new().table(TableRequest::new(table, columns).filter(condition))
 }
 
-/// The network of a pod: the primary one that is its own, or else `default`.
-pub(crate) async fn network_of_pod(
+/// Reads the zone's routes, policies, pods and services.
+pub(crate) async fn northbound(
     connection: &Connection,
     model: &Model,
-    namespace: &str,
-    pod: &str,
-) -> anyhow::Result<String> {
-    let table = TableRequest::new(Table::LogicalSwitchPort.name(), ["name", "external_ids"]);
-    let request = MonitorRequest::new().table(table);
-    let ports = fetch(connection, model, Database::Northbound, request).await?;
-    let name = format!("{namespace}_{pod}");
-    let ids = ports.iter().filter_map(|change| {
-        let row = change.new.as_ref()?;
-        let port = row.string("name").ok()?;
-        // A port on another network has that network's name in front.
-        let is_its = *port == *name || port.ends_with(&format!("_{name}"));
-        row.string_map("external_ids").ok().filter(|_| is_its)
-    });
-    let ids: Vec<_> = ids.collect();
-    ensure!(
-        !ids.is_empty(),
-        "no pod {namespace}/{pod} has a port in the northbound database"
-    );
-    let routers = model.local_routers().iter();
-    let with_router: Vec<_> = routers.filter_map(|place| place.network.clone()).collect();
-    let networks = ids.iter().filter_map(|ids| ids.get("k8s.ovn.org/network"));
-    let networks: Vec<_> = networks.collect();
-    let own = networks
-        .iter()
-        .find(|network| with_router.contains(network));
-    if own.is_none() && !networks.is_empty() {
-        say(
-            "no gateway router here belongs to the pod's own networks: this is about the default network",
-        );
+) -> anyhow::Result<Northbound> {
+    let mut northbound = Northbound::default();
+    for change in fetch(
+        connection,
+        model,
+        Database::Northbound,
+        Northbound::request(),
+    )
+    .await?
+    {
+        if let Some(row) = &change.new {
+            northbound.insert(&change.table, change.uuid, row);
+        }
     }
-    Ok(own.map_or("default", |network| network).to_owned())
+    Ok(northbound)
+}
+
+/// The VLAN of a port of Open vSwitch that takes untagged frames into one.
+pub(crate) async fn access_vlan(
+    connection: &Connection,
+    model: &Model,
+    port: &str,
+) -> anyhow::Result<Option<u16>> {
+    let named = MonitorCondition::AnyOf(vec![Clause::equal("name", port)]);
+    let request =
+        MonitorRequest::new().table(TableRequest::new(Table::Port.name(), ["tag"]).filter(named));
+    let ports = fetch(connection, model, Database::OpenVSwitch, request).await?;
+    let tag = ports
+        .iter()
+        .find_map(|it| it.new.as_ref()?.optional_integer("tag").ok()?);
+    Ok(tag
+        .and_then(|tag| u16::try_from(tag).ok())
+        .filter(|tag| *tag != 0))
 }
 
 /// Reads the rows of `Static_MAC_Binding` of these ports.

@@ -125,7 +125,8 @@ spec:
             capabilities:
               drop: ["ALL"]
               # To load and attach the eBPF programs, and to pass the verifier's rules for packet pointers.
-              add: {{ concat (list "BPF" "NET_ADMIN" "PERFMON") $shared.addedCapabilities | toJson }}
+              # NET_RAW is for the probe of `neighsteer why`.
+              add: {{ concat (list "BPF" "NET_ADMIN" "NET_RAW" "PERFMON") $shared.addedCapabilities | toJson }}
           resources:
             {{- toYaml $.Values.resources | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError

@@ -3,10 +3,13 @@
 #[cfg(test)]
 mod tests;
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
+
+use tokio::time::sleep;
 
 use crate::{
     agent::{
+        Connection,
         clock::Clock,
         monitor::resubmits::{measure, observe},
     },
@@ -21,6 +24,11 @@ use crate::{
     plan::{Gates, Install, is_steered_by_others, plan},
     topology::{BridgeGroup, Topology},
 };
+
+/// ovnkube-node removes our flows every 15 s, and a new network gets its flows a moment after its port. So the audit is
+/// repeated until its findings stay the same.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+const MAX_REPEATS: usize = 3;
 
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,8 +49,35 @@ pub struct AuditArgs {
 /// Audits the bridges; [`Finding::Found`] where one differs from the design.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
-    let model = live::model(&connection).await?;
     let named = args.bridge.as_deref();
+    let mut audits = audit_once(&connection, named).await?;
+    for _ in 0..MAX_REPEATS {
+        if !has_findings(&audits) {
+            break;
+        }
+        sleep(SETTLE_TIME).await;
+        let former = std::mem::replace(&mut audits, audit_once(&connection, named).await?);
+        if former
+            .iter()
+            .map(|it| &it.findings)
+            .eq(audits.iter().map(|it| &it.findings))
+        {
+            break;
+        }
+    }
+    output.report(&audits, |output| print(&audits, output))?;
+    Ok(Finding::if_any(has_findings(&audits)))
+}
+
+fn has_findings(audits: &[BridgeAudit]) -> bool {
+    audits.iter().any(|audit| !audit.findings.is_empty())
+}
+
+async fn audit_once(
+    connection: &Connection,
+    named: Option<&str>,
+) -> anyhow::Result<Vec<BridgeAudit>> {
+    let model = live::model(connection).await?;
     let mut left_out = audit::left_out(model.topology(), model.rows());
     left_out.retain(|audit| named.is_none_or(|name| *audit.bridge == *name));
     let groups = match chosen(model.topology(), named) {
@@ -51,7 +86,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         chosen => chosen?,
     };
     let switch = Switch::new(&connection.ovs_run_directory);
-    let mut control = live::control(&connection).await?;
+    let mut control = live::control(connection).await?;
     let gates = Gates::new(true, true)?;
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
@@ -64,9 +99,9 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         if is_steered_by_others(&observed.flows) {
             // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
             let members = GroupMembers::of(group, Arc::default());
-            let rows = live::binding_rows(&connection, &model, [&members]).await?;
+            let rows = live::binding_rows(connection, &model, [&members]).await?;
             let ports = group.followers.iter().map(|it| &it.external_port);
-            let statics = live::static_rows(&connection, &model, ports).await?;
+            let statics = live::static_rows(connection, &model, ports).await?;
             let (rows, now) = (Vec::from_iter(&rows), Clock::start().now());
             let mirrored = audit::mirrored(group, &rows, &statics, now);
             audit.findings.extend(mirrored);
@@ -74,9 +109,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         audits.push(audit);
     }
     audits.extend(left_out);
-    output.report(&audits, |output| print(&audits, output))?;
-    let found = audits.iter().any(|audit| !audit.findings.is_empty());
-    Ok(Finding::if_any(found))
+    Ok(audits)
 }
 
 /// The group of the named bridge, or all of them.

@@ -80,3 +80,32 @@ fn recorded_nodes_are_audited_as_it_was_reviewed() {
         insta::assert_snapshot!(format!("recorded_{name}"), text);
     }
 }
+
+#[test]
+fn a_recorded_node_that_is_steered_has_no_finding_but_the_bypass_for_service_addresses() {
+    for node in [
+        Recorded::WITHOUT_AGENT,
+        Recorded::EGRESS_IP,
+        Recorded::LOCAL_GATEWAY,
+        Recorded::VLAN,
+        Recorded::SCAN_LIMIT,
+    ] {
+        let (group, gates) = (&node.topology().groups[0], Gates::new(true, true).unwrap());
+        let complete = plan(group, gates, Install::Complete);
+        let mut observed = node.observed(&complete);
+        let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+        let is_known = |it: &Found| matches!(it, Found::NotSteered | Found::FanOut(_));
+        assert!(findings.iter().all(is_known), "{findings:?}");
+        let ours = plan(group, gates, Install::Overlay).flows.into_iter();
+        observed
+            .flows
+            .extend(ours.map(|flow| crate::openflow::InstalledFlow {
+                flow,
+                packets: 0,
+                bytes: 0,
+            }));
+        let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+        let is_bypass = |it: &Found| matches!(it, Found::FanOut(it) if it.flow.priority == 110);
+        assert!(findings.iter().all(is_bypass), "{findings:?}");
+    }
+}

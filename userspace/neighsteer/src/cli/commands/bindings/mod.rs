@@ -10,13 +10,25 @@ mod watch;
 pub use elsewhere::OtherSources;
 pub use watch::{Record, Watch};
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 
 use serde::Serialize;
+use tokio::time::sleep;
 
 use super::audit::chosen;
 use crate::{
-    agent::clock::Clock,
+    agent::{
+        Connection,
+        api::{
+            socket::{Command, request_as},
+            status::AgentStatus,
+        },
+        clock::Clock,
+    },
     cli::{
         args::{
             connection::{ConnectionArgs, StateArgs},
@@ -28,14 +40,20 @@ use crate::{
     ids::Mac,
     mirror::{BindingRow, Compared, GroupMembers, RowState, ServerClock, Settings, Skip, compare},
     time::Now,
+    openflow::Switch,
+    plan::is_steering,
 };
+
+/// A difference counts once it has lasted this long. The mirror leaves a row to OVN for 2 s after a request.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The flags of `neighsteer bindings`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   neighsteer bindings
-      exit code 1 where a follower lacks a binding
+      exit code 1 if a follower's row is missing, stale or wrong for 4 s
   neighsteer bindings --watch
       one line a change, until Ctrl-C, such as
       2026-01-31T09:30:00.250Z breth0 172.18.0.1 02:42:ac:12:00:01 learnt; of 3 followers 3 right
@@ -70,7 +88,69 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         return self::follow::run(args, output).await;
     }
     let connection = args.connection.parse(live::TIMEOUT)?;
-    let model = live::model(&connection).await?;
+    let mut reports = read(args, &connection).await?;
+    let is_unmirrored = is_unmirrored(args, &connection, &reports).await;
+    let mut lasting = differences(&reports);
+    // Without a mirror each router resolves what it needs, and no row is due.
+    lasting.retain(|(.., state)| !is_unmirrored || *state == RowState::Wrong);
+    let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
+    while !lasting.is_empty() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+        reports = read(args, &connection).await?;
+        lasting = &lasting & &differences(&reports);
+    }
+    output.report(&reports, |output| {
+        table::print(&reports, args.all, output)?;
+        match (
+            lasting.is_empty() && !differences(&reports).is_empty(),
+            is_unmirrored,
+        ) {
+            (true, true) => writeln!(
+                output,
+                "the agent only observes, so nothing mirrors: missing and stale rows are no fault"
+            ),
+            (true, false) => writeln!(
+                output,
+                "the rows that differ are in flight: every earlier difference has gone"
+            ),
+            (false, _) => Ok(()),
+        }
+    })?;
+    Ok(Finding::if_any(!lasting.is_empty()))
+}
+
+/// Each follower's port, neighbor and state of a row that differs from the source's.
+fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState)> {
+    let followers = reports.iter().flat_map(|report| &report.followers);
+    let rows = followers.flat_map(|follower| {
+        let rows = follower.differences.iter();
+        rows.map(|row| (follower.port.clone(), row.ip, row.state))
+    });
+    rows.collect()
+}
+
+/// Whether the running agent only observes, and no other program steers one of the bridges.
+async fn is_unmirrored(
+    args: &BindingsArgs,
+    connection: &Connection,
+    reports: &[BindingsReport],
+) -> bool {
+    let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
+    if !status.is_ok_and(|status| !status.steering_gate) {
+        return false;
+    }
+    let switch = Switch::new(&connection.ovs_run_directory);
+    for report in reports {
+        let flows = switch.dump_flows(&report.bridge, None).await;
+        if !flows.is_ok_and(|flows| flows.iter().all(|it| !is_steering(&it.flow))) {
+            return false;
+        }
+    }
+    true
+}
+
+async fn read(args: &BindingsArgs, connection: &Connection) -> anyhow::Result<Vec<BindingsReport>> {
+    let model = live::model(connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
     let agent = NotMirrored::ask(&args.state).await;
     // Sources of other bridges, too: what they know tells which rows a router brought along from there.
@@ -78,7 +158,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     let members: BTreeMap<&str, GroupMembers> = all
         .map(|group| (&*group.bridge, agent.members(group, &args.node_address)))
         .collect();
-    let rows = live::binding_rows(&connection, &model, members.values()).await?;
+    let rows = live::binding_rows(connection, &model, members.values()).await?;
     let rows: Vec<&BindingRow> = rows.iter().collect();
     let now = Clock::start().now();
     let reports = groups.into_iter().filter_map(|group| {
@@ -94,10 +174,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         report.left_out = agent.waiting(bridge);
         Some(report)
     });
-    let reports: Vec<BindingsReport> = reports.collect();
-    output.report(&reports, |output| table::print(&reports, args.all, output))?;
-    let mut totals = reports.iter().map(|report| report.total);
-    Ok(Finding::if_any(!totals.all(|total| total.is_settled())))
+    Ok(reports.collect())
 }
 
 /// How many rows stand how.
@@ -230,7 +307,8 @@ pub struct BindingsReport {
 ///
 /// A row is learned elsewhere where another bridge's source has the same address at the same MAC no
 /// less recently, while its own source has not learned it by itself: it lacks the address, or its own
-/// row is the older one (of two within 5 s the later one, since a copy is stamped when it is written).
+/// row is the older one (of two within 5 s the later one, since a copy is stamped when it is written). Nodes' addresses
+/// are never mirrored, so their rows are no copies: routers of every bridge learn this node's from OVN's announcements.
 #[must_use]
 pub fn report(
     bridge: &str,
@@ -253,6 +331,7 @@ pub fn report(
             let own = bindings.get(&row.ip);
             follower.own += usize::from(own.is_none());
             if own.is_none_or(|binding| binding.learned_on.is_some())
+                && !members.node_ips.contains(&row.ip)
                 && let Some(bridge) = others.learned(row)
             {
                 follower.learned_elsewhere.push(Elsewhere {
@@ -307,7 +386,10 @@ fn source_bindings(
         node: members.node_ips.contains(&row.ip),
         origin: "source",
         refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
-        learned_on: others.copied(row).map(str::to_owned),
+        learned_on: others
+            .copied(row)
+            .filter(|_| !members.node_ips.contains(&row.ip))
+            .map(str::to_owned),
         followers: Tally::default(),
     });
     bindings.map(|binding| (binding.ip, binding)).collect()

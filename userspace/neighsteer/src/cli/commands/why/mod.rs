@@ -1,43 +1,51 @@
 //! `neighsteer why`: why a network cannot reach an address.
 
-mod facts;
+mod evidence;
 mod probe;
+mod running;
+mod sender;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{bail, ensure};
 use serde::Serialize;
 
+use self::evidence::Examiner;
 use crate::{
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
         output::{Finding, Output},
     },
-    topology::{BridgeGroup, GatewayRouter, Topology},
-    why::{Part, Step, follow},
+    gateway::{Gateway, network_name},
+    why::{Check, Outcome, Part, check_route, verdict},
 };
 
 /// The flags of `neighsteer why`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-This command asks for the neighbour on the wire, as arping and ndisc6 do: up to three times, from the node's
-address. With --passive it sends nothing.
+This command probes the neighbor as arping and ndisc6 do: up to three requests from the node's address, which
+needs the capability NET_RAW. OVN may learn from the reply; the output then says so. --passive sends nothing.
 
-Exit code 1 where something is wrong.
+Exit code 0 if every check passed, 1 if one failed, 2 if one could not be made. With --passive the
+wire is unknown, which alone does not change the exit code.
 
 Examples:
-  neighsteer why blue 172.18.0.9
-  neighsteer why default 8.8.8.8                 the next hop on the way to it
+  neighsteer why shop/blue 172.18.0.9            the UDN blue of the namespace shop
+  neighsteer why default 8.8.8.8                 the next hop towards it
   neighsteer why my-namespace/my-pod fd00:18::9
   neighsteer why GR_blue_worker1 172.18.0.9 --passive")]
 pub(crate) struct WhyArgs {
-    /// A network (`default` is the default one), a gateway router, or a pod as NAMESPACE/POD
+    /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a gateway router
     #[arg(value_name = "NETWORK|ROUTER|POD")]
     from: String,
     /// The address that it cannot reach
     address: IpAddr,
-    /// Send nothing: take what the running agent has seen
+    /// Send nothing: use what the running agent has seen
     #[arg(long)]
     passive: bool,
     #[command(flatten)]
@@ -49,13 +57,16 @@ pub(crate) struct WhyArgs {
 /// What was found.
 #[derive(Serialize)]
 struct Report {
-    router: std::sync::Arc<str>,
+    /// The network's name in Kubernetes.
+    network: String,
+    router: Arc<str>,
     address: IpAddr,
-    /// The way, up to the first step that is wrong.
-    steps: Vec<Step>,
+    verdict: Outcome,
+    /// The checks up to the first that failed, then incidents.
+    steps: Vec<Check>,
 }
 
-/// Follows the way to the address; [`Finding::Found`] where something on it is wrong.
+/// Follows the path to the address; [`Finding::Found`] if a check fails, an error if one cannot be made.
 pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let address = args.address;
     let is_of_no_host = address.is_loopback() || address.is_multicast() || address.is_unspecified();
@@ -65,144 +76,108 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     );
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
-    let from = match args.from.split_once('/') {
-        Some((namespace, pod)) => live::network_of_pod(&connection, &model, namespace, pod).await?,
-        None => args.from.clone(),
+    let northbound = live::northbound(&connection, &model).await?;
+    let sender = sender::find(model.topology(), &northbound, &args.from)?;
+    let (group, router) = (sender.group, sender.router);
+    let gateway = &Gateway::of(group)
+        .with_nat_addresses(model.rows())
+        .with_host_addresses(probe::addresses(&group.bridge));
+    let examiner = Examiner {
+        args,
+        connection: &connection,
+        model: &model,
+        group,
+        gateway,
+        router,
     };
-    let (group, router) = find(model.topology(), &from)?;
-    let is_own = group.node_addresses.contains(&address);
-    let neighbours = match is_own {
-        true => vec![address],
-        false => facts::neighbours(group, router, model.rows(), address),
-    };
-    let mut steps = vec![route(router, group, address, &neighbours)];
-    let mut subjects: Vec<String> = neighbours.iter().map(ToString::to_string).collect();
-    let mut is_asked = true;
-    // To itself the node needs no wire.
-    for neighbour in neighbours.iter().copied().filter(|_| !is_own) {
-        let facts = facts::gather(args, &connection, &model, group, router, neighbour).await?;
-        steps.extend(follow(&facts));
-        is_asked &= facts.wire.is_asked;
-        subjects.extend(facts.wire.macs.iter().map(ToString::to_string));
-        if steps.iter().any(|step| !step.is_right) {
+
+    let route = check_route(
+        &northbound,
+        (group, gateway),
+        router,
+        sender.addresses,
+        address,
+    );
+    let mut steps = vec![route.check];
+    if sender.has_other_networks {
+        let found =
+            "the pod has other networks too, which have no gateway router here and are not checked";
+        steps.push(Part::Route.note(found.to_owned()));
+    }
+    let mut subjects = vec![address.to_string()];
+    for &neighbor in &route.neighbors {
+        let wire = if route.is_by_host {
+            let (wire, _) = examiner.wire(neighbor).await?;
+            steps.push(wire.check(group, gateway, neighbor));
+            wire
+        } else {
+            let evidence = examiner.gather(neighbor, route.source).await?;
+            steps.extend(evidence.checks());
+            evidence.wire
+        };
+        subjects.push(neighbor.to_string());
+        subjects.extend(wire.mac(gateway).map(|mac| mac.to_string()));
+        if verdict(&steps) == Outcome::Wrong {
             break;
         }
     }
-    if steps.iter().all(|step| step.is_right) {
-        steps.extend(facts::disturbance(args, group, router, &subjects).await);
-    }
+    steps.extend(running::incidents(&args.state.state_dir, group, router, &subjects).await);
     let report = Report {
-        router: router.name.clone(),
+        network: network_name(router.network.as_deref()),
+        router: Arc::clone(&router.name),
         address,
+        verdict: verdict(&steps),
         steps,
     };
-    let is_wrong = report.steps.iter().any(|step| !step.is_right);
-    output.report(&report, |output| {
-        for step in &report.steps {
-            let mark = if step.is_right { "ok" } else { "WRONG" };
-            writeln!(output, "{mark:<7}{:<12}{}", step.part, step.found)?;
+    output.report(&report, |output| report.print(&route.neighbors, output))?;
+    // Who declines the probe has asked about this node alone.
+    let is_declined = |step: &Check| args.passive && step.part == Part::Wire;
+    let mut unknown = report
+        .steps
+        .iter()
+        .filter(|it| it.outcome == Outcome::Unknown);
+    match unknown.find(|step| !is_declined(step)) {
+        _ if report.verdict == Outcome::Wrong => Ok(Finding::Found),
+        Some(step) => bail!("the result is unknown: {}", step.found),
+        None => Ok(Finding::Clean),
+    }
+}
+
+impl Report {
+    fn print(&self, neighbors: &[IpAddr], output: &mut Output<'_>) -> io::Result<()> {
+        let Self {
+            network, address, ..
+        } = self;
+        writeln!(output, "from the network {network} to {address}")?;
+        for step in &self.steps {
+            let mark = match step.outcome {
+                Outcome::Note => "note",
+                Outcome::Ok => "ok",
+                Outcome::Unknown => "unknown",
+                Outcome::Wrong => "WRONG",
+            };
+            writeln!(output, "{mark:<9}{:<12}{}", step.part, step.found)?;
             if let Some(advice) = &step.advice {
-                writeln!(output, "{:<19}to do: {advice}", "")?;
+                writeln!(output, "{:<21}to do: {advice}", "")?;
             }
         }
-        let router = &router.name;
-        match (is_wrong, is_asked) {
-            (true, _) => Ok(()),
-            (false, true) => writeln!(output, "nothing is wrong between {router} and the wire"),
-            (false, false) => writeln!(
+        match self.verdict {
+            Outcome::Ok if neighbors.iter().all(|it| it == address) => {
+                writeln!(
+                    output,
+                    "nothing is wrong between {} and {address}",
+                    self.router
+                )
+            }
+            Outcome::Ok => writeln!(
                 output,
-                "nothing is wrong on this node; whether the neighbour answers was not asked"
+                "nothing is wrong up to the next hop; the path beyond it is not checked"
             ),
+            Outcome::Unknown => writeln!(
+                output,
+                "no check failed, but whether {address} is reached is unknown"
+            ),
+            _ => Ok(()),
         }
-    })?;
-    Ok(Finding::if_any(is_wrong))
-}
-
-/// The gateway router of that name, or of the network of that name.
-fn find<'a>(
-    topology: &'a Topology,
-    name: &str,
-) -> anyhow::Result<(&'a BridgeGroup, &'a GatewayRouter)> {
-    let routers = topology.groups.iter().flat_map(|group| {
-        let routers = std::iter::once(&group.source).chain(&group.followers);
-        routers.map(move |router| (group, router))
-    });
-    let is_meant = |router: &GatewayRouter| match &router.network {
-        _ if *router.name == *name => true,
-        // The network's name in OVN has a prefix where the network is cluster-wide or in a namespace.
-        // `default` is nobody's own network, whatever tenants call theirs.
-        Some(network) => {
-            name != "default" && (**network == *name || is_same_network(network, name))
-        }
-        None => name == "default",
-    };
-    let mut found = routers.filter(|(_, router)| is_meant(router));
-    let first = found.next().with_context(|| {
-        format!("no gateway router of this node shares a bridge and belongs to {name}; see `neighsteer topology`")
-    })?;
-    if let Some((_, other)) = found.next() {
-        let (one, other) = (&first.1.name, &other.name);
-        anyhow::bail!("{name} may be {one} or {other}: give the router");
-    }
-    Ok(first)
-}
-
-/// Whether OVN's name of a network is `cluster_udn_NAME` or `NAMESPACE_NAME`.
-fn is_same_network(network: &str, name: &str) -> bool {
-    let short = network.strip_prefix("cluster_udn_");
-    short.or_else(|| Some(network.split_once('_')?.1)) == Some(name)
-}
-
-fn route(
-    router: &GatewayRouter,
-    group: &BridgeGroup,
-    address: IpAddr,
-    neighbours: &[IpAddr],
-) -> Step {
-    let (router, bridge) = (&router.name, &group.bridge);
-    let found = match neighbours {
-        [] => {
-            let found = format!("{router} has no route to {address}");
-            let advice = "look at the network's and the node's routes: ovnkube-node copies the node's next hops";
-            return Step::wrong(Part::Route, found, advice);
-        }
-        [_] if group.node_addresses.contains(&address) => format!("{address} is this node"),
-        [one] if *one == address => format!("{address} is a neighbour of {router} on {bridge}"),
-        hops => {
-            let hops: Vec<_> = hops.iter().map(ToString::to_string).collect();
-            let hops = hops.join(", ");
-            format!("{router} reaches {address} through {hops} on {bridge}")
-        }
-    };
-    Step::right(Part::Route, found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixtures::{Network, Node};
-
-    #[test]
-    fn a_network_is_found_by_its_own_name_and_by_that_of_ovn() {
-        let networks = [
-            Network::default_network(),
-            Network::user_defined("cluster_udn_blue", 6),
-            Network::user_defined("shop_green", 7),
-            Network::user_defined("shop_default", 8),
-        ];
-        let topology = Node::new(&networks).topology();
-        let network = |name: &str| find(&topology, name).map(|(_, router)| router.network.clone());
-        assert_eq!(network("default").unwrap(), None);
-        for (name, expected) in [
-            ("blue", "cluster_udn_blue"),
-            ("green", "shop_green"),
-            ("shop_green", "shop_green"),
-        ] {
-            assert_eq!(network(name).unwrap().as_deref(), Some(expected));
-        }
-        let router = &topology.groups[0].followers[0];
-        assert_eq!(network(&router.name).unwrap(), router.network);
-        let error = network("red").unwrap_err().to_string();
-        assert!(error.contains("belongs to red"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Asks the wire for a neighbour, as arping and ndisc6 do.
+//! Sends ARP requests or neighbor solicitations for a neighbor, as arping and ndisc6 do.
 
 use std::{
     io,
@@ -6,62 +6,99 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::Context as _;
-use neighsteer_common::{Act, Bytes, Recognised};
+use nix::{
+    ifaddrs::getifaddrs,
+    net::if_::{InterfaceFlags, if_nametoindex},
+};
 
 use crate::{
-    audit::{Message, Neighbour},
-    datapath::packet::PacketSocket,
-    ids::Mac,
+    datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
+    frames::{Message, Neighbour},
+    gateway::{Gateway, Received},
     topology::BridgeGroup,
 };
 
-/// How often it is asked.
-const TIMES: u32 = 3;
-/// How long each question waits for answers.
-const TIMEOUT: Duration = Duration::from_millis(500);
+/// How long each request waits for replies. The first wait is never cut short: a second host may reply.
+const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
+/// How many different frames are kept.
+const MAX_FRAMES: usize = 16;
 
-/// The MAC addresses that answer for a neighbour, asked from the node's address by the bridge's own port.
-///
-/// # Errors
-/// If the node has no address of the neighbour's family, or the frame cannot be sent.
-pub(super) fn ask(group: &BridgeGroup, neighbour: IpAddr) -> anyhow::Result<Vec<Mac>> {
-    let own = group.own_address(neighbour);
-    let question = Neighbour {
-        message: match neighbour {
+/// A frame that claims the neighbor's address.
+pub(super) struct Claim {
+    pub(super) received: Received,
+    /// The frame, if it is as it came in by the uplink.
+    pub(super) frame: Option<Vec<u8>>,
+}
+
+/// A request from the node's address, with a tag of this VLAN. `None` if the node has no address of that family.
+pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
+    let request = Neighbour {
+        message: match neighbor {
             IpAddr::V4(_) => Message::ArpRequest,
             IpAddr::V6(_) => Message::NeighborSolicitation,
         },
         mac: group.bridge_mac,
-        ip: own.context("the node has no address of this family")?,
+        ip: group.own_address(neighbor)?,
         node_mac: group.bridge_mac,
-        to: neighbour,
-        vlan: group.gateway_vlan,
+        to: neighbor,
+        vlan,
     };
-    let question = question.to_frame()?;
-    let heard = || -> io::Result<Vec<Mac>> {
-        let socket = PacketSocket::open(&group.bridge)?;
-        let mut macs = Vec::new();
-        for _ in 0..TIMES {
-            socket.send(&question)?;
-            let deadline = Instant::now() + TIMEOUT;
-            while let Some(frame) = socket.next_until(deadline)? {
-                let mac = answers(&frame, neighbour);
-                macs.extend(mac.filter(|mac| !macs.contains(mac)));
-            }
-            if !macs.is_empty() {
-                break;
-            }
-        }
-        Ok(macs)
-    };
-    heard().with_context(|| format!("cannot send by {}", group.bridge))
+    request.to_frame().ok()
 }
 
-/// The sender of an answer for a neighbour.
-fn answers(frame: &[u8], neighbour: IpAddr) -> Option<Mac> {
-    let frame = Bytes::from(frame);
-    let sender = Recognised::in_frame(&frame).sender(&frame)?;
-    let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
-    (address == neighbour && sender.act == Act::Answers).then_some(Mac(sender.mac))
+/// Sends a request by the bridge's own port, which is an access port of `access_vlan` if that is given.
+///
+/// Replies are read on the external ports, before any flow can drop them. The bridge's own port adds those of localnet
+/// pods, and of an uplink that the kernel does not see.
+pub(super) fn send(
+    (group, gateway): (&BridgeGroup, &Gateway),
+    neighbor: IpAddr,
+    request: &[u8],
+    access_vlan: Option<u16>,
+) -> io::Result<Vec<Claim>> {
+    let (listener, sender) = (NeighborSocket::open()?, PacketSocket::open(&group.bridge)?);
+    let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
+    let (own, uplink) = (index(&group.bridge), index(&group.uplink.name));
+    let others = group.other_ports.iter().map(|name| index(name));
+    let ports: Vec<_> = others.chain([own, uplink]).flatten().collect();
+    let mut claims: Vec<Claim> = Vec::new();
+    for timeout in TIMEOUTS_MS {
+        sender.send(request)?;
+        let deadline = Instant::now() + Duration::from_millis(timeout);
+        while let Some((port, frame)) = listener.next_until(deadline)? {
+            let received = Received::parse(&frame).filter(|_| ports.contains(&port));
+            let Some(mut received) = received.filter(|it| it.address == neighbor) else {
+                continue;
+            };
+            if let Some(vlan) = access_vlan.filter(|_| Some(port) == own) {
+                received.vlan = vlan;
+            }
+            if claims.len() < MAX_FRAMES && claims.iter().all(|it| it.received != received) {
+                let frame = (Some(port) == uplink).then_some(frame);
+                claims.push(Claim { received, frame });
+            }
+        }
+        if claims.iter().any(|it| gateway.is_resolved_by(&it.received)) {
+            break;
+        }
+    }
+    Ok(claims)
+}
+
+/// Whether the kernel has this interface, and it has no carrier.
+pub(super) fn is_down(interface: &str) -> bool {
+    let mut all = getifaddrs().into_iter().flatten();
+    let found = all.find(|it| it.interface_name == interface);
+    found.is_some_and(|it| !it.flags.contains(InterfaceFlags::IFF_RUNNING))
+}
+
+/// The IP addresses of an interface.
+pub(super) fn addresses(interface: &str) -> impl Iterator<Item = IpAddr> {
+    let all = getifaddrs().into_iter().flatten();
+    let own = all.filter(move |it| it.interface_name == interface);
+    own.filter_map(|it| {
+        let address = it.address?;
+        let ipv4 = address.as_sockaddr_in().map(|it| it.ip().into());
+        ipv4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
+    })
 }

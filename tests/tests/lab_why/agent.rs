@@ -1,0 +1,135 @@
+//! Beside an agent that observes, steers or is paused.
+
+use std::{process::Stdio, thread, time::Duration};
+
+use neighsteer_tests::lab::{BRIDGE_MAC, FlowSet, Network};
+
+use crate::{
+    ONE, add_flow, expect, node, ping,
+    rig::{Rig, now_ms},
+    run_why, why,
+};
+
+/// A command that takes the agent's state directory.
+fn with_state(rig: &Rig, mut command: std::process::Command) -> std::process::Output {
+    command.arg("--state-dir").arg(rig.lab.state_directory());
+    command.output().unwrap()
+}
+
+#[test]
+fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_probe_are_mentioned()
+{
+    let rig = node();
+    let default = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
+    let to_default =
+        format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},NORMAL");
+    let mut observer = rig.agent(&[]);
+    add_flow(&rig, &to_default);
+    why(&rig, "tenant-1 172.18.0.1", 1, &["the agent only observes"]);
+    // Only the source has the row now.
+    expect(0, &["missing and stale rows are no fault"], || {
+        with_state(&rig, rig.command(&["bindings"]))
+    });
+    observer.terminate(crate::TIMEOUT).unwrap();
+
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let _agent = rig.agent(&crate::rig::STEER);
+    let mut host = 20;
+    expect(
+        0,
+        &[
+            "after a request of its own",
+            "probe has created the binding of",
+        ],
+        || {
+            host += 1;
+            let address = format!("172.18.0.{host}");
+            rig.lab.add_external_host(address.parse().unwrap()).unwrap();
+            run_why(&rig, &format!("tenant-1 {address}"))
+        },
+    );
+    ping(&rig, 1, &format!("172.18.0.{host}"), true);
+    expect(0, &["the agent last saw it at"], || {
+        run_why(&rig, "default 172.18.0.1");
+        run_why(&rig, "tenant-1 172.18.0.1 --passive")
+    });
+    expect(1, &["no host answers", "no-answer is open"], || {
+        ping(&rig, 1, "172.18.0.77", false);
+        run_why(&rig, "tenant-1 172.18.0.77")
+    });
+
+    let port = Network(1).external_port();
+    rig.lab
+        .insert_static_binding(&port, "172.18.0.8", &ONE.to_string())
+        .unwrap();
+    rig.lab
+        .add_external_host("172.18.0.8".parse().unwrap())
+        .unwrap();
+    why(
+        &rig,
+        "tenant-1 172.18.0.8",
+        1,
+        &["(Static_MAC_Binding)", "neighsteer did not write it"],
+    );
+
+    rig.lab
+        .add_external_host("172.18.0.7".parse().unwrap())
+        .unwrap();
+    assert!(
+        with_state(&rig, rig.lab.neighsteer(&["pause"]).unwrap())
+            .status
+            .success()
+    );
+    add_flow(&rig, &to_default);
+    why(
+        &rig,
+        "tenant-1 172.18.0.7",
+        1,
+        &["the agent is paused: run `neighsteer resume`"],
+    );
+}
+
+#[test]
+fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
+    let rig = Rig::start(1, &[1]);
+    let mut agent = rig.steering_agent();
+    expect(0, &["everything holds"], || {
+        // The address that `audit` traces a reply of.
+        ping(&rig, 1, "172.18.0.2", false);
+        let mut output = rig.run(&["audit"]);
+        if !rig
+            .lab
+            .flows("br-ex")
+            .unwrap()
+            .iter()
+            .any(|it| it.contains("table=52,") && !it.contains("learn("))
+        {
+            output.stdout = b"the learnt flow has expired".to_vec();
+        }
+        output
+    });
+
+    agent.kill().unwrap();
+    let learn = |network, ip: &str| {
+        rig.lab
+            .insert_mac_binding(Network(network), ip, &ONE.to_string(), now_ms())
+            .unwrap();
+    };
+    let mut host = 20;
+    expect(0, &[], || {
+        host += 1;
+        let ip = format!("172.18.0.{host}");
+        learn(0, &ip);
+        let bindings = rig
+            .command(&["bindings"])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        // The delay of a slow mirror, not a wait for something to be true.
+        thread::sleep(Duration::from_secs(2));
+        learn(1, &ip);
+        bindings.wait_with_output().unwrap()
+    });
+    learn(0, "172.18.0.19");
+    expect(1, &["missing: 172.18.0.19"], || rig.run(&["bindings"]));
+}

@@ -1,0 +1,105 @@
+//! Receives the ARP and ICMPv6 frames of all interfaces, with their VLAN tags.
+
+use std::{
+    io::{self, IoSliceMut},
+    os::fd::AsRawFd as _,
+    time::{Duration, Instant},
+};
+
+use nix::{
+    errno::Errno,
+    libc, setsockopt_impl,
+    sys::socket::{ControlMessageOwned, LinkAddr, MsgFlags, recvmsg, setsockopt},
+};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+
+/// Enough for any ARP or NDP header with its link-layer option.
+const MAX_BYTES: u16 = 256;
+/// `TP_STATUS_VLAN_VALID` in the status of `tpacket_auxdata`.
+const HAS_TAG: u32 = 1 << 4;
+
+/// Classic BPF. Without it, the traffic of a busy uplink would push the replies out of the socket's buffer.
+const FILTER: [SockFilter; 7] = [
+    SockFilter::new(0x28, 0, 0, 12),     // ldh: the EtherType
+    SockFilter::new(0x15, 3, 0, 0x0806), // jeq: ARP, accept
+    SockFilter::new(0x15, 0, 3, 0x86dd), // jeq: IPv6, or drop
+    SockFilter::new(0x30, 0, 0, 20),     // ldb: the next header
+    SockFilter::new(0x15, 0, 1, 58),     // jeq: ICMPv6, or drop
+    SockFilter::new(0x06, 0, 0, MAX_BYTES as u32),
+    SockFilter::new(0x06, 0, 0, 0),
+];
+
+/// `PACKET_AUXDATA`: the kernel takes a VLAN tag off before a packet socket gets the frame, and reports it only here.
+#[derive(Clone, Copy, Debug)]
+struct AuxiliaryData;
+setsockopt_impl!(
+    AuxiliaryData,
+    libc::SOL_PACKET,
+    libc::PACKET_AUXDATA,
+    bool,
+    nix::sys::socket::sockopt::SetBool
+);
+
+/// A packet socket in the network namespace of the thread that opened it.
+#[derive(Debug)]
+pub struct NeighborSocket(Socket);
+
+impl NeighborSocket {
+    /// Opens it.
+    ///
+    /// # Errors
+    /// Without CAP_NET_RAW.
+    pub fn open() -> io::Result<Self> {
+        let all = Protocol::from(i32::from(0x0003_u16.to_be()));
+        let socket = Socket::new(Domain::PACKET, Type::RAW, Some(all))?;
+        socket.attach_filter(&FILTER)?;
+        setsockopt(&socket, AuxiliaryData, &true)?;
+        Ok(Self(socket))
+    }
+
+    /// The next frame that comes in, with its interface's index; `None` once `deadline` has passed.
+    ///
+    /// # Errors
+    /// If the socket fails.
+    pub fn next_until(&self, deadline: Instant) -> io::Result<Option<(usize, Vec<u8>)>> {
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left < Duration::from_millis(1) {
+                return Ok(None);
+            }
+            self.0.set_read_timeout(Some(left))?;
+            match self.receive() {
+                Ok(Some(received)) => return Ok(Some(received)),
+                Ok(None) | Err(Errno::EAGAIN | Errno::EINTR) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+    }
+
+    /// `None` for a frame that goes out.
+    fn receive(&self) -> nix::Result<Option<(usize, Vec<u8>)>> {
+        let (mut frame, mut control) = (vec![0; MAX_BYTES.into()], vec![0; 64]);
+        let mut buffers = [IoSliceMut::new(&mut frame)];
+        let socket = self.0.as_raw_fd();
+        let message =
+            recvmsg::<LinkAddr>(socket, &mut buffers, Some(&mut control), MsgFlags::empty())?;
+        let tag = message.cmsgs()?.find_map(|control| match control {
+            ControlMessageOwned::Unknown(data) => tag(&data.data_bytes),
+            _ => None,
+        });
+        let (length, address) = (message.bytes, message.address);
+        frame.truncate(length);
+        if let Some([high, low]) = tag.filter(|_| length >= 12) {
+            frame.splice(12..12, [0x81, 0, high, low]);
+        }
+        let incoming = address.filter(|it| it.pkttype() != libc::PACKET_OUTGOING);
+        Ok(incoming.map(|it| (it.ifindex(), frame)))
+    }
+}
+
+/// The tag control information of a `tpacket_auxdata`, in network byte order.
+fn tag(data: &[u8]) -> Option<[u8; 2]> {
+    let status = u32::from_ne_bytes(*data.first_chunk()?);
+    let tci = u16::from_ne_bytes(*data.get(16..)?.first_chunk()?);
+    (status & HAS_TAG != 0).then_some(tci.to_be_bytes())
+}

@@ -1,0 +1,74 @@
+//! What the running agent knows. Without one, nothing is known.
+
+use std::{cmp::Reverse, net::IpAddr, path::Path};
+
+use crate::{
+    agent::api::{
+        socket::{Command, IncidentsAnswer, request_as},
+        status::AgentStatus,
+    },
+    ids::Mac,
+    incidents::{Cause, Diagnosis, Listed},
+    topology::{BridgeGroup, GatewayRouter},
+    why::{Agent, Check, Part},
+};
+
+/// How many open incidents are listed.
+const MAX_INCIDENTS: usize = 8;
+
+pub(super) async fn state(state_dir: &Path) -> Agent {
+    match request_as::<AgentStatus>(state_dir, Command::Status).await {
+        Err(_) => Agent::Absent,
+        Ok(status) if !status.steering_gate => Agent::Observing,
+        Ok(status) if status.paused => Agent::Paused,
+        Ok(_) => Agent::Steering,
+    }
+}
+
+/// The MAC that last claimed a neighbor's address.
+pub(super) async fn last_seen(
+    state_dir: &Path,
+    group: &BridgeGroup,
+    neighbor: IpAddr,
+) -> Option<Mac> {
+    let listed = request_as::<Vec<Listed>>(state_dir, Command::Neighbours).await;
+    let vlan = group.gateway_vlan.unwrap_or_default();
+    let is_its =
+        |it: &Listed| it.bridge == group.bridge && it.vlan == vlan && it.address == neighbor;
+    Some(listed.ok()?.into_iter().find(is_its)?.claims.first()?.mac)
+}
+
+/// The open incidents that disturb the router, and as notes the others that are about `subjects`: the address, the
+/// next hops and their MACs.
+pub(super) async fn incidents(
+    state_dir: &Path,
+    group: &BridgeGroup,
+    router: &GatewayRouter,
+    subjects: &[String],
+) -> Vec<Check> {
+    let check = |issue: Diagnosis| {
+        let is_subject = subjects.contains(&issue.subject);
+        let disturbs = match issue.cause {
+            Cause::NodeAddressTaken
+            | Cause::Flood
+            | Cause::ForwardingTableFull
+            | Cause::KernelTableFull
+            | Cause::RateLimit => true,
+            Cause::AddressDisputed | Cause::MacMoves | Cause::NotLearnt => is_subject,
+            Cause::Scan => *issue.subject == *router.external_port,
+            _ => false,
+        };
+        let found = format!("{} is open: {}; {}", issue.cause, issue.what, issue.effect);
+        match disturbs {
+            true => Some(Part::Incident.wrong(found, issue.advice)),
+            false => is_subject.then(|| Part::Incident.note(found)),
+        }
+    };
+    let report = request_as::<IncidentsAnswer>(state_dir, Command::Incidents).await;
+    let open = report.into_iter().flat_map(|it| it.open).map(|it| it.issue);
+    let here = open.filter(|it| it.bridge.as_ref().is_none_or(|it| *it == group.bridge));
+    let mut checks: Vec<_> = here.filter_map(check).collect();
+    checks.sort_by_key(|check| Reverse(check.outcome));
+    checks.truncate(MAX_INCIDENTS);
+    checks
+}

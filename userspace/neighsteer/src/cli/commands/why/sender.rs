@@ -1,0 +1,121 @@
+//! Finds the gateway router for the name of a network, a router, a namespace or a pod.
+
+use std::net::IpAddr;
+
+use anyhow::bail;
+
+use crate::{
+    gateway::{Northbound, Pod, is_network_named, network_name},
+    topology::{BridgeGroup, GatewayRouter, Topology},
+};
+
+/// Who sends.
+pub(super) struct Sender<'a> {
+    pub(super) group: &'a BridgeGroup,
+    pub(super) router: &'a GatewayRouter,
+    /// The pod's addresses, if a pod was named.
+    pub(super) addresses: &'a [IpAddr],
+    /// Whether that pod has other networks too, which have no gateway router here.
+    pub(super) has_other_networks: bool,
+}
+
+/// The first of these that fits: a pod, a full name, a network's name without its namespace, a namespace.
+pub(super) fn find<'a>(
+    topology: &'a Topology,
+    northbound: &'a Northbound,
+    name: &str,
+) -> anyhow::Result<Sender<'a>> {
+    let routers = topology.groups.iter();
+    let routers = routers.flat_map(|group| group.routers().map(move |router| (group, router)));
+    let routers: Vec<_> = routers.collect();
+    let has_router = |pod: &&Pod| routers.iter().any(|(_, it)| it.network == pod.network);
+    let is_named = |pod: &&Pod| {
+        pod.name()
+            .is_some_and(|it| name.split_once('/') == Some(it))
+    };
+    let ports = northbound.pods().filter(is_named);
+    let ports: Vec<_> = ports.collect();
+    // A pod of a primary UDN has a port on the default network too, which only the kubelet uses.
+    let primary = |pods: &[&'a Pod]| {
+        let pods = pods.iter().copied().filter(has_router);
+        pods.max_by_key(|pod| pod.network.is_some())
+    };
+    let pod = primary(&ports);
+    let in_namespace = |pod: &&Pod| pod.name().is_some_and(|(namespace, _)| namespace == name);
+    let of_namespace = primary(&Vec::from_iter(northbound.pods().filter(in_namespace)));
+    let udn = |router: &GatewayRouter| {
+        let network = network_name(router.network.as_deref());
+        let (namespace, udn) = network.split_once('/')?;
+        Some([namespace == name, udn == name])
+    };
+    let rules: [&dyn Fn(&GatewayRouter) -> bool; 5] = [
+        &|it| pod.is_some_and(|pod| pod.network == it.network),
+        &|it| *it.name == *name || is_network_named(it.network.as_deref(), name),
+        // `default` is no tenant's network, whatever tenants call theirs.
+        &|it| name != "default" && udn(it).is_some_and(|[_, is_name]| is_name),
+        &|it| name != "default" && udn(it).is_some_and(|[is_namespace, _]| is_namespace),
+        &|it| of_namespace.is_some_and(|pod| pod.network == it.network),
+    ];
+    for rule in rules {
+        let mut found = routers.iter().copied().filter(|(_, router)| rule(router));
+        match (found.next(), found.next()) {
+            (None, _) => {}
+            (Some((group, router)), None) => {
+                return Ok(Sender {
+                    group,
+                    router,
+                    addresses: pod.map_or(&[], |pod| &pod.addresses),
+                    has_other_networks: !ports.iter().all(has_router),
+                });
+            }
+            (Some((_, one)), Some((_, other))) => {
+                let [one, other] = [one, other].map(|it| network_name(it.network.as_deref()));
+                bail!("{name} may be the network {one} or {other}: give its full name");
+            }
+        }
+    }
+    bail!(
+        "no gateway router of this node shares a bridge and belongs to {name}: give a UDN as NAMESPACE/NAME, a cluster \
+         UDN, a namespace with pods here, or a pod as NAMESPACE/POD; see `neighsteer topology`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::Recorded;
+
+    #[test]
+    fn a_network_is_found_by_its_names_in_kubernetes_and_ovn_by_a_namespace_and_by_a_pod() {
+        let node = Recorded::EGRESS_IP;
+        let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+        let find = |name| find(&topology, &northbound, name);
+        for (name, expected) in [
+            ("default", "default"),
+            ("plain", "default"),
+            ("blue/blue-net", "blue/blue-net"),
+            ("blue_blue-net", "blue/blue-net"),
+            ("blue-net", "blue/blue-net"),
+            ("blue", "blue/blue-net"),
+            ("blue/p1", "blue/blue-net"),
+            ("team-a", "team-a/net"),
+            ("l2-wide", "l2-wide"),
+            ("cluster_udn_red", "red"),
+            ("GR_n1_net_node-1", "n1/net"),
+        ] {
+            let network = find(name).unwrap().router.network.as_deref();
+            assert_eq!(network_name(network), expected, "{name}");
+        }
+        assert_eq!(
+            find("blue/p1").unwrap().addresses[0].to_string(),
+            "10.20.0.3"
+        );
+        for (name, expected) in [
+            ("net", "give its full name"),
+            ("blue/gone", "belongs to blue/gone"),
+        ] {
+            let error = find(name).err().unwrap().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,479 @@
+//! The checks of one neighbor: wire, binding, forwarding entry, flows, and the path of its replies.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use super::{Check, Outcome, Part, joined};
+use crate::{
+    gateway::{Form, Gateway, Learning, Received, Rejection},
+    ids::Mac,
+    topology::BridgeGroup,
+};
+
+/// What was read, traced and received of one neighbor.
+#[derive(Clone, Debug)]
+pub struct Evidence<'a> {
+    /// The bridge's gateway routers.
+    pub group: &'a BridgeGroup,
+    /// Their model.
+    pub gateway: &'a Gateway,
+    /// The router in question.
+    pub router: Arc<str>,
+    /// The address itself, or a next hop towards it.
+    pub neighbor: IpAddr,
+    /// The state of this node's agent.
+    pub agent: Agent,
+    /// What the neighbor sends.
+    pub wire: OnWire,
+    /// The router's row in `Static_MAC_Binding`.
+    pub static_binding: Option<StaticBinding>,
+    /// The MACs of the router's and the source's `MAC_Binding` rows, before the probe.
+    pub before: [Option<Mac>; 2],
+    /// The same after it.
+    pub after: [Option<Mac>; 2],
+    /// The port of the bridge's forwarding entry for the neighbor's MAC.
+    pub port: Option<Arc<str>>,
+    /// The trace of the router's packets.
+    pub egress: Egress,
+    /// The trace of a reply.
+    pub reply: ReplyPath,
+}
+
+/// The state of the agent, which advice depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Agent {
+    /// None is reachable.
+    Absent,
+    /// It runs with its steering gate off.
+    Observing,
+    /// It is paused.
+    Paused,
+    /// It runs with both gates on.
+    Steering,
+}
+
+/// What a neighbor sends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OnWire {
+    /// The frames that claimed its address during a probe.
+    Probed(Vec<Received>),
+    /// The uplink has no carrier.
+    LinkDown,
+    /// No probe reached the wire.
+    NotProbed {
+        /// Why not, as a clause.
+        reason: String,
+        /// How to get a probe sent.
+        advice: &'static str,
+        /// The MAC that the agent saw last.
+        mac: Option<Mac>,
+    },
+}
+
+/// A row of `Static_MAC_Binding`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StaticBinding {
+    /// Its MAC.
+    pub mac: Mac,
+    /// Whether it goes before a learnt MAC.
+    pub overrides: bool,
+    /// Whether neighsteer wrote it.
+    pub is_ours: bool,
+}
+
+/// What the bridge does with the router's packets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Egress {
+    /// The external ports that an IP packet leaves by.
+    pub ports: Vec<Arc<str>>,
+    /// Whether it takes the action `NORMAL`.
+    pub is_switched: bool,
+    /// Its masquerade source address, if no flow translates it.
+    pub untranslated: Option<IpAddr>,
+    /// The external ports that an ARP request or neighbor solicitation leaves by.
+    pub request_ports: Vec<Arc<str>>,
+}
+
+/// What the bridge does with a reply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent results of one trace"
+)]
+pub struct ReplyPath {
+    /// Whether it reaches the router.
+    pub router: bool,
+    /// Whether it reaches the source.
+    pub source: bool,
+    /// Whether Open vSwitch reaches its limit of resubmits.
+    pub is_over_limit: bool,
+    /// Whether it takes the action `NORMAL`, which learns its sender.
+    pub is_switched: bool,
+    /// Whether the shared MAC has a static forwarding entry.
+    pub is_pinned: bool,
+    /// Whose steering flow takes it.
+    pub steering: Steering,
+}
+
+/// Whose flow steers replies to the source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Steering {
+    /// Nobody's.
+    #[default]
+    None,
+    /// Ours, and a flow of ours records the router's requests.
+    Ours,
+    /// Ours, but the router has no flow of ours yet.
+    Incomplete,
+    /// Another program's.
+    Theirs,
+}
+
+impl OnWire {
+    /// The MAC that the neighbor is at, if anything shows it.
+    #[must_use]
+    pub fn mac(&self, gateway: &Gateway) -> Option<Mac> {
+        match self {
+            Self::Probed(frames) => {
+                let resolving = frames.iter().filter(|it| gateway.is_resolved_by(it));
+                resolving
+                    .min_by_key(|it| it.form != Form::Reply)
+                    .map(|it| it.mac)
+            }
+            Self::LinkDown => None,
+            Self::NotProbed { mac, .. } => *mac,
+        }
+    }
+
+    /// Checks that one host replies, in a way that OVN accepts.
+    #[must_use]
+    pub fn check(&self, group: &BridgeGroup, gateway: &Gateway, ip: IpAddr) -> Check {
+        let frames = match self {
+            Self::Probed(frames) => frames,
+            Self::LinkDown => {
+                let found = format!("the uplink {} has no carrier", group.uplink.name);
+                return Part::Wire
+                    .wrong(found, "check the interface, its cable and its switch port");
+            }
+            Self::NotProbed {
+                reason,
+                advice,
+                mac,
+            } => {
+                let seen = mac.map(|mac| format!("; the agent last saw it at {mac}"));
+                let found = format!("{ip} was not probed: {reason}{}", seen.unwrap_or_default());
+                return Part::Wire.unknown(found, *advice);
+            }
+        };
+        // A bond may send its requests from another MAC than its replies.
+        let claims = frames
+            .iter()
+            .filter(|it| !matches!(it.form, Form::Request(_) | Form::Solicitation));
+        let accepted = claims.clone().filter(|it| gateway.learns_from(it).is_ok());
+        let macs: BTreeSet<_> = accepted.map(|it| it.mac).collect();
+        if macs.len() > 1 {
+            return Part::Wire.wrong(
+                format!("{} hosts answer for {ip}: {}", macs.len(), joined(&macs)),
+                "give each host an address of its own; if one of them is a router, turn its proxy ARP or NDP off",
+            );
+        }
+        if let Some(mac) = self.mac(gateway) {
+            return Part::Wire.ok(format!("{ip} answers from {mac}"));
+        }
+        let vlan = |id| match id {
+            0 => "untagged".to_owned(),
+            id => format!("on VLAN {id}"),
+        };
+        let (found, advice) = match { claims }.next().map(|it| (it, gateway.learns_from(it))) {
+            Some((Received { mac, .. }, Err(Rejection::OtherVlan(id)))) => (
+                format!(
+                    "{ip} answers from {mac} {}, but the gateway routers accept frames only {}",
+                    vlan(id),
+                    vlan(gateway.vlan())
+                ),
+                "make the switch port's VLAN and the gateway VLAN of ovnkube-node agree",
+            ),
+            Some((_, Err(Rejection::OtherDestination(other)))) => (
+                format!(
+                    "{ip} sends its replies to {other}, but the gateway routers have {}",
+                    group.bridge_mac
+                ),
+                "remove the host's static neighbor entry for this node",
+            ),
+            Some((Received { mac, form, .. }, Ok(Learning::Updates))) => (
+                format!(
+                    "{ip} answers from {mac} only with {form}, from which OVN creates no binding"
+                ),
+                "have the host send replies, or give the router a Static_MAC_Binding row for it",
+            ),
+            _ => (
+                format!("no host answers for {ip}"),
+                "check that the address is right, the host is up, and its switch port is in this network",
+            ),
+        };
+        Part::Wire.wrong(found, advice)
+    }
+}
+
+impl Evidence<'_> {
+    /// The checks up to the first that fails, and what the probe has changed.
+    #[must_use]
+    pub fn checks(&self) -> Vec<Check> {
+        let wire = self.wire.check(self.group, self.gateway, self.neighbor);
+        let mut checks = Vec::new();
+        for check in [
+            wire,
+            self.binding(),
+            self.forwarding(),
+            self.flows(),
+            self.answer(),
+        ] {
+            let is_wrong = check.outcome == Outcome::Wrong;
+            checks.push(check);
+            if is_wrong {
+                break;
+            }
+        }
+        checks.extend(self.changes());
+        checks
+    }
+
+    /// Whether OVN has yet to write a row that the reply to the probe must cause.
+    #[must_use]
+    pub fn awaits_learning(&self) -> bool {
+        let (OnWire::Probed(_), Some(mac)) = (&self.wire, self.wire.mac(self.gateway)) else {
+            return false;
+        };
+        let [router, source] = self.after.map(|it| it == Some(mac));
+        let is_corrected = self.agent == Agent::Steering && self.before[0].is_some();
+        match self.reply.steering {
+            _ if router || self.static_binding.is_some() => false,
+            _ if self.reply.router => true,
+            _ if !self.reply.source => false,
+            Steering::None => false,
+            Steering::Theirs => true,
+            Steering::Ours | Steering::Incomplete => !source || is_corrected,
+        }
+    }
+
+    /// The MAC that the router sent to before the probe, and the static row if it is from there.
+    fn bound(&self) -> Option<(Mac, Option<StaticBinding>)> {
+        match (self.static_binding, self.before[0]) {
+            (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
+            (_, learnt) => Some((learnt?, None)),
+        }
+    }
+
+    fn binding(&self) -> Check {
+        let (ip, router) = (self.neighbor, &self.router);
+        let Some((mac, row)) = self.bound() else {
+            let source = self.before[1].map(|mac| format!("; the source has {mac}"));
+            let source = source.unwrap_or_default();
+            return Part::Binding.ok(format!(
+                "{router} had no MAC for {ip}, and resolves it when a pod sends{source}"
+            ));
+        };
+        let table = row.map_or("MAC_Binding", |_| "Static_MAC_Binding");
+        let Some(on_wire) = self.wire.mac(self.gateway).filter(|it| *it != mac) else {
+            return Part::Binding.ok(format!("{router} has {mac} for {ip} ({table})"));
+        };
+        let delete =
+            "delete the row in the southbound database, and the router resolves the address again";
+        let advice = match (row, self.agent) {
+            (Some(row), _) if !row.is_ours => {
+                "correct or delete the row: neighsteer did not write it".to_owned()
+            }
+            (Some(_), Agent::Steering) => {
+                "check the MAC in that node's Node object, and `neighsteer status`".to_owned()
+            }
+            (Some(_), Agent::Paused) => {
+                "run `neighsteer resume`: a paused agent corrects no row".to_owned()
+            }
+            (Some(_), _) => {
+                "start the agent with both gates on, or delete its rows with `neighsteer cleanup`"
+                    .to_owned()
+            }
+            _ if self.after[0] == Some(on_wire) => {
+                "the row is right now; have the host announce a new MAC (arp_notify, ndisc_notify)"
+                    .to_owned()
+            }
+            (None, Agent::Steering) => format!(
+                "see `neighsteer status` for why the agent does not correct it, or {delete}"
+            ),
+            (None, Agent::Paused) => format!("run `neighsteer resume`, or {delete}"),
+            (None, _) => delete.to_owned(),
+        };
+        Part::Binding.wrong(
+            format!("{router} sends to {mac} ({table}), but {ip} is at {on_wire}"),
+            advice,
+        )
+    }
+
+    fn forwarding(&self) -> Check {
+        let (ip, bridge) = (self.neighbor, &self.group.bridge);
+        if let Some((trouble, advice)) = self.group.mac_trouble() {
+            return Part::Forwarding.wrong(format!("{bridge}: {trouble}"), advice);
+        }
+        let Some(mac) = self.wire.mac(self.gateway).or(self.bound().map(|it| it.0)) else {
+            return Part::Forwarding
+                .note(format!("no MAC of {ip} is known to look up on {bridge}"));
+        };
+        let is_delivered = self.reply.router || self.reply.source;
+        let mut ingress = self.group.ingress_ports();
+        match &self.port {
+            Some(port) if ingress.any(|it| it.name == *port) || self.group.other_ports.contains(port) => {
+                Part::Forwarding.ok(format!("{bridge} has learnt {mac} on {port}"))
+            }
+            Some(port) => Part::Forwarding.wrong(
+                format!("{bridge} has learnt {mac} on {port}, which does not lead outside"),
+                "find the pod or interface of this node that sends with this MAC",
+            ),
+            None if !self.egress.is_switched => Part::Forwarding.ok(format!(
+                "{bridge} has no forwarding entry for {mac}, and this router's packets need none"
+            )),
+            None if is_delivered && !self.reply.is_switched && !mac.is_multicast() => Part::Forwarding.wrong(
+                format!("{bridge} floods every packet for {mac}: the flow that takes its replies lacks NORMAL, so the bridge does not learn it"),
+                self.steer_advice("`neighsteer trace` shows that flow"),
+            ),
+            None => Part::Forwarding.note(format!("{bridge} has no forwarding entry for {mac}, and floods packets for it")),
+        }
+    }
+
+    fn flows(&self) -> Check {
+        let (ip, router, bridge) = (self.neighbor, &self.router, &self.group.bridge);
+        let advice = "ovnkube-node writes the flows of its gateway routers: check its log, and `neighsteer audit`";
+        let Egress {
+            ports,
+            request_ports,
+            ..
+        } = &self.egress;
+        let misses = |ports: &[Arc<str>]| {
+            self.port
+                .as_ref()
+                .map_or(ports.is_empty(), |it| !ports.contains(it))
+        };
+        let found = match (&self.port, self.egress.untranslated) {
+            _ if ports.is_empty() => format!("packets of {router} for {ip} do not leave {bridge}"),
+            (Some(port), _) if misses(ports) => {
+                return Part::Flows.wrong(
+                    format!("packets of {router} leave {bridge} by {}, but {ip} is behind {port}", joined(ports)),
+                    "no flow takes this network's packets to a localnet pod or another port of the same bridge: \
+                     move one of the two to another node",
+                );
+            }
+            (_, Some(source)) => format!(
+                "packets of {router} leave {bridge} with the masquerade address {source}: no flow translates it"
+            ),
+            _ if self.bound().is_none() && misses(request_ports) => {
+                let kind = if ip.is_ipv4() {
+                    "ARP requests"
+                } else {
+                    "neighbor solicitations"
+                };
+                format!("{kind} of {router} for {ip} do not leave {bridge} towards it")
+            }
+            _ => {
+                return Part::Flows.ok(format!(
+                    "packets of {router} leave {bridge} by {}",
+                    joined(ports)
+                ));
+            }
+        };
+        Part::Flows.wrong(found, advice)
+    }
+
+    fn answer(&self) -> Check {
+        let (router, source, reply) = (&self.router, &self.group.source.name, self.reply);
+        let is_steered = reply.source && !reply.is_over_limit;
+        let is_bound = self.bound().is_some() || self.after[0].is_some();
+        let found = match reply.steering {
+            _ if reply.router => format!("its replies reach {router}"),
+            Steering::Ours if is_steered => {
+                format!("its replies reach {source}, and {router} after a request of its own")
+            }
+            Steering::Theirs if is_steered => {
+                format!("its replies reach {source}, whose bindings another program mirrors")
+            }
+            Steering::Incomplete if is_steered && is_bound => {
+                format!("its replies reach {source}, and {router} has a binding")
+            }
+            Steering::Incomplete if is_steered && self.agent == Agent::Steering => {
+                let found = format!(
+                    "its replies reach {source}, and the agent has not yet added the flows of {router}"
+                );
+                return Part::Answer
+                    .unknown(found, "run this command again, and see `neighsteer status`");
+            }
+            Steering::None if reply.is_switched && !reply.is_pinned && !reply.is_over_limit => {
+                let found =
+                    "its replies go to the port that last sent with the shared MAC".to_owned();
+                return match is_bound {
+                    true => Part::Answer.note(found),
+                    false => Part::Answer.unknown(
+                        found,
+                        self.steer_advice("no flow hands replies to the routers"),
+                    ),
+                };
+            }
+            _ => {
+                let (limit, advice) = match reply.is_over_limit {
+                    true => (
+                        ": Open vSwitch stops at its limit of 4,096 resubmits",
+                        self.steer_advice("the bridge has too many routers for a fan-out"),
+                    ),
+                    false if is_steered => (
+                        "",
+                        self.steer_advice("the flow for replies leaves this router out"),
+                    ),
+                    false => (
+                        "",
+                        "find the flow that takes them with `neighsteer trace`".to_owned(),
+                    ),
+                };
+                return Part::Answer
+                    .wrong(format!("its replies do not reach {router}{limit}"), advice);
+            }
+        };
+        match !is_bound && self.awaits_learning() {
+            true => Part::Answer.unknown(
+                format!("{found}, but the reply to the probe has created no MAC_Binding row"),
+                "check that ovn-controller runs and is connected, and `neighsteer incidents` for a meter that drops replies",
+            ),
+            false => Part::Answer.ok(found),
+        }
+    }
+
+    fn steer_advice(&self, cause: &str) -> String {
+        let remedy = match self.agent {
+            Agent::Absent => "start the agent with both gates on, which steers this bridge",
+            Agent::Observing => {
+                "the agent only observes: turn both of its gates on, so that it steers this bridge"
+            }
+            Agent::Paused => "the agent is paused: run `neighsteer resume`",
+            Agent::Steering => {
+                "the agent should steer it: see `neighsteer status` and `neighsteer audit`"
+            }
+        };
+        format!("{cause}; {remedy}")
+    }
+
+    /// The rows that the reply to the probe has created or changed.
+    fn changes(&self) -> Option<Check> {
+        let mac = self.wire.mac(self.gateway)?;
+        let routers = [&self.router, &self.group.source.name];
+        let rows = routers
+            .into_iter()
+            .zip(self.before.into_iter().zip(self.after));
+        let changed = rows.filter(|(_, (before, after))| before != after && *after == Some(mac));
+        let changes = changed.map(|(router, (before, _))| match before {
+            None => format!("created the binding of {router}"),
+            Some(old) => format!("changed the binding of {router} from {old} to {mac}"),
+        });
+        let mut changes: Vec<_> = changes.collect();
+        changes.dedup();
+        let found = format!(
+            "the reply to this command's probe has {}",
+            changes.join(", and ")
+        );
+        (!changes.is_empty()).then(|| Part::Probe.note(found))
+    }
+}
