@@ -5,6 +5,10 @@ pub(crate) mod root {
 }
 
 pub(crate) mod audit {
+    pub use crate::audit::{
+        Delivery as Sight, RESUBMIT_LIMIT as LOOKUP_LIMIT, TracedFrame as Question,
+        deliveries as sights,
+    };
     pub use crate::frames::{FrameError, Message, Neighbour};
 }
 

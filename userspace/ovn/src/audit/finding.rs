@@ -168,9 +168,9 @@ pub enum Finding {
         /// How many followers do.
         followers: usize,
     },
-    /// The translation of a frame runs into the limit of lookups.
+    /// The translation of a frame runs into the limit of resubmits.
     #[error(
-        "{frame} reaches the limit: Open vSwitch drops the rest of its actions after {lookups} lookups"
+        "{frame} reaches the limit: Open vSwitch drops the rest of its actions after {lookups} resubmits"
     )]
     LookupLimit {
         /// The frame.

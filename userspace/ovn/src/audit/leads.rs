@@ -15,7 +15,7 @@ pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
     Some(tables?.into_iter().flatten().collect())
 }
 
-/// The table that an action names, if it names one; `None` where the action is unknown.
+/// The table that an action names, if it names one; `None` if the action is unknown.
 fn read(text: &str, own: u8) -> Option<Option<u8>> {
     if let Some(experimenter) = text.strip_prefix("action(65535,0x2320") {
         return nicira(experimenter, own);

@@ -18,10 +18,10 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// A row that is younger at the source may be under way.
-const UNDER_WAY_MS: i64 = 1_000;
+/// A row that is younger at the source may be in flight.
+const IN_FLIGHT_MS: i64 = 1_000;
 /// So long a packet waits in OVN for the row of its neighbour.
-const PACKETS_WAIT_MS: i64 = 10_000;
+const OVN_BUFFER_TIMEOUT_MS: i64 = 10_000;
 
 /// The rows of one follower that are not what the design wants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
@@ -99,9 +99,9 @@ pub fn mirrored(
         let place = match compared.state {
             RowState::Right | RowState::Expiring | RowState::Unasked => continue,
             RowState::Stale => &mut router.stale,
-            _ if age < UNDER_WAY_MS => continue,
+            _ if age < IN_FLIGHT_MS => continue,
             RowState::Wrong => &mut router.wrong,
-            _ if age < PACKETS_WAIT_MS => &mut router.late,
+            _ if age < OVN_BUFFER_TIMEOUT_MS => &mut router.late,
             _ => &mut router.missing,
         };
         place.insert(compared.ip);

@@ -1,6 +1,7 @@
 //! Where a bridge differs from the design (OKEP-6691) with `disable-udn-arp-ndp-flood` on. Pure: a group,
 //! the bridge's flows, ports and forwarding table, and translations of frames in; findings out.
 
+mod delivery;
 mod fields;
 mod finding;
 mod leads;
@@ -9,7 +10,6 @@ mod observed;
 mod reach;
 mod region;
 mod rules;
-mod sight;
 #[cfg(test)]
 mod tests;
 mod translation;
@@ -19,13 +19,13 @@ use std::{net::IpAddr, sync::Arc};
 use serde::Serialize;
 
 pub use crate::released::audit::*;
+pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
 pub use fields::Fields;
 pub use finding::{FanOut, Finding};
 pub use mirrored::{RouterRows, mirrored};
 pub use observed::{Observed, PortNames};
 pub use reach::TrafficKind;
-pub use sight::{Disagreement, Question, Sight, disagreements, sights, unrequested};
-pub use translation::{DatapathPorts, LOOKUP_LIMIT, Step, Translation, Visit};
+pub use translation::{DatapathPorts, RESUBMIT_LIMIT, Step, Translation, Visit};
 
 use super::frames::ALL_NODES;
 use crate::{
@@ -56,7 +56,7 @@ pub struct BridgeAudit {
 pub struct Lookups {
     /// The frame.
     pub frame: TrafficKind,
-    /// Lookups in flow tables, against [`LOOKUP_LIMIT`].
+    /// Lookups in flow tables, against [`RESUBMIT_LIMIT`].
     pub lookups: usize,
     /// Whether the limit was reached.
     pub over_limit: bool,

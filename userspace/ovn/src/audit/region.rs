@@ -15,7 +15,7 @@ pub(super) struct Region {
 }
 
 impl Region {
-    /// The frames of the set that a match takes; `None` where there are none. A field that is only known as
+    /// The frames of the set that a match takes; `None` if there are none. A field that is only known as
     /// text takes all frames that may have it.
     pub(super) fn intersect(&self, matches: &Match) -> Option<Self> {
         let own = &self.fields;
@@ -59,7 +59,7 @@ impl Region {
         self.intersect(matches).as_ref() == Some(self)
     }
 
-    /// Whether the frames have a field that is only known as text: all of them, or none; `None` where that
+    /// Whether the frames have a field that is only known as text: all of them, or none; `None` if that
     /// cannot be told.
     fn has(&self, text: &str) -> Option<bool> {
         // Keywords of frames that are neither ARP nor ICMPv6 (ovs-fields(7)).
@@ -106,7 +106,7 @@ impl Region {
     }
 }
 
-/// What both allow; `None` where they contradict each other.
+/// What both allow; `None` if they contradict each other.
 fn meet<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<Option<T>> {
     match (one, other) {
         (Some(one), Some(other)) if one != other => None,

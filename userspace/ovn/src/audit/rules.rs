@@ -133,7 +133,7 @@ pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
     bridge.chain(routers).collect()
 }
 
-/// Steering flows without an effect: one flow above takes all of their frames. Where that one fans out it is
+/// Steering flows without an effect: one flow above takes all of their frames. If that one fans out it is
 /// a finding already.
 pub(super) fn shadowed(
     plan: &BridgePlan,
@@ -164,7 +164,7 @@ pub(super) fn shadowed(
     findings
 }
 
-/// Each measured frame reaches the source and no other router, whatever the flows look like. Where another
+/// Each measured frame reaches the source and no other router, whatever the flows look like. If another
 /// finding explains a difference, that is enough.
 pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
     let explains = |finding: &Finding, frame| match finding {

@@ -9,7 +9,7 @@ use crate::openflow::Cookie;
 
 /// How many lookups in flow tables one translation may make, all bridges together (`MAX_RESUBMITS` in Open
 /// vSwitch); a frame that goes through conntrack is translated anew behind it.
-pub const LOOKUP_LIMIT: usize = 4_096;
+pub const RESUBMIT_LIMIT: usize = 4_096;
 
 /// How a frame is translated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -48,9 +48,9 @@ pub struct Visit {
 pub struct Step {
     /// The table.
     pub table: u8,
-    /// The flow's priority; `None` where no flow matched.
+    /// The flow's priority; `None` if no flow matched.
     pub priority: Option<u16>,
-    /// The flow's cookie; 0 where it has none.
+    /// The flow's cookie; 0 if it has none.
     #[serde(serialize_with = "hex")]
     pub cookie: Cookie,
     /// The flow's match, as it was printed.

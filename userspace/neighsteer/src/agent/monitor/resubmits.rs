@@ -10,8 +10,8 @@ use anyhow::Context as _;
 
 use crate::{
     audit::{
-        DatapathPorts, Fields, Lookups, Observed, PortNames, Sight, Translation, probes, sights,
-        unrequested,
+        DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, Translation, deliveries,
+        probes, unrequested,
     },
     openflow::{
         Port, Switch,
@@ -49,13 +49,13 @@ pub(crate) async fn measure(
         let fields = Fields::of(&frame);
         let datapath = DatapathPorts::default();
         let translated = translate(group, names, in_port, &fields, &datapath, control).await;
-        let (translation, sights) = translated?;
+        let (translation, deliveries) = translated?;
         measured.push(Lookups {
             frame: kind,
             lookups: translation.lookups,
             over_limit: translation.over_limit,
-            routers: unrequested(&translation, &sights).count(),
-            source: sights.iter().any(|it| it.is_source),
+            routers: unrequested(&translation, &deliveries).count(),
+            source: deliveries.iter().any(|it| it.is_source),
         });
     }
     Ok(measured)
@@ -76,10 +76,10 @@ pub(crate) async fn missed(
         for (_, frame) in probes(group) {
             let fields = Fields::of(&frame);
             let translated = translate(group, names, uplink, &fields, &datapath, &mut control);
-            let (translation, sights) = translated.await?;
+            let (translation, deliveries) = translated.await?;
             if translation.over_limit {
-                let sights = sights.into_iter().filter(|it| !it.cut_off);
-                let seen: BTreeSet<_> = sights.filter_map(|it| it.router).collect();
+                let deliveries = deliveries.into_iter().filter(|it| !it.cut_off);
+                let seen: BTreeSet<_> = deliveries.filter_map(|it| it.router).collect();
                 let routers = std::iter::once(&group.source).chain(&group.followers);
                 let routers = routers.filter(|it| !seen.contains(&it.name));
                 let ports: Vec<_> = routers.map(|it| Arc::clone(&it.external_port)).collect();
@@ -102,12 +102,12 @@ pub(crate) async fn translate(
     fields: &Fields,
     datapath: &DatapathPorts,
     control: &mut UnixCtlSession,
-) -> anyhow::Result<(Translation, Vec<Sight>)> {
+) -> anyhow::Result<(Translation, Vec<Delivery>)> {
     let bridge = &group.bridge;
     let flow = format!("in_port={in_port}{}", fields.text);
     let traced = control.trace(bridge, &flow).await;
     let text = traced.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
     let translation = Translation::parse(&text).with_names(names, datapath);
-    let sights = sights(group, names, &translation);
-    Ok((translation, sights))
+    let deliveries = deliveries(group, names, &translation);
+    Ok((translation, deliveries))
 }

@@ -2,7 +2,7 @@ use neighsteer_common::Decision;
 
 use super::*;
 use crate::{
-    audit::{DatapathPorts, Disagreement, Question, Translation, disagreements, sights},
+    audit::{DatapathPorts, Disagreement, TracedFrame, Translation, deliveries, disagreements},
     openflow::Port,
 };
 
@@ -49,11 +49,11 @@ fn lookups_actions_and_ports_are_read_bridge_by_bridge() {
 }
 
 #[test]
-fn routers_are_told_by_the_patch_ports_that_frames_come_in_by() {
+fn routers_are_identified_by_the_patch_ports_that_frames_come_in_by() {
     let bridge = Bridge::steered();
     let translation = Translation::parse(TWO_ROUTERS);
     // The lab's rows have no integration bridge: every port is shown as it is.
-    let seen = sights(&bridge.group, &bridge.observed.names, &translation);
+    let seen = deliveries(&bridge.group, &bridge.observed.names, &translation);
     assert_eq!(seen.len(), 2);
     assert_eq!(*seen[0].port, *"patch-br-int-to-breth0_node-1 of br-int");
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
@@ -64,7 +64,7 @@ fn routers_are_told_by_the_patch_ports_that_frames_come_in_by() {
         node.port("br-int", &name, "patch", crate::fixtures::number(40), &ids);
     }
     let names = PortNames::of(&node.rows(), "breth0");
-    let seen = sights(&bridge.group, &names, &translation);
+    let seen = deliveries(&bridge.group, &names, &translation);
     let routers: Vec<_> = seen
         .iter()
         .map(|it| (it.router.as_deref(), it.is_source, it.learns))
@@ -170,8 +170,8 @@ proptest::proptest! {
     }
 }
 
-fn question<'a>(bridge: &'a Bridge, decision: Decision, in_port: u16) -> Question<'a> {
-    Question {
+fn frame<'a>(bridge: &'a Bridge, decision: Decision, in_port: u16) -> TracedFrame<'a> {
+    TracedFrame {
         group: &bridge.group,
         in_port: Port::Number(ofport(in_port)),
         decision,
@@ -185,9 +185,9 @@ fn decision_and_flows_agree_or_it_is_said_where_not() {
     let bridge = Bridge::steered();
     let names = &bridge.observed.names;
     let mut translation = Translation::parse(TWO_ROUTERS);
-    let none = sights(&bridge.group, names, &Translation::default());
+    let none = deliveries(&bridge.group, names, &Translation::default());
     let ask = |decision, in_port, translation: &Translation| {
-        disagreements(question(&bridge, decision, in_port), translation, &none)
+        disagreements(frame(&bridge, decision, in_port), translation, &none)
     };
     assert_eq!(ask(Decision::Normal, 1, &translation), []);
     assert!(matches!(
@@ -215,11 +215,11 @@ fn a_steered_frame_of_a_vlan_that_is_no_gateways_need_not_reach_the_source() {
     let mut translation = Translation::parse(TWO_ROUTERS);
     translation.visits[0].steps[0].priority = Some(52);
     let ask = |bridge: &Bridge, is_tagged| {
-        let question = Question {
+        let frame = TracedFrame {
             is_tagged,
-            ..question(bridge, Decision::SteerArp, 1)
+            ..frame(bridge, Decision::SteerArp, 1)
         };
-        disagreements(question, &translation, &[])
+        disagreements(frame, &translation, &[])
     };
     assert_eq!(ask(&bridge, false), [Disagreement::NotSeenBySource]);
     assert_eq!(ask(&bridge, true), []);

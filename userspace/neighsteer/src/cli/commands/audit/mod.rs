@@ -13,7 +13,7 @@ use crate::{
         clock::Clock,
         monitor::resubmits::{measure, observe},
     },
-    audit::{self, BridgeAudit, LOOKUP_LIMIT},
+    audit::{self, BridgeAudit, RESUBMIT_LIMIT},
     cli::{
         args::connection::ConnectionArgs,
         client::live,
@@ -33,7 +33,7 @@ const MAX_REPEATS: usize = 3;
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Exit code 1 where there is a finding.
+Exit code 1 if there is a finding.
 
 Examples:
   neighsteer audit
@@ -46,7 +46,7 @@ pub struct AuditArgs {
     connection: ConnectionArgs,
 }
 
-/// Audits the bridges; [`Finding::Found`] where one differs from the design.
+/// Audits the bridges; [`Finding::Found`] if one differs from the design.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let named = args.bridge.as_deref();
@@ -152,7 +152,7 @@ fn print(audits: &[BridgeAudit], output: &mut Output<'_>) -> io::Result<()> {
             let [lookups, routers] = [it.lookups, it.routers].map(|count| count.to_string());
             [it.frame.to_string(), lookups, routers, over.to_owned()]
         });
-        let header = format!("frame by the uplink|lookups of {LOOKUP_LIMIT}|routers|");
+        let header = format!("frame by the uplink|resubmits of {RESUBMIT_LIMIT}|routers|");
         writeln!(output)?;
         output.table(&header, rows, [1, 2])?;
     }

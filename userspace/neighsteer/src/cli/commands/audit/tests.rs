@@ -9,7 +9,7 @@ fn lookups(frame: TrafficKind, lookups: usize, routers: usize) -> Lookups {
     Lookups {
         frame,
         lookups,
-        over_limit: lookups > LOOKUP_LIMIT,
+        over_limit: lookups > RESUBMIT_LIMIT,
         routers,
         source: true,
     }

@@ -82,7 +82,7 @@ pub struct BindingsArgs {
     pub(crate) state: StateArgs,
 }
 
-/// Compares the followers' rows with the source's; [`Finding::Found`] where a follower lacks something.
+/// Compares the followers' rows with the source's; [`Finding::Found`] if a follower lacks something.
 pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     if args.watch {
         return self::follow::run(args, output).await;
@@ -233,9 +233,9 @@ impl std::iter::Sum for Tally {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct SourceBinding {
     ip: IpAddr,
-    /// Its MAC; `None` where the row has none that can be read.
+    /// Its MAC; `None` if the row has none that can be read.
     mac: Option<Mac>,
-    /// Since when the source's row was not refreshed, ms; `None` where it has no timestamp.
+    /// Since when the source's row was not refreshed, ms; `None` if it has no timestamp.
     age_ms: Option<i64>,
     /// Whether it is a node's address: the source's row for it is not mirrored.
     node: bool,
@@ -288,7 +288,7 @@ pub struct FollowerBindings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BindingsReport {
     bridge: String,
-    /// The source's external port; `None` where the group has no source with a datapath.
+    /// The source's external port; `None` if the group has no source with a datapath.
     source: Option<String>,
     /// The source's bindings, by address.
     bindings: Vec<SourceBinding>,

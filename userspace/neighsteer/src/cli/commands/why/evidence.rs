@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::{WhyArgs, probe, running};
 use crate::{
     agent::{Connection, model::Model, monitor::resubmits::translate},
-    audit::{DatapathPorts, Fields, PortNames, Sight, Translation},
+    audit::{DatapathPorts, Delivery, Fields, PortNames, Translation},
     cli::client::live,
     frames::Neighbour,
     gateway::{Form, Gateway, Role},
@@ -50,7 +50,7 @@ struct Tracer<'a> {
 }
 
 /// A frame's translation, and the networks behind patch ports that it reaches.
-struct Trace(Translation, Vec<Sight>);
+struct Trace(Translation, Vec<Delivery>);
 
 impl<'a> Examiner<'a> {
     /// Everything about a neighbor that the router sends packets from `source` to.
@@ -254,9 +254,9 @@ impl Tracer<'_> {
             datapath,
             control,
         } = self;
-        let (translation, sights) =
+        let (translation, deliveries) =
             translate(group, names, in_port, fields, datapath, control).await?;
-        Ok(Trace(translation, sights))
+        Ok(Trace(translation, deliveries))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
 
 /// A gateway router, or a network behind another patch port, that a frame gets to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Sight {
+pub struct Delivery {
     /// The router; `None` behind a port that is no gateway router's.
     pub router: Option<Arc<str>>,
     /// Whether it is the group's source.
@@ -25,23 +25,27 @@ pub struct Sight {
     pub lookups: usize,
     /// Whether a binding is learned from the frame there.
     pub learns: bool,
-    /// Whether the limit of lookups cut its way short.
+    /// Whether the limit of resubmits cut its way short.
     pub cut_off: bool,
 }
 
 /// The routers and networks behind the patch ports that a frame went out by, in that order. Without a second
-/// lookup there the frame was dropped at once (another VLAN's, or by the limit of lookups): not seen.
+/// lookup there the frame was dropped at once (another VLAN's, or by the limit of resubmits): not seen.
 #[must_use]
-pub fn sights(group: &BridgeGroup, names: &PortNames, translation: &Translation) -> Vec<Sight> {
-    let mut sights: Vec<Sight> = Vec::new();
+pub fn deliveries(
+    group: &BridgeGroup,
+    names: &PortNames,
+    translation: &Translation,
+) -> Vec<Delivery> {
+    let mut deliveries: Vec<Delivery> = Vec::new();
     let mut inside = false;
     for visit in &translation.visits {
         if visit.depth != 1 {
             // Further bridges behind the first are part of the same way.
-            if let (true, true, Some(sight)) = (inside, visit.depth > 1, sights.last_mut()) {
-                sight.lookups += visit.steps.len();
-                sight.learns |= visit.to_controller > 0;
-                sight.cut_off |= visit.cut_off;
+            if let (true, true, Some(delivery)) = (inside, visit.depth > 1, deliveries.last_mut()) {
+                delivery.lookups += visit.steps.len();
+                delivery.learns |= visit.to_controller > 0;
+                delivery.cut_off |= visit.cut_off;
             }
             continue;
         }
@@ -55,7 +59,7 @@ pub fn sights(group: &BridgeGroup, names: &PortNames, translation: &Translation)
             Arc::clone,
         );
         let router = group.routers().find(|router| router.patch_port == port);
-        sights.push(Sight {
+        deliveries.push(Delivery {
             router: router.map(|it| Arc::clone(&it.name)),
             is_source: router.is_some_and(|it| it.name == group.source.name),
             port,
@@ -64,15 +68,15 @@ pub fn sights(group: &BridgeGroup, names: &PortNames, translation: &Translation)
             cut_off: visit.cut_off,
         });
     }
-    sights
+    deliveries
 }
 
 /// The routers that see a frame by design, not only because they have just sent a request: a learnt flow hands a
 /// follower the replies for a while, and matches only some bits of the address.
 pub fn unrequested<'a>(
     translation: &'a Translation,
-    sights: &'a [Sight],
-) -> impl Iterator<Item = &'a Sight> {
+    deliveries: &'a [Delivery],
+) -> impl Iterator<Item = &'a Delivery> {
     let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
     let learnt = visits
         .flat_map(|it| &it.steps)
@@ -81,9 +85,9 @@ pub fn unrequested<'a>(
     let mut ports: Vec<_> = outputs
         .filter_map(|it| it.strip_prefix("output:"))
         .collect();
-    sights.iter().filter(move |sight| {
-        let requested = ports.iter().position(|port| **port == *sight.port);
-        requested.map(|at| ports.remove(at)).is_none() && sight.router.is_some()
+    deliveries.iter().filter(move |delivery| {
+        let requested = ports.iter().position(|port| **port == *delivery.port);
+        requested.map(|at| ports.remove(at)).is_none() && delivery.router.is_some()
     })
 }
 
@@ -128,7 +132,7 @@ fn taken_by(priority: Option<u16>, none_installed: bool) -> String {
 
 /// One frame, and the state of its bridge.
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct TracedFrame<'a> {
     /// The bridge's group.
     pub group: &'a BridgeGroup,
     /// The port that the frame comes in by.
@@ -145,13 +149,13 @@ pub struct Question<'a> {
 /// other ports than external-ingress ports.
 #[must_use]
 pub fn disagreements(
-    question: Question<'_>,
+    frame: TracedFrame<'_>,
     translation: &Translation,
-    sights: &[Sight],
+    deliveries: &[Delivery],
 ) -> Vec<Disagreement> {
-    let (group, decision) = (question.group, question.decision);
+    let (group, decision) = (frame.group, frame.decision);
     let mut ingress = group.ingress_ports();
-    if !ingress.any(|port| question.in_port == Port::Number(port.ofport)) {
+    if !ingress.any(|port| frame.in_port == Port::Number(port.ofport)) {
         return Vec::new();
     }
     let first = translation.visits.first().and_then(|it| it.steps.first());
@@ -161,7 +165,7 @@ pub fn disagreements(
         (true, false) => found.push(Disagreement::NotSteered {
             decision: decision.name(),
             priority: first.and_then(|step| step.priority),
-            none_installed: !question.is_steered,
+            none_installed: !frame.is_steered,
         }),
         (false, true) => found.push(Disagreement::Steered {
             decision: decision.name(),
@@ -169,15 +173,15 @@ pub fn disagreements(
         _ => {}
     }
     if decision.is_steered() || decision == Decision::Flood {
-        let routers = unrequested(translation, sights);
+        let routers = unrequested(translation, deliveries);
         let followers = routers.filter(|it| !it.is_source).count();
         if followers > 0 {
             found.push(Disagreement::SeenByFollowers { followers });
         }
         // Without a gateway VLAN the flows steer frames of any VLAN, and the integration bridge takes
         // untagged ones alone from a localnet port without a tag.
-        let is_dropped = question.is_tagged && group.gateway_vlan.is_none();
-        if decision.is_steered() && !is_dropped && !sights.iter().any(|it| it.is_source) {
+        let is_dropped = frame.is_tagged && group.gateway_vlan.is_none();
+        if decision.is_steered() && !is_dropped && !deliveries.iter().any(|it| it.is_source) {
             found.push(Disagreement::NotSeenBySource);
         }
     }
