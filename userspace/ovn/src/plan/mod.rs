@@ -14,8 +14,8 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use flows::{REPLIES_TABLE, is_for_followers};
 pub use flows::{INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
+pub(crate) use flows::{REPLIES_TABLE, is_for_followers};
 pub use learn_flows::CONTROLLER_ID;
 pub use others::{
     MANAGER_COOKIE, awaits_manager, foreign_gate, is_steered_by_others, manager_flows,

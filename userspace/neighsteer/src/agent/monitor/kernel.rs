@@ -25,7 +25,7 @@ pub(super) fn tables() -> Vec<KernelTable> {
 }
 
 /// The host's addresses by interface.
-pub(super) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
+pub(crate) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
     let all = nix::ifaddrs::getifaddrs()
         .inspect_err(|error| tracing::debug!(%error, "the host's addresses are not read"));
     let mut addresses = BTreeMap::<String, Vec<IpAddr>>::new();

@@ -3,7 +3,7 @@
 mod bridge;
 mod counters;
 pub(crate) mod frame_log;
-mod kernel;
+pub(crate) mod kernel;
 mod poller;
 mod report;
 pub(crate) mod resubmits;

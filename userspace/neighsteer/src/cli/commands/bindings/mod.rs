@@ -39,9 +39,9 @@ use crate::{
     },
     ids::Mac,
     mirror::{BindingRow, Compared, GroupMembers, RowState, ServerClock, Settings, Skip, compare},
-    time::Now,
     openflow::Switch,
     plan::is_steering,
+    time::Now,
 };
 
 /// A difference counts once it has lasted this long. The mirror leaves a row to OVN for 2 s after a request.

@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use self::evidence::Examiner;
 use crate::{
+    agent::monitor::kernel,
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
@@ -81,7 +82,11 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     let (group, router) = (sender.group, sender.router);
     let gateway = &Gateway::of(group)
         .with_nat_addresses(model.rows())
-        .with_host_addresses(probe::addresses(&group.bridge));
+        .with_host_addresses(
+            kernel::addresses()
+                .remove(&*group.bridge)
+                .unwrap_or_default(),
+        );
     let examiner = Examiner {
         args,
         connection: &connection,

@@ -91,14 +91,3 @@ pub(super) fn is_down(interface: &str) -> bool {
     let found = all.find(|it| it.interface_name == interface);
     found.is_some_and(|it| !it.flags.contains(InterfaceFlags::IFF_RUNNING))
 }
-
-/// The IP addresses of an interface.
-pub(super) fn addresses(interface: &str) -> impl Iterator<Item = IpAddr> {
-    let all = getifaddrs().into_iter().flatten();
-    let own = all.filter(move |it| it.interface_name == interface);
-    own.filter_map(|it| {
-        let address = it.address?;
-        let ipv4 = address.as_sockaddr_in().map(|it| it.ip().into());
-        ipv4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
-    })
-}
