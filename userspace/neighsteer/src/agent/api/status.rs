@@ -227,6 +227,8 @@ pub struct GroupStatus {
     pub source: String,
     /// The gateway routers that get copies of its bindings.
     pub followers: Vec<String>,
+    /// The name in Kubernetes of each router's network.
+    pub networks: BTreeMap<String, String>,
 }
 
 impl Default for GroupStatus {
@@ -240,6 +242,7 @@ impl Default for GroupStatus {
             no_drop: None,
             source: String::new(),
             followers: Vec::new(),
+            networks: BTreeMap::new(),
         }
     }
 }
@@ -259,6 +262,14 @@ impl GroupStatus {
                 .map(|port| port.name.to_string())
                 .collect(),
             source: group.source.name.to_string(),
+            networks: (group.routers())
+                .map(|it| {
+                    (
+                        it.name.to_string(),
+                        neighsteer_ovn::gateway::network_name(it.network.as_deref()),
+                    )
+                })
+                .collect(),
             followers: group
                 .followers
                 .iter()
