@@ -81,15 +81,15 @@ enum Command {
     Agent(Box<commands::agent::AgentArgs>),
     /// Show the state of the running agent
     Status(commands::status::StatusArgs),
-    /// Stop steering and mirroring until `resume`. Counting continues
+    /// Stop steering and mirroring until `resume`. The eBPF program keeps counting
     Pause(commands::pause::PauseArgs),
     /// Steer and mirror again after `pause`
     Resume(commands::pause::PauseArgs),
-    /// Attach the datapath to an interface and count its ARP and NDP
+    /// Attach the eBPF program to an interface and count its ARP and NDP
     Attach(commands::datapath::AttachArgs),
-    /// Detach the datapath from an interface and remove its pins
+    /// Detach the eBPF program from an interface and remove its pins
     Detach(commands::datapath::DetachArgs),
-    /// Show what the datapath has counted
+    /// Show what the eBPF program has counted
     Stats(commands::datapath::StatsArgs),
     /// Classify the frames of a pcap, a pcapng or hex text
     ///

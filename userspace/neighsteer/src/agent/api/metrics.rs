@@ -22,7 +22,7 @@ pub struct Metric {
     pub is_counter: bool,
     /// The names of its labels.
     pub labels: &'static [&'static str],
-    /// What it says.
+    /// Its help text.
     pub help: &'static str,
 }
 
@@ -49,17 +49,17 @@ const fn counter(
 const BUILD_INFO: Metric = gauge(
     "neighsteer_build_info",
     &["version", "mode"],
-    "The running agent; always 1",
+    "The version and node mode of the running agent; the value is always 1",
 );
 const STEERING: Metric = gauge(
     "neighsteer_steering",
     &["bridge"],
-    "1 where this agent steers the bridge, 0 where it observes or leaves the bridge to another program",
+    "1 if this agent steers the bridge; 0 if it observes, is paused, waits for ovnkube-node or leaves the bridge to another program",
 );
 const CONVERGED: Metric = gauge(
     "neighsteer_converged",
     &["bridge"],
-    "1 where the bridge has the flows, port flags and FDB entry that it should have",
+    "1 if the bridge has the flows, port flags and FDB entry that it should have",
 );
 const ROUTERS: Metric = gauge(
     "neighsteer_gateway_routers",
@@ -69,7 +69,7 @@ const ROUTERS: Metric = gauge(
 const CONTENDED: Metric = gauge(
     "neighsteer_contended",
     &["bridge"],
-    "1 while another program removes flows of neighsteer again and again",
+    "1 while another program keeps removing neighsteer's flows",
 );
 const CONNECTED: Metric = gauge(
     "neighsteer_database_connected",
@@ -79,7 +79,7 @@ const CONNECTED: Metric = gauge(
 const DISCONNECTS: Metric = counter(
     "neighsteer_database_disconnects",
     &["database"],
-    "Connections that broke",
+    "Connections to the database that were lost",
 );
 const ATTACHED: Metric = gauge(
     "neighsteer_datapath_attached",
@@ -94,27 +94,27 @@ pub(crate) const FRAMES: Metric = counter(
 pub(crate) const FAILED_CHECKS: Metric = counter(
     "neighsteer_failed_checks",
     &["bridge", "interface", "check"],
-    "Frames that failed a check of their validity",
+    "ARP and NDP frames that failed a validity check",
 );
 pub(crate) const NEIGHBOURS: Metric = gauge(
     "neighsteer_neighbours",
     &["bridge"],
-    "Addresses that were seen on the external network",
+    "IP addresses of neighbours that were seen on the external network",
 );
 pub(crate) const FRAME_RATE: Metric = gauge(
     "neighsteer_frames_per_second",
     &["bridge"],
-    "ARP and NDP frames a second, over the last two seconds",
+    "ARP and NDP frames per second, over the last two seconds",
 );
 pub(crate) const INCIDENTS: Metric = gauge(
     "neighsteer_incidents",
     &["cause"],
-    "Open incidents; `neighsteer incidents` says more",
+    "Open incidents; `neighsteer incidents` lists them",
 );
 pub(crate) const INCIDENTS_OPENED: Metric = counter(
     "neighsteer_incidents_opened",
     &["cause"],
-    "Incidents since the start",
+    "Incidents that were opened since the agent started",
 );
 pub(crate) const NEXT_HOP_INCIDENTS: Metric = gauge(
     "neighsteer_next_hop_incidents",
@@ -124,12 +124,12 @@ pub(crate) const NEXT_HOP_INCIDENTS: Metric = gauge(
 const BINDINGS: Metric = gauge(
     "neighsteer_bindings",
     &["bridge"],
-    "Neighbours that the source has learnt",
+    "MAC bindings that the source gateway router has learnt",
 );
 const LEFT_OUT: Metric = gauge(
     "neighsteer_neighbours_not_mirrored",
     &["bridge"],
-    "Neighbours beyond the limit of the mirror",
+    "Neighbours that are not mirrored because --mirror-neighbours is reached",
 );
 const LAG: Metric = gauge(
     "neighsteer_mirror_lag_seconds",
@@ -139,24 +139,28 @@ const LAG: Metric = gauge(
 const ROWS_WRITTEN: Metric = counter(
     "neighsteer_rows_written",
     &["bridge"],
-    "Rows of MAC_Binding that the mirror has written",
+    "MAC_Binding rows that the mirror has written",
 );
-const QUESTIONS: Metric = counter(
+const REQUESTS: Metric = counter(
     "neighsteer_questions",
     &["bridge"],
-    "Questions of gateway routers for neighbours that they did not know",
+    "ARP requests and neighbour solicitations that followers have sent for unresolved neighbours",
 );
 const UNANSWERED: Metric = gauge(
     "neighsteer_questions_unanswered",
     &["bridge"],
-    "Questions that wait for an answer",
+    "ARP requests and neighbour solicitations of followers that have no reply yet",
 );
 const MEMORY: Metric = gauge(
     "process_resident_memory_bytes",
     &[],
-    "The agent's resident memory",
+    "The agent's resident memory in bytes",
 );
-const CPU: Metric = counter("process_cpu_seconds", &[], "The agent's CPU time");
+const CPU: Metric = counter(
+    "process_cpu_seconds",
+    &[],
+    "The agent's user and system CPU time in seconds",
+);
 
 /// Every metric, in the order of the output.
 pub const ALL: [Metric; 23] = [
@@ -179,7 +183,7 @@ pub const ALL: [Metric; 23] = [
     LEFT_OUT,
     LAG,
     ROWS_WRITTEN,
-    QUESTIONS,
+    REQUESTS,
     UNANSWERED,
     MEMORY,
     CPU,
@@ -193,7 +197,7 @@ type Sample = (Vec<String>, f64);
 pub struct Samples(BTreeMap<&'static str, Vec<Sample>>);
 
 impl Samples {
-    /// What the status says, and what the process uses.
+    /// The metrics from the status, and those of the process.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub fn of_agent(status: &AgentStatus) -> Self {
@@ -226,7 +230,7 @@ impl Samples {
             samples.add(LEFT_OUT, bridge, mirror.left_out as f64);
             samples.add(LAG, bridge, mirror.lag_ms.unwrap_or(0) as f64 / 1e3);
             samples.add(ROWS_WRITTEN, bridge, mirror.counters.writes.total() as f64);
-            samples.add(QUESTIONS, bridge, mirror.counters.questions as f64);
+            samples.add(REQUESTS, bridge, mirror.counters.questions as f64);
             samples.add(UNANSWERED, bridge, mirror.unanswered as f64);
         }
         if let Some((cpu_seconds, memory)) = process() {
@@ -314,7 +318,7 @@ mod tests {
 # HELP neighsteer_frames ARP and NDP frames that an interface has received (ingress) or sent (egress)
 # TYPE neighsteer_frames counter
 neighsteer_frames_total{bridge=\"br\\\"ex\\n\",interface=\"eth1\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"} 12.0
-# HELP neighsteer_incidents Open incidents; `neighsteer incidents` says more
+# HELP neighsteer_incidents Open incidents; `neighsteer incidents` lists them
 # TYPE neighsteer_incidents gauge
 neighsteer_incidents{cause=\"scan\"} 0.0
 # EOF

@@ -154,7 +154,7 @@ impl Caller {
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
     /// No agent listens.
-    #[error("no agent answers on {path}: {source}; is `neighsteer agent` running with this state directory?", path = .path.display())]
+    #[error("no agent answers on {path}: {source}; start `neighsteer agent`, or correct --state-dir", path = .path.display())]
     Connect {
         /// The socket.
         path: PathBuf,
@@ -162,7 +162,7 @@ pub enum ControlError {
         source: io::Error,
     },
     /// Its socket belongs to another user.
-    #[error("may not ask the agent on {path}: {source}; run this as root or as the agent's user", path = .path.display())]
+    #[error("cannot connect to the agent on {path}: {source}; run this as root or as the agent's user", path = .path.display())]
     Denied {
         /// The socket.
         path: PathBuf,
@@ -170,7 +170,7 @@ pub enum ControlError {
         source: io::Error,
     },
     /// The agent says that it could not do it.
-    #[error("the agent on {path} could not do it: {reason}", path = .path.display())]
+    #[error("the agent on {path} did not run the command: {reason}", path = .path.display())]
     Refused {
         /// The socket.
         path: PathBuf,
@@ -178,7 +178,7 @@ pub enum ControlError {
         reason: String,
     },
     /// No answer came, or none that this version reads.
-    #[error("the agent on {path} gives no answer that can be read ({source}): does it hang, or is it of another version?", path = .path.display())]
+    #[error("the agent on {path} sent no readable answer ({source}); it may hang, or be of an incompatible version", path = .path.display())]
     Answer {
         /// The socket.
         path: PathBuf,
@@ -216,7 +216,7 @@ impl Control {
                 Err(LockError::Io { path, source }) if is_full(&source) => {
                     if !told {
                         let path = path.display();
-                        tracing::warn!(%path, error = %source, "waiting for room; nothing is mirrored meanwhile");
+                        tracing::warn!(%path, error = %source, "the file system is full: the agent starts when there is free space");
                     }
                     told = true;
                     sleep(WAIT_FOR_ROOM).await;
@@ -227,7 +227,7 @@ impl Control {
         let path = socket_path(state_directory);
         let mut listener = match listen(&path) {
             Err(error) if is_full(&error) => {
-                tracing::warn!(%error, "`neighsteer status`, `pause` and `resume` have to wait for room");
+                tracing::warn!(%error, "the file system is full: `neighsteer status`, `pause` and `resume` do not work until there is free space");
                 None
             }
             listener => {

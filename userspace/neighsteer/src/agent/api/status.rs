@@ -18,6 +18,7 @@ use crate::{
         bindings::{
             mirrors::Mirrors,
             node_ips::{NodeBindings, NodeBindingsStatus},
+            scan_limits::Scans,
         },
         config::AgentConfig,
         ebpf::drop_support::why_tc_cannot_drop,
@@ -73,9 +74,11 @@ pub struct AgentStatus {
     pub mirror: BTreeMap<String, mirror::Status>,
     /// Followers that have a limit of their own, because they scan.
     pub limited_routers: Routers,
+    /// Whether a scan limit is still to be written or deleted.
+    pub scan_limits_pending: bool,
     /// Node IPs; `None` = nothing is known of nodes, and nothing was ever written for them.
     pub nodes: Option<NodeBindingsStatus>,
-    /// What is wrong on the wire.
+    /// The open incidents.
     pub incidents: Vec<Incident>,
 }
 
@@ -133,7 +136,8 @@ impl AgentStatus {
             bad_bindings: mirrors.map_or(0, |it| it.bad_rows),
             mirror_lock: mirrors.and_then(Mirrors::lock_state),
             mirror: mirrors.map(Mirrors::status).unwrap_or_default(),
-            limited_routers: parts.limited_routers,
+            limited_routers: parts.scans.limited(),
+            scan_limits_pending: parts.scans.is_pending(),
             nodes: parts.nodes.map(NodeBindings::status),
             incidents: parts.incidents.open().cloned().collect(),
             ..Self::new(config.connection.host.mode)
@@ -179,7 +183,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) datapath: Vec<DatapathStatus>,
     pub(crate) mirrors: Option<&'a Mirrors>,
     pub(crate) nodes: Option<&'a NodeBindings>,
-    pub(crate) limited_routers: Routers,
+    pub(crate) scans: &'a Scans,
     pub(crate) incidents: &'a Incidents,
 }
 
@@ -194,13 +198,13 @@ fn host_name() -> String {
 pub struct DatabaseStatus {
     /// Whether the first snapshot has arrived, ever.
     pub synced: bool,
-    /// Whether the connection stands.
+    /// Whether it is connected now.
     pub connected: bool,
     /// Why it last broke.
     pub last_error: Option<String>,
     /// How often it broke.
     pub disconnects: u64,
-    /// How often it was made anew or tried again, by the cause that ended it or the attempt
+    /// How often it was reconnected or retried, by the cause that ended it or the attempt
     /// ([`SessionError::cause`](crate::ovsdb::SessionError::cause)).
     #[serde(deserialize_with = "word::keys")]
     pub reconnects: BTreeMap<Word, u64>,
@@ -214,7 +218,7 @@ pub struct GroupStatus {
     pub bridge: String,
     /// The MAC address that they share.
     pub bridge_mac: Mac,
-    /// What is wrong where the bridge's own port has another address, and what to do.
+    /// What is wrong if the bridge's own port has another address, and what to do.
     pub mac_trouble: Option<String>,
     /// The port that the host is behind: `LOCAL`, or on a DPU the representor's name.
     pub host: String,
@@ -296,7 +300,7 @@ pub struct DatapathStatus {
     pub validate: Word,
     /// Why it is not attached.
     pub error: Option<String>,
-    /// What its counters cannot see.
+    /// What its counters miss.
     pub warnings: Vec<String>,
 }
 

@@ -1,6 +1,13 @@
 //! Gives followers that scan a limit of their own, and takes it away again.
 
-use std::{net::IpAddr, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use neighsteer_common::backoff::Backoff;
 use tokio::{
@@ -38,6 +45,8 @@ pub(crate) struct Scans {
     last_tick: Instant,
     wanted: watch::Sender<Routers>,
     written: watch::Receiver<Routers>,
+    /// Whether limits may have been written that `written` does not have yet.
+    is_writing: Arc<AtomicBool>,
     task: JoinSet<()>,
     switch: Switch,
     masquerade: Masquerade,
@@ -54,6 +63,7 @@ impl Scans {
             scanners: Scanners::default(),
             seconds: interval(Duration::from_secs(1)),
             written: written.subscribe(),
+            is_writing: Arc::default(),
             wanted,
             task: JoinSet::new(),
             last_tick: Instant::now(),
@@ -63,7 +73,14 @@ impl Scans {
         };
         (scans.seconds).set_missed_tick_behavior(MissedTickBehavior::Delay);
         let wanted = scans.wanted.subscribe();
-        (scans.task).spawn(keep(config.clone(), chassis.to_owned(), wanted, written));
+        let is_writing = Arc::clone(&scans.is_writing);
+        (scans.task).spawn(keep(
+            config.clone(),
+            chassis.to_owned(),
+            wanted,
+            written,
+            is_writing,
+        ));
         scans
     }
 
@@ -111,6 +128,11 @@ impl Scans {
         }
     }
 
+    /// Whether a limit is still to be written or deleted.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_writing.load(Ordering::SeqCst) || *self.wanted.borrow() != *self.written.borrow()
+    }
+
     /// The routers whose limit is written.
     pub(crate) fn limited(&self) -> Routers {
         self.written.borrow().clone()
@@ -123,10 +145,12 @@ async fn keep(
     chassis: String,
     mut wanted: watch::Receiver<Routers>,
     written: watch::Sender<Routers>,
+    is_writing: Arc<AtomicBool>,
 ) {
     let mut failures = 0;
     loop {
         let routers = wanted.borrow_and_update().clone();
+        is_writing.fetch_or(routers != *written.borrow(), Ordering::SeqCst);
         let limited = match write(&config.connection, &chassis, &routers, false).await {
             Ok((limited, _)) => limited,
             Err(error) => {
@@ -140,6 +164,7 @@ async fn keep(
         };
         failures = 0;
         let former = written.send_replace(limited.clone());
+        is_writing.store(false, Ordering::SeqCst);
         for router in limited.difference(&former) {
             tracing::warn!(%router, a_second = RATE, "rate-limiting a router's ARP requests: too many are unanswered");
         }

@@ -55,9 +55,9 @@ impl Driver {
     fn pause(&mut self, paused: bool) -> PauseAnswer {
         let changed = self.state.paused() != paused;
         let kept = self.state.set_paused(paused);
-        let warning = kept
-            .err()
-            .map(|error| format!("a restart of the agent forgets this: {error}"));
+        let warning = kept.err().map(|error| {
+            format!("this cannot be saved, and is lost when the agent restarts: {error}")
+        });
         if let Some(warning) = &warning {
             tracing::warn!(paused, "{warning}");
         }
@@ -83,7 +83,7 @@ impl Driver {
             datapath: self.attachments.status(&[]),
             mirrors: self.mirrors.as_ref(),
             nodes: self.nodes.as_ref(),
-            limited_routers: self.scans.limited(),
+            scans: &self.scans,
             incidents: &self.neighbours.incidents,
         })
     }
@@ -93,9 +93,9 @@ impl Driver {
 pub(super) fn note_pause(paused: bool) {
     if paused {
         tracing::warn!(
-            "paused: our flows, flags and entries go and nothing is mirrored, until `neighsteer resume`"
+            "paused: the agent removes its flows, no-flood flags and FDB entries, and mirrors nothing until `neighsteer resume`"
         );
     } else {
-        tracing::info!("resumed: steering and mirroring as the gates say");
+        tracing::info!("resumed: the agent steers and mirrors again if its feature gates are on");
     }
 }

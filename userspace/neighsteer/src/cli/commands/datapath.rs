@@ -1,4 +1,4 @@
-//! `neighsteer attach`, `detach` and `stats`: the datapath alone, without OVN.
+//! `neighsteer attach`, `detach` and `stats`: the eBPF program alone, without OVN.
 
 use std::{io, path::Path, time::Duration};
 
@@ -32,7 +32,7 @@ Examples:
 pub struct AttachArgs {
     /// The interface, such as the bridge's uplink
     interface: String,
-    /// Where the program runs. A userspace datapath takes frames before tc: use xdp there
+    /// Where the eBPF program runs. Use xdp with OVS's userspace datapath, which receives frames before tc
     #[arg(long, value_enum, default_value = "tc")]
     hook: Hook,
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub struct AttachArgs {
 Example:
   neighsteer detach ens3")]
 pub struct DetachArgs {
-    /// The interface. It may be gone already
+    /// The interface, which may have been deleted already
     interface: String,
     #[command(flatten)]
     bpffs: BpffsArgs,
@@ -78,7 +78,7 @@ pub struct StatsArgs {
     pub bpffs: BpffsArgs,
 }
 
-/// Attaches the datapath. Warnings go to the log.
+/// Attaches the eBPF program. Warnings go to the log.
 pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     anyhow::ensure!(
         args.tag.is_none() || args.hook == Hook::Tc,
@@ -110,7 +110,7 @@ pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
     Ok(Finding::Clean)
 }
 
-/// Takes the datapath off an interface.
+/// Detaches the eBPF program from an interface.
 pub(crate) fn detach(args: &DetachArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let interface = &args.interface;
     let detached = datapath::detach(interface, &args.bpffs.bpffs)?;
@@ -158,14 +158,16 @@ pub fn stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Findin
         match read_stats(attachment, bpffs) {
             Ok(stats) => readable.push(stats),
             Err(error) if failed.is_none() => failed = Some(error),
-            Err(error) => tracing::warn!(error = %crate::agent::chain(&error), "not shown either"),
+            Err(error) => {
+                tracing::warn!(error = %crate::agent::chain(&error), "cannot read the counters of another interface")
+            }
         }
     }
     output.report(&readable, |output| {
         if readable.is_empty() && failed.is_none() {
             writeln!(
                 output,
-                "nothing is attached: the agent does that, or `neighsteer attach INTERFACE`"
+                "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches the eBPF program, and so does an agent unless it has --datapath none"
             )?;
         }
         let mut readable = readable.iter();
@@ -201,7 +203,7 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         (State::Attached, Some(mode), _) => writeln!(output, "{interface}: {mode}")?,
         (_, _, Some(renamed)) => writeln!(
             output,
-            "{interface}: the interface is called {renamed} now; `neighsteer detach {renamed}` detaches the program"
+            "{interface}: the interface was renamed to {renamed}; `neighsteer detach {renamed}` detaches the program"
         )?,
         _ => writeln!(
             output,
@@ -209,7 +211,7 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         )?,
     }
     if stats.counters.is_empty() {
-        writeln!(output, "no ARP or NDP frame yet")?;
+        writeln!(output, "no ARP or NDP frame has been counted yet")?;
     } else {
         let rows = stats.counters.iter().map(|counter| {
             [
@@ -237,7 +239,7 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         [check, verdict.to_owned(), counter.packets.to_string()]
     });
     output.table("failed check|verdict|packets", rows, [2])?;
-    writeln!(output, "dropped: {dropped}")
+    writeln!(output, "invalid frames dropped: {dropped}")
 }
 
 /// How long ago, of two instants in ms.
@@ -398,7 +400,7 @@ mod tests {
                 "ingress arp-reply steer-arp 12 720 3 s ago",
                 "failed check verdict packets",
                 "hop-limit-not-255 invalid 5",
-                "dropped: 4",
+                "invalid frames dropped: 4",
             ]
         );
     }

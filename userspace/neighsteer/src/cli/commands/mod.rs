@@ -14,6 +14,7 @@ pub(crate) mod incidents;
 pub(crate) mod manual;
 pub(crate) mod neighbors;
 pub(crate) mod pause;
+pub(crate) mod plural;
 pub(crate) mod reference;
 pub(crate) mod status;
 pub(crate) mod top;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use super::{plural::count, status::activity};
 use crate::{
     agent::api::{
         socket::{Command, PauseAnswer, request_as},
@@ -17,17 +18,19 @@ use crate::{
     rows::Database,
 };
 
-/// How long the bridges may take to follow.
+/// How long the bridges may take to converge.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How often the agent is asked meanwhile.
+/// How often the status is polled meanwhile.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The flags of `neighsteer pause` and `neighsteer resume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A paused agent removes its flows and meters, and the no-flood flags and FDB entries that only it needs. It mirrors nothing
-and deletes scan limits and the static bindings of node IPs. The datapath goes on counting. The agent stays paused when
-it restarts, until `resume` or a reboot of the node.
+A paused agent removes its flows, meters and scan limits, the static bindings of node IPs, and the no-flood flags and
+FDB entries that only it needs. It mirrors nothing. The eBPF program keeps counting. The agent stays paused when it
+restarts, until `resume` or a reboot of the node.
+
+Both commands wait up to 15 seconds for the change to take effect. The exit code is 1 if it has not.
 
 Examples:
   neighsteer pause
@@ -37,21 +40,25 @@ pub struct PauseArgs {
     state: StateArgs,
 }
 
-/// What came of it.
+/// The result.
 #[derive(Debug, Serialize)]
 struct Report {
     paused: bool,
     changed: bool,
-    /// Whether every bridge has followed.
+    /// Whether every bridge has converged.
     settled: bool,
     /// Static bindings of node IPs that are still there although the agent is paused.
     static_bindings_left: usize,
-    /// Why they are.
+    /// The same for scan limits.
+    scan_limits_left: usize,
+    /// Why they cannot be deleted.
     northbound_error: Option<String>,
+    #[serde(skip)]
+    activity: &'static str,
 }
 
-/// Pauses or resumes, and waits until every bridge has followed and the static bindings have gone;
-/// [`Finding::Found`] where that is not so in time (`neighsteer status` says what).
+/// Pauses or resumes, and waits until every bridge has converged and static bindings and scan limits are deleted;
+/// [`Finding::Found`] if that is not so in time (`neighsteer status` says what).
 ///
 /// # Errors
 /// If no agent answers.
@@ -92,6 +99,12 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         changed: answer.changed,
         settled: status.settled,
         static_bindings_left: nodes.map_or(0, |it| it.static_rows.ours),
+        scan_limits_left: match answer.paused {
+            // A limit that is being written is not listed yet.
+            true => (status.limited_routers.len()).max(status.scan_limits_pending.into()),
+            false => 0,
+        },
+        activity: activity(status),
         northbound_error: northbound.filter(|it| !it.connected).map(|it| {
             let error = it.last_error.as_deref();
             error.unwrap_or("it is not connected").to_owned()
@@ -100,34 +113,41 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
 }
 
 impl Report {
-    fn is_done(&self) -> bool {
-        self.settled && self.static_bindings_left == 0
+    const fn is_done(&self) -> bool {
+        self.settled && self.static_bindings_left == 0 && self.scan_limits_left == 0
     }
 
-    /// Whether waiting any longer is of use.
-    fn is_final(&self) -> bool {
-        self.settled && (self.static_bindings_left == 0 || self.northbound_error.is_some())
+    /// Whether waiting any longer is useless.
+    const fn is_final(&self) -> bool {
+        self.is_done() || (self.settled && self.northbound_error.is_some())
     }
 
     fn describe(&self) -> String {
-        let state = match (self.paused, self.changed) {
-            (true, true) => "paused: the agent steers no bridge and mirrors nothing",
-            (true, false) => "the agent was paused already",
-            (false, true) => "resumed: the agent steers and mirrors as the gates say",
-            (false, false) => "the agent was not paused",
-        };
-        match (self.static_bindings_left, &self.northbound_error) {
-            _ if !self.settled => {
-                let state = if self.paused { "paused" } else { "resumed" };
-                format!("{state}, but a bridge has not followed yet: see `neighsteer status`")
-            }
-            (0, _) => state.to_owned(),
-            (left, Some(error)) => format!(
-                "{state}; {left} static bindings stay until the northbound database is back: {error}"
-            ),
-            (left, None) => {
-                format!("{state}; {left} static bindings are still there, see `neighsteer status`")
-            }
+        let state = if self.paused { "paused" } else { "resumed" };
+        let left = [
+            (self.static_bindings_left, "static binding"),
+            (self.scan_limits_left, "scan limit"),
+        ];
+        let left = left.into_iter().filter(|(number, _)| *number > 0);
+        let left = Vec::from_iter(left.map(|(number, noun)| count(number, noun))).join(" and ");
+        if !self.settled {
+            return format!("{state}, but a bridge has not converged yet; see `neighsteer status`");
+        }
+        if !left.is_empty() {
+            return match &self.northbound_error {
+                Some(error) => format!(
+                    "{state}, but the agent cannot delete {left} until the northbound database is back: {error}"
+                ),
+                None => format!(
+                    "{state}, but the agent has not deleted {left} yet; see `neighsteer status`"
+                ),
+            };
+        }
+        match (self.paused, self.changed) {
+            (true, true) => "paused: the agent steers no bridge and mirrors nothing".to_owned(),
+            (true, false) => "the agent was paused already".to_owned(),
+            (false, true) => format!("resumed: the agent is {}", self.activity),
+            (false, false) => format!("the agent was not paused; it is {}", self.activity),
         }
     }
 }
@@ -139,7 +159,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_that_stay_because_the_northbound_database_is_away_are_said() {
+    fn a_pause_is_not_done_while_a_scan_limit_exists_or_is_being_written() {
+        let paused = PauseAnswer {
+            paused: true,
+            changed: true,
+            warning: None,
+        };
+        let of = |limited: &[&str], pending: bool| {
+            let status = json!({"settled": true, "limited_routers": limited, "scan_limits_pending": pending});
+            report(&paused, &serde_json::from_value(status).unwrap())
+        };
+        for waiting in [of(&["GR_blue"], false), of(&[], true)] {
+            assert!(!waiting.is_final() && !waiting.is_done());
+            assert!(waiting.describe().contains("not deleted 1 scan limit yet"));
+        }
+        assert!(of(&[], false).is_done());
+    }
+
+    #[test]
+    fn rows_that_stay_because_the_northbound_database_is_disconnected_are_reported() {
         let status = |connected: bool, ours: u64| {
             serde_json::from_value(json!({"settled": true, "nodes": {"source": {}, "static_rows": {"ours": ours}},
                 "databases": {"OVN_Northbound": {"connected": connected, "last_error": "refused"}}})).unwrap()
@@ -152,7 +190,7 @@ mod tests {
         let left = report(&paused, &status(false, 7));
         assert!(left.is_final() && !left.is_done());
         let text = left.describe();
-        assert!(text.contains("7 static bindings stay"), "{text}");
+        assert!(text.contains("cannot delete 7 static bindings"), "{text}");
         assert!(text.contains("refused"), "{text}");
         assert!(!report(&paused, &status(true, 7)).is_final());
         assert!(report(&paused, &status(false, 0)).is_done());

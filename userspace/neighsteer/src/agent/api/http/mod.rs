@@ -84,12 +84,12 @@ async fn listen(address: SocketAddr, audience: Audience, from: Vec<Prefix>, call
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
-                tracing::info!(%address, "metrics and probes");
+                tracing::info!(%address, "serving metrics and probes");
                 return serve(listener, audience, &from, caller).await;
             }
             Err(error) if !is_told => {
                 is_told = true;
-                tracing::warn!(%address, %error, "no metrics and probes yet (--http, --metrics)");
+                tracing::warn!(%address, %error, "cannot listen for metrics and probes (--http, --metrics); retrying");
             }
             Err(_) => {}
         }
@@ -112,7 +112,7 @@ async fn serve(listener: TcpListener, audience: Audience, from: &[Prefix], calle
             Ok((_, client)) if !is_served(client.ip(), from) => {
                 if Instant::now() >= next_log {
                     next_log = Instant::now() + LOG_INTERVAL;
-                    tracing::warn!(client = %client.ip(), "turned away from the metrics: not in --metrics-from");
+                    tracing::warn!(client = %client.ip(), "refused a metrics client that is not in --metrics-from");
                 }
             }
             Ok((stream, _)) => {
@@ -198,7 +198,7 @@ async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) ->
         return plain(StatusCode::FORBIDDEN, "use an IP address or localhost");
     }
     if request.method() != Method::GET {
-        return plain(StatusCode::METHOD_NOT_ALLOWED, "this port is for reading");
+        return plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed");
     }
     let command = match request.uri().path() {
         path if is_public && path != "/metrics" => {

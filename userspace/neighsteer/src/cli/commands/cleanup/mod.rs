@@ -1,4 +1,4 @@
-//! `neighsteer cleanup`: takes everything of ours off the node.
+//! `neighsteer cleanup`: removes neighsteer's changes from the node.
 
 mod static_rows;
 
@@ -7,12 +7,13 @@ use std::io;
 use anyhow::Context as _;
 use serde::Serialize;
 
+use super::plural::count;
 use crate::{
     agent::{
         NodeMode,
         bindings::scan_limits,
         chain,
-        process::lock::NodeLock,
+        process::lock::{LockError, NodeLock},
         state::{BridgeState, StateFile},
         steering::reconcile::Bridge,
     },
@@ -31,8 +32,8 @@ use crate::{
     topology::Prefix,
 };
 
-/// How many static bindings that stay are named.
-const NAMED: usize = 10;
+/// How many static bindings that stay are listed.
+const MAX_LISTED: usize = 10;
 /// Prints the command that deletes each of them.
 pub(crate) const LIST_NOT_OURS: &str =
     "neighsteer cleanup --dry-run --output json | jq -r '.static_bindings_not_ours[].command'";
@@ -40,22 +41,23 @@ pub(crate) const LIST_NOT_OURS: &str =
 /// The flags of `neighsteer cleanup`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Stop the agent first: it would put everything back.
+Stop the agent first: it would restore everything.
 
 This command removes
-* flows with neighsteer's cookie and their two meters, attached programs and their pins
+* flows with neighsteer's cookie and their meters, and the attached eBPF programs with their pins
 * no-flood flags and static FDB entries that the state file records as set by the agent
-* northbound Static_MAC_Binding rows that neighsteer wrote. Others stay: each is named with the command that deletes it
+* northbound Static_MAC_Binding rows that neighsteer wrote. Other rows stay, and are listed with the commands that delete them
 * scan limits: northbound Copp and Meter rows of routers that scan, which get their former policy back
 
-Southbound MAC_Binding rows stay and age. Where OVN-Kubernetes steers a bridge by now, flags, entries and rows stay: it needs them.
+Southbound MAC_Binding rows stay until OVN ages them out. If OVN-Kubernetes itself steers a bridge, its no-flood flags,
+FDB entries and static bindings stay, because OVN-Kubernetes needs them.
 
 Examples:
   neighsteer cleanup --dry-run
   neighsteer cleanup
   neighsteer cleanup --keep-rows")]
 pub struct CleanupArgs {
-    /// Only say what would go. An agent may run meanwhile
+    /// Only print what would be removed. The agent may be running
     #[arg(long)]
     dry_run: bool,
     /// Keep the static bindings of node IPs. They never age. Before OVN 25.03 a row for a deleted router port
@@ -79,10 +81,10 @@ pub struct CleanupArgs {
     bpffs: BpffsArgs,
 }
 
-/// What was taken off, and what was not.
+/// What was removed, and what was not.
 #[derive(Debug, Default, Serialize)]
 struct Report {
-    /// Nothing was: it would be.
+    /// Whether the report only says what would be removed.
     dry_run: bool,
     bridges: Vec<BridgeReport>,
     detached: Vec<String>,
@@ -111,8 +113,8 @@ struct BridgeReport {
 }
 
 impl Report {
-    /// A part that is done; `None` where it is not, which is noted.
-    fn take<T>(&mut self, part: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
+    /// The result of a step; `None` if it failed, and then the error is recorded.
+    fn step<T>(&mut self, part: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
         part.map_err(|error| self.errors.push(chain(error.into().as_ref())))
             .ok()
     }
@@ -130,29 +132,35 @@ impl Report {
     }
 }
 
-/// Cleans up: each part whatever becomes of the others.
+/// Cleans up. Each step runs even if another has failed.
 ///
 /// # Errors
-/// If an agent runs, or something could not be taken off; what could be is off by then.
+/// If an agent runs, or something could not be removed; the rest is removed by then.
 pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     // The host of a DPU has nothing but what is attached.
     let has_switch = args.connection.host.mode != NodeMode::DpuHost;
     let switch = has_switch.then_some(&*args.connection.ovs_rundir);
     let lock = || NodeLock::acquire(&args.state.state_dir, switch);
-    let _lock = (!args.dry_run).then(lock).transpose()?;
+    let _lock = (!args.dry_run).then(lock).transpose().map_err(|error| match error {
+        LockError::Held { path, holder } => anyhow::anyhow!(
+            "an agent is running (pid {holder}, it holds {}) and would restore everything; stop it first, or use --dry-run",
+            path.display()
+        ),
+        error => error.into(),
+    })?;
     let mut report = Report {
         dry_run: args.dry_run,
         ..Report::default()
     };
     if has_switch {
         let cleaned = clean_bridges(args, &mut report).await;
-        report.take(cleaned);
+        report.step(cleaned);
     }
     let bpffs = &args.bpffs.bpffs;
     let interfaces = datapath::pins::interfaces_of_every_version(bpffs)
         .with_context(|| format!("cannot list the pins below {}", bpffs.display()));
-    for interface in report.take(interfaces).unwrap_or_default() {
-        let detached = args.dry_run || report.take(datapath::detach(&interface, bpffs)).is_some();
+    for interface in report.step(interfaces).unwrap_or_default() {
+        let detached = args.dry_run || report.step(datapath::detach(&interface, bpffs)).is_some();
         report.detached.extend(detached.then_some(interface));
     }
     if has_switch {
@@ -161,7 +169,7 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
         let deleted = deleted.context("could not delete scan limits");
         // The report says already that the database was not read.
         if deleted.is_ok() || report.static_bindings_unknown.is_none() {
-            report.limits_deleted = report.take(deleted).unwrap_or_default();
+            report.limits_deleted = report.step(deleted).unwrap_or_default();
         }
     }
     output.report(&report, |output| print(&report, output))?;
@@ -171,9 +179,8 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     };
     anyhow::ensure!(
         report.errors.is_empty(),
-        "{} of the parts could not be {}: {}{hint}",
-        report.errors.len(),
-        if args.dry_run { "looked at" } else { "cleaned" },
+        "the {} is incomplete: {}{hint}",
+        if args.dry_run { "dry run" } else { "cleanup" },
         report.errors.join("; ")
     );
     Ok(Finding::Clean)
@@ -183,13 +190,13 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     let connection = args.connection.parse(live::TIMEOUT)?;
     let switch = Switch::new(&connection.ovs_run_directory);
     let left = "no-flood flags and static FDB entries were left as they are";
-    let state = report.take(StateFile::open(&args.state.state_dir).context(left));
-    // OVN's rows tell which flags a manager wants, too. Without them the rest goes on.
+    let state = report.step(StateFile::open(&args.state.state_dir).context(left));
+    // OVN's rows show which flags ovnkube-node needs too. The rest is cleaned without them.
     let model = match live::model_up_to(Database::Northbound, &connection).await {
         Ok(model) => Ok(model),
         Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
     };
-    let model = report.take(model.context(left));
+    let model = report.step(model.context(left));
     let damage = match args.dry_run {
         true => StateFile::damage,
         false => StateFile::put_aside,
@@ -209,7 +216,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     for (name, desired) in &bridges {
         // Without a daemon there is neither a flow nor a flag left.
         UnixCtl::of_vswitchd(&connection.ovs_run_directory)
-            .context("flows, flags and static FDB entries were not looked at")?;
+            .context("flows, flags and static FDB entries were not checked")?;
         let bridge = Bridge {
             name,
             desired,
@@ -220,7 +227,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             true => bridge.compare().await,
             false => bridge.converge().await,
         };
-        if let Some(it) = report.take(difference) {
+        if let Some(it) = report.step(difference) {
             let flows = it.flows.delete.len();
             report.add(
                 name,
@@ -240,7 +247,7 @@ async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
 }
 
 /// Deletes our flows on every bridge that has a management socket. Steering without a mirror must not stay,
-/// and the cookie alone tells which flows are ours.
+/// and the cookie alone identifies our flows.
 async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
     let directory = switch.rundir();
     let entries = std::fs::read_dir(directory)
@@ -250,17 +257,17 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
         let Some(bridge) = name.to_str().and_then(|name| name.strip_suffix(".mgmt")) else {
             continue;
         };
-        if let Some(ours) = report.take(switch.dump_flows(bridge, Some(COOKIE)).await) {
+        if let Some(ours) = report.step(switch.dump_flows(bridge, Some(COOKIE)).await) {
             let ours: Vec<Flow> = ours.into_iter().map(|installed| installed.flow).collect();
             let deleted = match report.dry_run {
                 true => Some(()),
-                false => report.take(switch.delete_flows(bridge, &ours).await),
+                false => report.step(switch.delete_flows(bridge, &ours).await),
             };
-            let meters = report.take(switch.packet_in_meters(bridge, &METERS).await);
+            let meters = report.step(switch.packet_in_meters(bridge, &METERS).await);
             let mut meters = meters.filter(|_| deleted.is_some()).unwrap_or_default();
             if !report.dry_run
                 && report
-                    .take(switch.delete_meters(bridge, &meters).await)
+                    .step(switch.delete_meters(bridge, &meters).await)
                     .is_none()
             {
                 meters.clear();
@@ -287,46 +294,50 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
     for it in &report.bridges {
         writeln!(
             output,
-            "bridge {}: {} flows deleted, {} no-flood flags restored, {} static FDB entries deleted, {} meters deleted",
+            "bridge {}: {} deleted, {} restored, {} deleted, {} deleted",
             it.bridge,
-            it.flows_deleted,
-            it.no_flood_flags_restored,
-            it.static_fdb_entries_deleted,
-            it.meters_deleted
+            count(it.flows_deleted, "flow"),
+            count(it.no_flood_flags_restored, "no-flood flag"),
+            count(it.static_fdb_entries_deleted, "static FDB entry"),
+            count(it.meters_deleted, "meter")
         )?;
     }
     for interface in &report.detached {
-        writeln!(output, "interface {interface}: detached, pins removed")?;
+        writeln!(
+            output,
+            "interface {interface}: eBPF program detached, pins removed"
+        )?;
     }
     if deleted > 0 {
-        writeln!(output, "{deleted} static bindings deleted")?;
+        writeln!(output, "{} deleted", count(deleted, "static binding"))?;
     }
     if kept > 0 {
         writeln!(
             output,
-            "{kept} static bindings kept. Before OVN 25.03 northd stops when a router port that has some is \
-             deleted: run `neighsteer cleanup` then"
+            "{} kept. Before OVN 25.03, northd stops if a router port with static bindings is \
+             deleted; run `neighsteer cleanup` then",
+            count(kept, "static binding")
         )?;
     }
     let not_ours = &report.static_bindings_not_ours;
     if !not_ours.is_empty() {
         writeln!(
             output,
-            "{} static bindings stay: nothing shows that neighsteer wrote them. If no program needs them:",
-            not_ours.len()
+            "{} without neighsteer's mark kept. To delete a row that no program needs, run:",
+            count(not_ours.len(), "static binding")
         )?;
     }
-    for row in not_ours.iter().take(NAMED) {
+    for row in not_ours.iter().take(MAX_LISTED) {
         let ip = row.ip.map_or("no address".to_owned(), |ip| ip.to_string());
         writeln!(output, "  {}  # {ip} at {:?}", row.command, row.port)?;
     }
-    if not_ours.len() > NAMED {
+    if not_ours.len() > MAX_LISTED {
         writeln!(output, "  for all commands: {LIST_NOT_OURS}")?;
     }
     if limits > 0 {
         writeln!(output, "scan limits deleted: {limits}")?;
     }
-    let unknown = "scan limits and static bindings were not looked for: ";
+    let unknown = "scan limits and static bindings were not checked: ";
     output.lines(unknown, &report.static_bindings_unknown)?;
     if changes == 0 && report.errors.is_empty() {
         writeln!(output, "nothing of ours was found on this node")?;

@@ -1,4 +1,4 @@
-//! Takes our static bindings of node IPs away, and names those that cannot be shown to be ours.
+//! Deletes our static bindings of node IPs, and lists those that cannot be shown to be ours.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -49,7 +49,7 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     match delete(args, &recorded.clone().unwrap_or_default(), report).await {
         Ok(ends_record) => {
             if let Some(state) = state.filter(|_| ends_record && !args.dry_run) {
-                report.take(state.set_static_ports([].into()));
+                report.step(state.set_static_ports([].into()));
             }
         }
         Err(error) if recorded.is_some_and(|ports| ports.is_empty()) && !report.may_have_rows => {
@@ -102,7 +102,10 @@ async fn delete(
             // OVN-Kubernetes relies on the rows too, and may not write them again.
             Some(Gate::On) => target.leave_alone(),
             Some(Gate::Unknown(error)) => {
-                anyhow::bail!("static bindings of node IPs stay: {}", chain(error));
+                anyhow::bail!(
+                    "static bindings of node IPs were not deleted: {}",
+                    chain(error)
+                );
             }
             _ if args.keep_rows => target.leave_alone(),
             _ => {}

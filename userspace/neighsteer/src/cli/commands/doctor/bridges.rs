@@ -7,6 +7,7 @@ use crate::{
         model::Model,
     },
     audit,
+    cli::commands::plural::count,
     openflow::{InstalledFlow, Switch},
     plan::{COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
     topology::{BridgeGroup, HostEndpoint},
@@ -14,10 +15,10 @@ use crate::{
 
 /// What bridges should be like.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct Expected {
     /// Whether they are to be steered now.
     pub(super) steering: bool,
-    /// Whether an agent runs, be it one that does not answer.
+    /// Whether an agent runs, even if it does not answer.
     pub(super) is_running: bool,
     /// Which flows there are.
     pub(super) install: Install,
@@ -28,13 +29,13 @@ pub(super) async fn check(
     model: &Model,
     connection: &Connection,
     config: Option<&AgentConfig>,
-    asked: Asked,
+    expected: Expected,
 ) {
     let topology = model.topology();
     for left_out in audit::left_out(topology, model.rows()) {
         let check = format!("bridge {}", left_out.bridge);
         for finding in &left_out.findings {
-            let advice = "remove the reason; `neighsteer topology` shows all that was left out";
+            let advice = "correct that; `neighsteer topology` lists all that was left out";
             report.error(&check, finding, advice);
         }
     }
@@ -45,7 +46,7 @@ pub(super) async fn check(
     }
     for bridge in model.unknown_bridges() {
         let check = format!("bridge {bridge}");
-        let found = "--host-representor names it, and it does not exist";
+        let found = "--host-representor names this bridge, but it does not exist";
         report.error(check, found, "correct --host-representor");
     }
     let switch = Switch::new(&connection.ovs_run_directory);
@@ -58,7 +59,7 @@ pub(super) async fn check(
         let check = format!("steering on {}", group.bridge);
         let advice = "check ovs-vswitchd and the bridge's management socket";
         match switch.dump_flows(&group.bridge, None).await {
-            Ok(flows) => owner(report, &check, group, &flows, asked),
+            Ok(flows) => owner(report, &check, group, &flows, expected),
             Err(error) => report.error(&check, chain(&error), advice),
         }
     }
@@ -72,8 +73,8 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     let check = &format!("bridge {}", group.bridge);
     let (uplink, mac, source) = (&group.uplink.name, group.bridge_mac, &group.source.name);
     let found = format!(
-        "uplink {uplink}, host behind {host}, address {mac}, source {source}, {} followers",
-        group.followers.len()
+        "uplink {uplink}, host behind {host}, address {mac}, source {source}, {}",
+        count(group.followers.len(), "follower")
     );
     report.ok(check, found);
     if let Some((found, advice)) = group.mac_trouble() {
@@ -84,7 +85,7 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
             report.warn(
                 check,
                 format!("interface {interface} is not in this network namespace: no program can be attached to it"),
-                "bring it back, or run this in the network namespace of Open vSwitch",
+                "restore the interface, or run this in the network namespace of Open vSwitch",
             );
         }
     }
@@ -100,49 +101,55 @@ pub(super) fn owner(
     check: &str,
     group: &BridgeGroup,
     flows: &[InstalledFlow],
-    asked: Asked,
+    expected: Expected,
 ) {
-    let steering = asked.steering;
+    let steering = expected.steering;
     let Ok(gates) = Gates::new(true, true) else {
         return;
     };
     let wanted = plan(group, gates, Install::Overlay);
     let foreign = foreign_gate(&wanted, flows).len();
     let ours = flows.iter().filter(|it| it.flow.cookie == COOKIE).count();
+    let (our_flows, foreign_flows) = (count(ours, "flow"), count(foreign, "flow"));
     let manager = match manager_flows(flows) {
         Some(flows) => format!("; OVN-Kubernetes manages the bridge ({flows})"),
         None => String::new(),
     };
     // With the complete set and the gate off, our flows do not steer.
-    let may_steer = steering || asked.install == Install::Overlay;
-    if ours > 0 && may_steer && !asked.is_running {
+    let may_steer = steering || expected.install == Install::Overlay;
+    if ours > 0 && may_steer && !expected.is_running {
         let found = format!(
-            "{ours} flows of ours steer and no agent runs: followers keep the old MAC of a neighbour that gets another one{manager}"
+            "the bridge has {our_flows} of ours, but no agent runs: if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out{manager}"
         );
         let advice = "start the agent, or run `neighsteer cleanup`";
         return report.error(check, found, advice);
     }
     let (found, advice) = if foreign > 0 && steering {
         (
-            format!("{foreign} flows of another program have the place of ours"),
-            "turn the gate off here or there: the agent stands down beside them",
+            format!("another program has {foreign_flows} with the same match and priority as ours"),
+            "turn the gate off in neighsteer or in that program; until then the agent does not steer this bridge",
         )
     } else if ours == 0 && foreign == 0 && steering {
-        let advice = match asked.is_running {
+        let advice = match expected.is_running {
             true => "see `neighsteer status` and the agent's log",
             false => "start the agent, then see `neighsteer status`",
         };
-        ("no flow of ours".to_owned(), advice)
-    } else if ours > 0 && foreign == 0 && !steering && asked.install == Install::Overlay {
+        ("the bridge has no flow of ours".to_owned(), advice)
+    } else if ours > 0 && foreign == 0 && !steering && expected.install == Install::Overlay {
         (
-            format!("{ours} flows of ours, and the gate is off or paused"),
-            "if the agent has `--flows complete`, use it here, too; otherwise see `neighsteer status`",
+            format!(
+                "the bridge has {our_flows} of ours, although the gate is off or the agent is paused"
+            ),
+            "if the agent has `--flows complete`, run `doctor` with it too; otherwise see `neighsteer status`",
         )
     } else if foreign > 0 {
-        let found = format!("{foreign} flows of another program steer{manager}");
+        let found = format!("another program steers the bridge with {foreign_flows}{manager}");
         return report.ok(check, found);
     } else {
-        return report.ok(check, format!("{ours} flows of ours{manager}"));
+        return report.ok(
+            check,
+            format!("the bridge has {our_flows} of ours{manager}"),
+        );
     };
     report.warn(check, format!("{found}{manager}"), advice);
 }

@@ -24,8 +24,10 @@ pub(super) async fn check(report: &mut Report, config: &AgentConfig, model: &Mod
         let Some(mode) = status.mode else { continue };
         match (mode.warning, mode.in_use) {
             (Some(warning), _) => report.warn(check, warning, "use --mirror auto"),
-            (None, MirrorTo::Asked) => report.ok(check, format!("asked: {}", mode.why)),
-            (None, _) => report.ok(check, format!("all: {}", mode.why)),
+            (None, MirrorTo::Asked) => {
+                report.ok(check, format!("mode asked, because {}", mode.why));
+            }
+            (None, _) => report.ok(check, format!("mode all, because {}", mode.why)),
         }
     }
 }

@@ -11,7 +11,7 @@ mod system;
 #[cfg(test)]
 mod tests;
 
-use self::{bridges::Asked, report::Report};
+use self::{bridges::Expected, report::Report};
 use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
@@ -33,7 +33,7 @@ use crate::{
 /// The flags of `neighsteer doctor`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Use the flags that the agent gets. Exit code 1 where there is an error.
+Use the same flags as for the agent. The exit code is 1 if a check finds an error.
 
 Examples:
   neighsteer doctor
@@ -45,7 +45,7 @@ pub struct DoctorArgs {
     settings: AgentSettings,
 }
 
-/// Checks everything, whatever the one before came to; [`Finding::Found`] where there is an error.
+/// Runs every check, even after one has failed; [`Finding::Found`] if there is an error.
 pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let settings = &args.settings;
     let connection = settings.connection.parse(live::TIMEOUT)?;
@@ -58,12 +58,12 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
         interfaces(&mut report, &connection.host);
     } else {
         let gate = settings.gates().is_ok_and(Gates::steering);
-        let asked = Asked {
+        let expected = Expected {
             steering: running::steers(&agent, directory, gate),
             is_running: !matches!(agent, Err(ControlError::Connect { .. })),
             install: settings.flows,
         };
-        let model = node(&mut report, config.as_ref(), &connection, asked).await;
+        let model = node(&mut report, config.as_ref(), &connection, expected).await;
         let nodes = settings.nodes.config();
         let annotated = nodes::check(&mut report, &nodes, model.as_ref()).await;
         if let Some(model) = &model {
@@ -83,7 +83,10 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
 fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
     let config = settings.config();
     match config.as_ref().map(|config| config.gates.steering()) {
-        Ok(true) => report.ok("gates", "on: the agent steers and mirrors"),
+        Ok(true) => report.ok(
+            "gates",
+            "on: with these settings the agent steers and mirrors",
+        ),
         Ok(false) => report.ok("gates", "off: with these settings the agent observes"),
         Err(error) => {
             let advice = "change the flags: the agent does not start with them";
@@ -100,7 +103,7 @@ fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
         ),
         NodeMode::DpuHost => report.ok(
             "mode",
-            "dpu-host: the agent attaches and counts; it opens no database and installs no flow",
+            "dpu-host: the agent only counts frames; it opens no database and installs no flow",
         ),
     }
     config.ok()
@@ -128,9 +131,9 @@ async fn node(
     report: &mut Report,
     config: Option<&AgentConfig>,
     connection: &Connection,
-    asked: Asked,
+    expected: Expected,
 ) -> Option<Model> {
-    // To take a connection is not to answer.
+    // A daemon that hangs still accepts connections.
     let control = match UnixCtl::of_vswitchd(&connection.ovs_run_directory) {
         Ok(control) => control.call("version", &[]).await,
         Err(error) => Err(error),
@@ -142,7 +145,7 @@ async fn node(
     }
     let model = databases(report, connection).await?;
     northd::check(report, connection, &model).await;
-    bridges::check(report, &model, connection, config, asked).await;
+    bridges::check(report, &model, connection, config, expected).await;
     if let Some(config) = config.filter(|config| config.gates.steering()) {
         mirror::check(report, config, &model).await;
     }
@@ -167,7 +170,7 @@ async fn databases(report: &mut Report, connection: &Connection) -> Option<Model
                 };
                 report.unreached(name, &chain(error.as_ref()), advice);
                 for other in live::DATABASES.into_iter().filter(|it| *it > database) {
-                    let found = format!("not checked, since {name} does not answer");
+                    let found = format!("not checked, because {name} does not answer");
                     report.warn(other.name(), found, format!("repair {name} first"));
                 }
                 return None;

@@ -1,9 +1,12 @@
-//! Whether the other nodes can be known, and what is wrong with some of them.
+//! Whether the Node objects can be read, and what is wrong with some of them.
 
 use super::report::Report;
 use crate::{
     agent::{NodeConfig, chain, model::Model},
-    cli::args::nodes::inventory,
+    cli::{
+        args::nodes::inventory,
+        commands::{plural::count, status::problems::ADD_OWN_NODE},
+    },
     sources::SourceConfig,
     statics::{OwnNode, Warning, own_node, wanted},
     topology::Prefix,
@@ -32,7 +35,8 @@ pub(super) async fn check(
         }
     };
     let (nodes, uplinks) = (inventory.nodes.len(), inventory.uplinks.len());
-    report.ok("nodes", format!("{nodes} nodes, {uplinks} UplinkStates"));
+    let (nodes, uplinks) = (count(nodes, "node"), count(uplinks, "UplinkState"));
+    report.ok("nodes", format!("read {nodes} and {uplinks}"));
     for warning in skipped {
         report.warn(
             "nodes",
@@ -55,9 +59,7 @@ pub(super) async fn check(
         let advice = match &warning {
             Warning::OwnNodeUnknown => {
                 let chassis = model.topology().chassis.as_deref().unwrap_or_default();
-                format!(
-                    "add this node's Node with {chassis} in k8s.ovn.org/node-chassis-id, or use --node-name"
-                )
+                format!("{ADD_OWN_NODE}; this chassis is {chassis}")
             }
             _ => "correct the object that it names".to_owned(),
         };

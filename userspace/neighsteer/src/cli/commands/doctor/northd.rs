@@ -1,4 +1,4 @@
-//! Whether ovn-northd is at work: without it no row of the northbound database gets to a router.
+//! Whether ovn-northd works: without it no row of the northbound database gets to a router.
 
 use std::{
     collections::BTreeSet,
@@ -20,10 +20,10 @@ use crate::{
 const DAEMON: &str = "ovn-northd";
 /// Its monitor starts it again within a second, and a change is on its way for a moment.
 const TRIES: usize = 3;
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The time in `NB_Global.options` that ovnkube renews every half minute, and how old it may be, seconds.
 const HEARTBEAT: &str = "e2e_timestamp";
-const LATEST_HEARTBEAT: u64 = 120;
+const MAX_HEARTBEAT_AGE: u64 = 120;
 
 /// What is known of it.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,20 +35,20 @@ enum Northd {
 
 pub(super) async fn check(report: &mut Report, connection: &Connection, model: &Model) {
     let directories = directories(connection);
-    let mut found = look(&directories, connection, model).await;
+    let mut found = probe(&directories, connection, model).await;
     for _ in 1..TRIES {
         if !matches!(found, Northd::Fails(_)) {
             break;
         }
-        sleep(PAUSE).await;
-        found = look(&directories, connection, model).await;
+        sleep(RETRY_INTERVAL).await;
+        found = probe(&directories, connection, model).await;
     }
     match found {
         Northd::Works(how) => report.ok(DAEMON, how),
         Northd::Fails(why) => report.error(
             DAEMON,
             format!("{why}: static bindings and new networks do not reach the routers"),
-            "look at its log, and start it again",
+            "see its log, then restart or resume it",
         ),
         Northd::Unknown => {
             let names = directories.iter().map(|it| it.display().to_string());
@@ -57,7 +57,7 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
                  the northbound options",
                 names.collect::<Vec<_>>().join(" or ")
             );
-            let advice = "run `ovn-appctl -t ovn-northd status` where it runs";
+            let advice = "run `ovn-appctl -t ovn-northd status` in its container or on its host";
             report.warn(DAEMON, found, advice);
         }
     }
@@ -76,20 +76,20 @@ fn directories(connection: &Connection) -> BTreeSet<PathBuf> {
     BTreeSet::from_iter(directories.map(|it| it.canonicalize().unwrap_or(it)))
 }
 
-async fn look(directories: &BTreeSet<PathBuf>, connection: &Connection, model: &Model) -> Northd {
+async fn probe(directories: &BTreeSet<PathBuf>, connection: &Connection, model: &Model) -> Northd {
     let mut sockets = directories.iter().map(|it| UnixCtl::of_daemon(it, DAEMON));
     if let Some(control) = sockets.find_map(Result::ok) {
-        return answered(control.call("status", &[]).await);
+        return from_status(control.call("status", &[]).await);
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     match live::zone_options(connection, model).await {
-        Ok([wanted, copied]) => copied_to(&wanted, &copied, now.unwrap_or_default().as_secs()),
+        Ok([wanted, copied]) => from_options(&wanted, &copied, now.unwrap_or_default().as_secs()),
         Err(_) => Northd::Unknown,
     }
 }
 
 /// What its answer to `status` means.
-fn answered(status: Result<String, UnixCtlError>) -> Northd {
+fn from_status(status: Result<String, UnixCtlError>) -> Northd {
     match status {
         Ok(status) if status.contains("paused") => Northd::Fails("it is paused".to_owned()),
         Ok(status) => Northd::Works(format!("answers: {}", status.trim())),
@@ -98,7 +98,7 @@ fn answered(status: Result<String, UnixCtlError>) -> Northd {
 }
 
 /// The state of northd, from the options that it copies from one database to the other. `now` is in seconds.
-fn copied_to(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
+fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
     if let Some((key, _)) = wanted.iter().find(|(key, it)| copied.get(*key) != Some(it)) {
         return Northd::Fails(format!(
             "it has not copied NB_Global.options:{key} to the southbound database"
@@ -106,7 +106,7 @@ fn copied_to(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
     }
     let heartbeat = copied.get(HEARTBEAT).and_then(|it| it.parse::<u64>().ok());
     match heartbeat.map(|time| now.saturating_sub(time)) {
-        Some(age) if age <= LATEST_HEARTBEAT => {
+        Some(age) if age <= MAX_HEARTBEAT_AGE => {
             Northd::Works(format!("copied what ovnkube wrote {age} s ago"))
         }
         _ => Northd::Unknown,
@@ -127,20 +127,20 @@ mod tests {
 
     #[test]
     fn without_its_socket_northd_is_judged_by_what_it_copied() {
-        let copied = |wanted, copied| copied_to(&options(wanted), &options(copied), 1_000);
+        let copied = |wanted, copied| from_options(&options(wanted), &options(copied), 1_000);
         assert!(matches!(copied("990", "990"), Northd::Works(_)));
         assert!(matches!(copied("990", "960"), Northd::Fails(_)));
         // ovnkube is away, too: nothing was there to be copied.
         assert_eq!(copied("500", "500"), Northd::Unknown);
         assert_eq!(
-            copied_to(&StringMap::new(), &options("990"), 5_000),
+            from_options(&StringMap::new(), &options("990"), 5_000),
             Northd::Unknown
         );
     }
 
     #[test]
     fn a_paused_northd_does_not_work_and_a_standby_does() {
-        let of = |status: &str| answered(Ok(format!("Status: {status}\n")));
+        let of = |status: &str| from_status(Ok(format!("Status: {status}\n")));
         assert_eq!(
             of("active"),
             Northd::Works("answers: Status: active".to_owned())

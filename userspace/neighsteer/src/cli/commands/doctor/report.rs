@@ -15,7 +15,7 @@ use crate::cli::output::Output;
 pub(super) enum Verdict {
     /// As it should be.
     Ok,
-    /// The agent works, with less than all.
+    /// The agent works with restrictions.
     Warning,
     /// The agent does not work.
     Error,
@@ -36,7 +36,7 @@ pub(super) struct Check {
     pub(super) check: String,
     pub(super) verdict: Verdict,
     pub(super) found: String,
-    /// What to do; `None` where all is well.
+    /// What to do; `None` if all is well.
     pub(super) advice: Option<String>,
 }
 
@@ -60,7 +60,7 @@ impl Report {
         self.add(check, Verdict::Error, found, Some(advice.to_string()));
     }
 
-    /// An error of something that is not there, or that this user may not ask.
+    /// An error of something that is not there, or that this user has no access to.
     pub(super) fn unreached(&mut self, check: impl Display, found: &str, advice: &str) {
         let advice = match found.contains("Permission denied") {
             true => "run this as root, or as a user with access",
@@ -82,6 +82,17 @@ impl Report {
             found: found.to_string(),
             advice,
         });
+    }
+
+    /// Whether an earlier warning or error says the same as `found`, or as a part of it.
+    pub(super) fn lists(&self, found: &str) -> bool {
+        let mut faults = self.checks.iter().filter(|it| it.verdict != Verdict::Ok);
+        faults.any(|it| found.contains(&it.found))
+    }
+
+    pub(super) fn has_warning(&self, check: &str) -> bool {
+        let mut checks = self.checks.iter();
+        checks.any(|it| it.check == check && it.verdict == Verdict::Warning)
     }
 
     pub(super) fn has_errors(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The agent that runs here, if any, and how it differs from the one that was asked about.
+//! The agent that runs here, if any, and how it differs from the settings given to `doctor`.
 
 use std::path::Path;
 
@@ -10,17 +10,17 @@ use crate::{
         process::lock,
         state::StateFile,
     },
-    cli::{args::agent::AgentSettings, commands::status},
+    cli::{args::agent::AgentSettings, commands::status::problems::problems},
 };
 
 /// The agent's status.
 pub(super) type Answer = Result<AgentStatus, ControlError>;
 
-/// Whether bridges are to be steered now: as the running agent was told, else as was asked.
-pub(super) fn steers(agent: &Answer, directory: &Path, asked: bool) -> bool {
+/// Whether bridges are to be steered now: by the running agent's status, else by `gate`.
+pub(super) fn steers(agent: &Answer, directory: &Path, gate: bool) -> bool {
     match agent {
         Ok(status) => status.should_steer(),
-        Err(_) => asked && !StateFile::open(directory).is_ok_and(|state| state.paused()),
+        Err(_) => gate && !StateFile::open(directory).is_ok_and(|state| state.paused()),
     }
 }
 
@@ -32,23 +32,36 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
     };
     let found = chain(error);
     match error {
-        ControlError::Connect { .. } => {
-            report.warn("agent", found, "start `neighsteer agent`");
+        ControlError::Connect { path, source } => {
+            let found = format!("no agent answers on {}: {source}", path.display());
+            report.warn(
+                "agent",
+                found,
+                "start `neighsteer agent`, or correct --state-dir",
+            );
             match StateFile::open(directory) {
                 Ok(state) => {
                     if let Some(damage) = state.damage() {
                         report.warn("agent", damage, "nothing: an agent that starts repairs it");
                     }
                     if state.paused() {
-                        let found = "paused: an agent that starts does not steer";
-                        report.warn("agent", found, "start it, then run `neighsteer resume`");
+                        let found = "the state file records a pause, so an agent that starts does not steer";
+                        report.warn(
+                            "agent",
+                            found,
+                            "start the agent, then run `neighsteer resume`",
+                        );
                     }
                 }
                 Err(error) => report.error("agent", chain(&error), "repair or remove that file"),
             }
         }
-        ControlError::Refused { .. } => report.warn("agent", found, "check what it waits for"),
-        ControlError::Denied { .. } => {
+        ControlError::Refused { .. } => report.warn("agent", found, "see the agent's log"),
+        ControlError::Denied { path, source } => {
+            let found = format!(
+                "cannot connect to the agent on {}: {source}",
+                path.display()
+            );
             report.warn("agent", found, "run this as root or as the agent's user");
         }
         _ => {
@@ -60,33 +73,51 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
     }
 }
 
-/// How the running agent differs from the one that was asked about, and what is wrong with it.
+/// How the running agent differs from the settings given to `doctor`, and what is wrong with it.
 fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
     let mode = settings.connection.host.mode;
     let is_on = status.steering_gate;
     let other_mode = Some(status.mode).filter(|it| *it != mode);
     let other_gate = settings.gates().is_ok_and(|it| it.steering() != is_on);
     if let Some(mode) = other_mode {
-        let found = format!("it runs in mode {mode}");
-        report.warn("agent", found, format!("use --mode {mode} here"));
+        let found = format!("it runs in mode {mode}, and this check has another mode");
+        report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
     }
     if other_gate && is_on {
-        let advice = "use --enable-network-segmentation --disable-udn-arp-ndp-flood here";
-        report.warn("agent", "it runs with the gate on", advice);
+        let advice = "run `doctor` with --enable-network-segmentation --disable-udn-arp-ndp-flood";
+        report.warn(
+            "agent",
+            "it runs with the gate on, and this check has it off",
+            advice,
+        );
     } else if other_gate {
-        let advice = "leave the gates out here, or start the agent with them";
-        report.warn("agent", "it runs with the gate off", advice);
+        let advice = "run `doctor` without the feature gates, or restart the agent with them";
+        report.warn(
+            "agent",
+            "it runs with the gate off, and this check has it on",
+            advice,
+        );
     }
     if status.paused {
-        let found = "paused: it does not steer";
-        report.warn("agent", found, "`neighsteer resume` ends that");
+        let found = "it is paused, and does not steer";
+        report.warn("agent", found, "run `neighsteer resume`");
     }
-    for problem in status::problems(status) {
-        report.warn("agent", problem, "see `neighsteer status`");
+    for problem in problems(status) {
+        if !report.lists(&problem.found) {
+            let advice = problem
+                .advice
+                .as_deref()
+                .unwrap_or("see `neighsteer status`");
+            report.warn("agent", &problem.found, advice);
+        }
     }
-    let modes = status.mirror.values().filter_map(|it| it.mode.as_ref());
-    for warning in modes.filter_map(|it| it.warning.as_deref()) {
-        report.warn("agent", warning, "restart it with --mirror auto");
+    for (bridge, mirror) in &status.mirror {
+        let check = format!("mirror on {bridge}");
+        if let Some(warning) = mirror.mode.as_ref().and_then(|it| it.warning.as_ref())
+            && !report.has_warning(&check)
+        {
+            report.warn(check, warning, "restart the agent with --mirror auto");
+        }
     }
     if other_mode.is_none() && !other_gate {
         report.ok("agent", "it runs; see `neighsteer status`");

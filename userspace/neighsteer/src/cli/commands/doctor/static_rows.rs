@@ -11,7 +11,10 @@ use crate::{
         model::Model,
         state::StateFile,
     },
-    cli::{args::agent::AgentSettings, commands::cleanup::LIST_NOT_OURS},
+    cli::{
+        args::agent::AgentSettings,
+        commands::{cleanup::LIST_NOT_OURS, plural::count},
+    },
     statics::{Masquerade, Owner, StaticRow},
 };
 
@@ -53,9 +56,9 @@ pub(super) async fn check(
     }
     if let Some(first) = others.first() {
         let found = format!(
-            "{} at this node's gateway routers do not have neighsteer's mark, such as one at {}: the agent \
-             neither corrects nor deletes them",
-            others.len(),
+            "this node's gateway routers have {} without neighsteer's mark, the first at {}: the agent \
+             neither corrects nor deletes such rows",
+            count(others.len(), "row"),
             first.port
         );
         let advice = format!(
@@ -70,9 +73,9 @@ pub(super) async fn check(
 fn orphans(rows: &[&StaticRow]) -> Option<String> {
     let ports: BTreeSet<&Arc<str>> = rows.iter().map(|row| &row.port).collect();
     Some(format!(
-        "{} deleted router ports still have some, such as {}: northd before OVN 25.03 does nothing more \
+        "rows remain for {}, the first for {}: before OVN 25.03, northd processes no change \
          until these rows are deleted",
-        ports.len(),
+        count(ports.len(), "deleted router port"),
         ports.first()?
     ))
 }

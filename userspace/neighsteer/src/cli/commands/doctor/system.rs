@@ -17,15 +17,15 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
     let release = name.as_ref().and_then(|name| name.release().to_str());
     kernel(report, release.unwrap_or_default());
     match load::check_preconditions() {
-        _ if datapath == HookArg::None => report.ok("datapath", "off: nothing is counted"),
+        _ if datapath == HookArg::None => report.ok("datapath", "no eBPF program is attached with --datapath none, so no frame is counted"),
         Ok(()) => report.ok(
             "datapath",
-            "this process may load programs, the kernel has BTF",
+            "this process may load eBPF programs, and the kernel has BTF",
         ),
         Err(error) => report.error(
             "datapath",
             chain(&error),
-            "grant the capabilities, or run the agent with --datapath none",
+            "run `doctor` with the privileges of the agent; an agent without them needs --datapath none",
         ),
     }
     for (interface, pins) in of_other_versions(bpffs).unwrap_or_default() {
@@ -40,8 +40,8 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
         true => report.ok("bpffs", format!("mounted at {path}")),
         false => report.warn(
             "bpffs",
-            format!("none at {path}"),
-            "nothing on a node: the agent mounts it; in a pod, mount the node's bpffs, or the pins end with the pod",
+            format!("no BPF file system is mounted at {path}"),
+            "nothing on a node, where the agent mounts it when it attaches; in a pod, mount the node's bpffs, or the pins are lost with the pod",
         ),
     }
 }

@@ -71,7 +71,7 @@ fn installed(cookie: &str) -> Vec<InstalledFlow> {
 #[test]
 fn who_steers_on_a_bridge_is_told_by_its_flows() {
     let ours = format!("{}", crate::plan::COOKIE);
-    let asked = |steering, is_running| Asked {
+    let expected = |steering, is_running| Expected {
         steering,
         is_running,
         install: Install::Overlay,
@@ -88,14 +88,14 @@ fn who_steers_on_a_bridge_is_told_by_its_flows() {
         (installed("0xdeff105"), false, false, Verdict::Ok),
     ] {
         let mut report = Report::default();
-        let asked = asked(steering, is_running);
-        owner(&mut report, "steering", &group(), &flows, asked);
+        let expected = expected(steering, is_running);
+        owner(&mut report, "steering", &group(), &flows, expected);
         assert_eq!(verdicts(&report), [("steering", verdict)], "{report:?}");
     }
     let mut report = Report::default();
-    let complete = Asked {
+    let complete = Expected {
         install: Install::Complete,
-        ..asked(false, false)
+        ..expected(false, false)
     };
     owner(
         &mut report,
@@ -175,4 +175,26 @@ async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
     );
     assert_eq!(of("bpffs").as_deref(), Some("warning"));
     assert_eq!(of("agent").as_deref(), Some("warning"));
+}
+
+#[test]
+fn what_the_checks_and_the_running_agent_both_find_is_listed_once() {
+    let status = serde_json::json!({
+        "mirror": { "br-ex": { "mode": { "packet_ins": true, "warning": "11 probes" } } },
+        "nodes": { "warnings": ["node a has no MAC", "node b has no MAC"] },
+    });
+    let mut report = Report::default();
+    report.warn("mirror on br-ex", "10 probes", "use --mirror auto");
+    report.warn("nodes", "node a has no MAC", "correct it");
+    let agent = Ok(serde_json::from_value(status).unwrap());
+    running::check(&mut report, &agent, &arguments([]).settings);
+    let warnings = report
+        .checks
+        .iter()
+        .filter(|it| it.verdict == Verdict::Warning);
+    let found: Vec<_> = warnings.map(|it| &it.found).collect();
+    assert_eq!(
+        found,
+        ["10 probes", "node a has no MAC", "node b has no MAC"]
+    );
 }

@@ -7,7 +7,7 @@ use std::{io, sync::Arc};
 
 use serde::Serialize;
 
-use super::audit::chosen;
+use super::{audit::chosen, plural::count};
 use crate::{
     cli::{
         args::connection::ConnectionArgs,
@@ -24,19 +24,19 @@ use crate::{
 #[command(after_help = "\
 Examples:
   neighsteer flows --bridge br-ex
-      in the syntax of ovs-ofctl(8)
+      print the desired flows in the syntax of ovs-ofctl(8)
   neighsteer flows --diff
-      exit code 1 where the installed flows differ")]
+      compare them with the installed flows; the exit code is 1 if they differ")]
 pub struct FlowsArgs {
     /// Only this bridge [default: every bridge that gateway routers share]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
     /// overlay: the steering flows above those of ovnkube-node. complete: all ARP and NDP flows, for bridges
-    /// without a manager
+    /// that ovnkube-node does not manage
     #[arg(long, value_name = "SET", default_value_t)]
     flows: Install,
     /// Compare with the installed flows: + is missing, - is not wanted, ! belongs to another program and has
-    /// the place of a desired flow
+    /// the match and priority of a desired flow
     #[arg(long)]
     diff: bool,
     #[command(flatten)]
@@ -56,7 +56,7 @@ struct BridgeFlows {
     changes: Option<FlowChanges>,
 }
 
-/// Prints the flows; with `--diff`, [`Finding::Found`] where the installed ones differ.
+/// Prints the flows; with `--diff`, [`Finding::Found`] if the installed ones differ.
 pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
@@ -101,7 +101,7 @@ async fn show(
 fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
     let BridgeFlows { bridge, flows, .. } = shown;
     let Some(changes) = &shown.changes else {
-        writeln!(output, "# bridge {bridge}, {} flows", flows.len())?;
+        writeln!(output, "# bridge {bridge}, {}", count(flows.len(), "flow"))?;
         return output.lines("", flows);
     };
     writeln!(output, "--- {bridge}, installed")?;
@@ -113,7 +113,7 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
         match there.map(|it| &it.flow) {
             None => writeln!(output, "+{flow}")?,
             Some(there) if changes.foreign.contains(there) => writeln!(output, "!{there}")?,
-            // Another program's, where the owner does not matter.
+            // Another program's, if the owner does not matter.
             Some(there) if there.cookie != COOKIE => writeln!(output, " {there}")?,
             Some(there) if there == flow => writeln!(output, " {flow}")?,
             Some(there) => {

@@ -1,32 +1,36 @@
-//! `neighsteer status`: how the running agent stands.
+//! `neighsteer status`: the state of the running agent.
 
 pub(crate) mod nodes;
+pub(crate) mod problems;
 
 use std::io;
 
-use super::neighbors::or_dash;
+use clap::ValueEnum as _;
+
+use self::problems::problems;
+use super::plural::count;
 use crate::{
     agent::{
         NodeMode,
         api::{
             socket::{Command, request_as},
-            status::AgentStatus,
+            status::{AgentStatus, DatapathStatus},
         },
+        steering::BridgeSteering,
     },
     cli::{
         args::connection::StateArgs,
         client::answer::Answer,
         output::{Finding, Output},
     },
-    mirror::{self, Recipients},
-    ovsdb::LockState,
+    mirror,
     scans::RATE,
 };
 
 /// The flags of `neighsteer status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Exit code 1 where there is a problem.
+The exit code is 1 if a problem is listed, and 2 if no agent answers.
 
 Examples:
   neighsteer status
@@ -36,7 +40,7 @@ pub struct StatusArgs {
     state: StateArgs,
 }
 
-/// Prints what the agent says of itself; [`Finding::Found`] where there is a problem.
+/// Prints the agent's status; [`Finding::Found`] if there is a problem.
 pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let status: Answer<AgentStatus> = request_as(&args.state.state_dir, Command::Status).await?;
     let problems = problems(&status);
@@ -47,136 +51,37 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     Ok(Finding::if_any(!problems.is_empty()))
 }
 
-/// What is not as it should be.
-pub(crate) fn problems(status: &AgentStatus) -> Vec<String> {
-    let mut problems = Vec::new();
-    for (name, database) in status.databases.iter().filter(|(_, it)| !it.connected) {
-        let error = or_dash(database.last_error.as_ref());
-        problems.push(format!("database {name} is disconnected: {error}"));
-    }
-    for steering in &status.steering {
-        let bridge = &steering.bridge;
-        if !steering.converged {
-            let error = or_dash(steering.last_error.as_ref());
-            problems.push(format!("bridge {bridge} has not converged: {error}"));
-        }
-        if let foreign @ 1.. = steering.foreign_flows.len() {
-            problems.push(format!("bridge {bridge} is left to another program: {foreign} of its flows have the place of ours"));
-        }
-        if steering.contended {
-            problems.push(format!(
-                "bridge {bridge} is contended: another program has removed {} of our flows",
-                steering.flows_lost
-            ));
-        }
-    }
-    for group in &status.groups {
-        let reasons = group
-            .no_drop
-            .into_iter()
-            .chain(group.mac_trouble.as_deref());
-        problems.extend(reasons.map(|reason| format!("bridge {}: {reason}", group.bridge)));
-    }
-    if status.should_steer() && status.groups.is_empty() {
-        let problem = "no bridge is steered: no gateway routers of this node share one, or something is missing (see `left out`)";
-        problems.push(problem.to_owned());
-    }
-    problems.extend(status.mirror_lock.and_then(|it| lock_problem("mirror", it)));
-    for (bridge, mirror) in &status.mirror {
-        if lacks_packet_ins(mirror) && status.settled {
-            problems.push(format!(
-                "bridge {bridge} accepts no OpenFlow connection for packet-ins: followers that resolve one neighbour at the same time wait for each other"
-            ));
-        }
-    }
-    for datapath in &status.datapath {
-        if let Some(error) = &datapath.error {
-            problems.push(format!(
-                "interface {} is not attached: {error}",
-                datapath.interface
-            ));
-        }
-    }
-    problems.extend(status.nodes.iter().flat_map(nodes::problems));
-    for it in status.incidents.iter().map(|incident| &incident.issue) {
-        problems.push(format!("{}; {}; to do: {}", it.what, it.effect, it.advice));
-    }
-    problems
-}
-
-fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
-    match &mirror.mode {
-        Some(mode) => !mode.packet_ins,
-        // Older agents have no `mode`. The first release used no packet-ins, and has no limit of neighbours.
-        None => mirror.recipients == Recipients::All && mirror.most_neighbours > 0,
-    }
-}
-
-/// What a database lock that is not ours means.
-fn lock_problem(what: &str, lock: LockState) -> Option<String> {
-    match lock {
-        LockState::Waiting => Some(format!(
-            "another client holds the lock of the {what}, such as another agent of this chassis; this agent waits for it"
-        )),
-        LockState::Stolen => Some(format!(
-            "another client took the lock of the {what}; this agent writes nothing there until it has the lock again"
-        )),
-        LockState::Unknown | LockState::Held => None,
-    }
-}
-
-fn doing(status: &AgentStatus) -> &'static str {
+/// What the agent does now, to follow "the agent is".
+pub(super) fn activity(status: &AgentStatus) -> &'static str {
     let bridges = &status.steering;
     let is_left_to_others = !bridges.is_empty() && bridges.iter().all(|it| it.standing_down);
     let waits = bridges.iter().any(|it| it.waits_for_manager);
     match (status.steering_gate, status.paused) {
-        (false, false) if is_left_to_others => "another program steers every bridge; observing",
+        (false, true) => "observing, and paused until `neighsteer resume`",
+        (true, true) => "paused until `neighsteer resume`",
+        (true, false) if status.groups.is_empty() => "idle: there is nothing to steer",
+        (_, false) if is_left_to_others => "observing: another program steers every bridge",
         (false, false) => "observing",
-        (false, true) => "observing, and paused (`neighsteer resume` ends that)",
-        (true, true) => "paused (`neighsteer resume` ends that)",
-        (true, false) if status.groups.is_empty() => "nothing to steer",
-        (true, false) if is_left_to_others => "another program steers every bridge; observing",
         (true, false) if waits => "waiting for the flows of ovnkube-node",
-        (true, false) if !status.settled => "steering, but not all is in place yet",
+        (true, false) if !status.settled => "steering, but a bridge has not converged yet",
         (true, false) => "steering and mirroring",
     }
 }
 
 fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
-    let mode = match status.mode {
-        NodeMode::Full => String::new(),
-        mode => format!("{mode}, "),
-    };
-    let (version, pid) = (status.version, status.pid);
-    writeln!(output, "agent {version} pid {pid}, {mode}{}", doing(status))?;
+    writeln!(output, "{} is {}", heading(status), activity(status))?;
     for it in &status.groups {
+        let followers = count(it.followers.len(), "follower");
+        let ports = count(it.external_ingress_ports.len(), "external-ingress port");
+        let (bridge, mac, source, host) = (&it.bridge, it.bridge_mac, &it.source, &it.host);
         writeln!(
             output,
-            "bridge {} ({}): host {}, source {}, {} followers, {} external-ingress ports",
-            it.bridge,
-            it.bridge_mac,
-            it.host,
-            it.source,
-            it.followers.len(),
-            it.external_ingress_ports.len()
+            "bridge {bridge} ({mac}): source {source}, {followers}, {ports}, host on port {host}"
         )?;
     }
-    for it in &status.datapath {
-        writeln!(
-            output,
-            "datapath {}: {}, validate {}",
-            it.interface,
-            or_dash(it.mode),
-            it.validate
-        )?;
-    }
+    output.lines("", status.datapath.iter().filter_map(datapath_line))?;
     for it in &status.steering {
-        let watched = if it.watched { "yes" } else { "no" };
-        writeln!(
-            output,
-            "steering {}: {} flows, {} no-flood ports, watched: {watched}; since the start {} flows added, {} deleted, {} lost to others",
-            it.bridge, it.flows, it.no_flood_ports, it.flows_added, it.flows_deleted, it.flows_lost
-        )?;
+        output.lines(&format!("steering {}: ", it.bridge), steering_lines(it))?;
     }
     for (bridge, mirror) in &status.mirror {
         output.lines(&format!("mirror {bridge}: "), mirror_lines(mirror))?;
@@ -194,26 +99,91 @@ fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
         )?;
     }
     output.lines("", nodes::lines(status))?;
-    writeln!(output, "unreadable bindings: {}", status.bad_bindings)?;
+    if status.bad_bindings > 0 {
+        let rows = count(status.bad_bindings, "MAC_Binding row");
+        writeln!(
+            output,
+            "since its start the agent has ignored {rows} with an empty or invalid IP or MAC address"
+        )?;
+    }
     output.lines("left out: ", &status.skipped)
+}
+
+fn heading(status: &AgentStatus) -> String {
+    // Older agents do not name their node.
+    let node = match &*status.node {
+        "" => String::new(),
+        node => format!(" on {node}"),
+    };
+    let mode = match status.mode {
+        NodeMode::Full => String::new(),
+        mode => format!(", mode {mode}"),
+    };
+    format!("agent {}{node} (pid {}{mode})", status.version, status.pid)
+}
+
+/// `None` for an interface with an error, which is listed as a problem.
+fn datapath_line(datapath: &DatapathStatus) -> Option<String> {
+    let invalid = match datapath.validate {
+        "off" => "NDP is not validated".to_owned(),
+        "count" => "invalid NDP is counted".to_owned(),
+        "drop" => "invalid NDP is dropped".to_owned(),
+        other => format!("--validate is {other}"),
+    };
+    let state = match datapath.mode {
+        Some(mode) => format!("the eBPF program is attached with {mode}; {invalid}"),
+        None if datapath.error.is_some() => return None,
+        None => "the eBPF program is not attached yet".to_owned(),
+    };
+    Some(format!("datapath {}: {state}", datapath.interface))
+}
+
+fn steering_lines(steering: &BridgeSteering) -> Vec<String> {
+    let mut lines = vec![match (steering.flows, steering.no_flood_ports) {
+        (0, 0) => "the agent has no flows on this bridge".to_owned(),
+        (flows, ports) => format!(
+            "{}, {}",
+            count(flows, "flow"),
+            count(ports, "no-flood port")
+        ),
+    }];
+    let (added, deleted, lost) = (
+        steering.flows_added,
+        steering.flows_deleted,
+        steering.flows_lost,
+    );
+    if [added, deleted, lost] != [0; 3] {
+        lines.push(format!(
+            "since its start the agent has added {} and deleted {deleted}; other programs have removed {lost}",
+            count(added, "flow")
+        ));
+    }
+    if steering.flows > 0 && !steering.watched {
+        lines.push("there is no OpenFlow flow monitor now, so a removed flow is restored only at the next check (--check-interval)".to_owned());
+    }
+    lines
 }
 
 fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(mode) = &mirror.mode {
-        lines.push(format!("mode {}: {}", word(mode.in_use), mode.why));
+        let name = mode.in_use.to_possible_value();
+        let name = name.as_ref().map_or("", |it| it.get_name());
+        lines.push(format!("mode {name}, because {}", mode.why));
     }
     lines.push(format!(
-        "{} bindings of {}, {} followers, {} rows known",
-        mirror.bindings,
-        or_dash(mirror.source.as_ref()),
-        mirror.followers,
-        mirror.rows
+        "{} has {} for {}; together they have {}",
+        mirror.source.as_deref().unwrap_or("the source"),
+        count(mirror.bindings, "binding"),
+        count(mirror.followers, "follower"),
+        count(mirror.rows, "MAC_Binding row"),
     ));
-    lines.push(format!(
-        "ARP requests and NS of followers: {}, unanswered now: {}",
-        mirror.counters.questions, mirror.unanswered
-    ));
+    if let requests @ 1.. = mirror.counters.questions {
+        lines.push(format!(
+            "ARP requests and NS of followers: {requests} since the start, {} unanswered now",
+            mirror.unanswered
+        ));
+    }
     if let Some(lag_ms) = mirror.lag_ms {
         lines.push(format!("the followers' rows lag by {lag_ms} ms"));
     }
@@ -229,26 +199,49 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     lines
 }
 
-/// A value as it is written on the command line.
-fn word(value: impl clap::ValueEnum) -> String {
-    or_dash(value.to_possible_value().as_ref().map(|it| it.get_name()))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::cli::output::tests::printed;
+
+    pub(super) fn problems(status: &AgentStatus) -> Vec<String> {
+        super::problems(status)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
+    }
 
     pub(super) fn read(json: Value) -> AgentStatus {
         serde_json::from_value(json).unwrap()
     }
 
     #[test]
+    fn numbers_agree_with_their_nouns_and_what_is_normal_has_no_line() {
+        let status = read(json!({
+            "version": "1.0.0", "node": "a", "pid": 7, "steering_gate": true, "settled": true,
+            "groups": [{ "bridge": "br-ex", "bridge_mac": "02:00:00:00:00:01", "host": "LOCAL",
+                "source": "GR_a", "followers": ["GR_blue"], "external_ingress_ports": ["eth1"] }],
+            "steering": [{ "bridge": "br-ex", "flows": 2, "no_flood_ports": 1, "watched": true }],
+            "mirror": { "br-ex": { "source": "GR_a", "bindings": 1, "followers": 1, "rows": 2 } },
+        }));
+        assert_eq!(
+            printed(|output| print(&status, output)),
+            "\
+agent 1.0.0 on a (pid 7) is steering and mirroring
+bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL
+steering br-ex: 2 flows, 1 no-flood port
+mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Binding rows
+"
+        );
+    }
+
+    #[test]
     fn a_pause_is_shown_with_the_gate_off_too() {
         let of = |steering_gate, paused| {
             let groups = json!([{}]);
-            doing(&read(json!({
+            activity(&read(json!({
                 "steering_gate": steering_gate, "paused": paused, "groups": groups, "settled": true,
             })))
         };
@@ -264,7 +257,7 @@ mod tests {
         assert_eq!(problems(&of(false, &[])), Vec::<String>::new());
         assert_eq!(problems(&of(true, &[json!({})])), Vec::<String>::new());
         assert!(problems(&of(true, &[]))[0].contains("no bridge is steered"));
-        assert_eq!(doing(&of(true, &[])), "nothing to steer");
+        assert_eq!(activity(&of(true, &[])), "idle: there is nothing to steer");
     }
 
     #[test]

@@ -1,18 +1,14 @@
 //! What `neighsteer status` says of node IPs.
 
-use super::{lock_problem, or_dash};
-use crate::{
-    agent::{api::status::AgentStatus, bindings::node_ips::NodeBindingsStatus},
-    statics::Strategy,
-};
+use crate::{agent::api::status::AgentStatus, cli::commands::plural::count, statics::Strategy};
 
 /// How followers know node IPs, and why.
 pub(in crate::cli) fn sentence(strategy: Strategy, why: &str) -> String {
     let how = match strategy {
-        Strategy::Asked => "each gateway router asks for them",
-        Strategy::Static => "static bindings",
+        Strategy::Asked => "each gateway router resolves them by ARP or NDP",
+        Strategy::Static => "followers have static bindings",
     };
-    format!("node IPs: {how}, since {why}")
+    format!("node IPs: {how}, because {why}")
 }
 
 /// The lines about node IPs.
@@ -22,15 +18,23 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
     };
     let rows = &nodes.static_rows;
     let first = match &nodes.source {
-        Some(it) => format!(
-            "nodes: {} of {}, {} UplinkStates",
-            it.nodes.known, it.source, it.uplink_states.known
+        Some(source) if !source.synced => {
+            format!("nodes: none have been read yet from {}", source.source)
+        }
+        Some(source) => format!(
+            "nodes: {} and {} from {}",
+            count(source.nodes.known, "Node object"),
+            count(source.uplink_states.known, "UplinkState"),
+            source.source
         ),
         None if nodes.keep_rows => {
-            "nodes: no source; static bindings of an earlier run stay (--keep-rows)".to_owned()
+            "nodes: --nodes is not set; static bindings of an earlier run stay (--keep-rows)"
+                .to_owned()
         }
         None if !nodes.withdraws && rows.ours == 0 => return Vec::new(),
-        None => "nodes: no source; static bindings of an earlier run are deleted".to_owned(),
+        None => {
+            "nodes: --nodes is not set, so static bindings of an earlier run are deleted".to_owned()
+        }
     };
     let second = match (status.should_steer(), nodes.keep_rows) {
         (false, true) => {
@@ -40,54 +44,13 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
         (true, _) => (nodes.strategy.zip(nodes.why.as_ref())).map(|(it, why)| sentence(it, why)),
     };
     let third = format!(
-        "static bindings: {} of ours among {} rows known; since the start {} transactions",
-        rows.ours, rows.rows, rows.counters.transactions
+        "static bindings: neighsteer owns {} of {}; {} since the start",
+        rows.ours,
+        count(rows.rows, "row"),
+        count(rows.counters.transactions, "transaction")
     );
     let lines = [Some(first), second, Some(third)];
     lines.into_iter().flatten().collect()
-}
-
-/// What is not as it should be about nodes.
-pub(super) fn problems(nodes: &NodeBindingsStatus) -> Vec<String> {
-    let mut problems = Vec::new();
-    if let Some(source) = &nodes.source {
-        let error = or_dash(source.last_error.as_ref());
-        if !source.synced {
-            problems.push(format!(
-                "no node is known yet, so followers have no bindings of nodes: {error}"
-            ));
-        } else if !source.nodes.current {
-            problems.push(format!(
-                "nodes may have changed; the agent keeps what was known: {error}"
-            ));
-        }
-        if let bad @ 1.. = source.nodes.bad_objects + source.uplink_states.bad_objects {
-            problems.push(format!("{bad} objects have no readable name: {error}"));
-        }
-    }
-    let rows = &nodes.static_rows;
-    for (number, text) in [
-        (
-            rows.held,
-            "static bindings are left alone for a while: the server refused them, or another program writes them",
-        ),
-        (
-            rows.in_the_way,
-            "static bindings that are not neighsteer's give followers a wrong MAC for a node: `neighsteer doctor` says how to list them",
-        ),
-        (
-            rows.unreadable,
-            "static bindings at our ports have an unreadable address: the agent leaves them alone",
-        ),
-    ] {
-        problems.extend((number > 0).then(|| format!("{number} {text}")));
-    }
-    problems.extend_from_slice(&nodes.warnings);
-    if let Some(error) = &nodes.state_error {
-        problems.push(format!("no static binding is written: {error}"));
-    }
-    problems.extend(lock_problem("static bindings", nodes.lock));
-    problems
 }
 
 #[cfg(test)]
@@ -95,7 +58,7 @@ mod tests {
     use serde_json::json;
 
     use super::{
-        super::{problems, tests::read},
+        super::tests::{problems, read},
         lines,
     };
 
@@ -123,6 +86,16 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_node_object_of_this_node_comes_with_what_to_do() {
+        let warning = crate::statics::Warning::OwnNodeUnknown.to_string();
+        let problems = problems(&read(json!({"nodes": {"warnings": [warning]}})));
+        assert!(
+            problems[0].contains("; to do: add this node's Node object"),
+            "{problems:?}"
+        );
+    }
+
+    #[test]
     fn the_strategy_is_shown_with_its_reason() {
         let status = read(json!({"steering_gate": true, "nodes": {
             "source": null, "strategy": "asked", "why": "9000 static rows are too many", "warnings": [],
@@ -131,9 +104,9 @@ mod tests {
         let lines = lines(&status);
         assert_eq!(
             lines[1],
-            "node IPs: each gateway router asks for them, since 9000 static rows are too many"
+            "node IPs: each gateway router resolves them by ARP or NDP, because 9000 static rows are too many"
         );
-        assert!(lines[2].contains("6 of ours among 10"), "{lines:?}");
+        assert!(lines[2].contains("owns 6 of 10 rows"), "{lines:?}");
         assert!(problems(&status).is_empty());
     }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io};
 
 use serde::Serialize;
 
-use super::status::nodes::sentence;
+use super::{plural::count, status::nodes::sentence};
 use crate::{
     agent::api::{
         socket::{Command, request_as},
@@ -43,7 +43,7 @@ pub struct TopologyArgs {
 struct Report<'a> {
     #[serde(flatten)]
     topology: &'a Topology,
-    /// How followers know node IPs; `None` = no agent answers, or it knows nothing of nodes.
+    /// How followers know node IPs; `None` = no agent steers, or it has no source of nodes.
     node_ips: Option<NodeIps>,
 }
 
@@ -59,7 +59,11 @@ pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow:
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_of_every_chassis(&connection).await?;
     let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
-    let nodes = status.ok().and_then(|status| status.nodes);
+    let nodes = status
+        .ok()
+        .filter(AgentStatus::should_steer)
+        .and_then(|it| it.nodes);
+    // No strategy is in force while the agent observes or is paused.
     let node_ips = nodes.and_then(|nodes| nodes.strategy.zip(nodes.why));
     let report = Report {
         topology: model.topology(),
@@ -108,9 +112,8 @@ fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
         }
     }
     lines.extend(elsewhere.into_iter().map(|(chassis, routers)| {
-        let plural = if routers == 1 { "" } else { "s" };
         let why = format!("pinned to chassis {chassis}");
-        [format!("{routers} router{plural}"), why]
+        [count(routers, "router"), why]
     }));
     lines
 }

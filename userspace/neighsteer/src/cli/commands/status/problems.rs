@@ -1,0 +1,189 @@
+//! The problems in an agent's status, which `status` and `doctor` list.
+
+use std::fmt;
+
+use crate::{
+    agent::{
+        api::status::AgentStatus, bindings::node_ips::NodeBindingsStatus, steering::BridgeSteering,
+    },
+    cli::commands::plural::count,
+    mirror::{self, Recipients},
+    ovsdb::LockState,
+    statics::Warning,
+};
+
+/// What to do if no Node object is this node's.
+pub(crate) const ADD_OWN_NODE: &str =
+    "add this node's Node object to the source of --nodes, or set --node-name to its name";
+
+/// One problem, and what to do if that is known.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    pub(crate) found: String,
+    pub(crate) advice: Option<String>,
+}
+
+impl Problem {
+    fn new(found: impl Into<String>) -> Self {
+        Self {
+            found: found.into(),
+            advice: None,
+        }
+    }
+
+    /// A problem with the last error that the agent had there, if it had one.
+    fn caused(found: &str, error: Option<&String>) -> Self {
+        Self::new(error.map_or_else(|| found.to_owned(), |error| format!("{found}: {error}")))
+    }
+
+    fn to_do(self, advice: impl Into<String>) -> Self {
+        Self {
+            advice: Some(advice.into()),
+            ..self
+        }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.advice {
+            Some(advice) => write!(f, "{}; to do: {advice}", self.found),
+            None => f.write_str(&self.found),
+        }
+    }
+}
+
+/// All problems; none on a healthy node.
+pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (name, database) in status.databases.iter().filter(|(_, it)| !it.connected) {
+        let found = format!("database {name} is disconnected");
+        problems.push(Problem::caused(&found, database.last_error.as_ref()));
+    }
+    problems.extend(status.steering.iter().flat_map(of_bridge));
+    for group in &status.groups {
+        let reasons = group
+            .no_drop
+            .into_iter()
+            .chain(group.mac_trouble.as_deref());
+        problems.extend(reasons.map(|it| Problem::new(format!("bridge {}: {it}", group.bridge))));
+    }
+    if status.should_steer() && status.groups.is_empty() {
+        problems.push(Problem::new(match status.skipped.is_empty() {
+            true => "no bridge is steered, because no gateway router of this node was found on one",
+            false => "no bridge is steered; `neighsteer topology` says what was left out, and why",
+        }));
+    }
+    problems.extend(status.mirror_lock.and_then(|it| of_lock("mirror", it)));
+    for (bridge, mirror) in &status.mirror {
+        if lacks_packet_ins(mirror) && status.settled {
+            problems.push(Problem::new(format!(
+                "bridge {bridge} accepts no OpenFlow connection for packet-ins: followers that resolve one neighbour at the same time wait for each other"
+            )));
+        }
+    }
+    for datapath in status.datapath.iter().filter(|it| it.error.is_some()) {
+        let found = format!("the eBPF program is not attached to {}", datapath.interface);
+        problems.push(Problem::caused(&found, datapath.error.as_ref()));
+    }
+    problems.extend(status.nodes.iter().flat_map(of_nodes));
+    for it in status.incidents.iter().map(|incident| &incident.issue) {
+        problems.push(Problem::new(format!("{}; {}", it.what, it.effect)).to_do(&it.advice));
+    }
+    problems
+}
+
+fn of_bridge(steering: &BridgeSteering) -> Vec<Problem> {
+    let (bridge, mut problems) = (&steering.bridge, Vec::new());
+    if !steering.converged {
+        let found = format!("bridge {bridge} has not converged");
+        problems.push(Problem::caused(&found, steering.last_error.as_ref()));
+    }
+    if let foreign @ 1.. = steering.foreign_flows.len() {
+        problems.push(Problem::new(format!(
+            "bridge {bridge} is left to another program, which has {} with the same match and priority as ours",
+            count(foreign, "flow")
+        )));
+    }
+    if steering.contended {
+        problems.push(Problem::new(format!(
+            "bridge {bridge} is contended: another program has removed {} of our flows",
+            steering.flows_lost
+        )));
+    }
+    problems
+}
+
+fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
+    match &mirror.mode {
+        Some(mode) => !mode.packet_ins,
+        // Older agents have no `mode`. The first release used no packet-ins, and has no limit of neighbours.
+        None => mirror.recipients == Recipients::All && mirror.most_neighbours > 0,
+    }
+}
+
+fn of_lock(what: &str, lock: LockState) -> Option<Problem> {
+    Some(Problem::new(match lock {
+        LockState::Waiting => format!(
+            "another client, such as a second agent of this chassis, holds the OVSDB lock for the {what}; this agent waits for it"
+        ),
+        LockState::Stolen => format!(
+            "another client took the OVSDB lock for the {what}; this agent writes nothing there until it has the lock again"
+        ),
+        LockState::Unknown | LockState::Held => return None,
+    }))
+}
+
+fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if let Some(source) = &nodes.source {
+        let mut add =
+            |found: &str| problems.push(Problem::caused(found, source.last_error.as_ref()));
+        if !source.synced {
+            add("the nodes have not been read yet, so no static bindings are written for them");
+        } else if !source.nodes.current {
+            add("the nodes cannot be read now, so the agent uses those that it read last");
+        }
+        if let bad @ 1.. = source.nodes.bad_objects + source.uplink_states.bad_objects {
+            add(&format!(
+                "the agent has ignored {} without a readable name",
+                count(bad, "object")
+            ));
+        }
+    }
+    let rows = &nodes.static_rows;
+    if rows.held > 0 {
+        problems.push(Problem::new(format!(
+            "the agent retries {} later, because the database refused the write or another program overwrote it",
+            count(rows.held, "static binding")
+        )));
+    }
+    if rows.in_the_way > 0 {
+        let rows = count(rows.in_the_way, "static binding");
+        let found = format!(
+            "followers get a wrong MAC for a node from {rows} that neighsteer did not write"
+        );
+        problems.push(
+            Problem::new(found)
+                .to_do("`neighsteer doctor` prints the command that deletes such a row"),
+        );
+    }
+    if rows.unreadable > 0 {
+        problems.push(Problem::new(format!(
+            "the agent ignores {} with an invalid IP address at this node's gateway routers",
+            count(rows.unreadable, "static binding")
+        )));
+    }
+    let own_node_unknown = Warning::OwnNodeUnknown.to_string();
+    for warning in &nodes.warnings {
+        problems.push(match *warning == own_node_unknown {
+            true => Problem::new(warning).to_do(ADD_OWN_NODE),
+            false => Problem::new(warning),
+        });
+    }
+    if let Some(error) = &nodes.state_error {
+        problems.push(Problem::caused("no static binding is written", Some(error)));
+    }
+    problems.extend(of_lock("static bindings", nodes.lock));
+    problems
+}
