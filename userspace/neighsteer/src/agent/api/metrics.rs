@@ -16,11 +16,11 @@ use super::status::AgentStatus;
 /// A metric.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
-    /// Its name; a counter's gets `_total` behind it.
+    /// Its name; a counter's gets the suffix `_total`.
     pub name: &'static str,
     /// Whether it only grows.
     pub is_counter: bool,
-    /// The names of its labels.
+    /// Its label names.
     pub labels: &'static [&'static str],
     /// Its help text.
     pub help: &'static str,
@@ -254,7 +254,7 @@ impl Samples {
     /// The text that Prometheus reads.
     ///
     /// # Errors
-    /// None that is known: it writes to a string.
+    /// Never in practice: it writes to a string.
     pub fn text(self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(self));

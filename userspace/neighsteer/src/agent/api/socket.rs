@@ -32,19 +32,19 @@ use crate::{
 };
 
 /// The longest request that is read.
-const REQUEST_BYTES: u64 = 4096;
+const MAX_REQUEST_BYTES: u64 = 4096;
 /// How long a client may take for its request: one that is idle must not hold up others.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the agent may take for the answer, and the client to read it.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Clients served at once; a further one waits in the listen queue.
-const CLIENTS: usize = 128;
+const MAX_CLIENTS: usize = 128;
 /// Commands that may wait for the agent.
-const CALLS: usize = 16;
-/// How long a full file system is left alone.
-const WAIT_FOR_ROOM: Duration = Duration::from_secs(2);
+const MAX_CALLS: usize = 16;
+/// The wait before a write to a full file system is retried.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(2);
 
-/// What a client may ask.
+/// The commands of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Command {
@@ -58,13 +58,13 @@ pub enum Command {
     Nodes,
     /// All neighbours.
     Neighbours,
-    /// What is wrong on the wire, and what was.
+    /// The open incidents, and the last ones that are over.
     Incidents,
     /// The metrics, as text.
     Metrics,
     /// How many frames came in, over the last hour.
     Rates,
-    /// The last frames of note, behind the one with this number.
+    /// The recent ARP and NDP events after the one with this number.
     Events(u64),
 }
 
@@ -95,7 +95,7 @@ struct Request {
     command: Command,
 }
 
-/// A command on its way to the driver, and where the answer goes: a JSON object, with `error` where
+/// A command on its way to the driver, and the channel for its answer: a JSON object, with `error` if
 /// the command failed.
 #[derive(Debug)]
 pub(crate) struct Call {
@@ -104,14 +104,11 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Answers with the result of `carry_out`. If the client has gone, `carry_out` does not run.
-    pub(crate) fn answer(
-        self,
-        carry_out: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>,
-    ) {
+    /// Answers with the result of `execute`. If the client has gone, `execute` does not run.
+    pub(crate) fn answer(self, execute: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>) {
         if !self.answer.is_closed() {
             let _activity = Activity::begin("answering a command");
-            let value = carry_out(self.command)
+            let value = execute(self.command)
                 .unwrap_or_else(|error| serde_json::json!({ "error": chain(&*error) }));
             // A client that has gone away needs no answer.
             drop(self.answer.send(value));
@@ -119,14 +116,14 @@ impl Call {
     }
 }
 
-/// Asks the driver, for clients that do not come by the socket.
+/// Sends commands to the driver, for clients of the socket and of the HTTP ports.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller(mpsc::Sender<Call>);
 
 impl Caller {
-    /// Has the driver carry out a command.
+    /// Has the driver run a command.
     pub(crate) async fn call(&self, command: Command) -> anyhow::Result<serde_json::Value> {
-        let value = timeout(TIMEOUT, self.ask(command)).await;
+        let value = timeout(TIMEOUT, self.send(command)).await;
         let value = value.context("the agent is busy")??;
         match value.get("error").and_then(serde_json::Value::as_str) {
             Some(error) => anyhow::bail!("{error}"),
@@ -136,12 +133,12 @@ impl Caller {
 
     /// Whether the driver answers at all. One that waits for a database does.
     pub(crate) async fn is_alive(&self) -> bool {
-        let answer = timeout(TIMEOUT, self.ask(Command::Status)).await;
+        let answer = timeout(TIMEOUT, self.send(Command::Status)).await;
         matches!(answer, Ok(Ok(_)))
     }
 
-    /// Has the driver carry out a command, with an error as a part of the answer.
-    async fn ask(&self, command: Command) -> io::Result<serde_json::Value> {
+    /// Has the driver run a command, with an error as a part of the answer.
+    async fn send(&self, command: Command) -> io::Result<serde_json::Value> {
         let stopping = || io::Error::other("the agent is stopping");
         let (answer, receiver) = oneshot::channel();
         let call = Call { command, answer };
@@ -169,7 +166,7 @@ pub enum ControlError {
         /// The system's answer.
         source: io::Error,
     },
-    /// The agent says that it could not do it.
+    /// The agent reports that the command failed.
     #[error("the agent on {path} did not run the command: {reason}", path = .path.display())]
     Refused {
         /// The socket.
@@ -187,7 +184,7 @@ pub enum ControlError {
     },
 }
 
-/// An agent's place on the node: its locks, its control socket and its heartbeat.
+/// What makes a process the node's agent: its locks, its control socket and its heartbeat.
 #[derive(Debug)]
 pub(crate) struct Control {
     calls: mpsc::Receiver<Call>,
@@ -208,18 +205,18 @@ impl Control {
         state_directory: &Path,
         ovs_run_directory: Option<&Path>,
     ) -> anyhow::Result<Self> {
-        let mut told = false;
+        let mut warned = false;
         let mut heartbeat = Heartbeat::new();
         let lock = loop {
             heartbeat.feed();
             match NodeLock::acquire(state_directory, ovs_run_directory) {
                 Err(LockError::Io { path, source }) if is_full(&source) => {
-                    if !told {
+                    if !warned {
                         let path = path.display();
                         tracing::warn!(%path, error = %source, "the file system is full: the agent starts when there is free space");
                     }
-                    told = true;
-                    sleep(WAIT_FOR_ROOM).await;
+                    warned = true;
+                    sleep(DISK_FULL_RETRY).await;
                 }
                 lock => break lock?,
             }
@@ -234,17 +231,17 @@ impl Control {
                 Some(listener.with_context(|| format!("cannot listen on {}", path.display()))?)
             }
         };
-        let (sender, calls) = mpsc::channel(CALLS);
+        let (sender, calls) = mpsc::channel(MAX_CALLS);
         let caller = Caller(sender);
-        let asks = caller.clone();
+        let socket_caller = caller.clone();
         let mut serving = JoinSet::new();
         serving.spawn(async move {
             while listener.is_none() {
-                sleep(WAIT_FOR_ROOM).await;
+                sleep(DISK_FULL_RETRY).await;
                 listener = listen(&path).ok();
             }
             if let Some(listener) = listener {
-                serve(listener, asks).await;
+                serve(listener, socket_caller).await;
             }
         });
         Ok(Self {
@@ -256,7 +253,7 @@ impl Control {
         })
     }
 
-    /// Starts another task that listens for clients, and asks in their name.
+    /// Starts another task that listens for clients, and forwards their commands.
     pub(crate) fn listen<F>(&mut self, task: impl FnOnce(Caller) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -276,8 +273,8 @@ impl Control {
         }
     }
 
-    /// Tells clients that the agent is still starting, until no more clients can come.
-    pub(crate) async fn put_off(&mut self) -> anyhow::Error {
+    /// Rejects commands because the agent is still starting. Returns only if a listener has ended.
+    pub(crate) async fn reject_while_starting(&mut self) -> anyhow::Error {
         let why = "it is starting, and waits for a database or for the kernel (see its log)";
         loop {
             match self.next().await {
@@ -293,7 +290,7 @@ fn socket_path(state_directory: &Path) -> PathBuf {
     state_directory.join("agent.sock")
 }
 
-/// Takes the place of a socket file that an earlier agent left: the node's lock is held.
+/// Replaces a socket file that an earlier agent left: the node's lock is held.
 fn listen(path: &Path) -> io::Result<UnixListener> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -303,13 +300,13 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
 
 /// Serves clients; hands each command to the driver.
 async fn serve(listener: UnixListener, caller: Caller) {
-    let places = Arc::new(Semaphore::new(CLIENTS));
-    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+    let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
+    while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let answered = timeout(REQUEST_TIMEOUT + TIMEOUT, answer(stream, caller.clone()));
                 tokio::spawn(async move {
-                    let _place = place;
+                    let _slot = slot;
                     if let Err(error) = answered.await.unwrap_or_else(|late| Err(late.into())) {
                         tracing::debug!(%error, "control client left without an answer");
                     }
@@ -326,12 +323,12 @@ async fn serve(listener: UnixListener, caller: Caller) {
 async fn answer(stream: UnixStream, caller: Caller) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut line = String::new();
-    let mut reader = BufReader::new(reader.take(REQUEST_BYTES));
+    let mut reader = BufReader::new(reader.take(MAX_REQUEST_BYTES));
     timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await??;
     let value = match serde_json::from_str::<Request>(&line) {
-        // To carry out later what was given up long ago would be a surprise.
-        Ok(_) if has_gone(writer.as_ref())? => return Err(io::ErrorKind::BrokenPipe.into()),
-        Ok(Request { command }) => caller.ask(command).await?,
+        // A command whose client has timed out must not take effect later.
+        Ok(_) if is_closed(writer.as_ref())? => return Err(io::ErrorKind::BrokenPipe.into()),
+        Ok(Request { command }) => caller.send(command).await?,
         Err(error) => serde_json::json!({ "error": error.to_string() }),
     };
     writer.write_all(&as_line(&value)?).await?;
@@ -344,14 +341,14 @@ fn as_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
 
 /// Whether the other end is closed. A client that has only closed its writing side still waits for its
 /// answer.
-fn has_gone(stream: &UnixStream) -> io::Result<bool> {
+fn is_closed(stream: &UnixStream) -> io::Result<bool> {
     let mut polled = [PollFd::new(stream.as_fd(), PollFlags::empty())];
     poll(&mut polled, PollTimeout::ZERO)?;
     let events = polled.first().and_then(PollFd::revents);
     Ok(events.is_some_and(|events| events.contains(PollFlags::POLLHUP)))
 }
 
-/// Has the agent carry out a command; returns its answer.
+/// Has the agent run a command; returns its answer.
 ///
 /// # Errors
 /// If no agent answers, or not as this version expects, or it could not do it.
@@ -375,14 +372,14 @@ pub(crate) async fn request_as<T: DeserializeOwned>(
         }
         Err(source) => return Err(ControlError::Connect { path, source }),
     };
-    let conversation = async {
+    let exchange = async {
         stream.write_all(&as_line(&Request { command })?).await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;
         Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)
     };
     let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in 5 s"));
-    match timeout(TIMEOUT, conversation).await.unwrap_or_else(late) {
+    match timeout(TIMEOUT, exchange).await.unwrap_or_else(late) {
         Ok(value) => match value.get("error").and_then(serde_json::Value::as_str) {
             Some(reason) => Err(ControlError::Refused {
                 path,
@@ -418,18 +415,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_client_that_has_gone_had_asked_for_is_not_done() {
+    async fn what_a_client_that_is_closed_had_asked_for_is_not_done() {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
-        let ask = async |command: &str| {
+        let send = async |command: &str| {
             let path = socket_path(directory.path());
             let mut stream = UnixStream::connect(path).await.unwrap();
             stream.write_all(command.as_bytes()).await.unwrap();
             stream
         };
-        drop(ask("{\"command\":\"pause\"}\n").await);
+        drop(send("{\"command\":\"pause\"}\n").await);
         // One that writes no more, as `nc -U` at the end of its input, still waits for the answer.
-        let mut waiting = ask("{\"command\":\"resume\"}\n").await;
+        let mut waiting = send("{\"command\":\"resume\"}\n").await;
         waiting.shutdown().await.unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(2);
         let serving = tokio::spawn(serve(listener, Caller(calls)));
@@ -444,7 +441,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn idle_clients_do_not_hold_up_one_that_asks() {
+    async fn idle_clients_do_not_hold_up_one_that_sends_a_command() {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(1);
@@ -456,7 +453,7 @@ mod tests {
                 .unwrap();
         });
         let mut idle = Vec::new();
-        for _ in 0..CLIENTS {
+        for _ in 0..MAX_CLIENTS {
             idle.push(
                 UnixStream::connect(socket_path(directory.path()))
                     .await

@@ -92,7 +92,7 @@ pub(crate) async fn run(
     let (mut watch, mut links) = tokio::select! {
         started = start => started?,
         () = &mut shutdown => return Ok(()),
-        error = control.put_off() => return Err(error),
+        error = control.reject_while_starting() => return Err(error),
     };
     let mut check = interval(config.check_interval);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);

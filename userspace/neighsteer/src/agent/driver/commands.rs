@@ -1,4 +1,4 @@
-//! Carries out the commands of the agent's clients.
+//! Runs the commands of the agent's clients.
 
 use std::collections::BTreeMap;
 
@@ -51,18 +51,18 @@ impl Driver {
         })
     }
 
-    /// Pauses or resumes. Where that cannot be kept for later runs, the answer has a `warning`.
+    /// Pauses or resumes. If that cannot be saved for later runs, the answer has a `warning`.
     fn pause(&mut self, paused: bool) -> PauseAnswer {
         let changed = self.state.paused() != paused;
-        let kept = self.state.set_paused(paused);
-        let warning = kept.err().map(|error| {
+        let saved = self.state.set_paused(paused);
+        let warning = saved.err().map(|error| {
             format!("this cannot be saved, and is lost when the agent restarts: {error}")
         });
         if let Some(warning) = &warning {
             tracing::warn!(paused, "{warning}");
         }
         if changed {
-            note_pause(paused);
+            log_pause(paused);
             self.reconcile();
         }
         PauseAnswer {
@@ -89,8 +89,8 @@ impl Driver {
     }
 }
 
-/// Says that the agent was paused or resumed, or starts paused.
-pub(super) fn note_pause(paused: bool) {
+/// Logs that the agent was paused or resumed, or starts paused.
+pub(super) fn log_pause(paused: bool) {
     if paused {
         tracing::warn!(
             "paused: the agent removes its flows, no-flood flags and FDB entries, and mirrors nothing until `neighsteer resume`"

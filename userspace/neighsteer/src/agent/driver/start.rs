@@ -90,7 +90,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     let (databases, model, attachments, links, inherited) = tokio::select! {
         started = start => started?,
         () = &mut shutdown => return Ok(()),
-        error = control.put_off() => return Err(error),
+        error = control.reject_while_starting() => return Err(error),
     };
 
     let packet_ins = PacketIns::new(&switch);
@@ -154,7 +154,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         duties,
     };
     if driver.state.paused() {
-        commands::note_pause(true);
+        commands::log_pause(true);
     }
     driver.cover_datapaths();
     driver.groups_changed();

@@ -36,24 +36,24 @@ use crate::{
 };
 
 /// Connections at once. A further one ends the oldest, so that idle ones keep no probe waiting.
-const CONNECTIONS: usize = 128;
+const MAX_CONNECTIONS: usize = 128;
 /// Answers in memory at once, those to probes aside; a further request waits.
-const ANSWERS: usize = 16;
+const MAX_ANSWERS: usize = 16;
 /// The longest head of a request.
-const REQUEST_BYTES: usize = 32 << 10;
+const MAX_REQUEST_BYTES: usize = 32 << 10;
 /// How long a client may take for its request: one that is idle must not hold up others.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a connection may last.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a client that is turned away is logged, at most.
+/// How often a client that is refused is logged, at most.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// The media type of OpenMetrics.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The segment as a picture. It loads nothing but this port's own answers.
+/// The status page. It loads nothing but this port's own answers.
 const PAGE: &str = include_str!("page.html");
 /// What a browser may load for it.
-const POLICY: &str =
+const CONTENT_POLICY: &str =
     "default-src 'none'; connect-src 'self'; script-src 'unsafe-inline'; style-src 'unsafe-inline'";
 
 /// Who may reach a port.
@@ -80,15 +80,15 @@ pub(crate) fn start(config: &AgentConfig, control: &mut Control) {
 }
 
 async fn listen(address: SocketAddr, audience: Audience, from: Vec<Prefix>, caller: Caller) {
-    let mut is_told = false;
+    let mut warned = false;
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 tracing::info!(%address, "serving metrics and probes");
                 return serve(listener, audience, &from, caller).await;
             }
-            Err(error) if !is_told => {
-                is_told = true;
+            Err(error) if !warned => {
+                warned = true;
                 tracing::warn!(%address, %error, "cannot listen for metrics and probes (--http, --metrics); retrying");
             }
             Err(_) => {}
@@ -101,14 +101,14 @@ async fn serve(listener: TcpListener, audience: Audience, from: &[Prefix], calle
     let port = Arc::new(Port {
         audience,
         caller,
-        places: Arc::new(Semaphore::new(ANSWERS)),
-        turn: Semaphore::new(1),
+        slots: Arc::new(Semaphore::new(MAX_ANSWERS)),
+        neighbors_lock: Semaphore::new(1),
     });
     let mut connections = VecDeque::<JoinHandle<()>>::new();
     let mut next_log = Instant::now();
     loop {
         match listener.accept().await {
-            // It gets no answer, and takes no place.
+            // It gets no answer, and takes no slot.
             Ok((_, client)) if !is_served(client.ip(), from) => {
                 if Instant::now() >= next_log {
                     next_log = Instant::now() + LOG_INTERVAL;
@@ -117,12 +117,12 @@ async fn serve(listener: TcpListener, audience: Audience, from: &[Prefix], calle
             }
             Ok((stream, _)) => {
                 connections.retain(|it| !it.is_finished());
-                if connections.len() >= CONNECTIONS
+                if connections.len() >= MAX_CONNECTIONS
                     && let Some(oldest) = connections.pop_front()
                 {
                     oldest.abort();
                 }
-                connections.push_back(tokio::spawn(Arc::clone(&port).converse(stream)));
+                connections.push_back(tokio::spawn(Arc::clone(&port).serve_client(stream)));
                 // It is served before a flood can make it the oldest.
                 yield_now().await;
             }
@@ -138,24 +138,24 @@ async fn serve(listener: TcpListener, audience: Audience, from: &[Prefix], calle
 struct Port {
     audience: Audience,
     caller: Caller,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     /// All neighbours are a large answer: one is made at a time.
-    turn: Semaphore,
+    neighbors_lock: Semaphore,
 }
 
 impl Port {
-    async fn converse(self: Arc<Self>, stream: TcpStream) {
+    async fn serve_client(self: Arc<Self>, stream: TcpStream) {
         // It is kept until the answer has been sent.
-        let place = OnceLock::new();
+        let slot = OnceLock::new();
         let service = service_fn(|request: Request<Incoming>| {
-            let (port, place) = (&self, &place);
+            let (port, slot) = (&self, &slot);
             async move {
                 let path = request.uri().path();
                 if !["/healthz", "/readyz"].contains(&path) {
-                    drop(place.set(Arc::clone(&port.places).acquire_owned().await));
+                    drop(slot.set(Arc::clone(&port.slots).acquire_owned().await));
                 }
-                let _turn = match path {
-                    "/neighbors" => Some(port.turn.acquire().await),
+                let _lock = match path {
+                    "/neighbors" => Some(port.neighbors_lock.acquire().await),
                     _ => None,
                 };
                 let answer = answer(&request, port.audience, &port.caller).await;
@@ -164,7 +164,7 @@ impl Port {
         });
         let connection = http1::Builder::new()
             .keep_alive(false)
-            .max_buf_size(REQUEST_BYTES)
+            .max_buf_size(MAX_REQUEST_BYTES)
             .timer(TokioTimer::new())
             .header_read_timeout(REQUEST_TIMEOUT)
             .serve_connection(TokioIo::new(stream), service);
@@ -186,7 +186,7 @@ fn response((status, kind, text): Answer) -> Response<Full<Bytes>> {
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
-    let policy = header::HeaderValue::from_static(POLICY);
+    let policy = header::HeaderValue::from_static(CONTENT_POLICY);
     headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     response
 }
@@ -194,7 +194,7 @@ fn response((status, kind, text): Answer) -> Response<Full<Bytes>> {
 async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) -> Answer {
     let plain = |status, text: &str| (status, "text/plain; charset=utf-8", format!("{text}\n"));
     let is_public = audience == Audience::Network;
-    if !is_public && !is_of_this_machine(request.headers().get(header::HOST)) {
+    if !is_public && !is_local_host_header(request.headers().get(header::HOST)) {
         return plain(StatusCode::FORBIDDEN, "use an IP address or localhost");
     }
     if request.method() != Method::GET {
@@ -245,7 +245,7 @@ async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) ->
 
 /// Whether a request is for an address or `localhost` (DNS rebinding): a web page whose name leads to 127.0.0.1 could
 /// otherwise read the answers in a browser on this machine.
-fn is_of_this_machine(host: Option<&header::HeaderValue>) -> bool {
+fn is_local_host_header(host: Option<&header::HeaderValue>) -> bool {
     let Some(host) = host.and_then(|host| host.to_str().ok()) else {
         return host.is_none();
     };
@@ -263,8 +263,9 @@ mod tests {
 
     #[test]
     fn only_requests_for_an_address_or_localhost_are_answered() {
-        let is =
-            |host: &'static str| is_of_this_machine(Some(&header::HeaderValue::from_static(host)));
+        let is = |host: &'static str| {
+            is_local_host_header(Some(&header::HeaderValue::from_static(host)))
+        };
         assert!(
             [
                 "127.0.0.1:9477",
@@ -281,7 +282,7 @@ mod tests {
                 .into_iter()
                 .any(is)
         );
-        assert!(is_of_this_machine(None));
+        assert!(is_local_host_header(None));
     }
 
     #[test]
