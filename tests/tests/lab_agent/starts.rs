@@ -229,19 +229,27 @@ fn an_agent_without_room_for_its_lock_waits_and_says_so_once() {
     // One for the root.
     let small = Small::mount(&rig, "nr_inodes=1");
     let mut agent = rig.agent(&STEER);
-    agent.wait_for_log("waiting for room", TIMEOUT).unwrap();
+    agent
+        .wait_for_log("starts when there is free space", TIMEOUT)
+        .unwrap();
     let make_room = |inodes: &str| {
         let kind = Some("tmpfs");
         mount(kind, &small.0, kind, MsFlags::MS_REMOUNT, Some(inodes)).unwrap();
     };
     // One for its lock, and none for its socket.
     make_room("nr_inodes=2");
-    let word = "have to wait for room";
+    let word = "do not work until there is free space";
     agent.wait_for_log(word, TIMEOUT).unwrap();
     make_room("nr_inodes=100");
     steers_and_mirrors(&rig, "172.18.7.7");
     assert_eq!(agent.log().matches(word).count(), 1);
-    assert_eq!(agent.log().matches("waiting for room").count(), 1);
+    assert_eq!(
+        agent
+            .log()
+            .matches("starts when there is free space")
+            .count(),
+        1
+    );
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
@@ -282,10 +290,7 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
     let paused = pause();
     assert!(paused.status.success(), "{paused:?}");
     let said = String::from_utf8_lossy(&paused.stderr);
-    assert!(
-        said.contains("a restart of the agent forgets this"),
-        "{said}"
-    );
+    assert!(said.contains("is lost when the agent restarts"), "{said}");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
     // The next change is written with it.

@@ -46,7 +46,10 @@ fn doctor_is_content_with_a_node_that_has_all_that_the_agent_needs() {
     assert_eq!(with("error", &checks), [[""; 2]; 0]);
     assert_eq!(with("warning", &checks), [[""; 2]; 0]);
     let known = nodes.peers.len() + 1;
-    let wanted = ["nodes".to_owned(), format!("{known} nodes, 0 UplinkStates")];
+    let wanted = [
+        "nodes".to_owned(),
+        format!("read {known} nodes and 0 UplinkStates"),
+    ];
     assert!(with("ok", &checks).contains(&wanted), "{checks:?}");
 }
 

@@ -314,7 +314,7 @@ fn unmarked_rows_go_only_as_far_as_the_record_of_an_earlier_release_shows_them()
     let mut checks = checks.as_array().unwrap().iter();
     let check = checks.find(|it| it["check"] == "static bindings").unwrap();
     assert!(
-        check["found"].as_str().unwrap().starts_with("12 "),
+        check["found"].as_str().unwrap().contains(" 12 rows "),
         "{check}"
     );
     assert!(

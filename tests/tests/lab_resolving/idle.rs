@@ -106,12 +106,15 @@ fn status_and_doctor_say_which_mode_is_in_use_and_warn_of_probes() {
             .unwrap();
         let status = status.output().unwrap().stdout;
         let doctor = rig.run(&[&["doctor"], &flags[..]].concat()).stdout;
-        for (text, line) in [(status, "mirror br-ex: mode"), (doctor, "mirror on br-ex:")] {
+        for (text, line) in [
+            (status, "mirror br-ex: mode"),
+            (doctor, "mirror on br-ex: mode"),
+        ] {
             let text = String::from_utf8(text).unwrap();
             let warns = text.contains("expect up to 15 ARP requests");
             assert_eq!(warns, probes && setting == "all", "{text}");
             assert!(
-                warns || text.contains(&format!("{line} {in_use}: ")),
+                warns || text.contains(&format!("{line} {in_use}, because ")),
                 "{text}"
             );
         }

@@ -229,7 +229,7 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
     let cleanup = rig.run(&["cleanup"]);
     let said = String::from_utf8_lossy(&cleanup.stdout);
     assert!(
-        cleanup.status.success() && said.contains("1 meters deleted"),
+        cleanup.status.success() && said.contains("1 meter deleted"),
         "{cleanup:?}"
     );
     let meters = ofctl("dump-meters", &[]);

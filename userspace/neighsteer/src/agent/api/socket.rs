@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_client_that_is_closed_had_asked_for_is_not_done() {
+    async fn the_command_of_a_client_that_has_disconnected_is_not_run() {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
         let send = async |command: &str| {
