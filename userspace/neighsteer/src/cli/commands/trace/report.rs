@@ -56,7 +56,7 @@ impl Report {
         }
         let (lookups, is_over) = (translation.lookups, translation.over_limit);
         let over = if is_over { ": over the limit" } else { "" };
-        line("lookups", &format!("{lookups} of {LOOKUP_LIMIT}{over}"))?;
+        line("resubmits", &format!("{lookups} of {LOOKUP_LIMIT}{over}"))?;
         for failure in &translation.failures {
             line("failed", failure)?;
         }
@@ -80,7 +80,7 @@ impl Report {
             let (port, lookups) = (&sight.port, sight.lookups);
             writeln!(
                 output,
-                "  {router}: by {port}, {lookups} lookups{learns}{cut_off}"
+                "  {router}: by {port}, {lookups} resubmits{learns}{cut_off}"
             )?;
         }
         writeln!(output, "flows")?;
