@@ -25,12 +25,17 @@ impl<'a> Row<'a> {
         let group = rest.split_whitespace().next().unwrap_or_default();
         let is_set_apart = rest.starts_with("  ") || rest.starts_with('\t');
         let is_zero = offset.bytes().all(|digit| digit == b'0');
+        // At most 16 bytes, and their characters.
+        let has_single_bytes = rest
+            .split_whitespace()
+            .all(|it| it.len() <= 18 || !is_hex(it));
         let is_row = match group.len() {
             // The last row of hexdump and od has only the length.
             0 => in_dump,
             _ if !is_hex(group) => false,
             _ if first.ends_with(':') || offset.len() == 7 => true,
-            2 => in_dump || is_zero || is_set_apart,
+            2 => in_dump || is_set_apart || is_zero && has_single_bytes,
+            8 => offset.len() == 6 && (in_dump || is_zero),
             4 => is_set_apart && (in_dump || is_zero) || offset.len() == 6 && is_zero,
             _ => false,
         };

@@ -15,6 +15,11 @@ const MAX_LINE: usize = 4 * MAX_FRAME;
 /// How many lines may describe the dump that follows them. `tshark -V` prints hundreds.
 const MAX_DESCRIPTION: usize = 1_000;
 
+/// The bytes of an ARP frame: with none of the padding, and with a tag and all of it.
+const ARP_BYTES: std::ops::RangeInclusive<usize> = 42..=64;
+/// The digits of an Ethernet header.
+const HEADER_DIGITS: usize = 28;
+
 type Parsed = Result<CapturedFrame, CaptureError>;
 
 /// Hex text that is being read.
@@ -31,6 +36,9 @@ pub(super) struct HexText<'a> {
     is_cut: bool,
     /// Whether the last line of the description is one of tcpdump about an NDP option.
     is_about_option: bool,
+    /// The last line that was a frame of its own, and too short for ARP or NDP.
+    short_line: Option<u64>,
+    has_warned: bool,
     open: Option<Dump>,
     ready: VecDeque<Parsed>,
 }
@@ -54,6 +62,8 @@ enum Layout {
     Wrapped(Wrapped),
     /// A C array, as `xxd -i` and Wireshark write it.
     Array,
+    /// The same without its braces, as `xxd -i` writes it for a pipe.
+    BareArray,
 }
 
 impl<'a> HexText<'a> {
@@ -68,6 +78,8 @@ impl<'a> HexText<'a> {
             description: Vec::new(),
             is_cut: false,
             is_about_option: false,
+            short_line: None,
+            has_warned: false,
             open: None,
             ready: VecDeque::new(),
         })
@@ -109,6 +121,7 @@ impl<'a> HexText<'a> {
                 Layout::Rows(_) => false,
                 Layout::Wrapped(_) => Wrapped::of_full(text).is_none() && text.trim() != "*",
                 Layout::Array => line.contains('}'),
+                Layout::BareArray => !text.trim_end().ends_with(','),
             };
             if is_last {
                 self.close();
@@ -123,6 +136,13 @@ impl<'a> HexText<'a> {
         } else if text.contains("char ") && text.trim_end().ends_with('{') {
             self.description.clear();
             self.begin(Layout::Array, "", "");
+        } else if text.starts_with("  0x")
+            && text.trim_end().ends_with(',')
+            && text.matches(',').count() == 12
+        {
+            self.is_foreign = false;
+            self.reject_description();
+            self.begin(Layout::BareArray, line, text);
         } else if let Some(shape) = Wrapped::of_full(text) {
             self.is_foreign = false;
             self.reject_description();
@@ -131,10 +151,17 @@ impl<'a> HexText<'a> {
             self.is_about_option = line.starts_with([' ', '\t']) && line.contains(" option ");
             // A typo in a frame is not another format.
             let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
-            self.is_foreign &=
-                10 * count(u8::is_ascii_hexdigit) <= 8 * count(u8::is_ascii_alphanumeric);
+            let (digits, all) = (
+                count(u8::is_ascii_hexdigit),
+                count(u8::is_ascii_alphanumeric),
+            );
+            self.is_foreign &= 10 * digits <= 8 * all;
             self.is_cut |= line.contains("[|");
             self.take_plain(plain(text));
+            // Nor does it describe the dump that follows.
+            if digits >= HEADER_DIGITS && 20 * digits > 19 * all && !line.starts_with([' ', '\t']) {
+                self.reject_description();
+            }
         }
     }
 
@@ -145,6 +172,10 @@ impl<'a> HexText<'a> {
             Ok(bytes) if bytes.len() <= MAX_FRAME => {
                 self.is_foreign = false;
                 self.reject_description();
+                if let Some(line) = self.short_line.filter(|it| it + 1 == self.line) {
+                    self.warn(format_args!("line {line} is too short for ARP or NDP, and is read as a frame of its own; if one frame is wrapped over several lines, join them"));
+                }
+                self.short_line = (bytes.len() < *ARP_BYTES.start()).then_some(self.line);
                 let frame = Link::Ethernet.frame(&bytes, 0);
                 self.ready.push_back(frame.map_err(CaptureError::Frame));
             }
@@ -174,7 +205,22 @@ impl<'a> HexText<'a> {
     }
 
     fn close(&mut self) {
-        self.ready.extend(self.open.take().map(Dump::into_frame));
+        let Some(dump) = self.open.take() else { return };
+        if let (Layout::Wrapped(_), Ok(bytes)) = (dump.layout, &dump.bytes)
+            && bytes.get(12..14) == Some(&[8, 6])
+            && bytes.len() > *ARP_BYTES.end()
+        {
+            let line = dump.first_line;
+            self.warn(format_args!("the lines from {line} on are read as one ARP frame, but are too long for one; put a blank line between frames"));
+        }
+        self.ready.push_back(dump.into_frame());
+    }
+
+    /// Says once that the line breaks may mean something else than they are taken for.
+    fn warn(&mut self, text: std::fmt::Arguments<'_>) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!("{text}");
+        }
     }
 
     /// No dump follows the lines that are not hex.
@@ -201,7 +247,12 @@ impl Dump {
     /// Adds a line, or returns `false` if it is not of this dump. `text` is the line without comment.
     fn take(&mut self, line: &str, text: &str, number: u64) -> bool {
         let bytes = match self.layout {
-            Layout::Array => plain(line.split(['/', '}']).next().unwrap_or_default()),
+            Layout::BareArray if !text.trim_start().starts_with("0x") => return false,
+            // A web page may add blank lines. Offset 0 begins the next frame.
+            Layout::Rows(_) if line.trim().is_empty() => return true,
+            Layout::Array | Layout::BareArray => {
+                plain(line.split(['/', '}']).next().unwrap_or_default())
+            }
             Layout::Rows(_) if text.trim() == "*" => {
                 self.repeats = true;
                 return true;
@@ -240,7 +291,7 @@ impl Dump {
     /// The bytes of a row, after checking that it continues the rows before.
     fn row(&mut self, row: Row<'_>, offset: Option<usize>) -> Result<Vec<u8>, String> {
         if row.has_words() {
-            let problem = "it has 16-bit words, not bytes: use `hexdump -C` or `od -Ax -tx1`";
+            let problem = "it has words of several bytes, whose order is unknown: use `hexdump -C` or `od -Ax -tx1`";
             return Err(problem.to_owned());
         }
         if let Ok(all) = &mut self.bytes {

@@ -162,6 +162,41 @@ fn hex_lines_may_have_separators_comments_and_a_prefix() {
     assert_eq!(read_good(text.as_bytes()), vec![[10, 11, 12]; 4]);
 }
 
+/// A frame of 20 bytes as Wireshark dumps it.
+const ROWS: [&str; 2] = [
+    "0000   00 01 02 03 04 05 06 07 08 09 0a 0b 08 06 0e 0f",
+    "0010   10 11 12 13",
+];
+
+#[test]
+fn a_dump_is_one_frame_also_with_blank_lines_or_as_xxd_i_writes_it_for_a_pipe() {
+    let frame = read_good(ROWS.join("\n").as_bytes());
+    assert_eq!(frame[0].len(), 20);
+    assert_eq!(read_good(ROWS.join("\n\n").as_bytes()), frame);
+    let array = "  0x00, 0x01, 0x02, 0x03, 0x04, 0x05, 0x06, 0x07, 0x08, 0x09, 0x0a, 0x0b,\n  \
+                 0x08, 0x06, 0x0e, 0x0f, 0x10, 0x11, 0x12, 0x13\n";
+    assert_eq!(
+        read_good(array.repeat(2).as_bytes()),
+        [&frame[..], &frame].concat()
+    );
+}
+
+#[test]
+fn a_typo_in_a_frame_before_a_dump_is_named() {
+    let text = format!("{}zz\n{}", "0a".repeat(41), ROWS.join("\n"));
+    let (frames, errors) = read_all(text.as_bytes());
+    assert_eq!((frames.len(), errors.len()), (1, 1), "{errors:?}");
+    assert!(errors[0].starts_with("line 1 "), "{errors:?}");
+}
+
+#[test]
+fn words_of_32_bits_are_refused_and_a_mac_that_begins_with_zeros_is_no_offset() {
+    let (frames, errors) = read_all(b"000000 ffffffff 4202ffff\n000008 030012ac\n00000c\n");
+    assert_eq!((frames.len(), errors.len()), (0, 1), "{errors:?}");
+    let line = format!("0000 5e 00 01 01 {}", "02".repeat(36));
+    assert_eq!(read_good(line.as_bytes())[0][..3], [0, 0, 0x5e]);
+}
+
 #[test]
 fn a_bad_hex_line_is_named_and_the_lines_around_it_are_read() {
     let (frames, errors) = read_all(b"0a\n0a0\n\nxyz\n0b 0 c\n0c");

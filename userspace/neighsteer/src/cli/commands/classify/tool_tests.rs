@@ -111,8 +111,8 @@ fn a_dump_that_would_be_misread_is_refused_with_what_to_do() {
         ("real-tcpdump-x.txt", "2 of 2 frames cannot be read"),
         ("real-tcpdump-x-ascii.txt", "use tcpdump's -xx or -XX"),
         ("real-hexdump.txt", "use `hexdump -C`"),
-        ("real-od-x.txt", "16-bit words"),
-        ("real-od.txt", "16-bit words"),
+        ("real-od-x.txt", "words of several bytes"),
+        ("real-od.txt", "words of several bytes"),
     ] {
         let (frames, error) = classified(&file(name));
         assert!(
