@@ -233,6 +233,11 @@ fn a_variable_that_has_no_effect_is_named_unless_it_is_of_kubernetes_or_the_lab(
             "",
             "NEIGHSTEER_MIROR is unknown and ignored (did you mean NEIGHSTEER_MIRROR?)",
         ),
+        (
+            "NEIGHSTEER_BINDINGS=x",
+            "",
+            "NEIGHSTEER_BINDINGS is unknown",
+        ),
         ("NEIGHSTEER_PORT=9478", "", "NEIGHSTEER_PORT is unknown"),
         ("NEIGHSTEER_LOG=verbose", "", "verbose is not a log level"),
     ] {

@@ -49,7 +49,7 @@ fn flags(command: &Command) -> Vec<&Arg> {
     command.get_arguments().chain(below).collect()
 }
 
-/// A warning for each variable with our prefix that no command reads. No warning has a variable's value.
+/// A warning for each variable with our prefix that no command reads, or that has a Windows line end. No warning has a variable's value.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
     let known = flags(command).into_iter().filter_map(name).flat_map(names);
     let known: BTreeSet<String> = known.collect();
@@ -67,17 +67,33 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
             name.strip_prefix(prefix)
                 .is_some_and(|rest| rests.iter().any(|it| rest.starts_with(it)))
         };
-        has(PREFIX, &OF_DEVELOPMENT) || services.iter().any(|it| has(it, &["SERVICE_", "PORT"]))
+        let rest = name.strip_prefix(PREFIX).unwrap_or_default();
+        let is_named = |it: &str| {
+            rest.strip_prefix(it)
+                .is_some_and(|end| it.ends_with('_') || end.is_empty() || end.starts_with('_'))
+        };
+        OF_DEVELOPMENT.into_iter().any(is_named)
+            || services.iter().any(|it| has(it, &["SERVICE_", "PORT"]))
     };
     let warning = |name: &String| {
         let suggestion =
             spelling::suggestion(&name.to_ascii_uppercase(), known.iter().map(String::as_str));
         format!("the environment variable {name} is unknown and ignored{suggestion}")
     };
-    set.difference(&known)
-        .filter(|name| !is_of_others(name))
-        .map(warning)
-        .collect()
+    let has_cr = |name: &&String| env::var(name).is_ok_and(|it| it.ends_with('\r'));
+    let with_cr = set
+        .intersection(&known)
+        .filter(has_cr)
+        .map(|name| carriage_return(name));
+    let unknown = set.difference(&known).filter(|name| !is_of_others(name));
+    unknown.map(warning).chain(with_cr).collect()
+}
+
+/// The message for a variable from a file with Windows line ends.
+pub(super) fn carriage_return(name: &str) -> String {
+    format!(
+        "the environment variable {name} ends with a carriage return; save the file that sets it with LF line ends"
+    )
 }
 
 /// The variable whose value clap has refused, if the error is about one.

@@ -57,6 +57,9 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let matches =
         matches.map_err(
             |error| match environment::refused(&error, &command, &arguments) {
+                Some(variable) if std::env::var(variable).is_ok_and(|it| it.ends_with('\r')) => {
+                    anyhow!("{}", environment::carriage_return(variable))
+                }
                 Some(variable) => anyhow!(
                     "the environment variable {variable}: {}",
                     config_file::in_one_line(&error)

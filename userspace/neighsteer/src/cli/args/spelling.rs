@@ -31,7 +31,9 @@ pub(super) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str
         .into_iter()
         .map(|known| (strsim::damerau_levenshtein(name, known), known));
     match distances.min() {
-        Some((..=2, known)) => format!(" (did you mean {known}?)"),
+        Some((distance @ ..=2, known)) if 2 * distance < known.len() => {
+            format!(" (did you mean {known}?)")
+        }
         _ => String::new(),
     }
 }
