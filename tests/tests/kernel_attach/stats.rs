@@ -38,7 +38,8 @@ fn a_directory_without_a_program_is_left_out() {
     assert!(!text.contains("empty"), "{text}");
     rig.detach();
     fs::create_dir_all(rig.version().join("empty")).unwrap();
-    let nothing = "nothing is attached: the agent does that, or `neighsteer attach INTERFACE`\n";
+    let nothing = "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches the eBPF program, \
+                   and so does an agent unless it has --datapath none\n";
     assert_eq!(shown(&rig, false).0, nothing);
 }
 

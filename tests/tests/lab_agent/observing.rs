@@ -128,6 +128,6 @@ fn only_the_networks_that_were_named_get_the_metrics() {
     .unwrap();
     let other = http_get(rig.lab.node_netns(), &port, "/metrics");
     assert_eq!(other.unwrap_or_default(), "");
-    let log = format!("turned away from the metrics: not in --metrics-from client={NODE_IPV4}");
+    let log = format!("refused a metrics client that is not in --metrics-from client={NODE_IPV4}");
     agent.wait_for_log(&log, TIMEOUT).unwrap();
 }

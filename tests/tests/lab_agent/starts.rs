@@ -129,7 +129,8 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     let rig = Rig::start(1, &[]);
     let pins = rig.bpffs().display().to_string();
     let flags = [&STEER[..], &["--mirror=all", "--bpffs", &pins]].concat();
-    for (nth, missing) in all.iter().enumerate() {
+    // Only the probe of `why` needs NET_RAW.
+    for (nth, missing) in all.iter().filter(|it| *it != "net_raw").enumerate() {
         let others: Vec<String> = all.iter().filter(|it| *it != missing).cloned().collect();
         let mut agent = rig.lab.agent_with_capabilities(&others, &flags).unwrap();
         goes_on_without(&rig, &format!("172.18.7.{nth}"), "CAP_BPF");

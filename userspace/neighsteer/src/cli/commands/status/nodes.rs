@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn nodes_that_are_not_known_and_what_is_wrong_with_them_are_problems() {
-        let status = read(json!({"steering_gate": true, "nodes": {
+        let status = read(json!({"steering_gate": true, "groups": [{}], "nodes": {
             "source": {"source": "manifests in /nodes", "synced": false, "last_error": "no such file",
                 "nodes": {"known": 0, "current": false}, "uplink_states": {"known": 0}},
             "strategy": null, "warnings": ["node a has no binding"], "lock": "waiting",
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn the_strategy_is_shown_with_its_reason() {
-        let status = read(json!({"steering_gate": true, "nodes": {
+        let status = read(json!({"steering_gate": true, "groups": [{}], "nodes": {
             "source": null, "strategy": "asked", "why": "9000 static rows are too many", "warnings": [],
             "lock": "held", "static_rows": {"ours": 6, "rows": 10, "counters": {"transactions": 1}},
         }}));
