@@ -137,7 +137,7 @@ data:
         {
           "id": 4,
           "type": "timeseries",
-          "title": "Questions of gateway routers",
+          "title": "ARP requests and NS of followers",
           "description": "",
           "datasource": {
             "type": "prometheus",

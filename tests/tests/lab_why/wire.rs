@@ -61,7 +61,7 @@ fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
         let address = address.to_string();
         let texts = [
             "WRONG    binding",
-            "the row is right now",
+            "the probe has corrected the row",
             "probe has changed the binding of",
         ];
         expect(1, &texts, || {

@@ -49,7 +49,7 @@ Examples:
   neighsteer doctor                                     what the agent would lack here
   neighsteer cleanup                                    remove neighsteer's changes from the node
 
-Exit codes: 0 done, 1 done and something was found, 2 not done (one line says why)."
+Exit codes: 0 done, 1 done and something was found, 2 not done (standard error says why)."
 )]
 struct Cli {
     /// The output format
@@ -139,6 +139,7 @@ enum Command {
     ///
     /// This command follows the path to the address and back: route, the host on the wire, the router's binding,
     /// the bridge's forwarding table, its flows. It stops at the first thing that is wrong, and says what to do.
+    /// Open incidents about the address are always listed.
     Why(Box<commands::why::WhyArgs>),
     /// Check that the agent finds what it needs here
     ///

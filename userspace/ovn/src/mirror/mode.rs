@@ -151,7 +151,9 @@ impl Mode {
             }
             (_, None, _) => "the version of OVN is not known".to_owned(),
             (_, Some(true), _) => format!("OVN {release} probes rows that no packet uses"),
-            (.., MirrorTo::All) => format!("it takes {rows} rows, of {AUTO_MAX_ROWS} at max"),
+            (.., MirrorTo::All) => {
+                format!("the number of rows is {rows}, within the limit of {AUTO_MAX_ROWS}")
+            }
             _ if rows <= AUTO_MAX_ROWS / 2 => "there were too many neighbours for `all`".to_owned(),
             _ => format!(
                 "`all` would take {rows} rows; it is used again at {}",

@@ -39,7 +39,7 @@ pub enum Why {
     #[error("it is configured (--node-bindings)")]
     Configured,
     /// northd's time grows only in step with static rows.
-    #[error("--node-static-rows does not apply to OVN {version}")]
+    #[error("--node-bindings is static, and OVN {version} needs no limit of rows")]
     NewOvn {
         /// `northd_internal_version`.
         version: String,
@@ -200,7 +200,7 @@ mod tests {
         };
         assert_eq!(
             say(Some("25.03.0-20.41.0-76.8")),
-            "--node-static-rows does not apply to OVN 25.03.0-20.41.0-76.8"
+            "--node-bindings is static, and OVN 25.03.0-20.41.0-76.8 needs no limit of rows"
         );
         assert_eq!(
             say(None),

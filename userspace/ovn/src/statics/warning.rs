@@ -76,9 +76,7 @@ pub enum Warning {
         chosen: Arc<str>,
     },
     /// This node is not among the nodes.
-    #[error(
-        "no node has this chassis in k8s.ovn.org/node-chassis-id, and no node has the configured name"
-    )]
+    #[error("no node has this chassis in k8s.ovn.org/node-chassis-id, and --node-name names none")]
     OwnNodeUnknown,
     /// This node has no UplinkState for a bridge, or several.
     #[error("{count} uplinks of this node name bridge {bridge}: the nodes behind it are not known")]

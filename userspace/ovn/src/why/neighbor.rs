@@ -293,7 +293,7 @@ impl Evidence<'_> {
                     .to_owned()
             }
             _ if self.after[0] == Some(on_wire) => {
-                "the row is right now; have the host announce a new MAC (arp_notify, ndisc_notify)"
+                "the probe has corrected the row; have the host announce a new MAC (arp_notify, ndisc_notify)"
                     .to_owned()
             }
             (None, Agent::Steering) => format!(

@@ -90,7 +90,7 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
             return writeln!(output, "no {such}neighbour was seen");
         }
         let header =
-            "bridge|vlan|address|mac|port|asked|answered|announced|last seen|routers|other|";
+            "bridge|vlan|address|mac|port|requests|replies|announcements|last seen|routers|other|";
         output.table(header, rows, [1, 5, 6, 7, 9, 10])?;
         match neighbours.iter().map(|it| it.routers_not_read).max() {
             Some(routers @ 1..) => writeln!(
@@ -181,7 +181,7 @@ fn rows(neighbour: &Listed, now_ms: i64) -> Vec<[String; 12]> {
     let role = neighbour.role.map(|it| role_name(it).to_owned());
     let disputed = neighbour.is_disputed.then(|| "disputed".to_owned());
     let networks = neighbour.asked_by.len();
-    let asked = (networks > 0).then(|| format!("asked by {networks}"));
+    let asked = (networks > 0).then(|| format!("requested by {networks}"));
     let notes: Vec<_> = role.into_iter().chain(disputed).chain(asked).collect();
     let row = |(position, claim): (usize, Option<&ListedClaim>)| {
         let once = |text| if position == 0 { text } else { String::new() };
@@ -245,7 +245,7 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "br-ex|0|172.18.0.9|52:00:00:00:00:0a|eth1|1|2|0|4 s ago|3|1|next hop, disputed, asked by 1",
+                "br-ex|0|172.18.0.9|52:00:00:00:00:0a|eth1|1|2|0|4 s ago|3|1|next hop, disputed, requested by 1",
                 "|||52:00:00:00:00:0b|eth1|1|2|0|4 s ago|||",
             ]
         );

@@ -19,7 +19,7 @@ const HEAD: &str = "\
 | --- | --- |
 | 0 | done, and nothing was found |
 | 1 | done, and something was found: a difference, a missing binding, a bad frame |
-| 2 | not done: standard error says why in one line |
+| 2 | not done: standard error says why |
 ";
 const METRICS: &str = "
 ## Metrics

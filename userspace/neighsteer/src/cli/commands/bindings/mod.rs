@@ -188,7 +188,7 @@ struct Tally {
     missing: usize,
     /// Not there, and not to be put there: the source's row is about to expire.
     expiring: usize,
-    /// Not there, since the router has not asked for the neighbour.
+    /// Not there, since the router has not resolved the neighbour.
     unasked: usize,
     /// With another MAC than the source's, or one that cannot be read.
     wrong: usize,

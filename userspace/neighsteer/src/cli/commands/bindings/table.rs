@@ -94,7 +94,7 @@ pub(super) fn sum(tally: Tally) -> String {
         (tally.wrong, "wrong"),
         (tally.other_datapath, "of former routers"),
         (tally.expiring, "expiring with the source's"),
-        (tally.unasked, "not asked for"),
+        (tally.unasked, "not requested"),
     ] {
         if count > 0 {
             text.push_str(&format!(", {count} {kind}"));

@@ -118,9 +118,14 @@ pub(super) fn owner(
     // With the complete set and the gate off, our flows do not steer.
     let may_steer = steering || expected.install == Install::Overlay;
     if ours > 0 && may_steer && !expected.is_running {
-        let found = format!(
-            "the bridge has {our_flows} of ours, but no agent runs: if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out{manager}"
-        );
+        let effect = match manager.is_empty() {
+            true => {
+                "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
+            }
+            false => "ovnkube-node removes them within 15 s, and the fan-out is back",
+        };
+        let found =
+            format!("the bridge has {our_flows} of ours, but no agent runs: {effect}{manager}");
         let advice = "start the agent, or run `neighsteer cleanup`";
         return report.error(check, found, advice);
     }

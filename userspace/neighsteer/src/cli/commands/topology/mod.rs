@@ -153,8 +153,8 @@ fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
     };
     let port = |role, port: &IngressPort| row(role, port.ofport, &port.name, "-");
     let router = |role, router: &GatewayRouter| {
-        let network = router.network.as_deref().unwrap_or("default");
-        row(role, router.ofport, &router.name, network)
+        let network = neighsteer_ovn::gateway::network_name(router.network.as_deref());
+        row(role, router.ofport, &router.name, &network)
     };
     let mut rows = vec![port("uplink", &group.uplink)];
     rows.extend(group.secondary.iter().map(|it| port("secondary", it)));

@@ -49,7 +49,7 @@ impl Report {
         let translation = &self.translation;
         let first = translation.visits.first();
         let first = first.and_then(|visit| visit.steps.first());
-        let decides = first.map_or_else(|| "no lookup was made".to_owned(), brief);
+        let decides = first.map_or_else(|| "no flow table was consulted".to_owned(), brief);
         line("flow table", &decides)?;
         for disagreement in &self.disagreements {
             line("DISAGREE", &disagreement.to_string())?;

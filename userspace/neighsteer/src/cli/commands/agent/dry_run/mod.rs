@@ -254,7 +254,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
     if report.paused {
         writeln!(output, "the agent is paused: `neighsteer resume` ends that")?;
     }
-    output.lines("attach the datapath to ", &report.attach)?;
+    output.lines("attach the eBPF program to ", &report.attach)?;
     for bridge in &report.bridges {
         let name = &bridge.bridge;
         if bridge.standing_down {

@@ -159,7 +159,7 @@ impl PlannedNodes {
                 row.ip, row.port
             ))
         });
-        let summary = format!("{} nodes known; {}", self.nodes, self.summary);
+        let summary = format!("known nodes: {}; {}", self.nodes, self.summary);
         [summary].into_iter().chain(warnings).chain(rows)
     }
 }
