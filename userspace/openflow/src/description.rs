@@ -2,7 +2,7 @@
 
 use crate::OfPort;
 
-/// The packets a second, and at once, that the meter of an [`Action::MeteredController`] lets pass.
+/// The packets a second, and at once, that the meter of an [`crate::Action::MeteredController`] lets pass.
 pub const PACKET_IN_RATE: u32 = 500;
 
 /// A port as the bridge describes it over OpenFlow.

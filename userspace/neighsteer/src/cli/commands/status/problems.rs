@@ -36,7 +36,7 @@ impl Problem {
         Self::new(error.map_or_else(|| found.to_owned(), |error| format!("{found}: {error}")))
     }
 
-    fn to_do(self, advice: impl Into<String>) -> Self {
+    fn with_advice(self, advice: impl Into<String>) -> Self {
         Self {
             advice: Some(advice.into()),
             ..self
@@ -88,7 +88,7 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     }
     problems.extend(status.nodes.iter().flat_map(of_nodes));
     for it in status.incidents.iter().map(|incident| &incident.issue) {
-        problems.push(Problem::new(format!("{}; {}", it.what, it.effect)).to_do(&it.advice));
+        problems.push(Problem::new(format!("{}; {}", it.what, it.effect)).with_advice(&it.advice));
     }
     problems
 }
@@ -165,7 +165,7 @@ fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
         );
         problems.push(
             Problem::new(found)
-                .to_do("`neighsteer doctor` prints the command that deletes such a row"),
+                .with_advice("`neighsteer doctor` prints the command that deletes such a row"),
         );
     }
     if rows.unreadable > 0 {
@@ -177,7 +177,7 @@ fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     let own_node_unknown = Warning::OwnNodeUnknown.to_string();
     for warning in &nodes.warnings {
         problems.push(match *warning == own_node_unknown {
-            true => Problem::new(warning).to_do(ADD_OWN_NODE),
+            true => Problem::new(warning).with_advice(ADD_OWN_NODE),
             false => Problem::new(warning),
         });
     }
