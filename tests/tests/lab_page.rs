@@ -66,7 +66,7 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
     .unwrap();
 
     let title = format!("neighsteer on {}", rig.status()["node"].as_str().unwrap());
-    assert_eq!(texts(&mut browser, "h1, title"), json!([title, title]));
+    assert_eq!(texts(&mut browser, "h1, head title"), json!([title, title]));
     let networks = json!([MARKUP, "default", "team-a/blue", "tenant-2"]);
     assert_eq!(texts(&mut browser, ".networks li"), networks);
     assert_eq!(texts(&mut browser, "img"), json!([]));
