@@ -104,6 +104,11 @@ impl Session {
         }
     }
 
+    /// Starts another operation on a connection that stays open.
+    pub(crate) fn restart_timeout(&mut self) {
+        self.deadline = Instant::now() + self.timeout;
+    }
+
     /// Queues a message and returns its number. It goes out while a message is awaited.
     pub(crate) fn send(&mut self, request: Request<'_>) -> Result<u32, SwitchError> {
         let xid = self.next_xid;

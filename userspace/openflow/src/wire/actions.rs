@@ -13,13 +13,13 @@ use super::{
 use crate::Action;
 
 const GOTO_TABLE: u16 = 1;
-const APPLY_ACTIONS: u16 = 4;
+pub(super) const APPLY_ACTIONS: u16 = 4;
 
 const OUTPUT: u16 = 0;
 const PUSH_VLAN: u16 = 17;
 const POP_VLAN: u16 = 18;
 const GROUP: u16 = 22;
-const SET_FIELD: u16 = 25;
+pub(super) const SET_FIELD: u16 = 25;
 const EXPERIMENTER: u16 = 0xffff;
 
 /// Nicira's action that hands a copy to connections with an ID (`NXAST_CONTROLLER`).
@@ -67,13 +67,7 @@ pub(super) fn put_actions(actions: &[Action], to: &mut BytesMut) -> Result<(), U
                     continue;
                 }
                 Action::Resubmit(table) => {
-                    to.put_u16(EXPERIMENTER);
-                    to.put_u16(16);
-                    to.put_u32(NICIRA);
-                    to.put_u16(RESUBMIT);
-                    to.put_u16(IN_PORT);
-                    to.put_u8(*table);
-                    to.put_bytes(0, 3);
+                    put_resubmit(*table, to);
                     continue;
                 }
                 Action::Learn(learn) => {
@@ -94,6 +88,16 @@ pub(super) fn put_actions(actions: &[Action], to: &mut BytesMut) -> Result<(), U
         Ok(())
     })
     .map(drop)
+}
+
+pub(super) fn put_resubmit(table: u8, to: &mut BytesMut) {
+    to.put_u16(EXPERIMENTER);
+    to.put_u16(16);
+    to.put_u32(NICIRA);
+    to.put_u16(RESUBMIT);
+    to.put_u16(IN_PORT);
+    to.put_u8(table);
+    to.put_bytes(0, 3);
 }
 
 /// Reads instructions up to the end of a flow, as one list of actions. What [`Action`] has no variant

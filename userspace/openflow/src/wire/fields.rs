@@ -35,10 +35,10 @@ const RESERVED_PORTS: [&str; 8] = [
 const IN_PORT: u32 = basic(0, 4);
 /// Of Nicira's second class: OpenFlow has no such field.
 const PKT_MARK: u32 = 0x0001 << 16 | 33 << 9 | 4;
-const ETH_DST: u32 = basic(3, 6);
+pub(super) const ETH_DST: u32 = basic(3, 6);
 const ETH_SRC: u32 = basic(4, 6);
 const ETH_TYPE: u32 = basic(5, 2);
-const VLAN_VID: u32 = basic(6, 2);
+pub(super) const VLAN_VID: u32 = basic(6, 2);
 const IP_PROTO: u32 = basic(10, 1);
 const ARP_OP: u32 = basic(21, 2);
 const ARP_TPA: u32 = basic(23, 4);
@@ -50,7 +50,7 @@ const IPV4: u64 = 0x0800;
 const IPV6: u64 = 0x86dd;
 
 /// The header of a field of the basic class with `length` bytes and no mask.
-const fn basic(field: u32, length: u32) -> u32 {
+pub(super) const fn basic(field: u32, length: u32) -> u32 {
     0x8000 << 16 | field << 9 | length
 }
 
@@ -79,6 +79,15 @@ pub(super) fn reserved(number: u32) -> Option<&'static str> {
 /// Appends a match with its padding and returns its length without. Each field follows those that it
 /// requires.
 pub(super) fn put_match(matches: &Match, to: &mut BytesMut) -> Result<u16, Unwritable> {
+    put_match_with(matches, &[], to)
+}
+
+/// The same with further fields, already encoded, at its end.
+pub(super) fn put_match_with(
+    matches: &Match,
+    more: &[u8],
+    to: &mut BytesMut,
+) -> Result<u16, Unwritable> {
     fn put<const N: usize>(to: &mut BytesMut, header: u32, value: Option<[u8; N]>) {
         if let Some(value) = value {
             to.put_u32(header);
@@ -106,6 +115,7 @@ pub(super) fn put_match(matches: &Match, to: &mut BytesMut) -> Result<u16, Unwri
         put(to, ARP_TPA, matches.arp_tpa.map(|it| it.octets()));
         put(to, ICMPV6_TYPE, matches.icmpv6_type.map(|kind| [kind]));
         put(to, ND_TARGET, matches.nd_target.map(|it| it.octets()));
+        to.put_slice(more);
         Ok(())
     })?;
     to.put_bytes(0, padding(length.into()));

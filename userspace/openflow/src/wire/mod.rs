@@ -11,6 +11,7 @@ mod message;
 mod meter;
 mod reader;
 mod request;
+mod rewrite;
 #[cfg(test)]
 mod tests;
 mod writer;

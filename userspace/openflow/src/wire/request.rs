@@ -8,9 +8,10 @@ use super::{
     actions::put_actions,
     fields::put_match,
     meter::put_config,
+    rewrite::{put_rewrite_actions, put_rewrite_match},
     writer::{Unwritable, with_length},
 };
-use crate::{Cookie, Flow, Mac, Match, OfPort};
+use crate::{Cookie, Flow, Mac, Match, OfPort, RewriteFlow};
 
 const FLOW_MOD: u8 = 14;
 const METER_MOD: u8 = 29;
@@ -20,6 +21,11 @@ const BUNDLE_CONTROL: u32 = 2300;
 const BUNDLE_ADD: u32 = 2301;
 /// All of a bundle happens or nothing, in the order of its messages.
 const ATOMIC_AND_ORDERED: u16 = 0b11;
+
+/// Commands of a flow-mod.
+const ADD: u8 = 0;
+const DELETE: u8 = 3;
+const DELETE_STRICT: u8 = 4;
 
 const ALL_TABLES: u8 = 0xff;
 /// Any port or group; no buffered frame.
@@ -67,12 +73,20 @@ pub(crate) enum Request<'a> {
     FlowsMatching(&'a Match),
     /// List the flows that one of these covers, then report their events (1.3).
     FlowEvents(&'a [Match]),
-    /// Begin a bundle; a connection makes one at most (1.3).
+    /// List the flows of a table, then report their events (1.3).
+    TableEvents(u8),
+    /// Delete all flows with a cookie (1.3).
+    DeleteByCookie(Cookie),
+    /// Begin a bundle; a connection has one at a time (1.3).
     OpenBundle,
     /// Add a flow, or replace the one with its table, priority and match: part of the bundle (1.3).
     Add(&'a Flow),
     /// Delete a flow if the cookie is right too: part of the bundle (1.3).
     Delete(&'a Flow),
+    /// As [`Request::Add`].
+    AddRewrite(Cookie, &'a RewriteFlow),
+    /// As [`Request::Delete`].
+    DeleteRewrite(Cookie, &'a RewriteFlow),
     /// Commit the bundle (1.3).
     CommitBundle,
 }
@@ -152,11 +166,13 @@ impl Request<'_> {
                 Self::Flows(_)
                 | Self::FlowsMatching(_)
                 | Self::FlowEvents(_)
+                | Self::TableEvents(_)
                 | Self::Meters
                 | Self::MeterConfigs,
                 _,
             ) => 18,
             (Self::AddMeter(_) | Self::DeleteMeter(_), _) => METER_MOD,
+            (Self::DeleteByCookie(_), _) => FLOW_MOD,
             (Self::Barrier, Version::V1_3) => 20,
             (
                 Self::ChooseEvents(_)
@@ -164,6 +180,8 @@ impl Request<'_> {
                 | Self::OpenBundle
                 | Self::Add(_)
                 | Self::Delete(_)
+                | Self::AddRewrite(..)
+                | Self::DeleteRewrite(..)
                 | Self::CommitBundle,
                 _,
             ) => EXPERIMENTER,
@@ -234,22 +252,45 @@ impl Request<'_> {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
                 for (id, matches) in (0..).zip(matches) {
-                    put_flow_monitor(id, matches, to)?;
+                    put_flow_monitor(id, ALL_TABLES, matches, to)?;
                 }
+            }
+            Self::TableEvents(table) => {
+                put_multipart(to, MULTIPART_EXPERIMENTER);
+                put_experimenter(to, ONF, FLOW_MONITOR);
+                put_flow_monitor(0, table, &Match::default(), to)?;
+            }
+            Self::DeleteByCookie(cookie) => {
+                put_flow_mod(DELETE, cookie, ALL_TABLES, 0, 0, to);
+                put_match(&Match::default(), to)?;
             }
             Self::OpenBundle => put_bundle_control(0, to),
             Self::CommitBundle => put_bundle_control(4, to),
-            Self::Add(flow) | Self::Delete(flow) => {
-                put_experimenter(to, ONF, BUNDLE_ADD);
-                to.put_u32(0);
-                to.put_u16(0);
-                to.put_u16(ATOMIC_AND_ORDERED);
-                with_length(to, 2, |to| {
-                    // An error names the change by this number.
-                    put_header(to, version, FLOW_MOD, xid);
-                    put_flow_mod(flow, matches!(self, Self::Add(_)), to)
-                })?;
-            }
+            Self::Add(flow) => put_bundled(xid, to, |to| {
+                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, 0, to);
+                put_match(&flow.matches, to)?;
+                put_actions(&flow.actions, to)
+            })?,
+            Self::Delete(flow) => put_bundled(xid, to, |to| {
+                put_flow_mod(DELETE_STRICT, flow.cookie, flow.table, flow.priority, 0, to);
+                put_match(&flow.matches, to).map(drop)
+            })?,
+            Self::AddRewrite(cookie, flow) => put_bundled(xid, to, |to| {
+                put_flow_mod(
+                    ADD,
+                    cookie,
+                    flow.table,
+                    flow.priority,
+                    flow.hard_timeout,
+                    to,
+                );
+                put_rewrite_match(flow, to)?;
+                put_rewrite_actions(flow, to)
+            })?,
+            Self::DeleteRewrite(cookie, flow) => put_bundled(xid, to, |to| {
+                put_flow_mod(DELETE_STRICT, cookie, flow.table, flow.priority, 0, to);
+                put_rewrite_match(flow, to)
+            })?,
         }
         Ok(())
     }
@@ -269,7 +310,12 @@ fn put_bundle_control(step: u16, to: &mut BytesMut) {
 }
 
 /// A request of the ONF's extension 187 for all about the flows that a match covers.
-fn put_flow_monitor(id: u32, matches: &Match, to: &mut BytesMut) -> Result<(), Unwritable> {
+fn put_flow_monitor(
+    id: u32,
+    table: u8,
+    matches: &Match,
+    to: &mut BytesMut,
+) -> Result<(), Unwritable> {
     // List what is there; report additions, deletions and modifications, with actions, whatever
     // their cause.
     const EVERYTHING: u16 = 0b11_1111;
@@ -278,32 +324,51 @@ fn put_flow_monitor(id: u32, matches: &Match, to: &mut BytesMut) -> Result<(), U
     let mut matching = BytesMut::new();
     to.put_u16(put_match(matches, &mut matching)?);
     to.put_u32(ANY);
-    to.put_u8(ALL_TABLES);
+    to.put_u8(table);
     to.put_bytes(0, 3);
     to.put_slice(&matching);
     Ok(())
 }
 
-/// OpenFlow 1.3 section 7.3.4.1.
-fn put_flow_mod(flow: &Flow, add: bool, to: &mut BytesMut) -> Result<(), Unwritable> {
-    const ADD: u8 = 0;
-    const DELETE_STRICT: u8 = 4;
-    to.put_u64(flow.cookie.0);
-    to.put_u64(if add { 0 } else { u64::MAX });
-    to.put_u8(flow.table);
-    to.put_u8(if add { ADD } else { DELETE_STRICT });
-    // Without timeouts.
+/// A flow-mod as a part of the bundle.
+fn put_bundled(
+    xid: u32,
+    to: &mut BytesMut,
+    body: impl FnOnce(&mut BytesMut) -> Result<(), Unwritable>,
+) -> Result<(), Unwritable> {
+    put_experimenter(to, ONF, BUNDLE_ADD);
     to.put_u32(0);
-    to.put_u16(flow.priority);
+    to.put_u16(0);
+    to.put_u16(ATOMIC_AND_ORDERED);
+    with_length(to, 2, |to| {
+        // An error names the change by this number.
+        put_header(to, Version::V1_3, FLOW_MOD, xid);
+        body(to)
+    })
+    .map(drop)
+}
+
+/// A flow-mod up to its match (OpenFlow 1.3 section 7.3.4.1).
+fn put_flow_mod(
+    command: u8,
+    cookie: Cookie,
+    table: u8,
+    priority: u16,
+    hard_timeout: u16,
+    to: &mut BytesMut,
+) {
+    to.put_u64(cookie.0);
+    to.put_u64(if command == ADD { 0 } else { u64::MAX });
+    to.put_u8(table);
+    to.put_u8(command);
+    // No idle timeout.
+    to.put_u16(0);
+    to.put_u16(hard_timeout);
+    to.put_u16(priority);
     for _ in ["buffered frame", "port", "group"] {
         to.put_u32(ANY);
     }
     to.put_u32(0);
-    put_match(&flow.matches, to)?;
-    if add {
-        put_actions(&flow.actions, to)?;
-    }
-    Ok(())
 }
 
 /// A frame that came by one port and goes out by another.

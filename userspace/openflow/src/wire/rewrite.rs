@@ -1,0 +1,70 @@
+//! Encodes the match and the actions of a [`RewriteFlow`].
+
+use std::net::IpAddr;
+
+use bytes::{BufMut, BytesMut};
+
+use super::{
+    actions::{APPLY_ACTIONS, SET_FIELD, put_resubmit},
+    fields::{ETH_DST, VLAN_VID, basic, put_match_with},
+    padding,
+    writer::{Unwritable, with_length},
+};
+use crate::{Rewrite, RewriteFlow};
+
+/// The last of Nicira's registers. OVN-Kubernetes uses only the first, and a patch port clears all.
+const REG15: u32 = 0x0001 << 16 | 15 << 9 | 4;
+const HAS_MASK: u32 = 1 << 8;
+const IPV4_DST_MASKED: u32 = basic(12, 8) | HAS_MASK;
+const IPV6_DST_MASKED: u32 = basic(27, 32) | HAS_MASK;
+
+pub(super) fn put_rewrite_match(flow: &RewriteFlow, to: &mut BytesMut) -> Result<(), Unwritable> {
+    let mut more = BytesMut::new();
+    match flow.destination {
+        Some((IpAddr::V4(address), length)) => {
+            let mask = !u32::MAX.checked_shr(length.into()).unwrap_or(0);
+            more.put_u32(IPV4_DST_MASKED);
+            more.put_u32(address.to_bits() & mask);
+            more.put_u32(mask);
+        }
+        Some((IpAddr::V6(address), length)) => {
+            let mask = !u128::MAX.checked_shr(length.into()).unwrap_or(0);
+            more.put_u32(IPV6_DST_MASKED);
+            more.put_u128(address.to_bits() & mask);
+            more.put_u128(mask);
+        }
+        None => {}
+    }
+    if let Rewrite::Once(_) = flow.action {
+        more.put_u32(REG15);
+        more.put_u32(0);
+        if flow.matches.dl_vlan.is_none() {
+            more.put_u32(VLAN_VID);
+            more.put_u16(0);
+        }
+    }
+    put_match_with(&flow.matches, &more, to).map(drop)
+}
+
+pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Result<(), Unwritable> {
+    let (field, value, tables): (_, &[u8], &[u8]) = match &flow.action {
+        Rewrite::Keep => return Ok(()),
+        Rewrite::Destination(mac) => (ETH_DST, &mac.0, &[]),
+        Rewrite::Once(table) => (REG15, &[0, 0, 0, 1], &[*table, flow.table]),
+    };
+    with_length(to, 2, |to| {
+        to.put_u16(APPLY_ACTIONS);
+        to.put_bytes(0, 6);
+        with_length(to, 2, |to| {
+            to.put_u16(SET_FIELD);
+            to.put_u16(0);
+            to.put_u32(field);
+            to.put_slice(value);
+            to.put_bytes(0, padding(value.len()));
+            Ok(())
+        })?;
+        tables.iter().for_each(|table| put_resubmit(*table, to));
+        Ok(())
+    })
+    .map(drop)
+}
