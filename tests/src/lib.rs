@@ -24,6 +24,7 @@ pub mod monitoring;
 pub mod northbound;
 pub mod oracle;
 pub mod performance;
+pub mod redirects;
 pub mod report;
 pub mod schema;
 pub mod soak;

@@ -23,6 +23,8 @@ global:
       node-bindings: asked
       # A meter of its own for the router of a tenant that scans. It writes a column that ovnkube owns.
       # scan-limit: true
+      # No flows that rewrite the old MAC of a gateway after its failover.
+      # no-redirect: true
     # ["DAC_OVERRIDE"] if Open vSwitch runs as a user of its own, as on OpenShift.
     addedCapabilities: []
     # The address that metrics are served on: "[::]" in a cluster that has only IPv6.

@@ -2,6 +2,7 @@
 
 mod corrections;
 mod idle;
+mod redirects;
 mod relay;
 #[path = "../lab_agent/rig.rs"]
 #[expect(dead_code, reason = "the other tests with an agent use more of it")]
@@ -33,6 +34,10 @@ on_both_versions! {
     a_failover_while_no_agent_runs_reaches_followers_at_the_next_start,
     meters_that_are_deleted_come_back,
     with_default_settings_known_neighbours_stay_reachable_beside_a_scan,
+    a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac_is_not,
+    addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vlan,
+    a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent,
+    no_redirect_overrides_a_static_binding_or_the_flag,
     a_multicast_mac_reaches_followers,
     the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends,
     a_gateway_reaches_all_routers_and_with_another_mac_again,

@@ -10,8 +10,8 @@ pub use neighsteer_common::{ids, plain_file};
 pub use neighsteer_datapath as datapath;
 pub use neighsteer_openflow as openflow;
 pub use neighsteer_ovn::{
-    audit, frames, gateway, incidents, mirror, nodes, plan, relay, representor, rows, scans,
-    stand_down, statics, time, topology, why, writer,
+    audit, frames, gateway, incidents, mirror, nodes, plan, redirect, relay, representor, rows,
+    scans, stand_down, statics, time, topology, why, writer,
 };
 pub use neighsteer_ovsdb as ovsdb;
 pub use neighsteer_sources as sources;

@@ -13,6 +13,7 @@ pub mod lenient;
 pub mod mirror;
 pub mod nodes;
 pub mod plan;
+pub mod redirect;
 pub mod relay;
 mod released;
 pub mod representor;

@@ -52,6 +52,8 @@ pub struct AgentConfig {
     pub mirror_to: MirrorTo,
     /// How the mirror behaves.
     pub mirror: Settings,
+    /// Whether packets to a neighbour's old MAC are redirected until all routers have its new one.
+    pub redirect: bool,
     /// Whether a follower that scans gets a limit of its own.
     pub limit_scans: bool,
     /// Addresses that are never mirrored.

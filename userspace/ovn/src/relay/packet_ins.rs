@@ -1,7 +1,7 @@
 //! Reads the packet-ins of one bridge, and decides which packet-outs follow.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
     net::{IpAddr, Ipv6Addr},
     sync::Arc,
@@ -13,6 +13,7 @@ use super::recipients::{Frame, Relay};
 use crate::{
     ids::{Mac, OfPort},
     openflow::{FrameCopy, Port},
+    redirect::Announcement,
     time::Millis,
 };
 
@@ -57,6 +58,7 @@ pub struct Inbox {
     relay: Relay,
     requests: RequestsByPort,
     claims: Claims,
+    announcements: VecDeque<Announcement>,
 }
 
 impl Inbox {
@@ -79,6 +81,10 @@ impl Inbox {
     pub fn ingress(&mut self, copy: FrameCopy, now: Millis) -> Option<PacketOut> {
         if is_unicast(&copy) {
             self.relay.count_unicast(now);
+        }
+        self.announcements.extend(Announcement::parse(&copy.bytes));
+        if self.announcements.len() > MAX_CLAIMS {
+            self.announcements.pop_front();
         }
         let bytes = Bytes::from(&*copy.bytes);
         let sender = Recognised::in_frame(&bytes).sender(&bytes)?;
@@ -105,15 +111,26 @@ impl Inbox {
         }
     }
 
-    /// Whether neither requests nor claims wait to be taken.
+    /// Whether no requests, claims or announcements wait to be taken.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.requests.is_empty() && self.claims.is_empty()
+        self.requests.is_empty() && !self.has_claims()
+    }
+
+    /// Whether claims or announcements wait to be taken.
+    #[must_use]
+    pub fn has_claims(&self) -> bool {
+        !self.claims.is_empty() || !self.announcements.is_empty()
     }
 
     /// The requests since the last call, if there are any.
     pub fn take_requests(&mut self) -> Option<RequestsByPort> {
         (!self.requests.is_empty()).then(|| mem::take(&mut self.requests))
+    }
+
+    /// The frames that OVN learns from since the last call, in their order.
+    pub fn take_announcements(&mut self) -> Vec<Announcement> {
+        mem::take(&mut self.announcements).into()
     }
 
     /// The claims since the last call.

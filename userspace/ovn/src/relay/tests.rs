@@ -107,6 +107,7 @@ fn a_reply_is_relayed_and_a_request_from_outside_is_only_a_claim() {
     assert_eq!(ingress(&mut inbox, Message::ArpRequest, 9), []);
     assert_eq!(inbox.take_claims()[&ip(9)].0, NEW);
     assert_eq!(ingress(&mut inbox, Message::ArpReply, 9), [port(5)]);
+    assert_eq!(inbox.take_announcements().len(), 2);
     assert!(inbox.take_requests().is_some() && inbox.is_empty());
 }
 

@@ -62,6 +62,16 @@ impl OnLink {
             || self.is_next_hop(ip)
     }
 
+    /// The networks of the external port that have neighbours.
+    pub fn networks(&self) -> impl Iterator<Item = Prefix> {
+        self.networks.iter().copied()
+    }
+
+    /// The masquerade subnets.
+    pub fn masquerade(&self) -> impl Iterator<Item = Prefix> {
+        self.masquerade.iter().copied()
+    }
+
     /// The addresses that routes lead through.
     pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
         self.next_hops.iter().copied()

@@ -151,6 +151,21 @@ const UNANSWERED: Metric = gauge(
     &["bridge"],
     "ARP requests and neighbour solicitations of followers that have no reply yet",
 );
+const REDIRECTS: Metric = gauge(
+    "neighsteer_redirects",
+    &["bridge"],
+    "Neighbours whose old MAC is rewritten until all gateway routers have the new one",
+);
+const REDIRECTS_STARTED: Metric = counter(
+    "neighsteer_redirects_started",
+    &["bridge"],
+    "Redirects that were started because a neighbour announced another MAC",
+);
+const REDIRECTS_SKIPPED: Metric = counter(
+    "neighsteer_redirects_skipped",
+    &["bridge"],
+    "Announcements of another MAC that got no redirect: the address flaps, a limit is reached, or a MAC is not a host's",
+);
 const MEMORY: Metric = gauge(
     "process_resident_memory_bytes",
     &[],
@@ -163,7 +178,7 @@ const CPU: Metric = counter(
 );
 
 /// Every metric, in the order of the output.
-pub const ALL: [Metric; 23] = [
+pub const ALL: [Metric; 26] = [
     BUILD_INFO,
     STEERING,
     CONVERGED,
@@ -185,6 +200,9 @@ pub const ALL: [Metric; 23] = [
     ROWS_WRITTEN,
     REQUESTS,
     UNANSWERED,
+    REDIRECTS,
+    REDIRECTS_STARTED,
+    REDIRECTS_SKIPPED,
     MEMORY,
     CPU,
 ];
@@ -232,6 +250,12 @@ impl Samples {
             samples.add(ROWS_WRITTEN, bridge, mirror.counters.writes.total() as f64);
             samples.add(REQUESTS, bridge, mirror.counters.questions as f64);
             samples.add(UNANSWERED, bridge, mirror.unanswered as f64);
+        }
+        for (bridge, redirects) in &status.redirects {
+            let bridge = [&**bridge];
+            samples.add(REDIRECTS, bridge, redirects.active.len() as f64);
+            samples.add(REDIRECTS_STARTED, bridge, redirects.started as f64);
+            samples.add(REDIRECTS_SKIPPED, bridge, redirects.skipped as f64);
         }
         if let Some((cpu_seconds, memory)) = process() {
             samples.add(CPU, [], cpu_seconds);

@@ -18,6 +18,7 @@ use crate::{
         bindings::{
             mirrors::Mirrors,
             node_ips::{NodeBindings, NodeBindingsStatus},
+            redirects::Redirector,
             scan_limits::Scans,
         },
         config::AgentConfig,
@@ -30,6 +31,7 @@ use crate::{
     incidents::{Incident, Incidents},
     mirror,
     ovsdb::LockState,
+    redirect,
     scans::Routers,
     topology::{BridgeGroup, Skipped, Topology},
 };
@@ -72,6 +74,8 @@ pub struct AgentStatus {
     pub mirror_lock: Option<LockState>,
     /// The mirrors by bridge.
     pub mirror: BTreeMap<String, mirror::Status>,
+    /// The redirects by bridge; no bridge has an entry with `--no-redirect`.
+    pub redirects: BTreeMap<String, redirect::Status>,
     /// Followers that have a limit of their own, because they scan.
     pub limited_routers: Routers,
     /// Whether a scan limit is still to be written or deleted.
@@ -136,6 +140,7 @@ impl AgentStatus {
             bad_bindings: mirrors.map_or(0, |it| it.bad_rows),
             mirror_lock: mirrors.and_then(Mirrors::lock_state),
             mirror: mirrors.map(Mirrors::status).unwrap_or_default(),
+            redirects: parts.redirector.status(),
             limited_routers: parts.scans.limited(),
             scan_limits_pending: parts.scans.is_pending(),
             nodes: parts.nodes.map(NodeBindings::status),
@@ -183,6 +188,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) datapath: Vec<DatapathStatus>,
     pub(crate) mirrors: Option<&'a Mirrors>,
     pub(crate) nodes: Option<&'a NodeBindings>,
+    pub(crate) redirector: &'a Redirector,
     pub(crate) scans: &'a Scans,
     pub(crate) incidents: &'a Incidents,
 }

@@ -4,5 +4,6 @@ pub mod mirrors;
 pub mod node_ips;
 pub(crate) mod node_probes;
 pub(crate) mod packet_ins;
+pub(crate) mod redirects;
 pub(crate) mod scan_limits;
 pub mod static_rows;

@@ -19,6 +19,7 @@ use crate::{
     agent::{clock::Clock, errors::chain, tasks::pass_on_panic},
     openflow::{FrameWatch, Switch, SwitchError},
     plan::{CONTROLLER_ID, INGRESS_CONTROLLER_ID},
+    redirect::Announcement,
     relay::{Claims, Inbox, Offer, RequestsByPort},
 };
 
@@ -38,8 +39,8 @@ const RETRY: Backoff = Backoff {
 pub(crate) enum PacketInEvent {
     /// Followers have sent ARP requests or NS.
     Requests(Arc<str>, RequestsByPort),
-    /// Neighbours have announced their MACs.
-    Claims(Arc<str>, Claims),
+    /// Frames from outside have named their senders' MACs: those that OVN learns from, and the claims.
+    Claims(Arc<str>, Vec<Announcement>, Claims),
     /// The connections are up again, or have been down for [`OUTAGE`].
     Connected(Arc<str>, bool),
 }
@@ -184,6 +185,7 @@ impl Listener {
     ) -> Result<Infallible, SwitchError> {
         let clock = Clock::start();
         let mut inbox = Inbox::default();
+        let mut is_turn_of_claims = false;
         loop {
             let outputs = tokio::select! {
                 frame = requests.next() => inbox.request(&frame?, clock.now().at),
@@ -194,9 +196,12 @@ impl Listener {
                         return std::future::pending().await;
                     };
                     let bridge = Arc::clone(&self.bridge);
-                    permit.send(match inbox.take_requests() {
+                    // In turns, so that neither a scan nor a broadcast storm delays the other kind.
+                    is_turn_of_claims = !is_turn_of_claims && inbox.has_claims();
+                    let requests = if is_turn_of_claims { None } else { inbox.take_requests() };
+                    permit.send(match requests {
                         Some(requests) => PacketInEvent::Requests(bridge, requests),
-                        None => PacketInEvent::Claims(bridge, inbox.take_claims()),
+                        None => PacketInEvent::Claims(bridge, inbox.take_announcements(), inbox.take_claims()),
                     });
                     None
                 }

@@ -83,6 +83,7 @@ impl Driver {
             datapath: self.attachments.status(&[]),
             mirrors: self.mirrors.as_ref(),
             nodes: self.nodes.as_ref(),
+            redirector: &self.redirector,
             scans: &self.scans,
             incidents: &self.neighbours.incidents,
         })

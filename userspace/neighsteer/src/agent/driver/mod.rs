@@ -7,6 +7,7 @@ mod monitor;
 mod nodes;
 mod packet_ins;
 mod reconcile;
+mod redirects;
 mod start;
 
 pub use start::run;
@@ -25,7 +26,8 @@ use tokio::{
 use super::{
     api::{socket::Control, status::DatabaseStatus},
     bindings::{
-        mirrors::Mirrors, node_ips::NodeBindings, packet_ins::PacketIns, scan_limits::Scans,
+        mirrors::Mirrors, node_ips::NodeBindings, packet_ins::PacketIns, redirects::Redirector,
+        scan_limits::Scans,
     },
     config::AgentConfig,
     db::connect::Databases,
@@ -66,6 +68,7 @@ struct Driver {
     /// `None` without an API server.
     reporter: Option<Reporter>,
     packet_ins: PacketIns,
+    redirector: Redirector,
     scans: Scans,
     attachments: Attachments,
     desired: watch::Sender<Arc<Desired>>,
@@ -96,13 +99,16 @@ impl Driver {
                 biased;
                 () = &mut shutdown => {
                     tracing::info!("stopping; flows, flags, rows and pins stay for the next start");
+                    self.redirector.stop().await;
                     return Ok(());
                 }
                 event = self.databases.next() => {
                     let (database, event) = event?;
                     self.event(database, event);
+                    self.update_redirects(None);
                 }
                 event = self.packet_ins.next() => self.packet_in_event(event),
+                () = self.redirector.due() => self.update_redirects(None),
                 done = if_any(self.mirrors.as_mut().map(Mirrors::finished)) => {
                     if let Some(mirrors) = &mut self.mirrors {
                         mirrors.settle(done);
@@ -130,6 +136,8 @@ impl Driver {
                 call = self.control.next() => call?.answer(|command| self.call(command)),
                 Ok(()) = self.steering.changed() => if self.duties != self.duties() {
                     self.reconcile();
+                } else {
+                    self.choose_redirected_bridges();
                 },
                 _ = check.tick() => {
                     lock::still_there(&self.config.connection.ovs_run_directory)?;

@@ -11,7 +11,8 @@ impl Driver {
         match event {
             PacketInEvent::Connected(..) => self.reconcile(),
             PacketInEvent::Requests(bridge, requests) => self.serve_requests(&bridge, &requests),
-            PacketInEvent::Claims(bridge, claims) => {
+            PacketInEvent::Claims(bridge, announcements, claims) => {
+                self.update_redirects(Some((&bridge, &announcements)));
                 if let Some(nodes) = &mut self.nodes {
                     for (ip, (mac, _)) in &claims {
                         nodes.probes.claim(&bridge, *ip, *mac);

@@ -97,6 +97,7 @@ impl Driver {
             self.desired.send_replace(Arc::new(wanted));
         }
         self.duties = duties;
+        self.choose_redirected_bridges();
     }
 
     /// The agent's duties by the bridges' latest statuses.

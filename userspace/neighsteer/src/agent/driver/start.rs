@@ -12,7 +12,8 @@ use crate::{
     agent::{
         api::{http, socket::Control, status::DatabaseStatus},
         bindings::{
-            mirrors::Mirrors, node_ips::NodeBindings, packet_ins::PacketIns, scan_limits::Scans,
+            mirrors::Mirrors, node_ips::NodeBindings, packet_ins::PacketIns, redirects::Redirector,
+            scan_limits::Scans,
         },
         clock::Clock,
         config::AgentConfig,
@@ -93,7 +94,9 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         error = control.reject_while_starting() => return Err(error),
     };
 
+    let clock = Clock::start();
     let packet_ins = PacketIns::new(&switch);
+    let redirector = Redirector::new(&switch, clock.clone());
     let duties = duties_of(&model, &config, &state, &Statuses::new());
     let wanted = desired_of(&model, &duties);
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
@@ -107,7 +110,6 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
     };
     let steering_task = tokio::spawn(task.run());
 
-    let clock = Clock::start();
     let mirrors = match config.gates.steering() {
         true => {
             let client = databases.southbound.client.clone();
@@ -144,6 +146,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         neighbours,
         reporter,
         packet_ins,
+        redirector,
         attachments,
         desired,
         steering,

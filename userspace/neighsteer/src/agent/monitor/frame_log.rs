@@ -1,4 +1,4 @@
-//! The last ARP and NDP events: first frames of a neighbour, and frames that failed a check.
+//! The last ARP and NDP events: first frames of a neighbour, frames that failed a check, and redirects.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     agent::api::word::{self, Word},
     datapath::Event,
+    redirect,
     time::{Millis, Now},
 };
 
@@ -43,6 +44,9 @@ pub struct KeptEvent {
     pub lost: u32,
     /// Its first bytes in hex, from the destination MAC on.
     pub frame: String,
+    /// The start or end of a redirect. Such an event has no frame.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<redirect::Event>,
 }
 
 /// The last ones.
@@ -62,9 +66,7 @@ impl Events {
         now: Now,
     ) {
         for event in events {
-            self.last += 1;
-            self.kept.push_back(KeptEvent {
-                number: self.last,
+            self.push(KeptEvent {
                 at_ms: now.wall_ms_of(Millis(event.at_ns / 1_000_000)),
                 bridge: Arc::clone(bridge),
                 interface: Arc::clone(interface),
@@ -75,10 +77,34 @@ impl Events {
                 length: event.length,
                 lost: event.lost,
                 frame: hex(&event),
+                ..KeptEvent::default()
             });
         }
-        let excess = self.kept.len().saturating_sub(MAX_EVENTS);
-        self.kept.drain(..excess);
+    }
+
+    /// Takes the start or end of a redirect.
+    pub(super) fn take_redirect(&mut self, bridge: Arc<str>, event: redirect::Event, now: Now) {
+        self.push(KeptEvent {
+            at_ms: now.wall_ms,
+            bridge,
+            kind: match event.end {
+                None => "redirect-start",
+                Some(_) => "redirect-end",
+            },
+            redirect: Some(event),
+            ..KeptEvent::default()
+        });
+    }
+
+    fn push(&mut self, event: KeptEvent) {
+        self.last += 1;
+        if self.kept.len() >= MAX_EVENTS {
+            self.kept.pop_front();
+        }
+        self.kept.push_back(KeptEvent {
+            number: self.last,
+            ..event
+        });
     }
 
     /// Those after a number.

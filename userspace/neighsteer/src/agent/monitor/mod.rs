@@ -346,6 +346,11 @@ impl Neighbours {
         self.events.after(number).collect()
     }
 
+    /// Keeps the start or end of a redirect among the events.
+    pub(crate) fn note_redirect(&mut self, bridge: Arc<str>, event: crate::redirect::Event) {
+        self.events.take_redirect(bridge, event, self.clock.now());
+    }
+
     fn inspections<'a>(&'a self, known: Known<'a>) -> impl Iterator<Item = Inspection<'a>> {
         let now = self.clock.now();
         known.topology.groups.iter().filter_map(move |group| {

@@ -122,6 +122,10 @@ pub struct AgentSettings {
     /// Give no router a meter of its own, even with --scan-limit
     #[arg(long, env = "NEIGHSTEER_NO_SCAN_LIMIT", switch())]
     no_scan_limit: bool,
+    /// Add no flows that rewrite a neighbour's old MAC after a failover. Each router then sends to the old MAC until
+    /// ovn-controller has applied its row
+    #[arg(long, env = "NEIGHSTEER_NO_REDIRECT", switch())]
+    no_redirect: bool,
     /// An address that is never mirrored. Repeatable
     #[arg(
         long,
@@ -267,6 +271,7 @@ impl AgentSettings {
                 neighbours: mirror.mirror_neighbours,
                 ..Settings::default()
             },
+            redirect: !self.no_redirect,
             limit_scans: self.scan_limit && !self.no_scan_limit,
             node_addresses: self.node_address.iter().copied().collect(),
             nodes: NodeConfig {

@@ -26,8 +26,8 @@ const POLL: Duration = Duration::from_secs(1);
 /// The flags of `neighsteer events`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-An event is the first frame of a host with a given address and MAC, or a frame that fails a check. The
-agent keeps the last 2,000.
+An event is the first frame of a host with a given address and MAC, a frame that fails a check, or the
+start or end of a redirect after a failover. The agent keeps the last 2,000.
 
 Examples:
   neighsteer events
@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
             last = event.number;
             let (bytes, text) = describe(event);
             output.record(event, |output| writeln!(output, "{text}"))?;
-            if let Some(file) = &mut file {
+            if let Some(file) = file.as_mut().filter(|_| event.redirect.is_none()) {
                 let at_ms = u64::try_from(event.at_ms).unwrap_or_default();
                 let length = u64::from(event.length);
                 let is_leaving = event.direction == "egress";
@@ -89,6 +89,12 @@ fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
     let at = Timestamp::from_millisecond(event.at_ms);
     let at = at.map(|at| at.strftime("%H:%M:%S%.3f").to_string());
     let at = at.unwrap_or_default();
+    if let Some(redirect) = &event.redirect {
+        return (
+            bytes,
+            format!("{at} on {} {}: {redirect}", event.bridge, event.kind),
+        );
+    }
     let (interface, kind, decision) = (&event.interface, event.kind, event.decision);
     let way = match event.direction {
         "egress" => "out by",

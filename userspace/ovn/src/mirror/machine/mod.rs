@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+mod bindings;
 mod by_router;
 mod evaluate;
 mod events;

@@ -28,6 +28,12 @@ pub struct InTheWay {
 }
 
 impl StaticBindings {
+    /// Whether a gateway router has a static binding for an address, whoever wrote it.
+    #[must_use]
+    pub fn has_row(&self, ip: IpAddr) -> bool {
+        !self.table.rows_for(ip).is_empty()
+    }
+
     /// The rows of other programs that keep a follower from getting a node's MAC.
     pub fn in_the_way(&self) -> impl Iterator<Item = InTheWay> {
         let is_concerned =

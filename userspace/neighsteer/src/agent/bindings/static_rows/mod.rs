@@ -171,6 +171,11 @@ impl StaticRows {
         }
     }
 
+    /// Whether a gateway router has a static binding for an address.
+    pub(crate) fn has_row(&self, ip: IpAddr) -> bool {
+        self.machine.has_row(ip)
+    }
+
     /// Writes the rows of an address without waiting for further changes.
     pub(crate) fn expedite(&mut self, ip: IpAddr) {
         self.machine.expedite(ip);

@@ -228,7 +228,8 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             false => bridge.converge().await,
         };
         if let Some(it) = report.step(difference) {
-            let flows = it.flows.delete.len();
+            let redirects = clean_redirects(&switch, name, args.dry_run).await;
+            let flows = it.flows.delete.len() + report.step(redirects).unwrap_or_default();
             report.add(
                 name,
                 [flows, it.meters.len(), it.no_flood.len(), it.fdb().count()],
@@ -236,6 +237,16 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         }
     }
     Ok(())
+}
+
+/// Deletes the flows of redirects, which outlive an agent by some seconds. Returns how many.
+async fn clean_redirects(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::Result<usize> {
+    let cookie = crate::redirect::COOKIE;
+    let flows = switch.dump_flows(bridge, Some(cookie)).await?.len();
+    if flows > 0 && !dry_run {
+        switch.delete_by_cookie(bridge, cookie).await?;
+    }
+    Ok(flows)
 }
 
 /// Gives routers that scan their former policy back. Returns how many.
@@ -272,10 +283,10 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
             {
                 meters.clear();
             }
-            report.add(
-                bridge,
-                [deleted.map_or(0, |()| ours.len()), meters.len(), 0, 0],
-            );
+            let redirects = clean_redirects(switch, bridge, report.dry_run).await;
+            let flows =
+                deleted.map_or(0, |()| ours.len()) + report.step(redirects).unwrap_or_default();
+            report.add(bridge, [flows, meters.len(), 0, 0]);
         }
     }
     Ok(())

@@ -23,7 +23,7 @@ use crate::{
         client::answer::Answer,
         output::{Finding, Output},
     },
-    mirror,
+    mirror, redirect,
     scans::RATE,
 };
 
@@ -91,6 +91,9 @@ fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
                 "warning: bridge {bridge}: {warning}; to do: use --mirror auto"
             )?;
         }
+    }
+    for (bridge, it) in &status.redirects {
+        output.lines(&format!("redirect {bridge}: "), redirect_lines(it))?;
     }
     for router in &status.limited_routers {
         writeln!(
@@ -195,6 +198,18 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     for moving in &mirror.moving {
         let [first, second] = moving.macs;
         lines.push(format!("{} moves between {first} and {second}", moving.ip));
+    }
+    lines
+}
+
+fn redirect_lines(redirects: &redirect::Status) -> Vec<String> {
+    let mut lines: Vec<_> = redirects.active.iter().map(ToString::to_string).collect();
+    let (started, skipped) = (redirects.started, redirects.skipped);
+    if [started, skipped] != [0; 2] {
+        let started = count(started, "redirect");
+        lines.push(format!(
+            "since its start the agent has made {started} and skipped {skipped}"
+        ));
     }
     lines
 }

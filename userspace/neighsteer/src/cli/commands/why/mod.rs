@@ -126,6 +126,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
             break;
         }
     }
+    steps.extend(running::redirects(&args.state.state_dir, group, &route.neighbors).await);
     steps.extend(running::incidents(&args.state.state_dir, group, router, &subjects).await);
     let report = Report {
         network: network_name(router.network.as_deref()),

@@ -25,6 +25,22 @@ pub(super) async fn state(state_dir: &Path) -> Agent {
     }
 }
 
+/// A note for each present redirect of these neighbors.
+pub(super) async fn redirects(
+    state_dir: &Path,
+    group: &BridgeGroup,
+    neighbors: &[IpAddr],
+) -> Vec<Check> {
+    let status = request_as::<AgentStatus>(state_dir, Command::Status).await;
+    let here = status
+        .ok()
+        .and_then(|mut it| it.redirects.remove(&*group.bridge));
+    let active = here.into_iter().flat_map(|it| it.active);
+    let active = active.filter(|it| neighbors.contains(&it.ip));
+    let note = |it| format!("neighsteer redirects until all routers have the new MAC: {it}");
+    active.map(|it| Part::Binding.note(note(it))).collect()
+}
+
 /// The MAC that last claimed a neighbor's address.
 pub(super) async fn last_seen(
     state_dir: &Path,

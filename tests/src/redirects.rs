@@ -1,0 +1,169 @@
+//! Failovers on a lab whose ovn-controller is stopped, so that only a redirect can change where packets go.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
+    sync::atomic::{AtomicU64, Ordering},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use neighsteer::redirect::COOKIE;
+use nix::sys::signal::Signal;
+
+use crate::{
+    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    lab::{BRIDGE, Capture, Daemon, Lab, Namespace, Network, wait_until},
+};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// For how long one datagram is awaited before the next is sent.
+const RESEND: Duration = Duration::from_millis(500);
+/// Addresses behind the lab's gateway.
+pub const REMOTE: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(198, 51, 100, 7)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 7)),
+];
+
+/// A lab's external network, on which neighbours announce MACs and datagrams arrive.
+#[derive(Debug)]
+pub struct Failovers<'a> {
+    lab: &'a Lab,
+    vlan: Option<u8>,
+    capture: Capture,
+    datagrams: AtomicU64,
+}
+
+impl<'a> Failovers<'a> {
+    /// Gives every router these bindings. Call it before an agent starts, which would insert some of them.
+    ///
+    /// # Errors
+    /// If the lab fails.
+    pub fn start(lab: &'a Lab, vlan: Option<u8>, bindings: &[(IpAddr, Mac)]) -> Result<Self> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
+        for network in lab.networks() {
+            for (ip, mac) in bindings {
+                let (ip, mac) = (ip.to_string(), mac.to_string());
+                lab.insert_mac_binding(network, &ip, &mac, now.try_into()?)?;
+            }
+        }
+        lab.sync()?;
+        Ok(Self {
+            lab,
+            vlan,
+            capture: lab.capture_outside()?,
+            datagrams: AtomicU64::new(0),
+        })
+    }
+
+    /// Stops ovn-controller until this value is dropped. A pod must have resolved its router before.
+    ///
+    /// # Errors
+    /// If it does not run.
+    pub fn stop_controller(&self) -> Result<()> {
+        Ok(self
+            .lab
+            .signal_daemon(Daemon::Controller, Signal::SIGSTOP)?)
+    }
+
+    /// Lets ovn-controller go on.
+    ///
+    /// # Errors
+    /// If it does not run.
+    pub fn resume_controller(&self) -> Result<()> {
+        Ok(self
+            .lab
+            .signal_daemon(Daemon::Controller, Signal::SIGCONT)?)
+    }
+
+    /// Sends a gratuitous ARP or an unsolicited NA for each address.
+    ///
+    /// # Errors
+    /// If the lab fails.
+    pub fn announce(&self, owners: &[(IpAddr, Mac)]) -> Result<()> {
+        let frames = owners.iter().map(|(ip, mac)| {
+            let mut frame = match ip {
+                IpAddr::V4(ip) => arp_announcement(*mac, *ip),
+                IpAddr::V6(ip) => unsolicited_advertisement(*mac, *ip),
+            };
+            let tag = self.vlan.into_iter().flat_map(|vlan| [0x81, 0, 0, vlan]);
+            frame.splice(12..12, tag);
+            frame
+        });
+        Ok((self.lab).send_from_outside(&Vec::from_iter(frames), Duration::ZERO)?)
+    }
+
+    /// Sends one datagram, and returns the frame in which it leaves the node.
+    ///
+    /// # Errors
+    /// If none arrives soon.
+    pub fn frame(&self, from: &Namespace, to: IpAddr) -> Result<Vec<u8>> {
+        let number = self.datagrams.fetch_add(1, Ordering::Relaxed);
+        let payload = format!("datagram {number:020}");
+        let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+        from.enter(|| UdpSocket::bind(any)?.send_to(payload.as_bytes(), (to, 9)))??;
+        Ok(wait_until(RESEND, "the datagram", || {
+            let mut frames = self.capture.frames().into_iter();
+            let frame = frames.find(|it| it.ends_with(payload.as_bytes()));
+            frame.context("it has not left the node")
+        })?)
+    }
+
+    /// Waits until a datagram from a network's pod to each address of `expected` leaves for its MAC, all in one round.
+    /// Each datagram follows the announcements of `owners`, so that no stall lets a redirect time out.
+    ///
+    /// # Errors
+    /// If there is no such round.
+    pub fn expect(
+        &self,
+        owners: &[(IpAddr, Mac)],
+        from: Network,
+        expected: &[(IpAddr, Mac)],
+    ) -> Result<()> {
+        let pod = self.lab.pod_netns(from);
+        Ok(wait_until(
+            TIMEOUT,
+            format_args!("datagrams of {from:?} for {expected:?}"),
+            || {
+                for (ip, mac) in expected {
+                    self.announce(owners)?;
+                    let frame = self.frame(&pod, *ip)?;
+                    let found = Mac(*frame.first_chunk().context("the frame is empty")?);
+                    ensure!(
+                        found == *mac,
+                        "that for {ip} went to {found}: {:#?}",
+                        flows(self.lab)
+                    );
+                }
+                Ok(())
+            },
+        )?)
+    }
+
+    /// Waits until the bridge has no flow of a redirect.
+    ///
+    /// # Errors
+    /// If one stays.
+    pub fn expect_no_flows(&self) -> Result<()> {
+        Ok(wait_until(TIMEOUT, "the end of all redirects", || {
+            let flows = flows(self.lab)?;
+            ensure!(flows.is_empty(), "{flows:#?}");
+            Ok(())
+        })?)
+    }
+}
+
+impl Drop for Failovers<'_> {
+    fn drop(&mut self) {
+        drop(self.resume_controller());
+    }
+}
+
+/// The flows of redirects on the lab's bridge.
+///
+/// # Errors
+/// If the bridge does not answer.
+pub fn flows(lab: &Lab) -> Result<Vec<String>> {
+    let mut flows = lab.flows(BRIDGE)?;
+    flows.retain(|flow| flow.contains(&COOKIE.to_string()));
+    Ok(flows)
+}

@@ -1,0 +1,253 @@
+//! After a failover, packets go to the new MAC before any router has it.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use neighsteer::{agent::api::metrics::Samples, ids::Mac};
+use neighsteer_tests::{
+    lab::{
+        BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4,
+        Network, OvnVersion, wait_until,
+    },
+    redirects::{Failovers, REMOTE, flows},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    rig::{Rig, STEER, TIMEOUT},
+    scenarios::HOSTS,
+};
+
+const POD: Network = Network(2);
+const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
+const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
+const A: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
+const B: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+const C: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
+
+fn at(ips: &[IpAddr], mac: Mac) -> Vec<(IpAddr, Mac)> {
+    ips.iter().map(|ip| (*ip, mac)).collect()
+}
+
+/// A lab whose external host has no address: its own ARP and NDP would announce the gateway's first MAC again.
+fn rig(version: OvnVersion) -> Rig {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[0, POD.0]);
+    for gateway in GATEWAYS {
+        rig.lab.remove_external_host(gateway).unwrap();
+    }
+    rig.lab.clear_mac_bindings().unwrap();
+    rig
+}
+
+/// What a command that queries the agent prints.
+fn query(rig: &Rig, arguments: &[&str]) -> String {
+    let mut command = rig.lab.neighsteer(arguments).unwrap();
+    let output = command.envs(rig.lab.shell_environment()).output().unwrap();
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// The agent hangs up on a client that stalls, so the command is retried.
+fn run(rig: &Rig, verb: &str) {
+    let mut command = rig.lab.neighsteer(&[verb]).unwrap();
+    command.envs(rig.lab.shell_environment());
+    wait_until(TIMEOUT, verb, || {
+        let output = command.output().unwrap();
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    })
+    .unwrap();
+}
+
+fn wait_for_text(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn()) {
+    wait_until(TIMEOUT, format_args!("{text:?} from {arguments:?}"), || {
+        before();
+        let said = query(rig, arguments);
+        said.contains(text).then_some(()).ok_or(said)
+    })
+    .unwrap();
+}
+
+pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac_is_not(
+    version: OvnVersion,
+) {
+    let rig = rig(version);
+    let before = at(&[GATEWAYS, HOSTS].concat(), GATEWAY_MAC);
+    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
+    let _agent = rig.steering_agent_with(&STEER);
+    for network in [Network::DEFAULT, POD] {
+        wire.expect(&[], network, &at(&REMOTE, GATEWAY_MAC))
+            .unwrap();
+    }
+    wire.stop_controller().unwrap();
+
+    let moved = at(&GATEWAYS, A);
+    let expected = [at(&[REMOTE, GATEWAYS].concat(), A), at(&HOSTS, GATEWAY_MAC)].concat();
+    for network in [Network::DEFAULT, POD] {
+        wire.expect(&moved, network, &expected).unwrap();
+    }
+    let node = rig.lab.node_netns();
+    let neighbour =
+        format!("neigh replace {GATEWAY_IPV4} lladdr {GATEWAY_MAC} dev br-ex nud permanent");
+    assert!(
+        node.command("ip")
+            .args(neighbour.split(' '))
+            .status()
+            .unwrap()
+            .success()
+    );
+    let [pod, host] = wait_until(
+        TIMEOUT,
+        "a pod's redirected frame and one of the host",
+        || {
+            wire.announce(&moved)?;
+            let host = wire.frame(node, GATEWAYS[0])?;
+            let pod = wire.frame(&rig.lab.pod_netns(POD), REMOTE[0])?;
+            anyhow::ensure!(pod[..6] == A.0);
+            Ok([pod, host])
+        },
+    )
+    .unwrap();
+    assert_eq!(host[..6], GATEWAY_MAC.0, "the host has a table of its own");
+    // The manager's flow has translated the network's masquerade address.
+    assert_eq!(
+        (&pod[6..12], &pod[26..30]),
+        (&BRIDGE_MAC.0[..], &NODE_IPV4.octets()[..])
+    );
+
+    wire.resume_controller().unwrap();
+    let ended =
+        format!("the redirect of {GATEWAY_IPV4} to {A} has ended: no router uses an old MAC");
+    wait_for_text(&rig, &["events", "--recent"], &ended, || {
+        wire.announce(&moved).unwrap()
+    });
+    wire.expect(&moved, POD, &expected).unwrap();
+    wire.expect_no_flows().unwrap();
+    wire.expect(&[], POD, &expected).unwrap();
+}
+
+pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vlan(
+    version: OvnVersion,
+) {
+    const VLAN: u8 = 117;
+    let rig = rig(version);
+    let updates = rig.lab.networks().map(|network| {
+        json!({
+            "op": "update", "table": "Logical_Switch_Port",
+            "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+        })
+    });
+    let updates = updates.collect();
+    let tagged = rig
+        .lab
+        .with_database(Daemon::Northbound, |it| it.transact(updates));
+    tagged.unwrap();
+    // An address has three redirects a minute, and a stall may take one: so each of these moves only twice.
+    let [first, second, third] = [HOSTS[0], OTHER, HOSTS[1]];
+    let before = [(first, A), (second, B), (third, A)];
+    let wire = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
+    let _agent = rig.steering_agent_with(&STEER);
+    wire.expect(&[], POD, &before).unwrap();
+    wire.stop_controller().unwrap();
+    for owners in [
+        [(first, B), (second, A), (third, C)],
+        [(first, C), (second, B), (third, B)],
+    ] {
+        wire.expect(&owners, POD, &owners).unwrap();
+    }
+}
+
+pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(version: OvnVersion) {
+    let rig = rig(version);
+    let before = at(&[HOSTS[0], OTHER, GATEWAYS[1]], A);
+    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
+    let mut agent = rig.steering_agent_with(&STEER);
+    wire.expect(&[], POD, &before).unwrap();
+    wire.stop_controller().unwrap();
+    let moved = [(HOSTS[0], B), (GATEWAYS[1], B)];
+    let announce = || wire.announce(&moved).unwrap();
+    wire.expect(&moved, POD, &moved).unwrap();
+
+    let text = format!("packets to {} go to {B} instead of {A}", HOSTS[0]);
+    wait_for_text(
+        &rig,
+        &["status"],
+        &format!("redirect br-ex: {text}"),
+        announce,
+    );
+    let event = format!("on br-ex redirect-start: {text}");
+    wait_for_text(&rig, &["events", "--recent"], &event, announce);
+    let (router, address) = (POD.gateway_router(), HOSTS[0].to_string());
+    wait_for_text(
+        &rig,
+        &["why", &router, &address, "--passive"],
+        &text,
+        announce,
+    );
+    wait_until(TIMEOUT, "two redirects in the metrics", || {
+        announce();
+        let metrics = Samples::of_agent(&serde_json::from_value(rig.status())?).text()?;
+        anyhow::ensure!(
+            metrics.contains("neighsteer_redirects{bridge=\"br-ex\"} 2"),
+            "{metrics}"
+        );
+        Ok(())
+    })
+    .unwrap();
+    wait_until(TIMEOUT, "an audit without findings", || {
+        announce();
+        let audit = rig.run(&["audit"]);
+        let is_clean = audit.status.success() && !flows(&rig.lab).unwrap().is_empty();
+        is_clean.then_some(()).ok_or(format!("{audit:?}"))
+    })
+    .unwrap();
+
+    rig.lab.set_flows(FlowSet::Base).unwrap();
+    wire.expect(&moved, POD, &moved).unwrap();
+
+    run(&rig, "pause");
+    wire.expect_no_flows().unwrap();
+    let ended = "has ended: the agent does not steer the bridge";
+    wait_for_text(&rig, &["events", "--recent"], ended, || ());
+    wire.expect(&moved, POD, &before).unwrap();
+    run(&rig, "resume");
+
+    // No manager takes the flows of the dead agent.
+    rig.lab.pause_manager().unwrap();
+    wire.expect(&[(OTHER, C)], POD, &[(OTHER, C)]).unwrap();
+    agent.kill().unwrap();
+    wire.expect_no_flows().unwrap();
+    wire.expect(&[], POD, &before).unwrap();
+}
+
+pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
+    let rig = rig(version);
+    let before = at(&[HOSTS[0], OTHER], A);
+    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
+    let (port, ip, mac) = (POD.external_port(), OTHER.to_string(), A.to_string());
+    let masquerade = rig.lab.masquerade_bindings().unwrap().len();
+    rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
+    let mut agent = rig.steering_agent_with(&STEER);
+    rig.wait_for_status("the static row", |status| {
+        let rows = status["nodes"]["static_rows"]["rows"].as_u64()?;
+        (rows > masquerade as u64).then_some(())
+    });
+    wire.expect(&[], POD, &before).unwrap();
+    wire.stop_controller().unwrap();
+    let moved = at(&[OTHER, HOSTS[0]], B);
+    wire.expect(&moved, POD, &[(HOSTS[0], B), (OTHER, A)])
+        .unwrap();
+
+    agent.kill().unwrap();
+    let cleanup = rig.run(&["cleanup"]);
+    assert!(cleanup.status.success(), "{cleanup:?}");
+    assert_eq!(flows(&rig.lab).unwrap(), [""; 0]);
+
+    let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect"]);
+    wire.expect(&moved, POD, &before).unwrap();
+    wire.resume_controller().unwrap();
+    wire.expect(&moved, POD, &[(HOSTS[0], B)]).unwrap();
+    let redirects = rig.wait_for_status("an answer", |status| status.get("redirects").cloned());
+    assert_eq!(redirects, Value::from(serde_json::Map::new()));
+}

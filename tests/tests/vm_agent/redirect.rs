@@ -1,0 +1,35 @@
+//! Redirects in the kernel's datapath.
+
+use std::net::IpAddr;
+
+use neighsteer_tests::{
+    frames::Mac,
+    lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Network},
+    redirects::{Failovers, REMOTE},
+};
+
+use crate::{agent, start};
+
+#[test]
+fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
+    const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
+    let Some(lab) = start() else { return };
+    let gateways: [IpAddr; 2] = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
+    // The external host would announce the first MAC again.
+    for gateway in gateways {
+        lab.remove_external_host(gateway).unwrap();
+    }
+    lab.clear_mac_bindings().unwrap();
+    let stays = (IpAddr::from([172, 18, 7, 7]), GATEWAY_MAC);
+    let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[stays]].concat();
+    let wire = Failovers::start(&lab, None, &before).unwrap();
+    let _agent = agent(&lab);
+    // This leaves flows for the old MAC in the datapath.
+    wire.expect(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
+        .unwrap();
+
+    wire.stop_controller().unwrap();
+    let expected = [&REMOTE.map(|ip| (ip, NEW))[..], &[stays]].concat();
+    wire.expect(&gateways.map(|ip| (ip, NEW)), Network(1), &expected)
+        .unwrap();
+}

@@ -1,0 +1,251 @@
+//! Keeps the flows of each bridge's redirects. [`redirect`] decides which there are.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use neighsteer_common::backoff::Backoff;
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use crate::{
+    agent::{
+        clock::Clock,
+        errors::chain,
+        tasks::{if_any, pass_on_panic},
+    },
+    ids::Mac,
+    openflow::{RewriteFlow, RewriteTable, Switch, SwitchError},
+    redirect::{self, Announcement, Bindings, Event, Redirects, Status},
+    topology::BridgeGroup,
+};
+
+const RENEW: Duration = Duration::from_millis(redirect::RENEW_MS);
+/// Each write makes ovs-vswitchd revalidate its datapath flows. After a burst of ten, there is one in this time.
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+const WRITE_BURST: u32 = 10;
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
+const RETRY: Backoff = Backoff {
+    first: Duration::from_millis(20),
+    longest: Duration::from_secs(1),
+};
+
+type Flows = BTreeSet<RewriteFlow>;
+
+/// What a bridge's writer reports.
+#[derive(Debug)]
+enum Report {
+    /// The old MACs that packets have had since the last report.
+    InUse(BTreeSet<Mac>),
+    /// The flows cannot be written.
+    Failed,
+}
+
+#[derive(Debug, Default)]
+struct Bridge {
+    redirects: Redirects,
+    /// `None` while the bridge is not steered. Its writer then deletes its flows and ends.
+    writer: Option<watch::Sender<Flows>>,
+}
+
+/// The redirects of all bridges.
+#[derive(Debug)]
+pub(crate) struct Redirector {
+    switch: Switch,
+    clock: Clock,
+    bridges: BTreeMap<Arc<str>, Bridge>,
+    tasks: JoinSet<()>,
+    sender: mpsc::Sender<(Arc<str>, Report)>,
+    reports: mpsc::Receiver<(Arc<str>, Report)>,
+    /// Starts and ends that wait to be taken.
+    events: Vec<(Arc<str>, Event)>,
+}
+
+impl Redirector {
+    /// No bridges yet.
+    pub(crate) fn new(switch: &Switch, clock: Clock) -> Self {
+        let (sender, reports) = mpsc::channel(16);
+        Self {
+            switch: switch.clone(),
+            clock,
+            bridges: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            sender,
+            reports,
+            events: Vec::new(),
+        }
+    }
+
+    /// Redirects on the groups' bridges that are steered, and on no others.
+    pub(crate) fn serve(&mut self, groups: &[BridgeGroup], is_steered: impl Fn(&str) -> bool) {
+        let has_group = |name: &str| groups.iter().any(|it| &*it.bridge == name);
+        for (name, bridge) in &mut self.bridges {
+            if !has_group(name) || !is_steered(name) {
+                bridge.writer = None;
+                self.events.extend(of(name, bridge.redirects.withdraw()));
+            }
+        }
+        self.bridges.retain(|name, _| has_group(name));
+        for group in groups.iter().filter(|it| is_steered(&it.bridge)) {
+            let bridge = self.bridges.entry(Arc::clone(&group.bridge)).or_default();
+            bridge.writer.get_or_insert_with(|| {
+                let (sender, wanted) = watch::channel(Flows::new());
+                let writer = Writer {
+                    switch: self.switch.clone(),
+                    bridge: Arc::clone(&group.bridge),
+                    wanted,
+                    reports: self.sender.clone(),
+                };
+                self.tasks.spawn(writer.run());
+                sender
+            });
+        }
+    }
+
+    /// Takes a bridge's announcements, if any, and its present rows.
+    pub(crate) fn update(
+        &mut self,
+        group: &BridgeGroup,
+        announcements: &[Announcement],
+        rows: impl Fn(IpAddr) -> Bindings,
+    ) {
+        let Some(Bridge {
+            redirects,
+            writer: Some(writer),
+        }) = self.bridges.get_mut(&group.bridge)
+        else {
+            return;
+        };
+        let events = redirects.update(group, announcements, rows, self.clock.now().at);
+        self.events.extend(of(&group.bridge, events));
+        let flows = redirect::flows(group, &redirects.active());
+        if *writer.borrow() != flows {
+            writer.send_replace(flows);
+        }
+    }
+
+    /// Waits until [`update`](Self::update) is due. Cancel-safe.
+    pub(crate) async fn due(&mut self) {
+        let deadlines = self.bridges.values();
+        let deadline = deadlines
+            .filter_map(|it| it.redirects.next_deadline())
+            .min();
+        let deadline = deadline.map(|at| self.clock.instant(at).into());
+        tokio::select! {
+            () = if_any(deadline.map(sleep_until)) => {}
+            Some((name, report)) = self.reports.recv() => match (self.bridges.get_mut(&name), report) {
+                (Some(bridge), Report::InUse(macs)) => bridge.redirects.count_packets(&macs),
+                (Some(bridge), Report::Failed) => self.events.extend(of(&name, bridge.redirects.withdraw())),
+                (None, _) => {}
+            },
+            Some(ended) = self.tasks.join_next() => ended.unwrap_or_else(pass_on_panic),
+        }
+    }
+
+    /// Deletes the flows, since nothing would notice a move back. If the switch is slow, they are left to time out.
+    pub(crate) async fn stop(&mut self) {
+        self.bridges.clear();
+        self.reports.close();
+        let ended = async { while self.tasks.join_next().await.is_some() {} };
+        drop(timeout(STOP_TIMEOUT, ended).await);
+    }
+
+    /// The starts and ends since the last call, with their bridges.
+    pub(crate) fn take_events(&mut self) -> Vec<(Arc<str>, Event)> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// The redirects by bridge.
+    pub(crate) fn status(&self) -> BTreeMap<String, Status> {
+        let bridges = self.bridges.iter();
+        let bridges = bridges.map(|(name, it)| (name.to_string(), it.redirects.status()));
+        bridges.collect()
+    }
+}
+
+fn of(bridge: &Arc<str>, events: Vec<Event>) -> impl Iterator<Item = (Arc<str>, Event)> {
+    events.into_iter().map(|event| (Arc::clone(bridge), event))
+}
+
+/// Writes the flows of one bridge.
+struct Writer {
+    switch: Switch,
+    bridge: Arc<str>,
+    wanted: watch::Receiver<Flows>,
+    reports: mpsc::Sender<(Arc<str>, Report)>,
+}
+
+impl Writer {
+    /// Connects again whenever the connection ends. Ends when the sender of the wanted flows is gone.
+    async fn run(mut self) {
+        let mut failures = 0;
+        while self.wanted.has_changed().is_ok() {
+            let table =
+                (self.switch).rewrite_table(&self.bridge, redirect::COOKIE, redirect::TABLE);
+            let error = match table.await {
+                Ok(table) => {
+                    failures = 0;
+                    match self.keep(table).await {
+                        Ok(()) => return,
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            // These flows are given up: on a bridge that has restarted, ovnkube-node must write first.
+            if !self.wanted.borrow_and_update().is_empty() {
+                tracing::warn!(bridge = %self.bridge, error = %chain(&error), "cannot write redirects; routers follow by their rows alone");
+                self.report(Report::Failed).await;
+            }
+            failures += 1;
+            sleep(RETRY.wait(failures, fastrand::f64())).await;
+        }
+    }
+
+    /// Writes the flows when they change, when one is deleted, and before they time out.
+    async fn keep(&mut self, mut table: RewriteTable) -> Result<(), SwitchError> {
+        let mut packets = BTreeMap::new();
+        let (mut renewal, mut paid_until) = (Instant::now(), Instant::now());
+        loop {
+            let was_empty = table.is_empty();
+            tokio::select! {
+                changed = self.wanted.changed() => if changed.is_err() {
+                    return table.write(Flows::new()).await;
+                },
+                deletion = table.deletion() => {
+                    deletion?;
+                    if was_empty {
+                        continue;
+                    }
+                }
+                () = sleep_until(renewal), if !was_empty => {
+                    let now = table.packets().await?;
+                    let in_use = now.iter().filter(|(mac, count)| **count > 0 && packets.get(*mac) != Some(*count));
+                    self.report(Report::InUse(in_use.map(|(mac, _)| *mac).collect())).await;
+                    (packets, renewal) = (now, Instant::now() + RENEW);
+                }
+            }
+            paid_until = paid_until.max(Instant::now()) + WRITE_INTERVAL;
+            let debt = paid_until.saturating_duration_since(Instant::now());
+            if let Some(wait) = debt.checked_sub(WRITE_INTERVAL * WRITE_BURST) {
+                sleep(wait).await;
+            }
+            let flows = self.wanted.borrow_and_update().clone();
+            table.write(flows).await?;
+            if was_empty {
+                (packets, renewal) = (BTreeMap::new(), Instant::now() + RENEW);
+            }
+        }
+    }
+
+    async fn report(&self, report: Report) {
+        // Without a receiver the task ends.
+        let _ = self.reports.send((Arc::clone(&self.bridge), report)).await;
+    }
+}

@@ -1,0 +1,133 @@
+//! The flows of redirects.
+//!
+//! A packet to an old MAC takes a flow in table 0 once. That flow looks it up in [`TABLE`], which may rewrite the MAC, and
+//! then in table 0 again, so that the manager's flows handle it as usual.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv6Addr},
+};
+
+use super::Redirect;
+use crate::{
+    openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
+    plan::host_port,
+    topology::{BridgeGroup, Prefix},
+};
+
+/// The cookie of these flows: `neigrdir` in ASCII. Its upper half is that of all our cookies.
+pub const COOKIE: Cookie = Cookie(0x6e65_6967_7264_6972);
+/// The table of the rewrites.
+pub const TABLE: u8 = 53;
+/// How often the agent writes the flows again, ms.
+pub const RENEW_MS: u64 = 1_000;
+/// Short, because a dead agent would not notice a move back, s.
+const HARD_TIMEOUT: u16 = 5;
+/// Flows expire one by one, and no rewrite may outlive its exemptions, s.
+const EXEMPTION_TIMEOUT: u16 = HARD_TIMEOUT + 1;
+
+/// In table 0, above all flows of OVN-Kubernetes (700 at most).
+const ENTRY_PRIORITY: u16 = 1_000;
+/// Packets of other senders than routers, and NDP.
+const NEVER_PRIORITY: u16 = 40;
+const ADDRESS_PRIORITY: u16 = 30;
+/// Packets that no next hop routes.
+const ON_LINK_PRIORITY: u16 = 20;
+const ROUTED_PRIORITY: u16 = 10;
+
+const LINK_LOCAL: Prefix = Prefix {
+    address: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)),
+    length: 10,
+};
+/// NS and NA are for the MAC that they are sent to, as ARP is.
+const NDP_TYPES: [u8; 2] = [135, 136];
+
+/// The flows for the redirects of a bridge; none for none.
+#[must_use]
+pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlow> {
+    let mut flows = BTreeSet::new();
+    for redirect in redirects {
+        let protocol = match redirect.ip {
+            IpAddr::V4(_) => Protocol::Ip,
+            IpAddr::V6(_) => Protocol::Ipv6,
+        };
+        let rewrite = Rewrite::Destination(redirect.to);
+        for old in &redirect.from {
+            let to_old = Match {
+                dl_dst: Some(*old),
+                protocol: Some(protocol),
+                ..Match::default()
+            };
+            let from_router = Match {
+                dl_src: Some(group.bridge_mac),
+                dl_vlan: group.gateway_vlan,
+                ..to_old.clone()
+            };
+            flows.insert(RewriteFlow {
+                table: 0,
+                ..flow(ENTRY_PRIORITY, &from_router, None, Rewrite::Once(TABLE))
+            });
+            let address = Some(host(redirect.ip));
+            flows.insert(flow(ADDRESS_PRIORITY, &to_old, address, rewrite));
+            if redirect.routed.contains(old) {
+                flows.insert(flow(ROUTED_PRIORITY, &to_old, None, rewrite));
+                let exempt = not_routed(group, redirect.ip);
+                flows.extend(
+                    exempt.map(|it| flow(ON_LINK_PRIORITY, &to_old, Some(it), Rewrite::Keep)),
+                );
+            }
+        }
+    }
+    if !flows.is_empty() {
+        flows.extend(never(group).map(|it| flow(NEVER_PRIORITY, &it, None, Rewrite::Keep)));
+    }
+    flows
+}
+
+/// The destinations in the family of a next hop that routers do not send through it.
+fn not_routed(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item = Prefix> {
+    let on_link = &group.on_link;
+    let subnets = || {
+        on_link
+            .networks()
+            .chain(on_link.masquerade())
+            .chain([LINK_LOCAL])
+    };
+    let outside = on_link.next_hops();
+    let outside = outside.filter(move |hop| !subnets().any(|it| it.contains(*hop)));
+    let all = subnets().chain(outside.map(host));
+    all.filter(move |it| it.address.is_ipv4() == next_hop.is_ipv4())
+}
+
+/// The host has the routers' MAC too, and a neighbour table of its own. Hosts outside can forge that MAC.
+fn never(group: &BridgeGroup) -> impl Iterator<Item = Match> {
+    let ports = group.ingress_ports().map(|it| it.ofport.into());
+    let ports = ports.chain([host_port(&group.host)]).map(|port| Match {
+        in_port: Some(port),
+        ..Match::default()
+    });
+    ports.chain(NDP_TYPES.map(|kind| Match {
+        protocol: Some(Protocol::Icmp6),
+        icmpv6_type: Some(kind),
+        ..Match::default()
+    }))
+}
+
+const fn host(address: IpAddr) -> Prefix {
+    let length = if address.is_ipv4() { 32 } else { 128 };
+    Prefix { address, length }
+}
+
+fn flow(priority: u16, matches: &Match, to: Option<Prefix>, action: Rewrite) -> RewriteFlow {
+    RewriteFlow {
+        table: TABLE,
+        priority,
+        matches: matches.clone(),
+        destination: to.map(|it| (it.network().address, it.length)),
+        action,
+        hard_timeout: match action {
+            Rewrite::Keep => EXEMPTION_TIMEOUT,
+            _ => HARD_TIMEOUT,
+        },
+    }
+}

@@ -1,0 +1,336 @@
+//! Which addresses of a bridge are redirected, and until when.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
+    net::IpAddr,
+};
+
+use super::{Announcement, End, Event, Redirect, Status};
+use crate::{gateway::Gateway, ids::Mac, time::Millis, topology::BridgeGroup};
+
+/// Redirects of one bridge.
+pub(super) const MAX_REDIRECTS: usize = 64;
+/// Those for other addresses than next hops: no host can take the room of a gateway.
+pub(super) const MAX_HOST_REDIRECTS: usize = 48;
+/// Old MACs of one address.
+const MAX_OLD_MACS: usize = 4;
+/// Addresses whose moves are counted, next hops aside.
+pub(super) const MAX_MOVERS: usize = 1_024;
+/// Moves of one address in [`WINDOW_MS`] that are redirected, as many as the mirror writes at once.
+const MAX_MOVES: usize = 3;
+const WINDOW_MS: u64 = 60_000;
+/// How long after the last announcement a redirect lasts if OVN does not learn that MAC, ms.
+pub(super) const UNCONFIRMED_MS: u64 = 10_000;
+/// How long it lasts in any case, ms.
+pub(super) const MAX_LIFE_MS: u64 = 60_000;
+/// Counter readings in a row without a packet, after which ovn-controller counts as having applied the rows.
+const IDLE_READINGS: u8 = 3;
+
+/// What the routers of a bridge have for an address.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Bindings {
+    /// The MAC in the source's row.
+    pub source: Option<Mac>,
+    /// The MACs in all routers' rows.
+    pub macs: BTreeSet<Mac>,
+    /// Whether a router has a static binding, which no announcement changes.
+    pub is_static: bool,
+}
+
+#[derive(Debug)]
+struct Active {
+    redirect: Redirect,
+    started: Millis,
+    announced: Millis,
+    /// The source's MAC at the last update.
+    source: Option<Mac>,
+    /// MACs that were announced before the present one, and that the source may still learn first.
+    overtaken: BTreeSet<Mac>,
+    /// Whether the source has the new MAC or, if it has no row, a follower.
+    is_confirmed: bool,
+    has_old_rows: bool,
+    idle_readings: u8,
+}
+
+impl Active {
+    fn deadline(&self) -> Millis {
+        let latest = self.started.after(MAX_LIFE_MS);
+        match self.is_confirmed {
+            true => latest,
+            false => latest.min(self.announced.after(UNCONFIRMED_MS)),
+        }
+    }
+
+    /// Takes the present rows. Returns why the redirect ends, if it does.
+    fn update(&mut self, rows: &Bindings, now: Millis) -> Option<End> {
+        let Redirect { from, to, .. } = &self.redirect;
+        // OVN has learnt from a frame that made no packet-in.
+        let former = mem::replace(&mut self.source, rows.source);
+        let is_unexpected = |mac: Mac| mac != *to && !self.overtaken.contains(&mac);
+        if rows.is_static
+            || (former != rows.source && rows.source.is_some_and(is_unexpected))
+            || rows.macs.iter().any(|mac| mac != to && !from.contains(mac))
+        {
+            return Some(End::Superseded);
+        }
+        if former != rows.source && rows.source == Some(*to) {
+            self.overtaken.clear();
+        }
+        self.is_confirmed = match rows.source {
+            Some(mac) => mac == *to,
+            None => rows.macs.contains(to),
+        };
+        self.has_old_rows = rows.macs.iter().any(|mac| mac != to);
+        if self.has_old_rows {
+            self.idle_readings = 0;
+        }
+        if self.idle_readings >= IDLE_READINGS {
+            return Some(End::Followed);
+        }
+        (now >= self.deadline()).then_some(End::Timeout)
+    }
+}
+
+/// The last moves of an address, the oldest first.
+#[derive(Debug, Default)]
+struct Moves(VecDeque<Millis>);
+
+impl Moves {
+    fn push(&mut self, now: Millis) {
+        if self.0.len() > MAX_MOVES {
+            self.0.pop_front();
+        }
+        self.0.push_back(now);
+    }
+
+    fn count(&self, now: Millis) -> usize {
+        self.0
+            .iter()
+            .filter(|at| now.since(**at) < WINDOW_MS)
+            .count()
+    }
+}
+
+/// The redirects of one bridge. Each method that may change them takes the routers' present rows.
+#[derive(Debug, Default)]
+pub struct Redirects {
+    active: BTreeMap<IpAddr, Active>,
+    moves: BTreeMap<IpAddr, Moves>,
+    /// The MAC that each next hop has announced last, and when: its rows may not show it yet.
+    next_hops: BTreeMap<IpAddr, (Mac, Millis)>,
+    started: u64,
+    skipped: u64,
+}
+
+impl Redirects {
+    /// Takes frames from outside, in their order, and the present rows. Call it also when rows or the group have changed,
+    /// after [`count_packets`](Self::count_packets), and at [`next_deadline`](Self::next_deadline).
+    pub fn update(
+        &mut self,
+        group: &BridgeGroup,
+        announcements: &[Announcement],
+        rows: impl Fn(IpAddr) -> Bindings,
+        now: Millis,
+    ) -> Vec<Event> {
+        if announcements.is_empty() && self.active.is_empty() {
+            return Vec::new();
+        }
+        let gateway = Gateway::of(group);
+        let mut events = Vec::new();
+        self.active.retain(|ip, active| {
+            let end = match gateway.role(*ip).is_neighbor() {
+                true => active.update(&rows(*ip), now),
+                false => Some(End::Withdrawn),
+            };
+            events.extend(end.map(|end| ended(active, end)));
+            end.is_none()
+        });
+        self.next_hops
+            .retain(|ip, _| group.on_link.is_next_hop(*ip));
+        let mut started = BTreeSet::new();
+        let accepted = announcements.iter();
+        for Announcement(frame) in accepted.filter(|it| it.is_accepted(group, &gateway)) {
+            let (ip, mac) = (frame.address, frame.mac);
+            if group.on_link.is_next_hop(ip) {
+                self.next_hops.insert(ip, (mac, now));
+            }
+            match self.announce(group, ip, mac, &rows, now) {
+                Outcome::Unchanged => {}
+                Outcome::Started => drop(started.insert(ip)),
+                Outcome::Skipped(end) => {
+                    self.skipped += 1;
+                    events.extend(self.active.remove(&ip).map(|it| ended(&it, end)));
+                }
+            }
+        }
+        self.route(&gateway, &rows, now);
+        let started = started.iter().filter_map(|ip| self.active.get(ip));
+        events.extend(started.map(|active| Event {
+            redirect: active.redirect.clone(),
+            end: None,
+        }));
+        events
+    }
+
+    fn announce(
+        &mut self,
+        group: &BridgeGroup,
+        ip: IpAddr,
+        mac: Mac,
+        rows: impl Fn(IpAddr) -> Bindings,
+        now: Millis,
+    ) -> Outcome {
+        let (mut from, mut overtaken) = (BTreeSet::new(), BTreeSet::new());
+        if let Some(active) = self.active.get_mut(&ip) {
+            if active.redirect.to == mac {
+                active.announced = now;
+                return Outcome::Unchanged;
+            }
+            // Rows and ovn-controller lag, so routers may have or get each of these.
+            overtaken.extend(active.overtaken.iter().chain([&active.redirect.to]));
+            from.extend(active.redirect.from.iter().chain([&active.redirect.to]));
+        }
+        let rows = rows(ip);
+        from.extend(&rows.macs);
+        from.remove(&mac);
+        if from.is_empty() || rows.is_static {
+            return Outcome::Unchanged;
+        }
+        let is_next_hop = group.on_link.is_next_hop(ip);
+        if !self.count_move(ip, is_next_hop, now) {
+            return Outcome::Skipped(End::Flapping);
+        }
+        let is_hosts =
+            |mac: &Mac| !mac.is_multicast() && !mac.is_zero() && *mac != group.bridge_mac;
+        let others = || self.active.keys().filter(|other| **other != ip);
+        let hosts = others().filter(|it| !group.on_link.is_next_hop(**it));
+        if !from.iter().chain([&mac]).all(is_hosts)
+            || from.len() > MAX_OLD_MACS
+            || others().count() >= MAX_REDIRECTS
+            || (!is_next_hop && hosts.count() >= MAX_HOST_REDIRECTS)
+        {
+            return Outcome::Skipped(End::Superseded);
+        }
+        let mut active = Active {
+            redirect: Redirect {
+                ip,
+                from,
+                to: mac,
+                routed: BTreeSet::new(),
+            },
+            started: now,
+            announced: now,
+            source: rows.source,
+            overtaken,
+            is_confirmed: false,
+            has_old_rows: true,
+            idle_readings: 0,
+        };
+        active.update(&rows, now);
+        self.active.insert(ip, active);
+        self.started += 1;
+        Outcome::Started
+    }
+
+    /// Returns whether this move may be redirected. Those that may not count too, so a dispute gets none until it ends.
+    fn count_move(&mut self, ip: IpAddr, is_next_hop: bool, now: Millis) -> bool {
+        if !self.moves.contains_key(&ip) {
+            self.moves.retain(|_, moves| moves.count(now) > 0);
+            if self.moves.len() >= MAX_MOVERS && !is_next_hop {
+                return false;
+            }
+        }
+        let moves = self.moves.entry(ip).or_default();
+        moves.push(now);
+        moves.count(now) <= MAX_MOVES
+    }
+
+    /// A routed packet does not name its next hop. So it is redirected only if all next hops that routers may have at
+    /// its MAC are redirected from there to the same new one.
+    fn route(&mut self, gateway: &Gateway, rows: impl Fn(IpAddr) -> Bindings, now: Millis) {
+        let hops: BTreeSet<IpAddr> = gateway.next_hops().collect();
+        let is_needed = hops.iter().any(|hop| self.active.contains_key(hop));
+        let known = hops.iter().filter(|_| is_needed).map(|hop| {
+            let mut rows = rows(*hop);
+            let last = self.next_hops.get(hop);
+            let last = last.filter(|(_, at)| now.since(*at) < WINDOW_MS);
+            rows.macs.extend(last.map(|(mac, _)| mac));
+            let redirect = self.active.get(hop).map(|it| it.redirect.clone());
+            let moves = self.moves.get(hop).map_or(0, |it| it.count(now));
+            let may_have_any = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
+            (*hop, rows.macs, redirect, may_have_any)
+        });
+        let known: Vec<_> = known.collect();
+        for (ip, Active { redirect, .. }) in &mut self.active {
+            let is_unambiguous = |old: &&Mac| {
+                let mut family = known.iter().filter(|it| it.0.is_ipv4() == ip.is_ipv4());
+                family.all(|(_, macs, other, may_have_any)| match other {
+                    Some(other) if other.from.contains(old) => other.to == redirect.to,
+                    Some(other) => other.to != **old,
+                    None => !may_have_any && !macs.contains(old),
+                })
+            };
+            let olds = redirect.from.iter().filter(|_| hops.contains(ip));
+            redirect.routed = olds.filter(is_unambiguous).copied().collect();
+        }
+    }
+
+    /// Takes a reading of the flows' counters: the old MACs that packets have had since the last one.
+    pub fn count_packets(&mut self, in_use: &BTreeSet<Mac>) {
+        for active in self.active.values_mut() {
+            active.idle_readings = match active.redirect.from.is_disjoint(in_use) {
+                true if !active.has_old_rows => active.idle_readings.saturating_add(1),
+                _ => 0,
+            };
+        }
+    }
+
+    /// Ends all redirects.
+    pub fn withdraw(&mut self) -> Vec<Event> {
+        let all = mem::take(&mut self.active).into_values();
+        all.map(|it| ended(&it, End::Withdrawn)).collect()
+    }
+
+    /// When the next redirect times out; `None` if there is none.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.active.values().map(Active::deadline).min()
+    }
+
+    /// The present redirects, by address.
+    #[must_use]
+    pub fn active(&self) -> Vec<Redirect> {
+        self.active.values().map(|it| it.redirect.clone()).collect()
+    }
+
+    /// The present redirects, and the counters.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        Status {
+            active: self.active(),
+            started: self.started,
+            skipped: self.skipped,
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn movers(&self) -> usize {
+        self.moves.len()
+    }
+}
+
+/// What an announcement does.
+enum Outcome {
+    Unchanged,
+    Started,
+    /// It gets no redirect, and ends a present one for this reason.
+    Skipped(End),
+}
+
+fn ended(active: &Active, end: End) -> Event {
+    Event {
+        redirect: active.redirect.clone(),
+        end: Some(end),
+    }
+}
