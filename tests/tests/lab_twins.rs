@@ -20,6 +20,40 @@ fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
 }
 
 #[test]
+fn no_pod_reaches_less_during_a_redirect() {
+    let campaign = Campaign {
+        version: OvnVersion::newest(),
+        modes: vec![Mode::Auto],
+        jobs: 1,
+        shrink: Duration::from_secs(60),
+    };
+    let cases = [
+        (
+            "a swap and a move back",
+            "agent start; move a4 h1; move b4 h2; ping a4 0,1; ping b4 0,1; \
+          move a4 h2; move b4 h1; send a4 h2 announcement; send b4 h1 announcement; ping a4 0,1; ping b4 0,1; \
+          move a4 h1; send a4 h1 gratuitous-reply; ping a4 0,1",
+        ),
+        (
+            "a gateway that leaves a host behind",
+            "agent start; move a6 h1; ping a6 0,1; ping gateway6 0,1; \
+          move gateway6 h2; send gateway6 h2 announcement; ping a6 0,1; ping gateway6 0,1; replace-flows; \
+          move gateway6 h3; send gateway6 h3 unicast-reply; ping gateway6 0,1; ping a6 0,1",
+        ),
+    ];
+    let cases = cases.map(|(name, text)| Case {
+        name: name.to_owned(),
+        history: text.parse().unwrap(),
+    });
+    let summary = campaign.run(&cases, |it| println!("{it}")).unwrap();
+    assert_eq!(summary.differences().count(), 0, "\n{summary}");
+    assert!(
+        summary.outcomes.iter().any(|it| it.redirected_steps > 0),
+        "\n{summary}"
+    );
+}
+
+#[test]
 fn a_lab_that_misses_an_announcement_is_told_from_one_that_gets_it() {
     let history = |form| {
         let text = format!("move a4 h1; ping a4 1; move a4 h2; send a4 h2 {form}; ping a4 1");

@@ -154,6 +154,7 @@ impl Campaign {
                 version: self.version,
                 mode: *mode,
                 limits: first.verdict.limits,
+                redirected_steps: with.steps.iter().filter(|it| it.redirected).count(),
                 first: first.verdict.differences.into_iter().next(),
                 table: first.table,
                 finding,

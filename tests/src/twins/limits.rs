@@ -52,6 +52,8 @@ pub enum Limit {
     /// Two hosts replied for one address, and one has left without a frame from the other. It is chance whose reply
     /// a router has kept, with the agent or without.
     TwoOwners,
+    /// The agent was killed during a redirect, and the address has moved again before the flows timed out.
+    StaleRedirect,
 }
 
 /// One network's echoes in one step, on both labs.
@@ -203,6 +205,10 @@ impl Past {
         }
         if stale.is_some() && stale.as_ref() == self.copied.get(&address) {
             return Some(Limit::StaleCopy);
+        }
+        if self.agent == Agent::Dead && moment.with.redirected && self.unsteered.contains(&address)
+        {
+            return Some(Limit::StaleRedirect);
         }
         if moment.network == SOURCE {
             return None;

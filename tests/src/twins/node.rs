@@ -26,6 +26,7 @@ use crate::lab::{
     self, AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Manifests, Network, OvnVersion,
     check_interrupted, node_manifest, wait_until,
 };
+use crate::redirects;
 
 /// How long the agent may take to start or to end on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -252,6 +253,7 @@ impl Node {
                     Step::Talk(.., seconds) => Pace::talk(seconds),
                     _ => Pace::PING,
                 };
+                seen.redirected = self.touched && !redirects::flows(&self.lab)?.is_empty();
                 let threads = self.threads();
                 let before = threads.stall();
                 let destination = numbering.destination(address);

@@ -26,6 +26,8 @@ pub(super) struct Seen {
     pub(super) stall: Duration,
     /// Whether the agent had chosen `asked`, or was told to.
     pub(super) on_demand: bool,
+    /// Whether the bridge had flows of a redirect when the echoes began.
+    pub(super) redirected: bool,
 }
 
 /// One echo request, with times since the step's start.
@@ -64,6 +66,7 @@ impl fmt::Display for Seen {
             let rows: Vec<_> = (0..NETWORKS).map(row).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }
+        parts.extend(self.redirected.then(|| "redirect".to_owned()));
         for (network, echoes) in &self.echoes {
             let answered = echoes.iter().filter(|it| it.answered.is_some()).count();
             let first = self.first_reply(*network);

@@ -32,6 +32,8 @@ pub struct Outcome {
     pub mode: Mode,
     /// The limits that the first play met.
     pub limits: BTreeSet<Limit>,
+    /// Its steps with echoes that began during a redirect.
+    pub redirected_steps: usize,
     /// The first play's first difference, confirmed or not.
     pub first: Option<Difference>,
     /// The first play's steps with what was seen on both labs.
@@ -83,7 +85,7 @@ impl fmt::Display for Summary {
         }
         writeln!(
             f,
-            "OVN    mirror    histories  differences  not confirmed  histories with a limit"
+            "OVN    mirror    histories  differences  not confirmed  redirected steps  histories with a limit"
         )?;
         for ((version, mode), outcomes) in groups {
             let suspects = outcomes.iter().filter(|it| it.first.is_some()).count();
@@ -95,9 +97,10 @@ impl fmt::Display for Summary {
             let limits = limits.iter().map(|(it, n)| format!("{} {n}", word(it)));
             writeln!(
                 f,
-                "{version:5}  {mode:8}  {:9}  {found:11}  {:13}  {}",
+                "{version:5}  {mode:8}  {:9}  {found:11}  {:13}  {:16}  {}",
                 outcomes.len(),
                 suspects - found,
+                outcomes.iter().map(|it| it.redirected_steps).sum::<usize>(),
                 limits.collect::<Vec<_>>().join(", ")
             )?;
         }

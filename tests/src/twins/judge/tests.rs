@@ -237,3 +237,24 @@ fn the_probes_of_a_node_explain_a_retry_but_no_loss() {
     assert_eq!(verdict(Some(1005)), limited(Limit::NodeProbes));
     assert_eq!(verdict(NEVER), differs(Kind::Reach));
 }
+
+#[test]
+fn a_redirect_explains_a_loss_only_if_the_agent_is_dead_and_the_address_has_moved_since() {
+    let verdict = |steps: &str| {
+        let twins = Twins::of(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
+        let twins = twins.echo([Some(5), NEVER]).rows([[2, 2]; 2]);
+        twins
+            .last([false, true], |seen, it| seen.redirected = it)
+            .verdict()
+    };
+    let moves = "move a4 h2; send a4 h2 announcement";
+    assert_eq!(
+        verdict(&format!("agent kill; {moves}")),
+        limited(Limit::StaleRedirect)
+    );
+    assert_eq!(
+        verdict(&format!("{moves}; agent kill")),
+        differs(Kind::Reach)
+    );
+    assert_eq!(verdict(moves), differs(Kind::Reach));
+}
