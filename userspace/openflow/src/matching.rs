@@ -62,6 +62,8 @@ pub struct Match {
     pub protocol: Option<Protocol>,
     /// The ARP operation.
     pub arp_op: Option<u16>,
+    /// The ARP sender protocol address.
+    pub arp_spa: Option<Ipv4Addr>,
     /// The ARP target protocol address.
     pub arp_tpa: Option<Ipv4Addr>,
     /// The ICMPv6 type.
@@ -103,6 +105,7 @@ impl fmt::Display for Match {
             field("dl_dst=", self.dl_dst),
             field("", self.protocol),
             field("arp_op=", self.arp_op),
+            field("arp_spa=", self.arp_spa),
             field("arp_tpa=", self.arp_tpa),
             field("icmpv6_type=", self.icmpv6_type),
             field("nd_target=", self.nd_target),

@@ -18,6 +18,8 @@ pub enum Action {
     Normal,
     /// To every port but the ingress and the no-flood ones.
     Flood,
+    /// Removes the outermost VLAN tag. The flow must match a VLAN.
+    PopVlan,
     /// A packet-in to the connections with this controller ID ([`Switch::watch_frames`](crate::Switch::watch_frames)).
     Controller {
         /// The ID; 0 is that of connections that set none, and cannot be written here.
@@ -50,6 +52,8 @@ impl fmt::Display for Action {
             Self::Output(Port::Local) => f.write_str("LOCAL"),
             Self::Normal => f.write_str("NORMAL"),
             Self::Flood => f.write_str("FLOOD"),
+            // ovs-ofctl takes this name in every OpenFlow version, and prints it in 1.0.
+            Self::PopVlan => f.write_str("strip_vlan"),
             Self::Controller { id, max_len } => write!(f, "controller(max_len={max_len},id={id})"),
             Self::MeteredController { id, max_len, meter } => {
                 write!(f, "controller(max_len={max_len},id={id},meter_id={meter})")

@@ -162,6 +162,7 @@ fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
             "dl_src" | "eth_src" => set(&mut matches.dl_src, value.parse().ok()),
             "dl_dst" | "eth_dst" => set(&mut matches.dl_dst, value.parse().ok()),
             "arp_op" => set(&mut matches.arp_op, read_number(value)),
+            "arp_spa" => set(&mut matches.arp_spa, value.parse().ok()),
             "arp_tpa" => set(&mut matches.arp_tpa, value.parse().ok()),
             "icmpv6_type" => set(&mut matches.icmpv6_type, read_number(value)),
             "icmp_type" if protocol == Some(Protocol::Icmp6) => {
@@ -215,6 +216,7 @@ fn parse_action(text: &str) -> Action {
     match text.strip_prefix("output:").unwrap_or(text) {
         output if output.eq_ignore_ascii_case("NORMAL") => Action::Normal,
         output if output.eq_ignore_ascii_case("FLOOD") => Action::Flood,
+        "pop_vlan" | "strip_vlan" => Action::PopVlan,
         output => parse_port(output)
             .map(Action::Output)
             .or_else(|| parse_controller(text))

@@ -47,6 +47,12 @@ pub(super) fn put_actions(actions: &[Action], to: &mut BytesMut) -> Result<(), U
                 Action::Output(port) => number(*port),
                 Action::Normal => NORMAL,
                 Action::Flood => FLOOD,
+                Action::PopVlan => {
+                    to.put_u16(POP_VLAN);
+                    to.put_u16(8);
+                    to.put_bytes(0, 4);
+                    continue;
+                }
                 Action::Controller { id, max_len } => {
                     to.put_u16(EXPERIMENTER);
                     to.put_u16(16);
@@ -139,7 +145,7 @@ fn action(reader: &mut Reader<'_>) -> Result<Action, WireError> {
             }
         }
         PUSH_VLAN => format!("push_vlan:{:#06x}", body.u16()?),
-        POP_VLAN => "pop_vlan".to_owned(),
+        POP_VLAN => return Ok(Action::PopVlan),
         GROUP => format!("group:{}", body.u32()?),
         SET_FIELD => {
             let field = Field::read(&mut body)?;

@@ -41,6 +41,7 @@ const ETH_TYPE: u32 = basic(5, 2);
 pub(super) const VLAN_VID: u32 = basic(6, 2);
 const IP_PROTO: u32 = basic(10, 1);
 const ARP_OP: u32 = basic(21, 2);
+const ARP_SPA: u32 = basic(22, 4);
 const ARP_TPA: u32 = basic(23, 4);
 const ICMPV6_TYPE: u32 = basic(29, 1);
 const ND_TARGET: u32 = basic(31, 16);
@@ -112,6 +113,7 @@ pub(super) fn put_match_with(
         put(to, VLAN_VID, vlan.map(u16::to_be_bytes));
         put(to, IP_PROTO, is_icmpv6.then_some([58]));
         put(to, ARP_OP, matches.arp_op.map(u16::to_be_bytes));
+        put(to, ARP_SPA, matches.arp_spa.map(|it| it.octets()));
         put(to, ARP_TPA, matches.arp_tpa.map(|it| it.octets()));
         put(to, ICMPV6_TYPE, matches.icmpv6_type.map(|kind| [kind]));
         put(to, ND_TARGET, matches.nd_target.map(|it| it.octets()));
@@ -171,6 +173,7 @@ fn matching(fields: &[Field<'_>]) -> Match {
                 (vid & VLAN_PRESENT != 0).then_some(vid & !VLAN_PRESENT)
             }),
             ARP_OP => field.set(&mut matches.arp_op, |it| Some(u16::from_be_bytes(it))),
+            ARP_SPA => field.set(&mut matches.arp_spa, |it: [u8; 4]| Some(it.into())),
             ARP_TPA => field.set(&mut matches.arp_tpa, |it: [u8; 4]| Some(it.into())),
             ICMPV6_TYPE => field.set(&mut matches.icmpv6_type, |[kind]| Some(kind)),
             ND_TARGET => field.set(&mut matches.nd_target, |it: [u8; 16]| Some(it.into())),

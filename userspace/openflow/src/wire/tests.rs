@@ -319,6 +319,7 @@ fn any_actions() -> impl Strategy<Value = Vec<Action>> {
     let action = prop_oneof![
         any_port().prop_map(Action::Output),
         Just(Action::Normal),
+        Just(Action::PopVlan),
         Just(Action::Flood)
     ];
     vec(action, 0..6)

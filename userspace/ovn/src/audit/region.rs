@@ -45,6 +45,7 @@ impl Region {
                 dl_dst,
                 protocol,
                 arp_op: meet(own.arp_op, matches.arp_op)?,
+                arp_spa: meet(own.arp_spa, matches.arp_spa)?,
                 arp_tpa: meet(own.arp_tpa, matches.arp_tpa)?,
                 icmpv6_type: meet(own.icmpv6_type, matches.icmpv6_type)?,
                 nd_target: meet(own.nd_target, matches.nd_target)?,
