@@ -28,6 +28,7 @@ mod packet;
 mod peers;
 mod programs;
 mod rows;
+mod services;
 mod signals;
 mod sockets;
 mod static_rows;

@@ -13,6 +13,7 @@ mod pausing;
 #[expect(dead_code, reason = "the other tests with an agent use more of it")]
 mod rig;
 mod seen;
+mod services;
 mod standing_down;
 mod swap;
 mod uplink_group;

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{PortNames, Translation, translation::Step};
 use crate::{
     openflow::Port,
-    plan::{REPLIES_TABLE, STEERING_PRIORITY},
+    plan::{BYPASS_PRIORITY, COOKIE, REPLIES_TABLE, STEERING_PRIORITY, is_service_priority},
     topology::BridgeGroup,
 };
 
@@ -160,9 +160,12 @@ pub fn disagreements(
     }
     let first = translation.visits.first().and_then(|it| it.steps.first());
     let takes = first.is_some_and(is_steering);
+    // The classifier does not know service addresses. Its decision holds for them if no follower sees the frame.
+    let is_for_service = frame.is_steered && first.is_some_and(is_for_service);
+    let must_reach_source = decision.is_steered() && !is_for_service;
     let mut found = Vec::new();
     match (decision.is_steered(), takes) {
-        (true, false) => found.push(Disagreement::NotSteered {
+        (true, false) if !is_for_service => found.push(Disagreement::NotSteered {
             decision: decision.name(),
             priority: first.and_then(|step| step.priority),
             none_installed: !frame.is_steered,
@@ -181,7 +184,7 @@ pub fn disagreements(
         // Without a gateway VLAN the flows steer frames of any VLAN, and the integration bridge takes
         // untagged ones alone from a localnet port without a tag.
         let is_dropped = frame.is_tagged && group.gateway_vlan.is_none();
-        if decision.is_steered() && !is_dropped && !deliveries.iter().any(|it| it.is_source) {
+        if must_reach_source && !is_dropped && !deliveries.iter().any(|it| it.is_source) {
             found.push(Disagreement::NotSeenBySource);
         }
     }
@@ -190,4 +193,12 @@ pub fn disagreements(
 
 fn is_steering(step: &Step) -> bool {
     step.table == 0 && step.priority == Some(STEERING_PRIORITY)
+}
+
+/// Whether it is OVN-Kubernetes' flow for the requests of a service address, or ours above that.
+fn is_for_service(step: &Step) -> bool {
+    let has_target = ["arp_tpa=", "nd_target="].map(|field| step.matched.contains(field));
+    let is_theirs = step.priority == Some(BYPASS_PRIORITY) && has_target.contains(&true);
+    let is_ours = step.cookie == COOKIE && step.priority.is_some_and(is_service_priority);
+    step.table == 0 && (is_theirs || is_ours)
 }

@@ -64,7 +64,7 @@ pub enum Finding {
         /// The flow above it.
         by: Flow,
     },
-    /// A steering flow of ours beyond the design, for example of a port that has gone.
+    /// A flow of ours that is not wanted, for example of a port or a service that has gone.
     #[error("stray flow: {}", brief(flow))]
     StrayFlow {
         /// The installed flow.

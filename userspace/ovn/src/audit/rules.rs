@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{FanOut, Finding, Lookups, Observed, TrafficKind, region::Region};
 use crate::{
     openflow::{Action, Flow, FlowKey, Port, Protocol},
-    plan::{BridgePlan, COOKIE, is_for_followers, is_steered_by_others, is_steering},
+    plan::{
+        BridgePlan, COOKIE, is_for_followers, is_service_priority, is_steered_by_others,
+        is_steering,
+    },
     topology::BridgeGroup,
 };
 
@@ -37,6 +40,18 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
             }),
         });
     }
+    // A missing flow for a service address shows as the fan-out below it.
+    for wanted in plan.service_flows(&observed.flows).flows {
+        let there = installed.remove(&wanted.key());
+        let there = there.filter(|it| it.actions != wanted.actions);
+        findings.extend(there.map(|there| Finding::OtherActions {
+            flow: there.clone(),
+            wanted: wanted.actions_text(),
+        }));
+    }
+    let stale = installed.values().copied();
+    let stale = stale.filter(|it| it.cookie == COOKIE && is_service_priority(it.priority));
+    findings.extend(stale.map(|flow| Finding::StrayFlow { flow: flow.clone() }));
     for flow in installed.into_values().filter(|flow| is_steering(flow)) {
         let is_other_router = |action: &Action| match action {
             Action::Output(Port::Number(port)) => {

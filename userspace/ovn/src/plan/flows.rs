@@ -22,7 +22,7 @@ const RELAYED_BYTES: u16 = 1_522;
 /// Bounds the packet-ins of frames from outside to the shared MAC.
 const UNICAST_METER: u32 = 0x6e73;
 /// Bounds those of frames to all: a broadcast storm takes nothing from the replies.
-const BROADCAST_METER: u32 = 0x6e74;
+pub(super) const BROADCAST_METER: u32 = 0x6e74;
 /// The meters of our flows.
 pub const METERS: [u32; 2] = [UNICAST_METER, BROADCAST_METER];
 
@@ -89,12 +89,16 @@ pub(super) fn arriving(group: &BridgeGroup, ingress: &IngressPort, dl_dst: Mac) 
 /// What steering adds to the way of a frame from outside: a packet-in, by which the agent relays it to the followers
 /// that need it, and the learnt flow, which serves the last one that has sent a request while no agent runs.
 fn to_followers(meter: u32) -> Vec<Action> {
-    let packet_in = Action::MeteredController {
+    vec![packet_in(meter), Action::Resubmit(REPLIES_TABLE)]
+}
+
+/// Sends the agent a frame from outside.
+pub(super) const fn packet_in(meter: u32) -> Action {
+    Action::MeteredController {
         id: INGRESS_CONTROLLER_ID,
         max_len: RELAYED_BYTES,
         meter,
-    };
-    vec![packet_in, Action::Resubmit(REPLIES_TABLE)]
+    }
 }
 
 /// Whether an action is one that neighsteer adds to the flows of the design.

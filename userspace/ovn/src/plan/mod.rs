@@ -6,6 +6,7 @@ mod learn_flows;
 mod legacy;
 mod others;
 mod ports;
+mod services;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,8 @@ pub use others::{
     MANAGER_COOKIE, awaits_manager, foreign_gate, is_steered_by_others, manager_flows,
 };
 pub use ports::{PortChanges, StaticFdb, host_port, port_changes};
+pub(crate) use services::{BYPASS_PRIORITY, is_service_priority};
+pub use services::{MAX_SERVICE_ADDRESSES, ServiceFlows, ServiceScope};
 
 use crate::{
     ids::OfPort,
@@ -94,7 +97,7 @@ impl fmt::Display for Install {
 pub struct BridgePlan {
     /// The bridge.
     pub bridge: Arc<str>,
-    /// All our flows: others under [`COOKIE`] are to be deleted.
+    /// Our flows but those for service addresses: others under [`COOKIE`] are to be deleted.
     pub flows: Vec<Flow>,
     /// Ports that must have no-flood: the followers' patch ports, and no others.
     pub no_flood: BTreeSet<OfPort>,
@@ -105,6 +108,9 @@ pub struct BridgePlan {
     pub shares_no_flood: bool,
     /// The entry by which `NORMAL` brings frames for the shared address to the host.
     pub static_fdb: Option<StaticFdb>,
+    /// Which flows of service addresses get one of ours above them: see [`BridgePlan::service_flows`]. None without
+    /// steering.
+    pub services: Option<ServiceScope>,
 }
 
 impl BridgePlan {
@@ -168,6 +174,7 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
         no_flood,
         flood,
         static_fdb: Some(static_fdb(group)),
+        services: is_steered.then(|| ServiceScope::of(group)),
         ..empty
     }
 }

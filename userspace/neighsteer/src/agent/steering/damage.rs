@@ -16,6 +16,8 @@ pub(super) struct Damage {
     pub(super) losses: u64,
     /// Whether the bridge must be compared as a whole.
     pub(super) compare: bool,
+    /// Whether a flow of another program changed that decides about our flows for service addresses.
+    pub(super) services: bool,
 }
 
 impl Damage {
@@ -53,6 +55,14 @@ impl Damage {
             }
             FlowEvent::Paused => {}
             FlowEvent::Resumed => self.compare = true,
+        }
+    }
+
+    /// Takes an event of a flow that may be a service's.
+    pub(super) fn service(&mut self, plan: &BridgePlan, event: &FlowEvent) {
+        if let FlowEvent::Added(flow) | FlowEvent::Modified(flow) | FlowEvent::Deleted(flow) = event
+        {
+            self.services |= plan.services.is_some_and(|it| it.depends_on(flow));
         }
     }
 

@@ -2,10 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::agent::{
-    errors::chain,
-    model::DesiredBridge,
-    steering::reconcile::{AwaitsManager, Difference, Managed},
+use crate::{
+    agent::{
+        errors::chain,
+        model::DesiredBridge,
+        steering::reconcile::{AwaitsManager, Difference, Managed},
+    },
+    plan::MAX_SERVICE_ADDRESSES,
 };
 
 /// The state of one bridge.
@@ -26,6 +29,10 @@ pub struct BridgeSteering {
     pub watched: bool,
     /// Flows of ours that are wanted.
     pub flows: usize,
+    /// Service addresses whose ARP requests or NS our flows keep from the followers.
+    pub service_addresses: usize,
+    /// Service addresses beyond the max: their requests reach every gateway router.
+    pub service_addresses_over_max: usize,
     /// Ports whose no-flood flag is wanted.
     pub no_flood_ports: usize,
     /// Passes since the start.
@@ -76,6 +83,7 @@ impl BridgeSteering {
                 if self.waits_for_manager || error.is::<Managed>() {
                     // Ours was taken off.
                     (self.flows, self.no_flood_ports) = (0, 0);
+                    (self.service_addresses, self.service_addresses_over_max) = (0, 0);
                 }
                 if self.waits_for_manager {
                     self.standing_down = false;
@@ -128,7 +136,18 @@ impl BridgeSteering {
         self.fdb_changed += fdb_changed as u64;
         self.standing_down = stands_down;
         let plan = Some(&desired.plan).filter(|_| !stands_down);
-        self.flows = plan.map_or(0, |plan| plan.flows.len());
+        let services = &changes.services;
+        if services.over_max > 0 && self.service_addresses_over_max == 0 {
+            tracing::warn!(
+                bridge,
+                max = MAX_SERVICE_ADDRESSES,
+                over_max = services.over_max,
+                "too many service addresses: ARP requests and NS for the others reach every gateway router; `neighsteer audit` names their flows"
+            );
+        }
+        self.service_addresses = services.addresses;
+        self.service_addresses_over_max = services.over_max;
+        self.flows = plan.map_or(0, |plan| plan.flows.len() + services.flows.len());
         self.no_flood_ports = plan.map_or(0, |plan| plan.no_flood.len());
         if self.done.as_ref() != Some(desired) {
             self.done = Some(desired.clone());

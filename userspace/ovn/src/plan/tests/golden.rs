@@ -42,6 +42,7 @@ pub(super) fn render(text: &mut String, title: &str, plan: &BridgePlan) {
         no_flood,
         flood,
         static_fdb,
+        services: _,
         shares_no_flood: _,
     } = plan;
     let numbers =

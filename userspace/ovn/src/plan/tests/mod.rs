@@ -2,6 +2,7 @@ mod dpu;
 mod golden;
 mod proptests;
 mod recorded;
+mod services;
 mod strings;
 
 use clap::ValueEnum as _;

@@ -16,10 +16,10 @@ use crate::{
         state::{BridgeState, StateFile},
     },
     ids::OfPort,
-    openflow::{Action, Flow, FlowChanges, Match, Switch},
+    openflow::{Action, Flow, FlowChanges, InstalledFlow, Match, Switch, SwitchError},
     plan::{
-        self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, awaits_manager, is_steered_by_others,
-        is_steering, manager_flows,
+        self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, ServiceFlows, ServiceScope,
+        awaits_manager, is_steered_by_others, is_steering, manager_flows,
     },
 };
 
@@ -75,6 +75,8 @@ pub struct Difference {
     pub no_flood: BTreeMap<OfPort, bool>,
     /// Meters of ours that no wanted flow uses. They outlast flows that a manager has removed.
     pub meters: Vec<u32>,
+    /// All wanted flows for service addresses, installed or not.
+    pub services: ServiceFlows,
     /// The static FDB entry that is missing.
     fdb_missing: Option<FdbWrite>,
     /// Changes that undo static FDB entries of ours that are not wanted.
@@ -162,8 +164,16 @@ impl Bridge<'_> {
 
     async fn difference(&self) -> anyhow::Result<Difference> {
         let DesiredBridge { plan, alone, .. } = self.desired;
-        let ours = self.switch.dump_flows(self.name, Some(COOKIE)).await?;
-        let mut flows = plan::diff(&plan.flows, &ours);
+        let [arp, icmpv6] = plan.services.map(ServiceScope::matches).unwrap_or_default();
+        // All at once: repairs wait while a pass runs.
+        let (ours, mut from_uplink, ndp) = tokio::try_join!(
+            self.switch.dump_flows(self.name, Some(COOKIE)),
+            self.flows_matching(arp),
+            self.flows_matching(icmpv6),
+        )?;
+        from_uplink.extend(ndp);
+        let mut services = plan.service_flows(&from_uplink);
+        let mut flows = plan::diff(&services.after(&plan.flows), &ours);
         let (mut managed, mut awaits) = (None, false);
         // Others' flows matter only if ours are missing, since they could stand in their place: to
         // list all of them costs more than all the rest.
@@ -173,10 +183,11 @@ impl Bridge<'_> {
             let all = self.switch.dump_flows(self.name, None).await?;
             managed = manager_flows(&all).filter(|_| *alone);
             awaits = self.is_bootstrapped_by_manager() && awaits_manager(&all);
-            flows = plan::diff(&plan.flows, &all);
+            services = plan.service_flows(&all);
+            flows = plan::diff(&services.after(&plan.flows), &all);
         }
         if flows.add.is_empty() && flows.foreign.is_empty() {
-            flows.add = self.flows_without_meter().await?;
+            flows.add = self.flows_without_meter(&services).await?;
         }
         let record = self.state.bridge(self.name);
         let taken_over =
@@ -186,6 +197,7 @@ impl Bridge<'_> {
         // No-flood flags and the static entry go with the flows: alone, they would keep replies from the routers.
         if awaits || managed.is_some() || !flows.foreign.is_empty() {
             wanted = &nothing;
+            services = ServiceFlows::default();
             flows.add.clear();
             flows.delete = ours.into_iter().map(|it| it.flow).collect();
         }
@@ -200,6 +212,7 @@ impl Bridge<'_> {
         let mut difference = Difference {
             flows,
             meters,
+            services,
             taken_over,
             managed,
             awaits_manager: awaits,
@@ -213,6 +226,16 @@ impl Bridge<'_> {
             self.compare_fdb(wanted, &mut difference).await?;
         }
         Ok(difference)
+    }
+
+    async fn flows_matching(
+        &self,
+        matches: Option<Match>,
+    ) -> Result<Vec<InstalledFlow>, SwitchError> {
+        match matches {
+            Some(matches) => self.switch.dump_flows_matching(self.name, &matches).await,
+            None => Ok(Vec::new()),
+        }
     }
 
     /// Whether a starting ovnkube-node counts this bridge's flows: it is the default network's, and has a manager.
@@ -234,7 +257,7 @@ impl Bridge<'_> {
     }
 
     /// The flows of the plan whose meter is missing, as after a restore of flows alone. To add them adds the meter.
-    async fn flows_without_meter(&self) -> anyhow::Result<Vec<Flow>> {
+    async fn flows_without_meter(&self, services: &ServiceFlows) -> anyhow::Result<Vec<Flow>> {
         let flows = &self.desired.plan.flows;
         if !flows.iter().any(is_steering) {
             return Ok(Vec::new());
@@ -243,6 +266,7 @@ impl Bridge<'_> {
         let is_missing = |action: &Action| matches!(action, Action::MeteredController { meter, .. } if there.iter().all(|it| it.number != *meter));
         let flows = flows
             .iter()
+            .chain(&services.flows)
             .filter(|flow| flow.actions.iter().any(is_missing));
         Ok(flows.cloned().collect())
     }

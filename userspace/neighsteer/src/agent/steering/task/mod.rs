@@ -30,7 +30,7 @@ pub(super) struct BridgeTask {
     bridge: Arc<str>,
     all_desired: watch::Receiver<Arc<Desired>>,
     desired: DesiredBridge,
-    /// The flows of `desired`.
+    /// The flows of `desired`, and those for the service addresses of the last pass.
     wanted: BTreeMap<FlowKey, Flow>,
     watches: Watches,
     record: BridgeSteering,
@@ -103,11 +103,16 @@ impl BridgeTask {
             // It is another bridge's, or this one is gone and its task about to end.
             _ => return,
         }
+        self.want(&[]);
         let flows = &self.desired.plan.flows;
-        self.wanted = flows.iter().map(|it| (it.key(), it.clone())).collect();
         self.watches
             .want((!flows.is_empty()).then(|| damage::cover(flows)));
         self.due = Some(Instant::now());
+    }
+
+    fn want(&mut self, service_flows: &[Flow]) {
+        let flows = self.desired.plan.flows.iter().chain(service_flows);
+        self.wanted = flows.map(|it| (it.key(), it.clone())).collect();
     }
 
     fn due_at(&mut self, time: Instant) {
@@ -132,6 +137,7 @@ impl BridgeTask {
         let longest = self.steering.check_interval;
         self.due = match &result {
             Ok(changes) => {
+                self.want(&changes.services.flows);
                 self.withdrawn = changes.stands_down();
                 self.failures = 0;
                 // Nothing of ours comes there by itself, and to look at br-int costs more than all the rest.

@@ -14,7 +14,7 @@ use crate::{
     plan::COOKIE,
 };
 
-/// How long after a quick repair the bridge is compared as a whole: repairs in between share one
+/// How long after a quick repair or a change of services the bridge is compared as a whole: those in between share one
 /// comparison.
 const VERIFY_AFTER: Duration = Duration::from_millis(250);
 /// How many events are read before the task acts on them.
@@ -30,7 +30,10 @@ impl BridgeTask {
             match event {
                 Event::Flow(FlowEvent::Deleted(flow))
                     if self.withdrawn && flow.cookie == COOKIE => {}
-                Event::Flow(event) => damage.flow(&self.wanted, &event),
+                Event::Flow(event) => {
+                    damage.flow(&self.wanted, &event);
+                    damage.service(&self.desired.plan, &event);
+                }
                 Event::Port(event) => damage.port(&self.desired.plan, &event),
                 // That is no disturbance, but nothing is known either.
                 Event::Connected => self.due_at(Instant::now()),
@@ -51,10 +54,14 @@ impl BridgeTask {
     /// Restores exactly what was lost, or has the bridge compared as a whole.
     pub(super) async fn repair(&mut self, damage: Damage) {
         self.record.flows_lost += damage.losses;
+        let time = Instant::now();
         if damage.is_empty() && damage.losses == 0 {
+            // Services that come and go are no contention: they must not slow down repairs.
+            if damage.services {
+                self.due_at(time + VERIFY_AFTER);
+            }
             return;
         }
-        let time = Instant::now();
         if let Some(later) = self.contention.disturbed(time.into_std()) {
             // An earlier pass, such as the one for a new plan, may go on.
             self.due_at(Instant::from_std(later).max(time));
@@ -65,6 +72,9 @@ impl BridgeTask {
             return;
         }
         if damage.lost.is_empty() {
+            if damage.services {
+                self.due_at(time + VERIFY_AFTER);
+            }
             return;
         }
         let lost: Vec<Flow> = damage.lost.into_values().collect();

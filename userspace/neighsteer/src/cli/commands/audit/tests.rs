@@ -3,6 +3,8 @@ use crate::{
     audit::{FanOut, Finding as Found, Lookups, TrafficKind, left_out},
     cli::output::tests::printed,
     fixtures::Recorded,
+    openflow::InstalledFlow,
+    plan::COOKIE,
 };
 
 fn lookups(frame: TrafficKind, lookups: usize, routers: usize) -> Lookups {
@@ -82,30 +84,45 @@ fn recorded_nodes_are_audited_as_it_was_reviewed() {
 }
 
 #[test]
-fn a_recorded_node_that_is_steered_has_no_finding_but_the_bypass_for_service_addresses() {
+fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
+    let mut service_addresses = Vec::new();
     for node in [
         Recorded::WITHOUT_AGENT,
+        Recorded::STEERED,
         Recorded::EGRESS_IP,
         Recorded::LOCAL_GATEWAY,
         Recorded::VLAN,
         Recorded::SCAN_LIMIT,
     ] {
-        let (group, gates) = (&node.topology().groups[0], Gates::new(true, true).unwrap());
-        let complete = plan(group, gates, Install::Complete);
-        let mut observed = node.observed(&complete);
-        let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
-        let is_known = |it: &Found| matches!(it, Found::NotSteered | Found::FanOut(_));
-        assert!(findings.iter().all(is_known), "{findings:?}");
-        let ours = plan(group, gates, Install::Overlay).flows.into_iter();
-        observed
-            .flows
-            .extend(ours.map(|flow| crate::openflow::InstalledFlow {
+        for group in &node.topology().groups {
+            let gates = Gates::new(true, true).unwrap();
+            let complete = plan(group, gates, Install::Complete);
+            let mut observed = node.observed(&complete);
+            observed.flows.retain(|it| it.flow.cookie != COOKIE);
+            let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+            let is_known = |it: &Found| matches!(it, Found::NotSteered | Found::FanOut(_));
+            assert!(findings.iter().all(is_known), "{findings:?}");
+
+            let overlay = plan(group, gates, Install::Overlay);
+            let services = overlay.service_flows(&observed.flows);
+            service_addresses.push(services.addresses);
+            let ours = services.after(&overlay.flows).into_iter();
+            observed.flows.extend(ours.map(|flow| InstalledFlow {
                 flow,
                 packets: 0,
                 bytes: 0,
             }));
-        let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
-        let is_bypass = |it: &Found| matches!(it, Found::FanOut(it) if it.flow.priority == 110);
-        assert!(findings.iter().all(is_bypass), "{findings:?}");
+            let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+            assert_eq!(findings, []);
+
+            // The services are gone, and our flows for them are not.
+            observed.flows.retain(|it| it.flow.priority != 110);
+            let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
+            let stray = findings
+                .iter()
+                .filter(|it| matches!(it, Found::StrayFlow { .. }));
+            assert_eq!(stray.count(), services.flows.len());
+        }
     }
+    assert_eq!(service_addresses, [0, 2, 0, 6, 6, 6, 6]);
 }

@@ -76,14 +76,18 @@ async fn show(
     let mut bridges = Vec::new();
     for group in groups {
         let plan = plan(group, Gates::new(true, true)?, install);
-        let installed = match compare {
-            true => installed(&plan.bridge).await?,
-            false => Vec::new(),
+        let installed = match installed(&plan.bridge).await {
+            Err(error) if !compare => {
+                tracing::warn!(%error, "the flows for service addresses are not shown");
+                Vec::new()
+            }
+            installed => installed?,
         };
+        let flows = plan.service_flows(&installed).after(&plan.flows);
         bridges.push(BridgeFlows {
-            changes: compare.then(|| diff(&plan.flows, &installed)),
+            changes: compare.then(|| diff(&flows, &installed)),
             bridge: plan.bridge,
-            flows: plan.flows,
+            flows,
             installed,
         });
     }

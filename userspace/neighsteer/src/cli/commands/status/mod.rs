@@ -150,6 +150,15 @@ fn steering_lines(steering: &BridgeSteering) -> Vec<String> {
             count(ports, "no-flood port")
         ),
     }];
+    match (steering.service_addresses, steering.service_addresses_over_max) {
+        (0, _) => {}
+        (addresses, 0) => lines.push(format!(
+            "service addresses whose requests reach no follower: {addresses}"
+        )),
+        (addresses, others) => lines.push(format!(
+            "service addresses whose requests reach no follower: {addresses}, which is the max; requests for {others} more reach every gateway router"
+        )),
+    }
     let (added, deleted, lost) = (
         steering.flows_added,
         steering.flows_deleted,

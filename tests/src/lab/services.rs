@@ -1,0 +1,37 @@
+//! OVN-Kubernetes' flows for the external and load-balancer addresses of services.
+
+use std::net::IpAddr;
+
+use super::Lab;
+use super::error::Result;
+use super::network::Network;
+
+impl Lab {
+    /// The ARP bypass for an address of a network's service, as `ovs-ofctl` takes it: requests from the uplink go to
+    /// every port but that network's.
+    ///
+    /// # Errors
+    /// When a port is missing.
+    pub fn service_flow(
+        &self,
+        network: Network,
+        address: IpAddr,
+        vlan: Option<u16>,
+    ) -> Result<String> {
+        let ports = self.bridge_ports()?;
+        let others = ports.patches.iter().filter(|(it, _)| *it != network);
+        let outputs = Vec::from_iter(others.map(|(_, port)| format!("output:{port},"))).concat();
+        let request = match address {
+            IpAddr::V4(address) => format!("arp,arp_op=1,arp_tpa={address}"),
+            IpAddr::V6(address) => format!("icmp6,icmp_type=135,icmp_code=0,nd_target={address}"),
+        };
+        let (tag, strip) = match vlan {
+            Some(vlan) => (format!("dl_vlan={vlan},"), "strip_vlan,"),
+            None => Default::default(),
+        };
+        Ok(format!(
+            "cookie=0x25223f00bbd09464,priority=110,in_port={},{tag}{request},actions={strip}{outputs}LOCAL\n",
+            ports.uplink
+        ))
+    }
+}

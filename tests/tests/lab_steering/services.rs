@@ -1,0 +1,340 @@
+//! ARP requests and NS for the external addresses of services.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
+
+use neighsteer::{ids::Mac, plan::MAX_SERVICE_ADDRESSES};
+use neighsteer_tests::{
+    frames::{Arp, arp_announcement, hex, neighbor_solicitation, unicast_solicitation, who_has},
+    lab::{
+        BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, Trace,
+        wait_until,
+    },
+};
+use serde_json::{Value, json};
+
+use crate::{
+    rig::{COOKIE, Rig, STEER, TIMEOUT, now_ms, packets},
+    seen::{bare_rig, bridge, number, watching_agent},
+};
+
+const IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
+const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x50);
+const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(IPV4), IpAddr::V6(IPV6)];
+/// Longer than a test: such a manager replaces the flows once.
+const NEVER: Duration = Duration::from_secs(3600);
+
+/// The flows of a service with both addresses.
+fn service(lab: &Lab, network: Network, vlan: Option<u16>) -> String {
+    let flows = ADDRESSES.map(|address| lab.service_flow(network, address, vlan).unwrap());
+    flows.concat()
+}
+
+/// One `replace-flows` of ovnkube-node, with these flows beside its usual ones.
+fn replace_flows(lab: &Lab, more: &str) {
+    let flows = lab.manager_flows(0).unwrap() + more;
+    lab.manager(flows, NEVER).unwrap().stop().unwrap();
+}
+
+fn ofctl(lab: &Lab, command: &str, flows: &str) {
+    for flow in flows.lines() {
+        lab.ofctl_on("br-ex", &[command], &[flow]).unwrap();
+    }
+}
+
+/// Ours for service addresses.
+fn our_flows(rig: &Rig) -> Vec<String> {
+    let mut flows = rig.our_flows();
+    flows.retain(|it| it.contains("priority=111") || it.contains("priority=112"));
+    flows
+}
+
+/// Waits until the bridge and the status have our flows for so many addresses.
+fn wait_for(rig: &Rig, addresses: usize, flows: usize) {
+    // For the largest lab on a busy machine.
+    wait_until(10 * TIMEOUT, "our flows for service addresses", || {
+        let status = rig.status();
+        let counted = bridge(&status, "br-ex").map(|it| it["service_addresses"].clone());
+        let found = (counted, our_flows(rig).len());
+        (found == (Some(addresses.into()), flows))
+            .then_some(())
+            .ok_or(format!("{found:?}"))
+    })
+    .unwrap();
+}
+
+/// To all and to the node, in both families.
+fn requests() -> [Vec<u8>; 4] {
+    [
+        who_has(GATEWAY_MAC, GATEWAY_IPV4, IPV4),
+        neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, IPV6),
+        Arp::request(GATEWAY_MAC, GATEWAY_IPV4, IPV4)
+            .frame(BRIDGE_MAC)
+            .to_bytes(),
+        unicast_solicitation(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, IPV6),
+    ]
+}
+
+fn trace(lab: &Lab, frame: &[u8]) -> Trace {
+    lab.trace(&lab.uplink(), frame).unwrap()
+}
+
+/// Gives the host the service's addresses, so that it answers as a load balancer's speaker does.
+fn host_answers(lab: &Lab, requests: &[Vec<u8>]) {
+    for address in [format!("{IPV4}/32"), format!("{IPV6}/128 nodad")] {
+        let mut ip = lab.node_netns().command("ip");
+        let ip = ip
+            .args(["address", "replace", "dev", "br-ex"])
+            .args(address.split(' '));
+        assert!(ip.status().unwrap().success());
+    }
+    let capture = lab.capture_outside().unwrap();
+    // The offsets are those of a frame without a tag.
+    let is_reply =
+        |it: &[u8]| it.get(20..22) == Some(&[0, 2]) && it.get(28..32) == Some(&IPV4.octets());
+    let is_advertisement =
+        |it: &[u8]| it.get(54) == Some(&136) && it.get(62..78) == Some(&IPV6.octets());
+    wait_until(4 * TIMEOUT, "the host's ARP reply and NA", || {
+        let counts = [capture.count(is_reply), capture.count(is_advertisement)];
+        if !counts.contains(&0) {
+            return Ok(());
+        }
+        lab.send_from_outside(requests, Duration::ZERO).unwrap();
+        Err(format!("{counts:?}"))
+    })
+    .unwrap();
+}
+
+fn json_of(rig: &Rig, arguments: &[&str]) -> Value {
+    let output = rig.run(&[arguments, &["--output", "json"]].concat());
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+/// 100 UDNs are past the resubmit limit. `NEIGHSTEER_LAB_MANY=500` takes minutes, and starves the tests beside it.
+#[test]
+fn a_request_takes_as_many_resubmits_with_many_networks_as_with_5_and_the_host_answers() {
+    let many = std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |it| it.parse().unwrap());
+    let resubmits = [5, many].map(|udns| {
+        let rig = Rig::unmanaged(udns, &[]);
+        // A UDN's service, so that the source gets the requests.
+        ofctl(&rig.lab, "add-flow", &service(&rig.lab, Network(1), None));
+        let before = trace(&rig.lab, &requests()[0]);
+        assert!(before.entered >= 5, "{}", before.entered);
+        assert_eq!(before.over_limit, udns == many);
+        let _agent = rig.agent(&[&STEER[..], &["--mirror=asked"]].concat());
+        wait_for(&rig, 2, 3);
+        let resubmits = requests().map(|request| {
+            let trace = trace(&rig.lab, &request);
+            assert_eq!((trace.priority(), trace.entered), (Some(111), 1));
+            trace.lookups
+        });
+        host_answers(&rig.lab, &requests()[..2]);
+        resubmits
+    });
+    assert_eq!(resubmits[0], resubmits[1]);
+}
+
+#[test]
+fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup() {
+    let rig = bare_rig(3);
+    let lab = &rig.lab;
+    let flows = service(lab, Network::DEFAULT, None);
+    replace_flows(lab, &flows);
+    let dry_run = json_of(&rig, &[&["agent", "--dry-run"], &STEER[..]].concat());
+    assert_eq!(
+        dry_run.to_string().matches("priority=111").count(),
+        2,
+        "{dry_run}"
+    );
+    assert_eq!(our_flows(&rig), [""; 0]);
+
+    let mut agent = watching_agent(&rig);
+    wait_for(&rig, 2, 3);
+    assert_eq!(trace(lab, &requests()[0]).lookups, 1);
+    // The same services, none, and the same again.
+    for (flows, addresses, ours) in [(&*flows, 2, 3), ("", 0, 0), (&*flows, 2, 3)] {
+        replace_flows(lab, flows);
+        wait_for(&rig, addresses, ours);
+    }
+    // Changes that touch no flow of ours.
+    ofctl(lab, "del-flows", "cookie=0x25223f00bbd09464/-1,arp");
+    wait_for(&rig, 1, 1);
+    ofctl(lab, "add-flow", &service(lab, Network(2), None));
+    wait_for(&rig, 2, 3);
+    wait_until(
+        TIMEOUT,
+        "the source to get requests for a UDN's service",
+        || {
+            let entered = requests().map(|request| trace(lab, &request).entered);
+            (entered == [1; 4])
+                .then_some(())
+                .ok_or(format!("{entered:?}"))
+        },
+    )
+    .unwrap();
+    let differences = rig.run(&["flows", "--diff"]);
+    assert!(differences.status.success(), "{differences:?}");
+
+    let directory = lab.state_directory().display().to_string();
+    for (command, addresses, flows) in [("pause", 0, 0), ("resume", 2, 3)] {
+        let mut command = lab
+            .neighsteer(&[command, "--state-dir", &directory])
+            .unwrap();
+        assert!(command.output().unwrap().status.success());
+        wait_for(&rig, addresses, flows);
+    }
+    agent.terminate(TIMEOUT).unwrap();
+    assert!(rig.run(&["cleanup"]).status.success());
+    let left = lab.flows("br-ex").unwrap().concat();
+    assert!(!left.contains(COOKIE));
+    assert_eq!(left.matches("cookie=0x25223f00bbd09464").count(), 2);
+}
+
+#[test]
+fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
+    let rig = bare_rig(3);
+    let lab = &rig.lab;
+    ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
+    let _agent = watching_agent(&rig);
+    wait_for(&rig, 2, 3);
+    for request in requests() {
+        let report = json_of(&rig, &["trace", "--hex", &hex(&request)]);
+        assert_eq!(report["disagreements"], json!([]), "{report}");
+        let [kind, decision] =
+            ["kind", "decision"].map(|it| report["classifier"][it].as_str().unwrap());
+        let before = packets(&rig, kind, decision);
+        wait_until(TIMEOUT, "stats to count what trace says", || {
+            lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
+                .unwrap();
+            (packets(&rig, kind, decision) > before)
+                .then_some(())
+                .ok_or(decision)
+        })
+        .unwrap();
+    }
+    assert_eq!(json_of(&rig, &["audit"])[0]["findings"], json!([]));
+
+    let flow = lab
+        .service_flow(Network::DEFAULT, IPV4.into(), None)
+        .unwrap();
+    ofctl(
+        lab,
+        "add-flow",
+        &flow.replace("actions=", "actions=set_queue:1,"),
+    );
+    wait_for(&rig, 1, 1);
+    let findings = json_of(&rig, &["audit"])[0]["findings"].clone();
+    assert_eq!(findings.as_array().unwrap().len(), 1, "{findings}");
+    assert_eq!(findings[0]["finding"], "fan-out");
+    assert!(
+        findings[0]["flow"]["match"]
+            .as_str()
+            .unwrap()
+            .contains("172.18.0.50")
+    );
+    let report = json_of(&rig, &["trace", "--hex", &hex(&requests()[2])]);
+    assert_eq!(
+        report["disagreements"][0]["disagreement"],
+        "seen-by-followers"
+    );
+}
+
+#[test]
+fn on_a_gateway_vlan_the_host_gets_the_request_without_its_tag() {
+    const VLAN: u8 = 117;
+    let rig = bare_rig(2);
+    let lab = &rig.lab;
+    let updates = lab.networks().map(|network| {
+        json!({
+            "op": "update", "table": "Logical_Switch_Port",
+            "where": [["name", "==", network.localnet_port()]], "row": {"tag": VLAN},
+        })
+    });
+    let updates = updates.collect();
+    lab.with_database(Daemon::Northbound, |it| it.transact(updates))
+        .unwrap();
+    lab.sync().unwrap();
+    ofctl(
+        lab,
+        "add-flow",
+        &service(lab, Network::DEFAULT, Some(VLAN.into())),
+    );
+    let _agent = watching_agent(&rig);
+    wait_for(&rig, 2, 3);
+    let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
+    let requests = requests().map(tag);
+    for request in &requests {
+        let trace = trace(lab, request);
+        assert_eq!((trace.priority(), trace.lookups), (Some(111), 1));
+    }
+    host_answers(lab, &requests[..2]);
+    let announcement = trace(lab, &tag(arp_announcement(GATEWAY_MAC, IPV4)));
+    assert_eq!(
+        (announcement.priority(), announcement.entered),
+        (Some(112), 1)
+    );
+    assert!(
+        announcement.lookups > 10,
+        "the source takes it: {}",
+        announcement.raw
+    );
+    let differences = rig.run(&["flows", "--diff"]);
+    assert!(differences.status.success(), "{differences:?}");
+}
+
+#[test]
+fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_source_knows_it() {
+    const OLD: &str = "02:aa:00:00:00:01";
+    const NEW: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
+    let rig = bare_rig(2);
+    let lab = &rig.lab;
+    let other = Ipv4Addr::new(172, 18, 0, 51);
+    let cases = [
+        (IPV4, &[Network::DEFAULT, Network(2)][..]),
+        (other, &[Network(2)]),
+    ];
+    for (address, networks) in cases {
+        let flow = lab
+            .service_flow(Network::DEFAULT, address.into(), None)
+            .unwrap();
+        ofctl(lab, "add-flow", &flow);
+        for network in networks {
+            lab.insert_mac_binding(*network, &address.to_string(), OLD, now_ms())
+                .unwrap();
+        }
+    }
+    let _agent = watching_agent(&rig);
+    wait_for(&rig, 2, 4);
+    for (address, _) in cases {
+        wait_until(TIMEOUT, "every row to have the new MAC", || {
+            let rows = lab.mac_bindings(address.into()).unwrap();
+            if !rows.is_empty() && rows.iter().all(|row| row.mac == NEW.to_string()) {
+                return Ok(());
+            }
+            lab.send_from_outside(&[arp_announcement(NEW, address)], Duration::ZERO)
+                .unwrap();
+            Err(format!("{rows:?}"))
+        })
+        .unwrap();
+    }
+}
+
+#[test]
+fn addresses_beyond_the_max_are_counted_and_logged() {
+    let rig = bare_rig(2);
+    let flow = rig
+        .lab
+        .service_flow(Network::DEFAULT, IPV6.into(), None)
+        .unwrap();
+    let flows = (0..MAX_SERVICE_ADDRESSES + 2)
+        .map(|number| flow.replace("::50", &format!("::1:{number:x}")));
+    replace_flows(&rig.lab, &flows.collect::<String>());
+    let mut agent = watching_agent(&rig);
+    wait_for(&rig, MAX_SERVICE_ADDRESSES, MAX_SERVICE_ADDRESSES);
+    assert_eq!(number(&rig, "service_addresses_over_max"), 2);
+    agent
+        .wait_for_log("too many service addresses", TIMEOUT)
+        .unwrap();
+}

@@ -1,0 +1,150 @@
+//! Our flows above ovnkube-node's ARP bypass for service addresses.
+
+use std::net::Ipv4Addr;
+
+use super::*;
+use crate::{fixtures::Recorded, openflow::parse_dump};
+
+/// Of a service of the default network (port 2), beside two followers and a localnet port.
+const BYPASS: &str = "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5, \
+                      actions=output:3,output:4,output:7,LOCAL";
+
+fn service_flows(installed: &str) -> ServiceFlows {
+    let plan = plan(&group(|_| {}, &[7]), on(), Install::Overlay);
+    plan.service_flows(&parse_dump(installed).unwrap())
+}
+
+/// The flows for an address of a recorded node, without cookie and packet-in.
+fn recorded(node: Recorded, address: &str) -> Vec<String> {
+    let plan = plan(&node.topology().groups[0], on(), Install::Overlay);
+    let flows = plan.service_flows(&node.observed(&plan).flows).flows;
+    let brief = flows.into_iter().map(|mut flow| {
+        assert_eq!(flow.cookie, COOKIE);
+        assert!(is_for_followers(&flow.actions.remove(0)));
+        format!(
+            "{}, {}: {}",
+            flow.priority,
+            flow.matches,
+            flow.actions_text()
+        )
+    });
+    brief.filter(|flow| flow.contains(address)).collect()
+}
+
+#[test]
+fn a_request_goes_to_the_same_ports_but_the_followers_and_an_announcement_to_the_source_too() {
+    // 13 is a localnet port.
+    assert_eq!(
+        recorded(Recorded::EGRESS_IP, "172.18.0.50"),
+        [
+            "111, in_port=1, arp, arp_op=1, arp_tpa=172.18.0.50: output:13,LOCAL",
+            "112, in_port=1, arp, arp_op=1, arp_spa=172.18.0.50, arp_tpa=172.18.0.50: output:2,output:13,LOCAL",
+        ]
+    );
+    assert_eq!(
+        recorded(Recorded::EGRESS_IP, "::51"),
+        [
+            "111, in_port=1, icmp6, icmpv6_type=135, nd_target=fd00:172:18::51: output:2,output:13,LOCAL"
+        ]
+    );
+}
+
+#[test]
+fn on_a_gateway_vlan_the_host_gets_no_tag_and_the_source_gets_an_announcement_with_it() {
+    let flows = recorded(Recorded::VLAN, "172.18.0.51");
+    let [request, announcement] = flows.as_slice() else {
+        panic!("{flows:?}");
+    };
+    assert!(
+        flows
+            .iter()
+            .all(|it| it.contains("dl_vlan=100") && it.ends_with(",LOCAL"))
+    );
+    assert!(request.contains(": strip_vlan,output:2,"), "{request}");
+    assert!(
+        announcement.contains(": output:2,strip_vlan,"),
+        "{announcement}"
+    );
+    assert_eq!(announcement.matches("output:2,").count(), 1);
+}
+
+#[test]
+fn a_flow_that_is_not_as_ovnkube_writes_it_or_reaches_no_follower_is_left_alone() {
+    assert_eq!(service_flows(BYPASS).addresses, 1);
+    for (part, other) in [
+        ("priority=110", "priority=109"),
+        ("priority=110", "priority=110, table=1"),
+        ("in_port=1", "in_port=7"),
+        ("in_port=1", "in_port=1, dl_vlan=9"),
+        ("in_port=1", "in_port=1, dl_src=02:00:00:00:00:01"),
+        ("arp_op=1", "arp_op=2"),
+        ("arp_op=1", "arp_op=1, reg0=0x1"),
+        ("5.5.5.5", "5.5.5.0/24"),
+        ("LOCAL", "NORMAL"),
+        ("LOCAL", "resubmit(,3)"),
+        ("actions=", "actions=strip_vlan,"),
+        ("actions=", "actions=set_queue:1,"),
+        ("output:3,output:4", "output:2"),
+    ] {
+        let flow = BYPASS.replace(part, other);
+        assert_eq!(service_flows(&flow), ServiceFlows::default(), "{flow}");
+    }
+}
+
+#[test]
+fn no_flow_of_ours_overlaps_one_of_another_program_at_its_priority() {
+    for (other, addresses) in [
+        ("priority=111, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5", 0),
+        ("priority=112, in_port=1, arp", 0),
+        ("priority=111, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.6", 1),
+        ("priority=111, in_port=1, icmp6", 1),
+    ] {
+        let installed = format!("{BYPASS}\n{other}, actions=drop");
+        assert_eq!(service_flows(&installed).addresses, addresses, "{other}");
+    }
+}
+
+#[test]
+fn beyond_the_max_a_new_service_takes_no_flow_from_an_older_one() {
+    let bypass = |number: usize| {
+        let address = Ipv4Addr::from_bits(0x0500_0000 + u32::try_from(number).unwrap());
+        BYPASS.replace("5.5.5.5", &address.to_string())
+    };
+    let mut installed: Vec<String> = (1..=MAX_SERVICE_ADDRESSES).map(bypass).collect();
+    let before = service_flows(&installed.join("\n"));
+    assert_eq!(
+        (before.addresses, before.over_max),
+        (MAX_SERVICE_ADDRESSES, 0)
+    );
+    installed.extend(before.flows.iter().map(ToString::to_string));
+    installed.push(bypass(0));
+    let after = service_flows(&installed.join("\n"));
+    assert_eq!(
+        (after.addresses, after.over_max),
+        (MAX_SERVICE_ADDRESSES, 1)
+    );
+    assert!(after.flows == before.flows);
+}
+
+#[test]
+fn without_steering_a_service_gets_no_flow() {
+    for install in [Install::Overlay, Install::Complete] {
+        let plan = plan(&group(|_| {}, &[]), Gates::default(), install);
+        assert_eq!(plan.service_flows(&parse_dump(BYPASS).unwrap()).flows, []);
+    }
+}
+
+#[test]
+fn our_flows_are_the_same_for_500_followers_as_for_5() {
+    let flows = [5, 500].map(|followers: i64| {
+        let mut plan = plan(&group(|_| {}, &[]), on(), Install::Overlay);
+        let ports = 10..10 + followers;
+        plan.no_flood = ports
+            .filter_map(|it| OfPort::from_column(Some(it)))
+            .collect();
+        let outputs = Vec::from_iter(plan.no_flood.iter().map(|it| format!("output:{it}")));
+        let bypass = BYPASS.replace("output:3,output:4", &outputs.join(","));
+        plan.service_flows(&parse_dump(&bypass).unwrap()).flows
+    });
+    assert_eq!((flows[0].len(), &flows[0]), (2, &flows[1]));
+}
