@@ -38,10 +38,13 @@ fn beside_a_manager(at_least: usize) {
     let added = number(&rig, "flows_added");
     let gaps = Gaps::watch(&rig.lab, "br-ex").unwrap();
     let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
-    rig.wait_for_status("so many rounds", |status| {
-        let lost = bridge(status, "br-ex")?["flows_lost"].as_u64()?;
-        (lost >= u64::from(ROUNDS) * added).then_some(())
-    });
+    // On a busy machine one replacement of thousands of flows takes seconds.
+    for round in 1..=ROUNDS {
+        rig.wait_for_status("the next round", |status| {
+            let lost = bridge(status, "br-ex")?["flows_lost"].as_u64()?;
+            (lost >= u64::from(round) * added).then_some(())
+        });
+    }
     let rounds = manager.stop().unwrap();
     let all = u64::from(rounds) * added;
     rig.wait_for_status("all that was lost put back", |status| {
