@@ -93,6 +93,9 @@ impl NodeConfig {
 /// Where OVN's daemons have their sockets by default, under either name of that folder.
 pub(super) const OVN_RUN_DIRECTORIES: [&str; 2] = ["/var/run/ovn", "/run/ovn"];
 
+/// The folder of an OpenShift node that OVN's pods see as their default one.
+pub(super) const OPENSHIFT_RUN_DIRECTORY: &str = "/var/run/ovn-ic";
+
 /// Where the databases and the switch are.
 #[derive(Clone, Debug)]
 pub struct Connection {
@@ -112,9 +115,9 @@ pub struct Connection {
     pub startup_timeout: Duration,
 }
 
-/// Adds to each socket in OVN's default folder the one with the same name in the switch's run directory.
-/// OVN-Kubernetes has its sockets there, and only pods see that folder under both names. The agent uses the
-/// socket that answers.
+/// Adds to each socket in OVN's default folder those with the same name in the switch's run directory and in
+/// `/var/run/ovn-ic`. OVN-Kubernetes has its sockets in the first, OpenShift in the second, and only pods see them
+/// in the default folder. The agent uses the socket that answers.
 #[must_use]
 pub fn in_both_folders(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Remote> {
     let beside = |remote: &Remote| match remote {
@@ -122,13 +125,14 @@ pub fn in_both_folders(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Re
             let folder = path.parent()?;
             let is_default = OVN_RUN_DIRECTORIES.iter().any(|it| folder == Path::new(it));
             let name = path.file_name().filter(|_| is_default)?;
-            Some(Remote::Unix(ovs_run_directory.join(name)))
+            let folders = [ovs_run_directory, Path::new(OPENSHIFT_RUN_DIRECTORY)];
+            Some(folders.map(|folder| Remote::Unix(folder.join(name))))
         }
         _ => None,
     };
     let both = remotes.into_iter().flat_map(|remote| {
         // Named last if none answers: the usual one.
-        beside(&remote).into_iter().chain([remote])
+        beside(&remote).into_iter().flatten().chain([remote])
     });
     both.collect()
 }
@@ -138,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_of_ovns_default_folder_is_looked_for_in_the_switchs_too() {
+    fn a_socket_of_ovns_default_folder_is_looked_for_in_the_switchs_and_openshifts_too() {
         let both = |text| {
             let remotes = Remote::parse_list(text).unwrap();
             let both = in_both_folders(remotes, Path::new("/var/run/openvswitch"));
@@ -146,9 +150,10 @@ mod tests {
         };
         let nb = [
             "unix:/var/run/openvswitch/ovnnb_db.sock",
+            "unix:/var/run/ovn-ic/ovnnb_db.sock",
             "unix:/var/run/ovn/ovnnb_db.sock",
         ];
-        assert_eq!(both(nb[1]), nb);
+        assert_eq!(both(nb[2]), nb);
         assert_eq!(both("unix:/elsewhere/nb.sock,tcp:a:1").len(), 2);
     }
 }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use crate::{
-    agent::{config::OVN_RUN_DIRECTORIES, errors::chain},
+    agent::{
+        config::{OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},
+        errors::chain,
+    },
     audit::PortNames,
     incidents::{FdbKey, FdbSnapshot, MeterDrops},
     openflow::{
@@ -139,7 +142,8 @@ async fn meters(
 
 /// The names that ovn-controller has for its meters.
 async fn names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, String>> {
-    let elsewhere = OVN_RUN_DIRECTORIES.map(Path::new);
+    let elsewhere = OVN_RUN_DIRECTORIES.into_iter();
+    let elsewhere = elsewhere.chain([OPENSHIFT_RUN_DIRECTORY]).map(Path::new);
     let mut places = [run_directory].into_iter().chain(elsewhere);
     let control = places.find_map(|place| UnixCtl::of_daemon(place, "ovn-controller").ok());
     let control = control.ok_or_else(|| anyhow::anyhow!("ovn-controller has no control socket"))?;

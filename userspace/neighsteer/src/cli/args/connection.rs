@@ -27,7 +27,7 @@ pub struct ConnectionArgs {
         env = "NEIGHSTEER_OVS_DB"
     )]
     ovs_db: List<Remote>,
-    /// OVN's northbound database. A socket in /var/run/ovn may also be in --ovs-rundir
+    /// OVN's northbound database. A socket in /var/run/ovn may also be in --ovs-rundir or /var/run/ovn-ic
     #[arg(
         long,
         value_name = "REMOTE",
