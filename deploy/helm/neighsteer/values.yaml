@@ -25,6 +25,19 @@ global:
       # scan-limit: true
       # No flows that rewrite the old MAC of a gateway after its failover.
       # no-redirect: true
+    # The namespace of the chart's objects; empty = that of the release.
+    namespace: ""
+    # The folders of the node that the pods mount.
+    hostPaths:
+      # The sockets of ovs-vswitchd and its database.
+      openvswitch: /var/run/openvswitch
+      # The sockets of OVN's databases; empty = in the same folder.
+      ovn: ""
+      bpf: /sys/fs/bpf
+      # The agent's record of what it changed. It should not outlast a reboot.
+      state: /run/neighsteer
+    # On OpenShift, the SecurityContextConstraints that the pods may and must use.
+    securityContextConstraints: ""
     # ["DAC_OVERRIDE"] if Open vSwitch runs as a user of its own, as on OpenShift.
     addedCapabilities: []
     # The address that metrics are served on: "[::]" in a cluster that has only IPv6.

@@ -70,6 +70,9 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let shared = |values| json!({ "global": { "neighsteer": values } });
     let against_the_schema = [
         shared(json!({ "localPort": 0 })),
+        shared(json!({ "hostPaths": { "ovn": "run/ovn" } })),
+        shared(json!({ "hostPaths": { "ovs": "/run/openvswitch" } })),
+        shared(json!({ "namespace": "Not one" })),
         shared(json!({ "metricsFrom": ["banana"] })),
         shared(json!({ "settings": { "mirrror": "all" } })),
         shared(json!({ "settings": { "node-bindings": "all" } })),
@@ -96,12 +99,17 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
 pub(super) fn other_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let values: Value = json!({ "global": {
         "image": { "repository": "registry/agent", "tag": "1", "pullPolicy": "Never" },
-        "neighsteer": { "image": { "tag": "2" }, "metricsFrom": ["10.0.0.7/32"] },
+        "neighsteer": { "image": { "tag": "2" }, "metricsFrom": ["10.0.0.7/32"],
+            "hostPaths": { "openvswitch": "/a", "ovn": "/b", "bpf": "/c", "state": "/d" } },
     } });
     let manifest = helm.template(chart, &[Values::Json(values.clone())], "")?;
     for line in [
         "image: registry/agent:2",
         "imagePullPolicy: Never",
+        "name: openvswitch\n          hostPath: { path: /a,",
+        "name: ovn\n          hostPath: { path: /b,",
+        "name: bpf\n          hostPath: { path: /c,",
+        "name: state\n          hostPath: { path: /d,",
         r#"metrics-from = ["10.0.0.7/32"]"#,
     ] {
         ensure!(

@@ -16,7 +16,7 @@ pub(super) struct Profile {
 }
 
 /// Every profile of the chart in this folder.
-pub(super) fn all(chart: &Path) -> [Profile; 7] {
+pub(super) fn all(chart: &Path) -> [Profile; 8] {
     let file = |name| Values::File(chart.join(name));
     let profile = |name, values, template| Profile {
         name,
@@ -33,6 +33,7 @@ pub(super) fn all(chart: &Path) -> [Profile; 7] {
         profile("steer", vec![file("values-steer.yaml")], ""),
         profile("dpu", vec![file("values-dpu.yaml")], ""),
         profile("dpu-host", vec![file("values-dpu-host.yaml")], ""),
+        profile("openshift", vec![file("values-openshift.yaml")], ""),
         profile("remove", vec![file("values-steer.yaml"), remove], ""),
         profile("monitoring", vec![monitoring], "/monitoring.yaml"),
         profile("network-policy", vec![policy], "/network-policy.yaml"),

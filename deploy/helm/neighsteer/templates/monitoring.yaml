@@ -1,9 +1,10 @@
+{{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
 {{- if .Values.monitoring.enableServiceMonitor }}
 apiVersion: v1
 kind: Service
 metadata:
   name: neighsteer-prometheus-discovery
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     k8s-app: neighsteer
 spec:
@@ -19,7 +20,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: monitor-neighsteer
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     k8s-app: neighsteer
     {{- with .Values.monitoring.commonServiceMonitorSelectorLabels }}
@@ -32,7 +33,7 @@ spec:
       path: /metrics
   jobLabel: k8s-app
   namespaceSelector:
-    matchNames: [{{ .Release.Namespace }}]
+    matchNames: [{{ $namespace }}]
   selector:
     matchLabels:
       k8s-app: neighsteer
@@ -43,7 +44,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: neighsteer
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
   {{- with .Values.monitoring.commonServiceMonitorSelectorLabels }}
   labels:
     {{- toYaml . | nindent 4 }}
@@ -57,7 +58,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: neighsteer-dashboard
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     grafana_dashboard: "1"
 data:

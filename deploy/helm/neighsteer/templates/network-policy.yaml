@@ -1,9 +1,10 @@
+{{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: neighsteer
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     k8s-app: neighsteer
 spec:

@@ -1,8 +1,9 @@
+{{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: neighsteer
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $namespace }}
 automountServiceAccountToken: false
 ---
 # The agent reads the nodes' addresses and MACs, which every router of a node needs. It writes only events about its
@@ -30,7 +31,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: neighsteer
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ $namespace }}
 ---
 # Events about nodes are in this namespace.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -55,4 +56,32 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: neighsteer
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ $namespace }}
+{{- with .Values.global.neighsteer.securityContextConstraints }}
+---
+# OpenShift admits a pod with the host's network and folders only if its account may use such constraints.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: neighsteer-scc
+  namespace: {{ $namespace }}
+rules:
+  - apiGroups: ["security.openshift.io"]
+    resources: ["securitycontextconstraints"]
+    resourceNames: [{{ quote . }}]
+    verbs: ["use"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: neighsteer-scc
+  namespace: {{ $namespace }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: neighsteer-scc
+subjects:
+  - kind: ServiceAccount
+    name: neighsteer
+    namespace: {{ $namespace }}
+{{- end }}

@@ -7,6 +7,8 @@
 {{- $_ := set $image $key ($value | default (get $image $key)) }}
 {{- end }}
 {{- end }}
+{{- /* `helm upgrade --reuse-values` brings the values of a chart that had no hostPaths. */}}
+{{- $paths := mergeOverwrite (dict "openvswitch" "/var/run/openvswitch" "bpf" "/sys/fs/bpf" "state" "/run/neighsteer") ($shared.hostPaths | default dict) }}
 {{- $name := eq .Values.mode "full" | ternary "neighsteer" (printf "neighsteer-%s" .Values.mode) }}
 {{- $ports := dict "http" (printf "127.0.0.1:%v" $shared.localPort) "metrics" (printf "%s:%v" $shared.metricsAddress $shared.metricsPort) }}
 {{- with $shared.metricsFrom }}
@@ -29,7 +31,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ $shared.namespace | default .Release.Namespace }}
   labels:
     k8s-app: neighsteer
 spec:
@@ -49,6 +51,9 @@ spec:
         k8s-app: neighsteer
         mode: {{ .Values.mode }}
       annotations:
+        {{- with $shared.securityContextConstraints }}
+        openshift.io/required-scc: {{ quote . }}
+        {{- end }}
         # Each pod has its own settings: new ones come with a new pod, and `kubectl rollout undo` brings the old ones.
         neighsteer/settings: |
           {{- $settings | toToml | trim | nindent 10 }}
@@ -134,8 +139,12 @@ spec:
             - { name: settings, mountPath: /etc/neighsteer, readOnly: true }
             {{- if ne $.Values.mode "dpu-host" }}
             - { name: openvswitch, mountPath: /var/run/openvswitch }
+            {{- if $paths.ovn }}
+            - { name: ovn, mountPath: /var/run/ovn }
+            {{- else }}
             # OVN-Kubernetes keeps the databases' sockets of a node's zone in the same folder.
             - { name: openvswitch, mountPath: /var/run/ovn }
+            {{- end }}
             {{- end }}
             # The pod also sees a bpf file system that the node mounts later.
             - { name: bpf, mountPath: /sys/fs/bpf, mountPropagation: HostToContainer }
@@ -149,10 +158,14 @@ spec:
                 fieldRef: { fieldPath: "metadata.annotations['neighsteer/settings']" }
         {{- if ne .Values.mode "dpu-host" }}
         - name: openvswitch
-          hostPath: { path: /var/run/openvswitch, type: Directory }
+          hostPath: { path: {{ $paths.openvswitch }}, type: Directory }
+        {{- with $paths.ovn }}
+        - name: ovn
+          hostPath: { path: {{ . }}, type: Directory }
+        {{- end }}
         {{- end }}
         - name: bpf
-          hostPath: { path: /sys/fs/bpf, type: Directory }
+          hostPath: { path: {{ $paths.bpf }}, type: Directory }
         # Outlives the pod: the record of what the agent changed on the bridges, and what was there before.
         - name: state
-          hostPath: { path: /run/neighsteer, type: DirectoryOrCreate }
+          hostPath: { path: {{ $paths.state }}, type: DirectoryOrCreate }

@@ -1,0 +1,210 @@
+# Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: neighsteer
+  namespace: openshift-ovn-kubernetes
+  labels:
+    k8s-app: neighsteer
+spec:
+  selector:
+    matchLabels:
+      k8s-app: neighsteer
+      mode: full
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: 5%
+  template:
+    metadata:
+      labels:
+        k8s-app: neighsteer
+        mode: full
+      annotations:
+        openshift.io/required-scc: "privileged"
+        # Each pod has its own settings: new ones come with a new pod, and `kubectl rollout undo` brings the old ones.
+        neighsteer/settings: |
+          http = "127.0.0.1:9477"
+          metrics = "0.0.0.0:9478"
+          mode = "full"
+          node-bindings = "asked"
+          nodes = "kubernetes"
+    spec:
+      serviceAccountName: neighsteer
+      automountServiceAccountToken: true
+      # The uplink is an interface of the node.
+      hostNetwork: true
+      dnsPolicy: Default
+      priorityClassName: system-node-critical
+      nodeSelector:
+        kubernetes.io/os: linux
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - key: k8s.ovn.org/dpu
+                    operator: DoesNotExist
+                  - key: k8s.ovn.org/dpu-host
+                    operator: DoesNotExist
+      tolerations:
+        - operator: Exists
+      terminationGracePeriodSeconds: 10
+      containers:
+        - name: agent
+          image: neighsteer:0.1.0
+          imagePullPolicy: IfNotPresent
+          args: ["agent", "--config", "/etc/neighsteer/config.toml"]
+          env:
+            - name: NEIGHSTEER_NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+          # These probes fail only if the agent hangs, not because of an incident.
+          startupProbe:
+            # On a full disk, the agent waits for room before it listens.
+            httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
+            periodSeconds: 5
+            failureThreshold: 720
+          livenessProbe:
+            # After 30 s of silence the watchdog logs the agent's state and aborts it. The probe leaves time for that.
+            httpGet: { host: 127.0.0.1, port: 9477, path: /healthz }
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 8
+            # An agent that hangs ignores SIGTERM.
+            terminationGracePeriodSeconds: 1
+          readinessProbe:
+            httpGet: { host: 127.0.0.1, port: 9477, path: /readyz }
+            periodSeconds: 10
+            timeoutSeconds: 5
+          securityContext:
+            # The sockets of the databases and of the switch belong to root, or see addedCapabilities.
+            runAsUser: 0
+            privileged: false
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            # The default profiles of containerd and CRI-O forbid to write to /sys/fs/bpf, or to load programs without
+            # CAP_SYS_ADMIN.
+            appArmorProfile: { type: Unconfined }
+            seccompProfile: { type: Unconfined }
+            seLinuxOptions: { type: spc_t }
+            capabilities:
+              drop: ["ALL"]
+              # To load and attach the eBPF programs, and to pass the verifier's rules for packet pointers.
+              # NET_RAW is for the probe of `neighsteer why`.
+              add: ["BPF","NET_ADMIN","NET_RAW","PERFMON","DAC_OVERRIDE"]
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 10m
+              memory: 40Mi
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - { name: settings, mountPath: /etc/neighsteer, readOnly: true }
+            - { name: openvswitch, mountPath: /var/run/openvswitch }
+            - { name: ovn, mountPath: /var/run/ovn }
+            # The pod also sees a bpf file system that the node mounts later.
+            - { name: bpf, mountPath: /sys/fs/bpf, mountPropagation: HostToContainer }
+            - { name: state, mountPath: /run/neighsteer }
+      volumes:
+        - name: settings
+          downwardAPI:
+            items:
+              - path: config.toml
+                fieldRef: { fieldPath: "metadata.annotations['neighsteer/settings']" }
+        - name: openvswitch
+          hostPath: { path: /var/run/openvswitch, type: Directory }
+        - name: ovn
+          hostPath: { path: /var/run/ovn-ic, type: Directory }
+        - name: bpf
+          hostPath: { path: /sys/fs/bpf, type: Directory }
+        # Outlives the pod: the record of what the agent changed on the bridges, and what was there before.
+        - name: state
+          hostPath: { path: /run/neighsteer, type: DirectoryOrCreate }
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: neighsteer
+  namespace: openshift-ovn-kubernetes
+automountServiceAccountToken: false
+---
+# The agent reads the nodes' addresses and MACs, which every router of a node needs. It writes only events about its
+# own node.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: neighsteer
+rules:
+  - apiGroups: [""]
+    resources: ["nodes"]
+    verbs: ["get", "list", "watch"]
+  - apiGroups: ["k8s.ovn.org"]
+    resources: ["uplinkstates"]
+    verbs: ["get", "list", "watch"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: neighsteer
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: neighsteer
+subjects:
+  - kind: ServiceAccount
+    name: neighsteer
+    namespace: openshift-ovn-kubernetes
+---
+# Events about nodes are in this namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: neighsteer-events
+  namespace: default
+rules:
+  - apiGroups: [""]
+    resources: ["events"]
+    verbs: ["create"]
+---
+# OpenShift admits a pod with the host's network and folders only if its account may use such constraints.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: neighsteer-scc
+  namespace: openshift-ovn-kubernetes
+rules:
+  - apiGroups: ["security.openshift.io"]
+    resources: ["securitycontextconstraints"]
+    resourceNames: ["privileged"]
+    verbs: ["use"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: neighsteer-events
+  namespace: default
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: neighsteer-events
+subjects:
+  - kind: ServiceAccount
+    name: neighsteer
+    namespace: openshift-ovn-kubernetes
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: neighsteer-scc
+  namespace: openshift-ovn-kubernetes
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: neighsteer-scc
+subjects:
+  - kind: ServiceAccount
+    name: neighsteer
+    namespace: openshift-ovn-kubernetes
