@@ -78,6 +78,8 @@ fn group(gateway_vlan: Option<u16>) -> BridgeGroup {
         uplink: ingress(PORTS[0]),
         secondary: vec![ingress(PORTS[4])],
         other_ports: Vec::new(),
+        uplink_path: None,
+        is_egress_gateway: false,
         source: router("GR_node-1", PORTS[1]),
         followers: vec![
             router("GR_blue_node-1", PORTS[2]),

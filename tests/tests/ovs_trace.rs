@@ -44,6 +44,8 @@ fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
     let patch = port("patch", 2);
     let group = BridgeGroup {
         other_ports: Vec::new(),
+        uplink_path: None,
+        is_egress_gateway: false,
         bridge: bridge.into(),
         bridge_mac: BRIDGE_MAC,
         other_mac: None,

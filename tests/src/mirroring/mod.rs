@@ -209,6 +209,8 @@ pub fn group(datapaths: &[Uuid], age: &str) -> anyhow::Result<BridgeGroup> {
         },
         secondary: Vec::new(),
         other_ports: Vec::new(),
+        uplink_path: None,
+        is_egress_gateway: false,
         source: routers.next().context("no datapath for the source")?,
         followers: routers.collect(),
         gateway_vlan: None,

@@ -85,6 +85,8 @@ impl Bridge {
                 .map(|index| ingress(bridge, &format!("localnet{index}"), 7 + index))
                 .collect(),
             other_ports: Vec::new(),
+            uplink_path: None,
+            is_egress_gateway: false,
             source: router(bridge, source, 2),
             followers: [("blue", 3), ("green", 4)]
                 .map(|(network, number)| router(bridge, Some(network), number))

@@ -207,6 +207,8 @@ impl Rig {
             },
             secondary: Vec::new(),
             other_ports: Vec::new(),
+            uplink_path: None,
+            is_egress_gateway: false,
             source: router(SOURCE),
             followers: (1..=self.shape.followers)
                 .map(|it| router(&format!("udn{it}")))

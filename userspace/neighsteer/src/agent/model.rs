@@ -77,6 +77,14 @@ impl Model {
         bridges.filter(|name| mapped.contains(name)).collect()
     }
 
+    /// The same, and the egress-gateway bridge while it has a group.
+    #[must_use]
+    pub fn bridges_to_steer(&self) -> BTreeSet<&Arc<str>> {
+        let mut bridges = self.bridges_with_routers();
+        bridges.extend(self.topology.groups.iter().map(|group| &group.bridge));
+        bridges
+    }
+
     /// Applies changed rows. Returns whether the groups may have changed.
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
@@ -123,7 +131,7 @@ impl Model {
             Some(group) => plan(group, gates, install),
             None => BridgePlan::empty(bridge),
         };
-        let with_routers = self.bridges_with_routers();
+        let with_routers = self.bridges_to_steer();
         let bridges = self.rows.bridges.values().map(|bridge| {
             let desired = DesiredBridge {
                 plan: plan(&bridge.name),

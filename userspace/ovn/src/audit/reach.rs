@@ -106,10 +106,10 @@ impl fmt::Display for TrafficKind {
 /// A flow counts as out of reach only where, for each kind of traffic that it would take, a single
 /// flow of a higher priority takes all of it. In doubt it counts as within reach.
 pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> {
-    // Each patch port that is not of a secondary localnet network has a gateway router behind it, whether
-    // or not it is in the group.
-    let secondary: BTreeSet<OfPort> = group.secondary.iter().map(|it| it.ofport).collect();
-    let routers = &observed.names.patches - &secondary;
+    // Each patch port that is neither the uplink nor of a secondary localnet network has a gateway router behind
+    // it, whether or not it is in the group.
+    let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|it| it.ofport).collect();
+    let routers = &observed.names.patches - &ingress;
     let source = group.source.ofport;
     let is_dead = |port: &PortDescription| port.ofport == source && port.no_flood;
     let flooded = Some(source).filter(|_| !observed.ports.iter().any(is_dead));

@@ -104,7 +104,7 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
                 port,
                 ofport,
             }),
-            (Some(true), None) if ofport != group.uplink.ofport => {
+            (Some(true), None) if group.secondary.iter().any(|it| it.ofport == ofport) => {
                 Some(Finding::SecondaryNoFlood { port, ofport })
             }
             _ => None,

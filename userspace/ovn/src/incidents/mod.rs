@@ -17,6 +17,7 @@ mod own_addresses;
 mod requests;
 mod resolution;
 mod tracker;
+mod uplink_counts;
 
 #[cfg(test)]
 mod tests;
@@ -32,5 +33,6 @@ pub use neighbor_table::{Claim, NeighborTable, Neighbour, Rate, SenderCounts, Vl
 pub use own_addresses::OwnAddresses;
 pub use requests::{RequestCounts, RequestTable};
 pub use tracker::{Incident, Incidents};
+pub use uplink_counts::{InterfaceSenders, UplinkCounts};
 
 pub use crate::released::incidents::*;

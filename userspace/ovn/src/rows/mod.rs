@@ -3,6 +3,7 @@
 mod monitored;
 mod store;
 mod types;
+mod vlans;
 
 #[cfg(test)]
 mod tests;
@@ -13,3 +14,4 @@ pub use types::{
     Bridge, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,
     LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute, StringMap,
 };
+pub use vlans::PortVlans;

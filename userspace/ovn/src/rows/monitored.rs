@@ -115,8 +115,23 @@ impl Table {
                 "external_ids",
                 "other_config",
             ],
-            Self::Port => &["name", "interfaces", "tag", "external_ids"],
-            Self::Interface => &["name", "type", "ofport", "mac_in_use"],
+            Self::Port => &[
+                "name",
+                "interfaces",
+                "tag",
+                "trunks",
+                "vlan_mode",
+                "bond_active_slave",
+                "external_ids",
+            ],
+            Self::Interface => &[
+                "name",
+                "type",
+                "ofport",
+                "mac_in_use",
+                "options",
+                "link_state",
+            ],
             Self::NbGlobal => &["options"],
             Self::LogicalRouter => &["name", "ports", "options", "external_ids"],
             Self::LogicalRouterPort => &["name", "mac", "networks"],
@@ -126,6 +141,16 @@ impl Table {
             Self::PortBinding => &["logical_port", "datapath", "type", "nat_addresses"],
             Self::DatapathBinding => &["external_ids"],
         }
+    }
+
+    /// Whether a schema may lack a column: a node with a plain uplink is steered without it.
+    fn may_lack(self, column: &str) -> bool {
+        matches!(
+            (self, column),
+            (Self::PortBinding, "nat_addresses")
+                | (Self::Port, "trunks" | "vlan_mode" | "bond_active_slave")
+                | (Self::Interface, "options" | "link_state")
+        )
     }
 }
 
@@ -148,9 +173,8 @@ pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
     let tables = Table::ALL.into_iter();
     let tables = tables.filter(|it| it.database() == database && *it != Table::DatapathBinding);
     let requests = tables.map(|table| {
-        // No plan depends on `nat_addresses`, so a schema may lack it.
         let columns = table.columns().iter().copied();
-        let (optional, needed): (Vec<_>, Vec<_>) = columns.partition(|it| *it == "nat_addresses");
+        let (optional, needed): (Vec<_>, Vec<_>) = columns.partition(|it| table.may_lack(it));
         let request = TableRequest::new(table.name(), needed);
         let request = (optional.into_iter()).fold(request, TableRequest::optional_column);
         let clauses = match table {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use super::PortVlans;
 use crate::{
     ids::{Mac, OfPort},
     ovsdb::{Row, RowError, Uuid},
@@ -43,6 +44,10 @@ pub struct Port {
     pub interfaces: Vec<Uuid>,
     /// Whether it is in a VLAN of its own: frames have no tag there, and have one elsewhere.
     pub is_tagged: bool,
+    /// Which VLANs it carries, and with which tags.
+    pub vlans: PortVlans,
+    /// The Ethernet address of a bond's active member.
+    pub active_member: Option<Mac>,
     /// `ovn-localnet-port` names the logical port whose patch port this is.
     pub external_ids: StringMap,
 }
@@ -58,6 +63,10 @@ pub struct Interface {
     pub ofport: Option<OfPort>,
     /// The Ethernet address in use.
     pub mac_in_use: Option<Mac>,
+    /// The other end of a patch (`options:peer`).
+    pub peer: Option<Arc<str>>,
+    /// Whether `link_state` is `down`.
+    pub is_link_down: bool,
 }
 
 /// NB_Global: the root of the northbound database.
@@ -164,10 +173,13 @@ pub(super) fn bridge(row: &Row) -> Result<Bridge, RowError> {
 }
 
 pub(super) fn port(row: &Row) -> Result<Port, RowError> {
+    let active_member = row.optional_string("bond_active_slave").ok().flatten();
     Ok(Port {
         name: row.string("name")?,
         interfaces: row.uuids("interfaces")?,
         is_tagged: row.optional_integer("tag")?.is_some_and(|tag| tag != 0),
+        vlans: PortVlans::read(row),
+        active_member: active_member.and_then(|text| Mac::from_column(&text).ok()),
         external_ids: row.string_map("external_ids")?,
     })
 }
@@ -175,7 +187,10 @@ pub(super) fn port(row: &Row) -> Result<Port, RowError> {
 pub(super) fn interface(row: &Row) -> Result<Interface, RowError> {
     let mac_in_use = row.optional_string("mac_in_use")?;
     let mac_in_use = mac_in_use.map(|text| Mac::from_column(&text)).transpose();
+    let link_state = row.optional_string("link_state").ok().flatten();
     Ok(Interface {
+        peer: row.string_map("options").unwrap_or_default().remove("peer"),
+        is_link_down: link_state.as_deref() == Some("down"),
         name: row.string("name")?,
         kind: row.string("type")?,
         ofport: OfPort::from_column(row.optional_integer("ofport")?),

@@ -135,7 +135,7 @@ fn treatment(local: &LocalRouter, topology: &Topology, reason: Option<&SkipReaso
     if local.network.is_none() {
         return Treatment::DefaultSource;
     }
-    for group in &topology.groups {
+    for group in topology.groups.iter().filter(|it| !it.is_egress_gateway) {
         if group.source.name == local.router {
             return Treatment::UplinkSource;
         }

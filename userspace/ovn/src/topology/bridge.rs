@@ -8,7 +8,7 @@ use std::{
 use super::{IngressPort, SkipReason};
 use crate::{
     ids::Mac,
-    rows::{Bridge, Interface, Rows},
+    rows::{Bridge, Interface, Port, Rows},
 };
 
 /// How many ports beside the uplink are looked at.
@@ -18,22 +18,22 @@ const MAX_OTHERS: usize = 16;
 pub(super) struct BridgeView<'a> {
     pub(super) bridge: &'a Bridge,
     ports: BTreeMap<&'a str, Vec<&'a Interface>>,
-    tagged: BTreeSet<&'a str>,
+    rows: BTreeMap<&'a str, &'a Port>,
     /// Localnet ports that have a patch port here, each with the patch ports' names.
     pub(super) by_localnet: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
 impl<'a> BridgeView<'a> {
     pub(super) fn new(rows: &'a Rows, bridge: &'a Bridge) -> Self {
-        let (mut ports, mut tagged) = (BTreeMap::new(), BTreeSet::new());
+        let (mut ports, mut port_rows) = (BTreeMap::new(), BTreeMap::new());
         let mut by_localnet: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for port in bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
             let interfaces = port.interfaces.iter();
             let interfaces = interfaces.filter_map(|uuid| rows.interfaces.get(uuid));
-            ports.insert(&*port.name, interfaces.collect());
-            if port.is_tagged {
-                tagged.insert(&*port.name);
-            }
+            let mut interfaces: Vec<_> = interfaces.collect();
+            interfaces.sort_by_key(|it| &it.name);
+            ports.insert(&*port.name, interfaces);
+            port_rows.insert(&*port.name, port);
             if let Some(localnet) = port.external_ids.get("ovn-localnet-port") {
                 by_localnet.entry(localnet).or_default().insert(&port.name);
             }
@@ -41,7 +41,7 @@ impl<'a> BridgeView<'a> {
         Self {
             bridge,
             ports,
-            tagged,
+            rows: port_rows,
             by_localnet,
         }
     }
@@ -58,6 +58,22 @@ impl<'a> BridgeView<'a> {
         Err(SkipReason::Other(format!(
             "bridge {bridge} has {ports} for the localnet port {localnet}"
         )))
+    }
+
+    /// A port with its interfaces, in order of their names.
+    pub(super) fn port(&self, name: &str) -> Option<(&'a Port, &[&'a Interface])> {
+        Some((self.rows.get(name)?, self.ports.get(name)?))
+    }
+
+    /// Of a bridge behind a patch port, the port that leads to the wire: the uplink, else the only bond.
+    pub(super) fn physical_port(&self) -> Option<(&'a Port, &[&'a Interface])> {
+        let only_bond = || {
+            let mut bonds = self.ports.iter().filter(|(_, it)| it.len() > 1);
+            let first = bonds.next().filter(|_| bonds.next().is_none());
+            first.map(|(name, _)| *name)
+        };
+        let name = self.uplink(|_| false).ok().or_else(only_bond)?;
+        self.port(name).filter(|_| self.is_system(name))
     }
 
     /// A port of one interface, with its number.
@@ -102,30 +118,29 @@ impl<'a> BridgeView<'a> {
             *name != uplink
                 && self.is_system(name)
                 && is_single(name)
-                && !self.tagged.contains(name)
+                && self.rows.get(name).is_some_and(|it| !it.is_tagged)
         });
         others.take(MAX_OTHERS).map(Arc::from).collect()
     }
 
-    /// The uplink: the port that `external_ids:bridge-uplink` names, else the only port of type
+    /// The uplink's name: the port that `external_ids:bridge-uplink` names, else the only port of type
     /// system that does not face the host, else the port that has the bridge's name without `br`
     /// before it.
-    pub(super) fn uplink(
-        &self,
-        faces_host: impl Fn(&str) -> bool,
-    ) -> Result<IngressPort, SkipReason> {
+    pub(super) fn uplink(&self, faces_host: impl Fn(&str) -> bool) -> Result<&'a str, SkipReason> {
         let no_uplink = |reason| Err(SkipReason::NoUplink(reason));
-        let is_patch = |it: &&Interface| &*it.kind == "patch";
         let name = if let Some(named) = self.bridge.external_ids.get("bridge-uplink") {
             let key = format!("external_ids:bridge-uplink names {named}, which is");
-            match self.ports.get(&**named) {
+            match self.rows.get(&**named) {
                 None => return no_uplink(format!("{key} no port of it")),
-                Some(port) if *named == self.bridge.name || port.iter().any(is_patch) => {
+                Some(port)
+                    if *named == self.bridge.name
+                        || port.external_ids.contains_key("ovn-localnet-port") =>
+                {
                     return no_uplink(format!(
-                        "{key} a patch port or the bridge's own: it leads to no network outside"
+                        "{key} a patch port of OVN or the bridge's own port: it leads to no network outside"
                     ));
                 }
-                Some(_) => named,
+                Some(_) => &**named,
             }
         } else {
             let named_after = self.bridge.name.strip_prefix("br").unwrap_or_default();
@@ -133,7 +148,7 @@ impl<'a> BridgeView<'a> {
             let (host, mut system): (Vec<_>, Vec<_>) = outside.partition(|name| faces_host(name));
             system.retain(|name| self.is_system(name));
             match system.as_slice() {
-                [only] => only,
+                [only] => *only,
                 _ if self.ports.contains_key(named_after) => named_after,
                 [] if host.is_empty() => {
                     let reason = "it has no uplink: name one in external_ids:bridge-uplink, or add one \
@@ -156,12 +171,7 @@ impl<'a> BridgeView<'a> {
                 }
             }
         };
-        if self.ports.get(name).is_some_and(|port| port.len() > 1) {
-            return no_uplink(format!(
-                "its uplink {name} is an Open vSwitch bond, whose members have numbers of their own"
-            ));
-        }
-        self.numbered(name)
+        Ok(name)
     }
 
     /// Whether a port's devices are ordinary ones of the system. The column is empty for them too.

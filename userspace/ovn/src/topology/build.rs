@@ -14,6 +14,9 @@ use crate::{
     rows::{LogicalRouter, LogicalRouterPort, LogicalSwitch, LogicalSwitchPort, OpenVSwitch, Rows},
 };
 
+/// What the name of a router's port on the egress-gateway bridge has before that of its first external port.
+const EGRESS_GATEWAY_PREFIX: &str = "exgw-";
+
 /// Finds the groups of this node. The same rows give the same topology, whatever order they came in.
 ///
 /// The source of a group is the default network's gateway router if there is one on the bridge.
@@ -64,6 +67,8 @@ pub(super) struct Member {
     /// Whether the physical network is its own (OKEP-6019: named as the network), so that the bridge
     /// is not the default network's.
     pub(super) has_uplink: bool,
+    /// Whether it is here by its second external port.
+    pub(super) is_egress_gateway: bool,
     pub(super) networks: Vec<Prefix>,
 }
 
@@ -180,6 +185,7 @@ impl<'a> Builder<'a> {
         let mut routers: Vec<(&Uuid, &LogicalRouter)> = self.rows.routers.iter().collect();
         routers.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
         let mut members: BTreeMap<Arc<str>, Vec<Member>> = BTreeMap::new();
+        let mut egress_gateway = Vec::new();
         for (row, router) in routers {
             // A router that is pinned to no chassis is a distributed one.
             let Some(pinned) = router.options.get("chassis") else {
@@ -190,7 +196,8 @@ impl<'a> Builder<'a> {
                 self.skip(&router.name, reason);
                 continue;
             }
-            match self.member(*row, router) {
+            egress_gateway.extend(self.egress_gateway_member(*row, router));
+            match self.member(*row, router, "") {
                 Ok((bridge, member)) => members.entry(bridge).or_default().push(member),
                 Err(reason) => {
                     if router.name.starts_with("GR_")
@@ -202,14 +209,37 @@ impl<'a> Builder<'a> {
                 }
             }
         }
+        let first_bridges: BTreeSet<_> = members.keys().cloned().collect();
+        for (bridge, member) in egress_gateway {
+            if first_bridges.contains(&bridge) {
+                let reason =
+                    format!("its bridge {bridge} also has first external ports of routers");
+                self.skip(member.name(), SkipReason::Other(reason));
+            } else {
+                members.entry(bridge).or_default().push(member);
+            }
+        }
         members
     }
 
-    /// Follows a router's external port to its bridge.
+    /// A router on the egress-gateway bridge, if it has a usable port there. A DPU has no such bridge.
+    fn egress_gateway_member(
+        &mut self,
+        row: Uuid,
+        router: &'a LogicalRouter,
+    ) -> Option<(Arc<str>, Member)> {
+        let port = self.prefixed_port(router, EGRESS_GATEWAY_PREFIX).ok();
+        let (_, port) = port.filter(|_| self.dpu.is_none())?;
+        let member = self.member(row, router, EGRESS_GATEWAY_PREFIX);
+        member.map_err(|reason| self.skip(&port.name, reason)).ok()
+    }
+
+    /// Follows the external port with this prefix from a router to its bridge.
     fn member(
         &mut self,
         row: Uuid,
         router: &'a LogicalRouter,
+        prefix: &str,
     ) -> Result<(Arc<str>, Member), SkipReason> {
         let other = |reason| Err(SkipReason::Other(reason));
         if !router.name.starts_with("GR_") {
@@ -223,7 +253,7 @@ impl<'a> Builder<'a> {
                 "its network has the role {role:?}: only primary networks have gateway routers"
             )));
         }
-        let (_, external) = self.external_port(router)?;
+        let (_, external) = self.prefixed_port(router, prefix)?;
         let localnet = self.localnet_port(&external.name)?;
         let Some(physical) = localnet.options.get("network_name") else {
             let localnet = &localnet.name;
@@ -259,6 +289,7 @@ impl<'a> Builder<'a> {
             },
             vlan: localnet.tag,
             has_uplink: network.is_some_and(|network| network == physical),
+            is_egress_gateway: prefix == EGRESS_GATEWAY_PREFIX,
             networks: self.networks(external),
         };
         Ok((bridge, member))
@@ -277,7 +308,15 @@ impl<'a> Builder<'a> {
         &self,
         router: &LogicalRouter,
     ) -> Result<(Uuid, &'a LogicalRouterPort), SkipReason> {
-        let name = format!("rtoe-{}", router.name);
+        self.prefixed_port(router, "")
+    }
+
+    fn prefixed_port(
+        &self,
+        router: &LogicalRouter,
+        prefix: &str,
+    ) -> Result<(Uuid, &'a LogicalRouterPort), SkipReason> {
+        let name = format!("{prefix}rtoe-{}", router.name);
         let ports = router.ports.iter();
         ports
             .filter_map(|uuid| Some((*uuid, self.rows.router_ports.get(uuid)?)))

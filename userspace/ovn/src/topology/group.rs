@@ -9,6 +9,7 @@ use std::{
 use super::{
     BridgeGroup, HostEndpoint, Incumbents, OnLink, Prefix, SkipReason, Skipped,
     build::{Builder, Member},
+    uplink,
 };
 use crate::{ids::Mac, rows::StaticRoute, statics::Masquerade};
 
@@ -26,6 +27,12 @@ impl Builder<'_> {
             let incumbent = |it: &Member| incumbents.get(&bridge) == Some(&it.router.name);
             let incumbent = members.iter().position(incumbent);
             let source = members.remove(incumbent.filter(|_| !is_default).unwrap_or(0));
+            if source.is_egress_gateway && !is_default {
+                let reason = "the default network's gateway router has no usable port on this egress-gateway \
+                              bridge: without it nothing is steered";
+                self.skip(&bridge, SkipReason::Other(reason.to_owned()));
+                continue;
+            }
             if let Some(default) = &self.default_left_out
                 && !is_default
                 && !source.has_uplink
@@ -47,6 +54,7 @@ impl Builder<'_> {
             }
         }
         self.note_other_patch_ports(&has_default);
+        uplink::assign_interfaces(&mut groups);
         groups
     }
 
@@ -55,12 +63,13 @@ impl Builder<'_> {
     fn without_shared_ports(&mut self, mut members: Vec<Member>) -> Vec<Member> {
         members.sort_by_key(|member| !member.is_default());
         let mut owners = BTreeMap::new();
-        members.retain(|Member { router, .. }| {
+        members.retain(|member| {
+            let router = &member.router;
             let owner = owners.entry(router.ofport);
             let owner = owner.or_insert_with(|| Arc::clone(&router.name));
             if *owner != router.name {
                 let reason = format!("router {owner} uses the same patch port");
-                self.skip(&router.name, SkipReason::Other(reason));
+                self.skip(member.name(), SkipReason::Other(reason));
             }
             *owner == router.name
         });
@@ -88,6 +97,7 @@ impl Builder<'_> {
             let own = view.mac().filter(is_hosts).ok_or_else(no_mac)?;
             (HostEndpoint::Local, view.uplink(|_| false)?, Some(own))
         };
+        let (uplink, uplink_path) = uplink::of_port(self.rows, view, uplink)?;
         let bridge_mac = mac.or(own_mac).ok_or_else(no_mac)?;
         let datapath_type = Arc::clone(&view.bridge.datapath_type);
         let mut secondary = Vec::new();
@@ -124,7 +134,7 @@ impl Builder<'_> {
                 followers.push(other.router);
                 continue;
             };
-            self.skip(&other.router.name, reason);
+            self.skip(other.name(), reason);
         }
         let mut node_addresses = node_addresses(&source);
         if let Some(dpu) = self.dpu {
@@ -152,7 +162,9 @@ impl Builder<'_> {
             datapath_type,
             host,
             other_ports,
+            is_egress_gateway: source.is_egress_gateway,
             uplink,
+            uplink_path,
             secondary,
             gateway_vlan: source.vlan,
             ipv4: source.networks.iter().any(|net| net.address.is_ipv4()),
@@ -201,6 +213,15 @@ impl Builder<'_> {
 impl Member {
     const fn is_default(&self) -> bool {
         self.router.network.is_none()
+    }
+
+    /// What to call it if it is left out. On the egress-gateway bridge that is its port: the router itself stays in
+    /// its first group.
+    pub(super) fn name(&self) -> &str {
+        match self.is_egress_gateway {
+            true => &self.router.external_port,
+            false => &self.router.name,
+        }
     }
 }
 

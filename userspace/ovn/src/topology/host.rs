@@ -46,12 +46,12 @@ pub struct Dpu {
 }
 
 impl Dpu {
-    /// The port that leads to the host, and the uplink.
-    pub(super) fn ports(
+    /// The port that leads to the host, and the uplink's name.
+    pub(super) fn ports<'a>(
         &self,
-        view: &BridgeView<'_>,
+        view: &BridgeView<'a>,
         is_default: bool,
-    ) -> Result<(HostEndpoint, IngressPort), SkipReason> {
+    ) -> Result<(HostEndpoint, &'a str), SkipReason> {
         let outside = view.outside_ports();
         let name = self
             .representors
@@ -59,7 +59,7 @@ impl Dpu {
             .map_err(SkipReason::NoRepresentor)?;
         let IngressPort { name, ofport } = view.numbered(name)?;
         let uplink = view.uplink(|name| self.representors.faces_host(name))?;
-        if uplink.name == name {
+        if *uplink == *name {
             return Err(SkipReason::NoUplink(format!(
                 "{name} is its uplink (by external_ids:bridge-uplink, or by the bridge's name) and the \
                  host's representor (by --host-representor): one of them is another port"

@@ -3,7 +3,8 @@
 //! The agent never splits a name. A gateway router is one that `options:chassis` pins to this node's chassis.
 //! Its network and role are in `external_ids`. The way from its external port to the bridge follows
 //! references: router port → switch port (`options:router-port`) → the switch's localnet port → the bridge
-//! port whose `external_ids:ovn-localnet-port` names it.
+//! port whose `external_ids:ovn-localnet-port` names it. A router with a second external port is also in the
+//! group of the egress-gateway bridge.
 
 mod address;
 mod age;
@@ -16,6 +17,7 @@ mod on_link;
 mod skip;
 #[cfg(test)]
 pub(crate) mod tests;
+mod uplink;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -27,6 +29,7 @@ pub use host::{Dpu, HostEndpoint};
 pub use northbound::{LocalRouter, local_routers};
 pub use on_link::OnLink;
 pub use skip::{SkipReason, Skipped};
+pub use uplink::{UplinkInterface, UplinkPath};
 
 use neighsteer_common::Policy;
 
@@ -86,8 +89,14 @@ pub struct BridgeGroup {
     pub datapath_type: Arc<str>,
     /// The port that the host is behind.
     pub host: HostEndpoint,
-    /// The way out of the node.
+    /// Whether this is the egress-gateway bridge: its routers have their first external port on another bridge.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_egress_gateway: bool,
+    /// The way out of the node: a network interface, a patch port, or a bond's active member.
     pub uplink: IngressPort,
+    /// What is behind the uplink, unless that is one network interface.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uplink_path: Option<UplinkPath>,
     /// The ports beside the uplink that lead to hosts outside OVN; none on a DPU.
     pub other_ports: Vec<Arc<str>>,
     /// Patch ports of secondary localnet networks, by port number: on the default network's bridge
@@ -122,6 +131,12 @@ impl BridgeGroup {
         }
     }
 
+    /// Whether the default network has its first external port on this bridge.
+    #[must_use]
+    pub const fn is_default_bridge(&self) -> bool {
+        self.source.network.is_none() && !self.is_egress_gateway
+    }
+
     /// The node's address of the same family as another one.
     #[must_use]
     pub fn own_address(&self, other: IpAddr) -> Option<IpAddr> {
@@ -153,7 +168,9 @@ impl BridgeGroup {
     /// The ports by which ARP and NDP reach the bridge from outside OVN's gateway routers, the
     /// uplink first.
     pub fn ingress_ports(&self) -> impl Iterator<Item = &IngressPort> {
-        std::iter::once(&self.uplink).chain(&self.secondary)
+        let members = self.uplink_path.iter().flat_map(|it| &it.other_members);
+        let uplink = std::iter::once(&self.uplink).chain(members);
+        uplink.chain(&self.secondary)
     }
 }
 
@@ -173,7 +190,7 @@ pub struct GatewayRouter {
     pub name: Arc<str>,
     /// Its user-defined network, `None` for the default network.
     pub network: Option<Arc<str>>,
-    /// The router port that faces the bridge, `rtoe-…`: the `logical_port` of its bindings.
+    /// The router port that faces the bridge, `rtoe-…` or `exgw-rtoe-…`: the `logical_port` of its bindings.
     pub external_port: Arc<str>,
     /// The Ethernet address of that port, if it is one.
     pub external_mac: Option<Mac>,

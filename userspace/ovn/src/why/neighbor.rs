@@ -150,7 +150,10 @@ impl OnWire {
         let frames = match self {
             Self::Probed(frames) => frames,
             Self::LinkDown => {
-                let found = format!("the uplink {} has no carrier", group.uplink.name);
+                let found = match group.uplink_path {
+                    Some(_) => format!("the uplink has no carrier: {}", group.describe_uplink()),
+                    None => format!("the uplink {} has no carrier", group.uplink.name),
+                };
                 return Part::Wire
                     .wrong(found, "check the interface, its cable and its switch port");
             }
@@ -318,9 +321,11 @@ impl Evidence<'_> {
                 .note(format!("no MAC of {ip} is known to look up on {bridge}"));
         };
         let is_delivered = self.reply.router || self.reply.source;
-        let mut ingress = self.group.ingress_ports();
+        let ingress = self.group.ingress_ports().map(|it| &it.name);
+        let mut outside =
+            (ingress.chain(&self.group.other_ports)).chain([self.group.uplink_name()]);
         match &self.port {
-            Some(port) if ingress.any(|it| it.name == *port) || self.group.other_ports.contains(port) => {
+            Some(port) if outside.any(|it| it == port) => {
                 Part::Forwarding.ok(format!("{bridge} has learnt {mac} on {port}"))
             }
             Some(port) => Part::Forwarding.wrong(

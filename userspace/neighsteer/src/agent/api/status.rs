@@ -230,6 +230,12 @@ pub struct GroupStatus {
     pub host: String,
     /// The external-ingress ports' names, the uplink first.
     pub external_ingress_ports: Vec<String>,
+    /// The uplink and what is behind it, unless it is one network interface.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uplink_path: Option<String>,
+    /// Why no eBPF program counts for this bridge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_counted: Option<String>,
     /// Why invalid frames reach the bridge though they are to be dropped.
     #[serde(deserialize_with = "word::option")]
     pub no_drop: Option<Word>,
@@ -249,6 +255,8 @@ impl Default for GroupStatus {
             mac_trouble: None,
             host: String::new(),
             external_ingress_ports: Vec::new(),
+            uplink_path: None,
+            not_counted: None,
             no_drop: None,
             source: String::new(),
             followers: Vec::new(),
@@ -271,6 +279,8 @@ impl GroupStatus {
             external_ingress_ports: (group.ingress_ports())
                 .map(|port| port.name.to_string())
                 .collect(),
+            uplink_path: (group.uplink_path.as_ref()).map(|_| group.describe_uplink()),
+            not_counted: (group.uplink_path.as_ref()).and_then(|it| it.not_counted.clone()),
             source: group.source.name.to_string(),
             networks: (group.routers())
                 .map(|it| {

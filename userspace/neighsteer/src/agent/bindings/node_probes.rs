@@ -111,7 +111,9 @@ impl Probes {
 /// How requests for one address leave, and where their replies are counted.
 struct Wire {
     uplink: OfPort,
-    interface: Arc<str>,
+    interfaces: Vec<Arc<str>>,
+    /// The VLAN of the replies on these interfaces.
+    vlan: u16,
     bpffs: PathBuf,
     request: Neighbour,
 }
@@ -132,7 +134,8 @@ impl Wire {
         };
         Some(Self {
             uplink: group.uplink.ofport,
-            interface: Arc::clone(&group.uplink.name),
+            interfaces: group.counted_interfaces().cloned().collect(),
+            vlan: group.wire_vlan().unwrap_or_default(),
             bpffs,
             request,
         })
@@ -161,10 +164,15 @@ impl Wire {
 
     async fn replies(self: &Arc<Self>, probe: &Probe, since_ns: u64) -> anyhow::Result<Vec<Mac>> {
         let (wire, macs) = (Arc::clone(self), probe.macs.clone());
-        let target = (self.request.vlan.unwrap_or_default(), probe.ip);
-        let read = move || answered(&wire.interface, &wire.bpffs, target, &macs, since_ns);
-        spawn_blocking(read)
-            .await?
-            .context("replies are not counted")
+        let target = (self.vlan, probe.ip);
+        let read = move || {
+            let read = |it: &Arc<str>| answered(it, &wire.bpffs, target, &macs, since_ns);
+            let replies = wire.interfaces.iter().map(read);
+            replies.collect::<Result<Vec<_>, _>>()
+        };
+        let replies = spawn_blocking(read).await?;
+        let replies = replies.context("replies are not counted")?;
+        anyhow::ensure!(!replies.is_empty(), "no program counts for this bridge");
+        Ok(replies.concat())
     }
 }

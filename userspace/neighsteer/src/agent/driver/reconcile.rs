@@ -117,7 +117,7 @@ pub(super) fn duties_of(
     state: &StateFile,
     statuses: &Statuses,
 ) -> Duties {
-    let steerers = model.bridges_with_routers().into_iter().map(|bridge| {
+    let steerers = model.bridges_to_steer().into_iter().map(|bridge| {
         let steerer = statuses
             .get(bridge)
             .map(|it| Steerer::of(it.checks, it.standing_down));

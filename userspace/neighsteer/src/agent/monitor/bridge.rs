@@ -14,7 +14,9 @@ use crate::{
     datapath::Direction,
     gateway::Gateway,
     ids::Mac,
-    incidents::{AgentMode, Bindings, Forwarding, NeighborTable, OwnAddresses, RequestTable},
+    incidents::{
+        AgentMode, Bindings, Forwarding, NeighborTable, OwnAddresses, RequestTable, UplinkCounts,
+    },
     rows::Rows,
     time::{Millis, Now},
     topology::BridgeGroup,
@@ -37,6 +39,8 @@ pub(super) struct Bridge {
     /// `None` if no program sees what leaves by the uplink.
     pub(super) requests: Option<RequestTable>,
     pub(super) own: OwnAddresses,
+    /// Empty if the uplink is one network interface.
+    uplink: UplinkCounts,
     /// By interface.
     pub(super) counted: BTreeMap<Arc<str>, Counted>,
     pub(super) host: BTreeMap<IpAddr, Mac>,
@@ -52,6 +56,7 @@ impl Bridge {
             neighbors: NeighborTable::default(),
             requests: None,
             own: OwnAddresses::default(),
+            uplink: UplinkCounts::default(),
             counted: BTreeMap::new(),
             host: BTreeMap::new(),
             forwarding: Forwarding::default(),
@@ -83,6 +88,7 @@ impl Bridge {
         }
         let mut counted = BTreeMap::new();
         let (mut incoming, mut leaving, mut frames) = (Vec::new(), Vec::new(), 0);
+        let mut behind_uplink = Vec::new();
         for (interface, mut new) in reading.interfaces {
             events.take(
                 &group.bridge,
@@ -90,8 +96,19 @@ impl Bridge {
                 std::mem::take(&mut new.events),
                 now,
             );
+            let is_uplink = group.counted_interfaces().any(|it| *it == interface);
+            if is_uplink && group.uplink_path.is_some() {
+                let senders = std::mem::take(&mut new.senders).into_iter().map(|it| {
+                    claimed(
+                        &it,
+                        (it.direction == Direction::Ingress).then_some(&interface),
+                    )
+                });
+                behind_uplink.push((Arc::clone(&interface), senders.collect()));
+                counted.insert(interface, new);
+                continue;
+            }
             // What leaves by another port has come in by one, or by a pod's.
-            let is_uplink = interface == group.uplink.name;
             for sender in std::mem::take(&mut new.senders) {
                 match sender.direction {
                     Direction::Ingress => incoming.push(claimed(&sender, Some(&interface))),
@@ -105,16 +122,19 @@ impl Bridge {
             frames += total.checked_sub(before).unwrap_or(total);
             counted.insert(interface, new);
         }
-        self.neighbors
-            .read(incoming.into_iter().chain(leaving), frames, read_at);
+        let (merged, more_frames) = self.uplink.read(group, behind_uplink);
+        let senders = incoming.into_iter().chain(merged).chain(leaving);
+        self.neighbors.read(senders, frames + more_frames, read_at);
         self.own
             .read(&self.neighbors, &self.gateway, group.bridge_mac, read_at);
         // Without the uplink's senders, every request would look unanswered.
-        match reading
-            .requests
-            .filter(|_| counted.contains_key(&group.uplink.name))
-        {
+        match reading.requests.filter(|_| {
+            group
+                .counted_interfaces()
+                .all(|it| counted.contains_key(it))
+        }) {
             Some(counts) => {
+                let counts = UplinkCounts::requests(group, counts);
                 let requests = self.requests.get_or_insert_default();
                 requests.read(counts, &self.neighbors, &self.gateway, bindings, read_at);
             }

@@ -19,6 +19,13 @@ pub struct Reading {
     pub(super) kernel: Vec<KernelTable>,
 }
 
+/// The interfaces whose programs count for one bridge.
+#[derive(Debug, Default)]
+pub(super) struct Interfaces {
+    pub(super) uplink: Vec<Arc<str>>,
+    pub(super) others: Vec<Arc<str>>,
+}
+
 /// What was read of one bridge.
 #[derive(Debug, Default)]
 pub(super) struct BridgeReading {
@@ -28,7 +35,7 @@ pub(super) struct BridgeReading {
     pub(super) host: BTreeMap<IpAddr, Mac>,
     /// The addresses of the bridge's own interface.
     pub(super) host_addresses: Vec<IpAddr>,
-    /// The requests that have left by the uplink; `None` if they cannot be read.
+    /// The requests that have left by each of the uplink's interfaces; `None` if they cannot be read.
     pub(super) requests: Option<Vec<RequestCounts>>,
 }
 
@@ -71,7 +78,7 @@ pub(super) fn claimed(sender: &Sender, port: Option<&Arc<str>>) -> SenderCounts 
     }
 }
 
-pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path) -> Reading {
+pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) -> Reading {
     let read = |interface: &str| {
         Ok::<_, DatapathError>(Counted {
             senders: datapath::senders(interface, bpffs)?,
@@ -93,10 +100,10 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Vec<Arc<str>>>, bpffs: &Path)
     let bridges = bridges.into_iter().zip(hosts);
     let bridges = bridges.map(|((bridge, interfaces), host)| {
         // Before the senders, so that the reply to each of them is there.
-        let requests = interfaces
-            .first()
-            .and_then(|uplink| requests(uplink, bpffs));
-        let interfaces = interfaces.into_iter().filter_map(|it| {
+        let Interfaces { uplink, others } = interfaces;
+        let requests: Option<Vec<_>> = uplink.iter().map(|it| requests(it, bpffs)).collect();
+        let requests = requests.filter(|it| !it.is_empty()).map(|it| it.concat());
+        let interfaces = uplink.into_iter().chain(others).filter_map(|it| {
             // `status` says why nothing is attached.
             let counted = read(&it).inspect_err(
                 |error| tracing::debug!(interface = %it, %error, "neighbours not read"),

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::{
-    counters::{Reading, read_all},
+    counters::{Interfaces, Reading, read_all},
     resubmits::{Missed, missed},
     switch::{self, Dropped, SwitchStats, integration_bridge},
 };
@@ -102,9 +102,11 @@ impl Poller {
         }
         self.skipped = 0;
         let interfaces = groups.iter().map(|group| {
-            let interfaces = std::iter::once(&group.uplink.name).chain(&group.other_ports);
-            let interfaces = interfaces.filter(|_| self.has_datapath).cloned();
-            (Arc::clone(&group.bridge), interfaces.collect())
+            let interfaces = self.has_datapath.then(|| Interfaces {
+                uplink: group.counted_interfaces().cloned().collect(),
+                others: group.other_ports.clone(),
+            });
+            (Arc::clone(&group.bridge), interfaces.unwrap_or_default())
         });
         let (interfaces, bpffs) = (interfaces.collect(), self.bpffs.clone());
         self.counters

@@ -79,7 +79,10 @@ impl Northbound {
         }
         let is_of_family = |ip: &IpAddr| ip.is_ipv4() == destination.is_ipv4();
         let management = self.management_addresses(&gateway.name);
-        let inner = self.ports_of(own).filter(|port| !is_external(port));
+        // With an egress-gateway bridge, a router has two external ports.
+        let external = format!("rtoe-{}", gateway.name);
+        let inner = self.ports_of(own);
+        let inner = inner.filter(|port| !is_external(port) && !port.name.ends_with(&external));
         let inner = inner.flat_map(|port| &port.networks).map(|it| it.address);
         // The management port is in the subnet of this node's pods, and has no policies of a pod's own.
         let sources = pod.iter().chain(management).copied().chain(inner);

@@ -89,6 +89,8 @@ fn any_group() -> impl Strategy<Value = BridgeGroup> {
                         .collect(),
                     secondary: (0..secondary).map(|_| ingress(next())).collect(),
                     other_ports: Vec::new(),
+                    uplink_path: None,
+                    is_egress_gateway: false,
                     gateway_vlan: vlan,
                     ipv4: families.0,
                     ipv6: families.1,

@@ -252,8 +252,12 @@ fn a_bridge_without_an_uplink_or_with_too_many_has_no_group() {
         bridge(&[("ens8", "")], &[("bridge-uplink", "ens9")]),
         ["breth0: external_ids:bridge-uplink names ens9, which is no port of it"]
     );
-    for (name, kind) in [("patch-to-int", "patch"), ("breth0", "internal")] {
-        let reasons = bridge(&[(name, kind)], &[("bridge-uplink", name)]);
+    assert_eq!(
+        bridge(&[("to-phy", "patch")], &[("bridge-uplink", "to-phy")]),
+        ["breth0: its uplink to-phy is a patch port whose options:peer is on no other bridge"]
+    );
+    for name in ["patch-breth0_node-1-to-br-int", "breth0"] {
+        let reasons = bridge(&[], &[("bridge-uplink", name)]);
         let reason = format!("breth0: external_ids:bridge-uplink names {name}, which is a patch");
         assert!(
             matches!(&reasons[..], [only] if only.starts_with(&reason)),

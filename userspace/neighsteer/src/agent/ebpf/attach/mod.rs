@@ -1,4 +1,4 @@
-//! Attaches the datapath to every group's uplink, with the group's policy. On a DPU, also to the host's
+//! Attaches the datapath to the interfaces of every group's uplink, with the group's policy. On a DPU, also to the host's
 //! representor.
 //!
 //! A helper thread attaches and surveys, one job at a time.
@@ -121,7 +121,11 @@ impl Attachments {
         let representors = representors.map(|name| (Arc::clone(name), Behind::Host));
         let others = groups.clone().flat_map(|it| &it.other_ports);
         let others = others.map(|name| (Arc::clone(name), Behind::Hosts));
-        let uplinks = groups.map(|it| (Arc::clone(&it.uplink.name), Behind::Network(it.policy())));
+        let uplinks = groups.flat_map(|group| {
+            let behind = Behind::Network(group.wire_policy());
+            let interfaces = group.counted_interfaces();
+            interfaces.map(move |name| (Arc::clone(name), behind))
+        });
         self.want_only(representors.chain(others).chain(uplinks));
     }
 

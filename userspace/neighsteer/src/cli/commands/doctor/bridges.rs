@@ -10,7 +10,7 @@ use crate::{
     cli::commands::plural::count,
     openflow::{InstalledFlow, Switch},
     plan::{COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
-    topology::{BridgeGroup, HostEndpoint},
+    topology::{BridgeGroup, HostEndpoint, UplinkPath},
 };
 
 /// What bridges should be like.
@@ -71,7 +71,7 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
         HostEndpoint::Representor { name, ofport } => format!("representor {name} (port {ofport})"),
     };
     let check = &format!("bridge {}", group.bridge);
-    let (uplink, mac, source) = (&group.uplink.name, group.bridge_mac, &group.source.name);
+    let (uplink, mac, source) = (group.uplink_name(), group.bridge_mac, &group.source.name);
     let found = format!(
         "uplink {uplink}, host behind {host}, address {mac}, source {source}, {}",
         count(group.followers.len(), "follower")
@@ -80,7 +80,10 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     if let Some((found, advice)) = group.mac_trouble() {
         report.error(check, found, advice);
     }
-    for interface in std::iter::once(uplink).chain(group.host.representor()) {
+    if let Some(path) = &group.uplink_path {
+        describe_path(report, group, path);
+    }
+    for interface in group.counted_interfaces().chain(group.host.representor()) {
         if nix::net::if_::if_nametoindex(&**interface).is_err() {
             report.warn(
                 check,
@@ -92,6 +95,26 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     if !group.ipv4 && mode == NodeMode::Dpu {
         let found = "its gateway has no IPv4 address: nothing is steered on it in mode dpu";
         report.error(check, found, "give the node an IPv4 address on its network");
+    }
+}
+
+fn describe_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
+    let (check, found) = (
+        &format!("uplink of {}", group.bridge),
+        group.describe_uplink(),
+    );
+    match path.failed().next() {
+        Some(interface) => {
+            let advice = format!("check {interface}, its cable and its switch port");
+            report.warn(check, found, advice);
+        }
+        None => report.ok(check, found),
+    }
+    if let Some(reason) = &path.not_counted {
+        let found = format!("its frames are not counted: {reason}");
+        let advice =
+            "steering works without that; incidents and `neighbors` know less about this bridge";
+        report.warn(check, found, advice);
     }
 }
 

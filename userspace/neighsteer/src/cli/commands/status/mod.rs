@@ -78,6 +78,9 @@ fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
             output,
             "bridge {bridge} ({mac}): source {source}, {followers}, {ports}, host on port {host}"
         )?;
+        output.lines(&format!("uplink of {bridge}: "), &it.uplink_path)?;
+        let not_counted = format!("warning: frames of {bridge} are not counted: ");
+        output.lines(&not_counted, &it.not_counted)?;
     }
     output.lines("", status.datapath.iter().filter_map(datapath_line))?;
     for it in &status.steering {

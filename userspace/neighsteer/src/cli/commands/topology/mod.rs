@@ -91,6 +91,10 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
     for group in &topology.groups {
         writeln!(output)?;
         writeln!(output, "{}", heading(group))?;
+        if let Some(path) = &group.uplink_path {
+            output.lines("uplink ", [group.describe_uplink()])?;
+            output.lines("not counted: ", &path.not_counted)?;
+        }
         output.table("role|ofport|port or router|network", members(group), [1])?;
     }
     if !topology.skipped.is_empty() {
@@ -138,8 +142,12 @@ fn heading(group: &BridgeGroup) -> String {
         Some(mac) => format!(" (its own port: {mac})"),
         None => String::new(),
     };
+    let role = match group.is_egress_gateway {
+        true => ", egress gateway",
+        false => "",
+    };
     format!(
-        "bridge {} ({datapath}): address {}{other}, {vlan}, {families}, node {}",
+        "bridge {} ({datapath}{role}): address {}{other}, {vlan}, {families}, node {}",
         group.bridge,
         group.bridge_mac,
         addresses.collect::<Vec<_>>().join(" ")
@@ -156,7 +164,9 @@ fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
         let network = neighsteer_ovn::gateway::network_name(router.network.as_deref());
         row(role, router.ofport, &router.name, &network)
     };
-    let mut rows = vec![port("uplink", &group.uplink)];
+    let uplinks = group.ingress_ports();
+    let uplinks = uplinks.filter(|it| !group.secondary.contains(it));
+    let mut rows: Vec<_> = uplinks.map(|it| port("uplink", it)).collect();
     rows.extend(group.secondary.iter().map(|it| port("secondary", it)));
     if let HostEndpoint::Representor { name, ofport } = &group.host {
         rows.push(row("host", *ofport, name, "-"));

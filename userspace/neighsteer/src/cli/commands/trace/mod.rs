@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
-    let default = || groups.iter().find(|it| it.source.network.is_none());
+    let default = || groups.iter().find(|it| it.is_default_bridge());
     let group = match groups.as_slice() {
         [group] => group,
         _ => default().context("gateway routers share several bridges: use --bridge")?,

@@ -98,7 +98,7 @@ impl<'a> Examiner<'a> {
             static_binding,
             before,
             after: before,
-            port: port.map(|port| tracer.names.name(port)),
+            port: port.map(|port| port_name(group, &tracer.names.name(port))),
             egress: Egress {
                 ports: packet.external_ports(group),
                 is_switched: packet.has_action(|it| it == "NORMAL"),
@@ -133,7 +133,7 @@ impl<'a> Examiner<'a> {
     pub(super) async fn wire(&self, neighbor: IpAddr) -> anyhow::Result<(OnWire, Option<Vec<u8>>)> {
         let (group, bridge) = (self.group, &self.group.bridge);
         let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
-        let is_down = probe::is_down(&group.uplink.name);
+        let is_down = probe::is_uplink_down(group);
         if is_down && (self.args.passive || !has_other_ports) {
             return Ok((OnWire::LinkDown, None));
         }
@@ -177,7 +177,7 @@ impl<'a> Examiner<'a> {
                 .await?
                 .trace(Port::Local, &Fields::of(&request))
                 .await?;
-            if !probe.external_ports(group).contains(&group.uplink.name) {
+            if !probe.external_ports(group).contains(group.uplink_name()) {
                 let reason =
                     format!("the flows of {bridge} do not take the host's request to the uplink");
                 return self
@@ -278,15 +278,30 @@ impl Trace {
         let is_output = |port: &&Arc<str>| {
             let actions = self.0.datapath_actions.iter();
             let mut words = actions.flat_map(|it| it.split(|c| !is_of_name(c)));
-            words.any(|word| *word == ***port) || self.1.iter().any(|it| it.port == **port)
+            // A patch port is no port of the datapath.
+            let behind = (group.physical_bridge()).filter(|_| **port == group.uplink.name);
+            let is_visited =
+                |bridge: &Arc<str>| self.0.visits.iter().any(|it| it.bridge == **bridge);
+            words.any(|word| *word == ***port)
+                || self.1.iter().any(|it| it.port == **port)
+                || behind.is_some_and(is_visited)
         };
         let ports = group.ingress_ports().map(|it| &it.name);
+        let ports = ports.chain(&group.other_ports).filter(is_output);
+        let mut ports: Vec<_> = ports.map(|name| port_name(group, name)).collect();
+        ports.dedup();
         ports
-            .chain(&group.other_ports)
-            .filter(is_output)
-            .cloned()
-            .collect()
     }
+}
+
+/// A port's name; for a member of the uplink that of the bond, since each member reaches the same hosts.
+fn port_name(group: &BridgeGroup, interface: &Arc<str>) -> Arc<str> {
+    let is_member = group.uplink_interfaces().any(|it| it == interface);
+    Arc::clone(if is_member {
+        group.uplink_name()
+    } else {
+        interface
+    })
 }
 
 fn steering(reply: &Trace, request: &Trace) -> Steering {

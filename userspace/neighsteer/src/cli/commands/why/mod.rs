@@ -79,6 +79,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     let model = live::model(&connection).await?;
     let northbound = live::northbound(&connection, &model).await?;
     let sender = sender::find(model.topology(), &northbound, &args.from)?;
+    let sender = sender.towards(model.topology(), &northbound, address);
     let (group, router) = (sender.group, sender.router);
     let gateway = &Gateway::of(group)
         .with_nat_addresses(model.rows())

@@ -58,9 +58,10 @@ pub(super) fn send(
 ) -> io::Result<Vec<Claim>> {
     let (listener, sender) = (NeighborSocket::open()?, PacketSocket::open(&group.bridge)?);
     let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
-    let (own, uplink) = (index(&group.bridge), index(&group.uplink.name));
-    let others = group.other_ports.iter().map(|name| index(name));
-    let ports: Vec<_> = others.chain([own, uplink]).flatten().collect();
+    let own = index(&group.bridge);
+    let uplink: Vec<_> = (group.uplink_interfaces().filter_map(|name| index(name))).collect();
+    let others = group.other_ports.iter().filter_map(|name| index(name));
+    let ports: Vec<_> = others.chain(own).chain(uplink.iter().copied()).collect();
     let mut claims: Vec<Claim> = Vec::new();
     for timeout in TIMEOUTS_MS {
         sender.send(request)?;
@@ -73,8 +74,15 @@ pub(super) fn send(
             if let Some(vlan) = access_vlan.filter(|_| Some(port) == own) {
                 received.vlan = vlan;
             }
+            let (wire_vlan, is_uplink) = (received.vlan, uplink.contains(&port));
+            if is_uplink {
+                let Some(vlan) = group.vlan_from_wire(wire_vlan) else {
+                    continue;
+                };
+                received.vlan = vlan;
+            }
             if claims.len() < MAX_FRAMES && claims.iter().all(|it| it.received != received) {
-                let frame = (Some(port) == uplink).then_some(frame);
+                let frame = (is_uplink && received.vlan == wire_vlan).then_some(frame);
                 claims.push(Claim { received, frame });
             }
         }
@@ -85,8 +93,14 @@ pub(super) fn send(
     Ok(claims)
 }
 
+/// Whether none of the uplink's interfaces has a carrier.
+pub(super) fn is_uplink_down(group: &BridgeGroup) -> bool {
+    let is_known = (group.uplink_path.as_ref()).is_none_or(|it| !it.interfaces.is_empty());
+    is_known && group.uplink_interfaces().all(|it| is_down(it))
+}
+
 /// Whether the kernel has this interface, and it has no carrier.
-pub(super) fn is_down(interface: &str) -> bool {
+fn is_down(interface: &str) -> bool {
     let mut all = getifaddrs().into_iter().flatten();
     let found = all.find(|it| it.interface_name == interface);
     found.is_some_and(|it| !it.flags.contains(InterfaceFlags::IFF_RUNNING))

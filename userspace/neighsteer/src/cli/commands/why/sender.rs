@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use anyhow::bail;
 
 use crate::{
-    gateway::{Northbound, Pod, is_network_named, network_name},
+    gateway::{Northbound, Path, Pod, is_network_named, network_name},
     topology::{BridgeGroup, GatewayRouter, Topology},
 };
 
@@ -19,13 +19,41 @@ pub(super) struct Sender<'a> {
     pub(super) has_other_networks: bool,
 }
 
+impl<'a> Sender<'a> {
+    /// The same sender on the egress-gateway bridge, if its packets to this address leave by that one.
+    pub(super) fn towards(
+        self,
+        topology: &'a Topology,
+        northbound: &Northbound,
+        address: IpAddr,
+    ) -> Self {
+        let groups = topology.groups.iter().filter(|it| it.is_egress_gateway);
+        let mut ports = groups.flat_map(|group| group.routers().map(move |it| (group, it)));
+        let found = ports.find(|(_, router)| {
+            router.name == self.router.name
+                && matches!(
+                    northbound.path(router, self.addresses, address),
+                    Path::External { .. }
+                )
+        });
+        match found {
+            Some((group, router)) => Self {
+                group,
+                router,
+                ..self
+            },
+            None => self,
+        }
+    }
+}
+
 /// The first of these that fits: a pod, a full name, a network's name without its namespace, a namespace.
 pub(super) fn find<'a>(
     topology: &'a Topology,
     northbound: &'a Northbound,
     name: &str,
 ) -> anyhow::Result<Sender<'a>> {
-    let routers = topology.groups.iter();
+    let routers = topology.groups.iter().filter(|it| !it.is_egress_gateway);
     let routers = routers.flat_map(|group| group.routers().map(move |router| (group, router)));
     let routers: Vec<_> = routers.collect();
     let has_router = |pod: &&Pod| routers.iter().any(|(_, it)| it.network == pod.network);

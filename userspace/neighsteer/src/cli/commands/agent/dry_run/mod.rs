@@ -152,7 +152,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
     for group in &model.topology().groups {
         if config.hook.is_some() {
-            let interfaces = std::iter::once(&group.uplink.name).chain(group.host.representor());
+            let interfaces = group.counted_interfaces().chain(group.host.representor());
             report.attach.extend(texts(interfaces));
         }
         if !steering || left_to_others.contains(&group.bridge) {

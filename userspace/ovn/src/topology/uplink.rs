@@ -1,0 +1,278 @@
+//! Uplinks that are not one network interface: a patch port to another bridge, or an Open vSwitch bond.
+//!
+//! Flows match the port of the group's bridge. The eBPF program runs on the network interfaces behind it, where a frame
+//! may have another VLAN tag.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use neighsteer_common::Policy;
+use serde::Serialize;
+
+use super::{BridgeGroup, IngressPort, SkipReason, bridge::BridgeView};
+use crate::{
+    rows::{Interface, Port, PortVlans, Rows},
+    text::names,
+};
+
+/// How many members of a bond are looked at.
+const MAX_MEMBERS: usize = 16;
+
+/// The way from an uplink's port to the wire.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct UplinkPath {
+    /// The bridge that the uplink, a patch port, leads to.
+    pub bridge: Option<Arc<str>>,
+    /// The Open vSwitch bond that the interfaces are members of.
+    pub bond: Option<Arc<str>>,
+    /// The network interfaces, by name.
+    pub interfaces: Vec<UplinkInterface>,
+    /// Why no eBPF program counts for this group. Steering does not need one.
+    pub not_counted: Option<String>,
+    /// Of a bond on the group's own bridge, the members beside the active one.
+    #[serde(skip)]
+    pub(super) other_members: Vec<IngressPort>,
+    /// The other bridge's end of the patch.
+    #[serde(skip)]
+    inner: PortVlans,
+    /// That bridge's uplink.
+    #[serde(skip)]
+    outer: PortVlans,
+}
+
+/// A network interface of an uplink.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct UplinkInterface {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Whether Open vSwitch has found it.
+    pub exists: bool,
+    /// Whether it exists, and its link is up.
+    pub has_carrier: bool,
+}
+
+/// A group's uplink, and its path unless it is one network interface.
+pub(super) type Uplink = (IngressPort, Option<UplinkPath>);
+
+impl UplinkInterface {
+    fn of(interface: &Interface) -> Self {
+        let exists = interface.ofport.is_some();
+        Self {
+            name: Arc::clone(&interface.name),
+            exists,
+            has_carrier: exists && !interface.is_link_down,
+        }
+    }
+}
+
+impl UplinkPath {
+    /// The path through a port's interfaces.
+    fn through(port: &Port, interfaces: &[&Interface]) -> Self {
+        let members = interfaces.iter().take(MAX_MEMBERS);
+        Self {
+            bond: (interfaces.len() > 1).then(|| Arc::clone(&port.name)),
+            interfaces: members.map(|it| UplinkInterface::of(it)).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The interfaces that have no carrier.
+    pub fn failed(&self) -> impl Iterator<Item = &Arc<str>> {
+        let failed = self.interfaces.iter().filter(|it| !it.has_carrier);
+        failed.map(|it| &it.name)
+    }
+
+    /// The tag on the wire of a frame that leaves the group's bridge with this one.
+    fn wire_tag(&self, tag: u16) -> Option<u16> {
+        self.outer.tag_of(self.inner.vlan_of(tag)?)
+    }
+}
+
+/// The uplink that is this port of a bridge.
+pub(super) fn of_port(
+    rows: &Rows,
+    view: &BridgeView<'_>,
+    name: &str,
+) -> Result<Uplink, SkipReason> {
+    match view.port(name) {
+        Some((port, members @ [_, _, ..])) => of_bond(port, members),
+        Some((_, [patch])) if &*patch.kind == "patch" => {
+            let path = behind_patch(rows, view, patch)?;
+            Ok((view.numbered(name)?, Some(path)))
+        }
+        _ => Ok((view.numbered(name)?, None)),
+    }
+}
+
+/// Each member has an OpenFlow number of its own. The active one stands for the bond: `NORMAL` accepts broadcast
+/// frames only from that one.
+fn of_bond(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
+    let mut numbered: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
+    numbered.sort_by_key(|it| (it.is_link_down, it.mac_in_use != port.active_member));
+    let mut ports = numbered.into_iter().filter_map(|it| {
+        let (name, ofport) = (Arc::clone(&it.name), it.ofport?);
+        Some(IngressPort { name, ofport })
+    });
+    let active = ports.next().ok_or_else(|| {
+        let name = &port.name;
+        SkipReason::Other(format!(
+            "no member of the bond {name} has an OpenFlow number (yet)"
+        ))
+    })?;
+    let path = UplinkPath {
+        other_members: ports.collect(),
+        ..UplinkPath::through(port, members)
+    };
+    Ok((active, Some(path)))
+}
+
+fn behind_patch(
+    rows: &Rows,
+    view: &BridgeView<'_>,
+    patch: &Interface,
+) -> Result<UplinkPath, SkipReason> {
+    let is_peer = |it: &Interface| Some(&it.name) == patch.peer.as_ref();
+    let has_peer = |port: &&Port| {
+        let interfaces = port.interfaces.iter();
+        (interfaces.filter_map(|it| rows.interfaces.get(it))).any(is_peer)
+    };
+    let mut others = (rows.bridges.values()).filter(|it| it.name != view.bridge.name);
+    let found = others.find_map(|bridge| {
+        let mut ports = bridge.ports.iter().filter_map(|it| rows.ports.get(it));
+        Some((bridge, ports.find(has_peer)?))
+    });
+    let Some((bridge, peer)) = found else {
+        let name = &patch.name;
+        return Err(SkipReason::NoUplink(format!(
+            "its uplink {name} is a patch port whose options:peer is on no other bridge"
+        )));
+    };
+    let view = BridgeView::new(rows, bridge);
+    let path = match view.physical_port() {
+        Some((port, interfaces)) => UplinkPath {
+            inner: peer.vlans.clone(),
+            outer: port.vlans.clone(),
+            ..UplinkPath::through(port, interfaces)
+        },
+        None => UplinkPath {
+            not_counted: Some(format!(
+                "the uplink of bridge {} is not known: name a port of type system in its \
+                 external_ids:bridge-uplink",
+                bridge.name
+            )),
+            ..UplinkPath::default()
+        },
+    };
+    Ok(UplinkPath {
+        bridge: Some(Arc::clone(&bridge.name)),
+        ..path
+    })
+}
+
+/// Notes which groups no program can count for. An interface has one program, which knows one bridge's MAC: that of
+/// the bridge that the interface is a port of, else the default network's.
+pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
+    let mut groups: Vec<_> = groups.iter_mut().collect();
+    groups.sort_by_key(|it| (it.physical_bridge().is_some(), !it.is_default_bridge()));
+    let mut owners = BTreeMap::<Arc<str>, Arc<str>>::new();
+    for group in groups {
+        let taken = (group.counted_interfaces()).find_map(|it| owners.get_key_value(it));
+        let vlan = group.gateway_vlan;
+        if let Some(path) = &mut group.uplink_path {
+            if let Some((interface, owner)) = taken {
+                path.not_counted = Some(format!(
+                    "the eBPF program on {interface} counts for bridge {owner}"
+                ));
+            } else if let (None, Some(bridge)) = (path.wire_tag(vlan.unwrap_or(0)), &path.bridge) {
+                let frames = vlan.map_or("untagged frames".into(), |id| format!("VLAN {id}"));
+                path.not_counted = Some(format!(
+                    "a port of bridge {bridge} has vlan_mode dot1q-tunnel, or does not carry {frames}"
+                ));
+            }
+        }
+        let counted = group.counted_interfaces();
+        owners.extend(counted.map(|it| (Arc::clone(it), Arc::clone(&group.bridge))));
+    }
+}
+
+impl BridgeGroup {
+    /// The uplink's name for people: that of the bond, if the uplink is its active member.
+    #[must_use]
+    pub fn uplink_name(&self) -> &Arc<str> {
+        let own = self.uplink_path.as_ref().filter(|it| it.bridge.is_none());
+        let bond = own.and_then(|path| path.bond.as_ref());
+        bond.unwrap_or(&self.uplink.name)
+    }
+
+    /// The bridge behind an uplink that is a patch port.
+    #[must_use]
+    pub fn physical_bridge(&self) -> Option<&Arc<str>> {
+        self.uplink_path.as_ref()?.bridge.as_ref()
+    }
+
+    /// The network interfaces by which the uplink's frames come and go.
+    pub fn uplink_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
+        let itself = self.uplink_path.is_none().then_some(&self.uplink.name);
+        let behind = self.uplink_path.iter().flat_map(|path| &path.interfaces);
+        let behind = behind.filter(|it| it.exists).map(|it| &it.name);
+        itself.into_iter().chain(behind)
+    }
+
+    /// The same, if their eBPF programs count for this group.
+    pub fn counted_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
+        let is_counted = (self.uplink_path.as_ref()).is_none_or(|it| it.not_counted.is_none());
+        self.uplink_interfaces().filter(move |_| is_counted)
+    }
+
+    /// The routers' VLAN as it is on these interfaces.
+    #[must_use]
+    pub fn wire_vlan(&self) -> Option<u16> {
+        match &self.uplink_path {
+            Some(path) => (path.wire_tag(self.gateway_vlan.unwrap_or(0))).filter(|tag| *tag != 0),
+            None => self.gateway_vlan,
+        }
+    }
+
+    /// The classifier's policy for frames on these interfaces.
+    #[must_use]
+    pub fn wire_policy(&self) -> Policy {
+        Policy {
+            gateway_vlan: self.wire_vlan(),
+            ..self.policy()
+        }
+    }
+
+    /// The VLAN on this bridge of a frame that has this one on these interfaces, 0 for none. `None` if the frame does
+    /// not reach this bridge.
+    #[must_use]
+    pub fn vlan_from_wire(&self, vlan: u16) -> Option<u16> {
+        match &self.uplink_path {
+            Some(path) => path.inner.tag_of(path.outer.vlan_of(vlan)?),
+            None => Some(vlan),
+        }
+    }
+
+    /// The uplink and its path, such as `patch-ex-to-phy to bridge br-phy, bond bond0 of eth0, eth1 (no carrier)`.
+    #[must_use]
+    pub fn describe_uplink(&self) -> String {
+        let name = self.uplink_name();
+        let Some(path) = &self.uplink_path else {
+            return name.to_string();
+        };
+        let interfaces = names(path.interfaces.iter().map(|it| match it {
+            it if !it.exists => format!("{} (missing)", it.name),
+            it if !it.has_carrier => format!("{} (no carrier)", it.name),
+            it => it.name.to_string(),
+        }));
+        let Some(bridge) = &path.bridge else {
+            return format!("bond {name} of {interfaces}");
+        };
+        let behind = match &path.bond {
+            Some(bond) => format!(", bond {bond} of {interfaces}"),
+            None if interfaces.is_empty() => String::new(),
+            None => format!(", interface {interfaces}"),
+        };
+        let vlan = self.wire_vlan().filter(|it| Some(*it) != self.gateway_vlan);
+        let vlan = vlan.map(|id| format!(", VLAN {id}")).unwrap_or_default();
+        format!("{name} to bridge {bridge}{vlan}{behind}")
+    }
+}
