@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 const STEER: &str = include_str!("../../deploy/manifests/steer.yaml");
+const OPENSHIFT: &str = include_str!("../../deploy/manifests/openshift.yaml");
 const REMOVE: &str = include_str!("../../deploy/manifests/remove.yaml");
 
 /// The pod of an agent.
@@ -14,6 +15,12 @@ impl Pod {
     #[must_use]
     pub fn of_the_chart() -> Self {
         Self::read(STEER)
+    }
+
+    /// One with the values for OpenShift.
+    #[must_use]
+    pub fn on_openshift() -> Self {
+        Self::read(OPENSHIFT)
     }
 
     /// One that takes neighsteer off its node.

@@ -8,6 +8,7 @@ use super::command::{run, run_with_input};
 use super::daemon::Daemon;
 use super::error::{LabError, Result};
 use super::flows::{BridgePorts, FlowSet, render};
+use super::layouts::{MEMBERS, UPLINK_PATCH};
 use super::network::{BRIDGE, BRIDGE_MAC, Network};
 use super::trace::Trace;
 
@@ -53,8 +54,10 @@ impl Lab {
                 .copied()
                 .ok_or_else(|| LabError::Choice(format!("no port {name} on the lab's bridges")))
         };
+        let mut bonded = [UPLINK_PATCH, MEMBERS[1]].into_iter();
+        let bonded = bonded.find(|name| ports.contains_key(*name));
         Ok(BridgePorts {
-            uplink: number(self.uplink())?,
+            uplink: number(bonded.map_or_else(|| self.uplink(), str::to_owned))?,
             patches: self
                 .networks()
                 .map(|network| Ok((network, number(network.patch_port())?)))

@@ -23,6 +23,7 @@ pub struct Builder {
     masquerade: bool,
     meter: bool,
     manager: bool,
+    switch_user: Option<u32>,
 }
 
 impl Default for Builder {
@@ -38,6 +39,7 @@ impl Default for Builder {
             masquerade: true,
             meter: true,
             manager: true,
+            switch_user: None,
         }
     }
 }
@@ -121,6 +123,13 @@ impl Builder {
         self
     }
 
+    /// Runs ovs-vswitchd and its database server as this user, who then owns their sockets (default: root).
+    #[must_use]
+    pub fn switch_user(mut self, user: u32) -> Self {
+        self.switch_user = Some(user);
+        self
+    }
+
     /// Brings the lab up; returns once OVN has installed everything.
     ///
     /// # Errors
@@ -144,6 +153,7 @@ impl Builder {
             ovn: version,
             datapath: self.datapath,
             masquerade: self.masquerade,
+            switch_user: self.switch_user,
         })?;
         let mut lab = Lab {
             programs,

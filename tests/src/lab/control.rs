@@ -144,11 +144,23 @@ impl Lab {
             return Ok(());
         }
         let (program, in_node) = daemon.program();
-        let mut command = if in_node {
-            self.node.command(self.programs.path(program))
-        } else {
-            Command::new(self.programs.path(program))
+        let is_of_switch = matches!(daemon, Daemon::OvsDatabase | Daemon::Vswitchd);
+        let user = self.state.switch_user.filter(|_| is_of_switch);
+        let path = self.programs.path(program);
+        let first = user.map_or(path.as_os_str(), |_| "setpriv".as_ref());
+        let mut command = match in_node {
+            true => self.node.command(first),
+            false => Command::new(first),
         };
+        if let Some(user) = user {
+            // Not by `--user`, which drops DAC_OVERRIDE: the lab's directory and /dev/net/tun are root's alone.
+            let capabilities = "+net_admin,+net_raw,+dac_override";
+            command
+                .args([format!("--reuid={user}"), format!("--regid={user}")])
+                .args(["--clear-groups", "--inh-caps", capabilities])
+                .args(["--ambient-caps", capabilities])
+                .arg(&path);
+        }
         command
             .args(daemon.arguments(self.directory()))
             .envs(self.environment());

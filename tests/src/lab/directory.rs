@@ -44,6 +44,9 @@ pub struct State {
     /// Whether routers and host have what belongs to the masquerade subnets.
     #[serde(default)]
     pub masquerade: bool,
+    /// The user and group of ovs-vswitchd and its database server; `None` = root.
+    #[serde(default)]
+    pub switch_user: Option<u32>,
 }
 
 /// What forwards frames between the ports of a lab's bridges.

@@ -100,6 +100,7 @@ pub fn remove_labs(mut wanted: impl FnMut(&State) -> bool) -> Result<Vec<String>
             ovn: OvnVersion::default(),
             datapath: Datapath::default(),
             masquerade: false,
+            switch_user: None,
         });
         if wanted(&state) {
             result = result.and(directory.remove());

@@ -19,7 +19,7 @@ use crate::{
 
 /// Mounts a folder at each path: sh -c POD sh [PATH FOLDER]… -- COMMAND
 /// Without a folder, the path is empty and stays so. Of the machine's own /run nothing is seen.
-const POD: &str = r#"
+pub const POD: &str = r#"
     mount -t tmpfs run /run
     while [ "$1" != -- ]; do
         mkdir -p "$1"

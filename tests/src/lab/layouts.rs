@@ -1,0 +1,164 @@
+//! Other layouts of a node's bridges: an Open vSwitch bond, and the egress-gateway bridge.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use neighsteer::ids::Mac;
+
+use super::Daemon;
+use super::Lab;
+use super::command::{run, run_with_input};
+use super::error::{Result, wait_until};
+use super::flows::{BridgePorts, FlowSet, render};
+use super::namespace::veth;
+use super::network::{BRIDGE, BRIDGE_MAC, NODE, NODE_IPV4, NODE_IPV6, Network, PHYSICAL_NETWORK};
+
+/// The bond that [`Lab::bond_uplink`] makes.
+pub const BOND: &str = "bond0";
+/// Its members. The first one is active at the start.
+pub const MEMBERS: [&str; 2] = ["member0", "member1"];
+/// The external bridge's patch port to the bridge with the bond.
+pub const UPLINK_PATCH: &str = "patch-ex-to-phy";
+/// The bridge that [`Lab::add_egress_gateway_bridge`] makes.
+pub const EGRESS_BRIDGE: &str = "br-ex1";
+/// The external host on that bridge's network.
+pub const EGRESS_GATEWAY_IPV4: Ipv4Addr = Ipv4Addr::new(172, 19, 0, 1);
+/// The same for IPv6.
+pub const EGRESS_GATEWAY_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x19, 0, 0, 0, 0, 0, 1);
+
+const EGRESS_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x13, 0x00, 0x03]);
+const EGRESS_IPV4: Ipv4Addr = Ipv4Addr::new(172, 19, 0, 3);
+const EGRESS_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x19, 0, 0, 0, 0, 0, 3);
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Which bridge has the bond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BondOn {
+    /// `br-phy`, behind [`UPLINK_PATCH`], as on OpenShift. With a VLAN, its end of the patch is an access port.
+    PhysicalBridge(Option<u16>),
+    /// The external bridge. The manager's flows send IP packets by the second member.
+    ExternalBridge,
+}
+
+impl Lab {
+    /// Replaces the uplink by a balance-slb bond, and sets these flows. The former uplink and the members' cables go
+    /// to a bridge that stands in for a switch which knows nothing of the bond.
+    ///
+    /// # Errors
+    /// When it was done before, or Open vSwitch refuses.
+    pub fn bond_uplink(&self, place: BondOn, flows: FlowSet) -> Result<()> {
+        let (former, datapath) = (self.uplink(), self.state.datapath.kind());
+        let bridge =
+            |name| format!("-- add-br {name} -- set bridge {name} datapath_type={datapath}");
+        let tag = match place {
+            BondOn::PhysicalBridge(Some(vlan)) => format!("tag={vlan}"),
+            _ => String::new(),
+        };
+        self.vsctl(["del-port", &former])?;
+        let mut text = format!(
+            "{} -- add-port br-switch {former} {tag}",
+            bridge("br-switch")
+        );
+        for member in MEMBERS {
+            let cable = veth(member, &format!("{member}-sw"), &self.node);
+            self.node.ip(&format!("{cable}link set {member}-sw up\n"))?;
+            text += &format!(" -- add-port br-switch {member}-sw");
+        }
+        let (holder, uplink) = match place {
+            BondOn::ExternalBridge => (BRIDGE, BOND),
+            BondOn::PhysicalBridge(_) => {
+                text += &format!(
+                    " {} -- add-port br-phy patch-phy-to-ex {tag} \
+                     -- set interface patch-phy-to-ex type=patch options:peer={UPLINK_PATCH} \
+                     -- add-port {BRIDGE} {UPLINK_PATCH} \
+                     -- set interface {UPLINK_PATCH} type=patch options:peer=patch-phy-to-ex",
+                    bridge("br-phy")
+                );
+                ("br-phy", UPLINK_PATCH)
+            }
+        };
+        text += &format!(
+            " -- add-bond {holder} {BOND} {} bond_mode=balance-slb \
+             -- set bridge {BRIDGE} external_ids:bridge-uplink={uplink}",
+            MEMBERS.join(" ")
+        );
+        self.vsctl(text.split_whitespace())?;
+        wait_until(TIMEOUT, "the first member to be active", || {
+            self.appctl(
+                Daemon::Vswitchd,
+                &["bond/set-active-member", BOND, MEMBERS[0]],
+            )
+        })?;
+        self.set_flows(flows)
+    }
+
+    /// Pulls a member's cable, or plugs it in.
+    ///
+    /// # Errors
+    /// When there is no such member.
+    pub fn set_carrier(&self, member: &str, has_carrier: bool) -> Result<()> {
+        let state = if has_carrier { "up" } else { "down" };
+        self.node.ip(&format!("link set {member}-sw {state}\n"))
+    }
+
+    /// Gives every router a second external port on [`EGRESS_BRIDGE`], which has the manager's fan-out.
+    ///
+    /// # Errors
+    /// When it was done before, or OVN does not follow.
+    pub fn add_egress_gateway_bridge(&self) -> Result<()> {
+        let uplink = "egress0";
+        self.node.ip(&veth(uplink, "ext1", &self.external))?;
+        self.external.ip(&format!(
+            "link set ext1 up\n\
+             addr add {EGRESS_GATEWAY_IPV4}/16 dev ext1\n\
+             addr add {EGRESS_GATEWAY_IPV6}/64 dev ext1 nodad\n"
+        ))?;
+        self.external.disable_checksum_offload("ext1")?;
+        let datapath = self.state.datapath.kind();
+        let text = format!(
+            "-- add-br {EGRESS_BRIDGE} -- set bridge {EGRESS_BRIDGE} datapath_type={datapath} \
+             other_config:hwaddr=\"{EGRESS_MAC}\" -- add-port {EGRESS_BRIDGE} {uplink} \
+             -- set open . external_ids:ovn-bridge-mappings=\
+             \"{PHYSICAL_NETWORK}:{BRIDGE},exgwphysnet:{EGRESS_BRIDGE}\""
+        );
+        self.vsctl(text.split_whitespace())?;
+        self.node.ip(&format!("link set {EGRESS_BRIDGE} up\n"))?;
+        let localnet = |network: Network| format!("{EGRESS_BRIDGE}_{}{NODE}", network.prefix());
+        let commands = self.networks().map(|network| {
+            let (router, localnet) = (network.gateway_router(), localnet(network));
+            let switch = format!("exgw-{}", network.external_switch());
+            format!(
+                "-- lrp-add {router} exgw-rtoe-{router} {EGRESS_MAC} {EGRESS_IPV4}/16 {EGRESS_IPV6}/64 \
+                 -- ls-add {switch} -- lsp-add {switch} {localnet} -- lsp-set-type {localnet} localnet \
+                 -- lsp-set-addresses {localnet} unknown -- lsp-set-options {localnet} network_name=exgwphysnet \
+                 -- lsp-add {switch} exgw-etor-{router} -- lsp-set-type exgw-etor-{router} router \
+                 -- lsp-set-addresses exgw-etor-{router} {EGRESS_MAC} \
+                 -- lsp-set-options exgw-etor-{router} router-port=exgw-rtoe-{router} "
+            )
+        });
+        run(self
+            .tool("ovn-nbctl")
+            .args(commands.collect::<String>().split_whitespace()))?;
+        self.sync()?;
+        let patches = wait_until(TIMEOUT, "the routers' second patch ports", || {
+            let patch = |it| self.ofport(&format!("patch-{}-to-br-int", localnet(it)));
+            let patches = self.networks().map(|it| Ok((it, patch(it)?)));
+            patches.collect::<Result<_>>()
+        })?;
+        let uplink = self.ofport(uplink)?;
+        let flows = render(FlowSet::Legacy, &BridgePorts { uplink, patches })
+            .replace(&BRIDGE_MAC.to_string(), &EGRESS_MAC.to_string())
+            .replace(&NODE_IPV4.to_string(), &EGRESS_IPV4.to_string())
+            .replace(&NODE_IPV6.to_string(), &EGRESS_IPV6.to_string());
+        let mut replace = self.tool("ovs-ofctl");
+        replace.args([
+            "--bundle",
+            "replace-flows",
+            &self.management_remote(EGRESS_BRIDGE),
+            "-",
+        ]);
+        run_with_input(&mut replace, &flows)?;
+        // Again: ovn-controller installs the flows of a patch port once that has a number.
+        self.sync()
+    }
+}

@@ -1,0 +1,284 @@
+//! An uplink behind a patch port, Open vSwitch bonds, and the egress-gateway bridge.
+
+use std::{net::IpAddr, time::Duration};
+
+use neighsteer_tests::{
+    frames::{Arp, Mac, Tag, arp_announcement},
+    lab::{
+        BRIDGE, BRIDGE_MAC, BondOn, EGRESS_BRIDGE, EGRESS_GATEWAY_IPV4, EGRESS_GATEWAY_IPV6,
+        FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, MEMBERS, NODE_IPV4, Network, UPLINK_PATCH, wait_until,
+    },
+};
+use serde_json::{Value, json};
+
+use crate::rig::{COOKIE, Rig, STEER, TIMEOUT};
+
+const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
+
+/// Waits until a command ends with this code and prints this text.
+fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
+    wait_until(TIMEOUT, format_args!("{command:?} to print {text}"), || {
+        let output = match command[0] {
+            "status" => {
+                let mut status = rig.lab.neighsteer(command).unwrap();
+                let status = status.arg("--state-dir").arg(rig.lab.state_directory());
+                status.output().unwrap()
+            }
+            _ => rig.run(command),
+        };
+        let has_text = String::from_utf8_lossy(&output.stdout).contains(text);
+        (has_text && output.status.code() == Some(code))
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    })
+    .unwrap();
+}
+
+/// What the agent answers to a command, as JSON; `Null` if it does not.
+fn query(rig: &Rig, command: &[&str]) -> Value {
+    let mut command = rig.lab.neighsteer(command).unwrap();
+    command.args(["--output", "json", "--state-dir"]);
+    let output = command.arg(rig.lab.state_directory()).output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_default()
+}
+
+fn reaches(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
+    wait_until(TIMEOUT, "an echo reply", || {
+        let time = rig
+            .lab
+            .ping(Network(network), address.into(), Duration::from_secs(2));
+        time.unwrap().ok_or("none")
+    })
+    .unwrap();
+}
+
+/// Waits until a bridge has our flows, and these interfaces have programs.
+fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
+    rig.wait_for_status("steering, mirroring and programs", |status| {
+        let mut bridges = status["steering"].as_array()?.iter();
+        let steering = bridges.find(|it| it["bridge"] == bridge)?;
+        let attached = status["datapath"].as_array()?.iter();
+        let attached = attached.filter(|it| it["mode"].is_string()).count();
+        (steering["converged"] == true
+            && steering["flows"] != 0
+            && status["mirror"][bridge]["synced"] == true
+            && attached == programs)
+            .then_some(())
+    });
+}
+
+/// The frames of a kind that each member has counted with this decision.
+fn counted(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
+    let stats = rig.datapath(&["stats", "--output", "json"]).stdout;
+    let stats: Vec<Value> = serde_json::from_slice(&stats).unwrap();
+    MEMBERS.map(|member| {
+        let stats = stats.iter().find(|it| it["interface"] == member).unwrap();
+        let counters = stats["counters"].as_array().unwrap().iter();
+        let found = counters.filter(|it| it["kind"] == kind && it["decision"] == decision);
+        found.filter_map(|it| it["packets"].as_u64()).sum()
+    })
+}
+
+fn steered_replies(rig: &Rig) -> [u64; 2] {
+    counted(rig, "arp-reply", "steer-arp")
+}
+
+/// Lets each member fail in turn. Followers resolve new neighbours by the other one, which counts the replies.
+fn follows_failing_members(rig: &Rig) {
+    for (failed, other) in [(0, 1), (1, 0)] {
+        rig.lab.set_carrier(MEMBERS[failed], false).unwrap();
+        let no_carrier = format!("{} (no carrier)", MEMBERS[failed]);
+        prints(rig, &["status"], 0, &no_carrier);
+        prints(rig, &["topology"], 0, &no_carrier);
+        let before = steered_replies(rig);
+        let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed).unwrap()]);
+        rig.lab.add_external_host(neighbour).unwrap();
+        reaches(rig, 1, neighbour);
+        rig.wait_for_bindings(neighbour, &[0, 1, 2]);
+        assert!(steered_replies(rig)[other] > before[other]);
+        prints(
+            rig,
+            &["why", "tenant-1", &neighbour.to_string()],
+            0,
+            "nothing is wrong",
+        );
+        prints(rig, &["audit"], 0, BRIDGE);
+        let doctor = rig.run(&[&["doctor"], &STEER[..]].concat());
+        let doctor = String::from_utf8_lossy(&doctor.stdout);
+        let mut lines = doctor.lines();
+        assert!(
+            lines.any(|it| it.starts_with("warning") && it.contains(&no_carrier)),
+            "{doctor}"
+        );
+        rig.lab.set_carrier(MEMBERS[failed], true).unwrap();
+    }
+    for member in MEMBERS {
+        rig.lab.set_carrier(member, false).unwrap();
+    }
+    let why = ["why", "tenant-1", "172.18.5.1"];
+    prints(rig, &why, 1, "the uplink has no carrier");
+}
+
+#[test]
+fn a_bond_behind_a_patch_port_is_steered_by_the_port_and_followed_when_a_member_fails() {
+    let rig = Rig::start(2, &[1]);
+    let place = BondOn::PhysicalBridge(None);
+    rig.lab.bond_uplink(place, FlowSet::Legacy).unwrap();
+    let _agent = rig.steering_agent();
+    wait_for_steering(&rig, BRIDGE, 2);
+    let path = "patch-ex-to-phy to bridge br-phy, bond bond0 of member0, member1\n";
+    prints(&rig, &["topology"], 0, path);
+    prints(&rig, &[&["doctor"], &STEER[..]].concat(), 0, path);
+    prints(&rig, &["audit"], 0, BRIDGE);
+    reaches(&rig, 1, GATEWAY_IPV6);
+    rig.wait_for_bindings(GATEWAY_IPV6.into(), &[0, 1, 2]);
+    let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
+    prints(&rig, &why, 0, "leave br-ex by patch-ex-to-phy");
+    follows_failing_members(&rig);
+}
+
+#[test]
+fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_itself() {
+    let rig = Rig::start(2, &[1]);
+    let place = BondOn::PhysicalBridge(Some(100));
+    rig.lab.bond_uplink(place, FlowSet::Legacy).unwrap();
+    let _agent = rig.steering_agent();
+    wait_for_steering(&rig, BRIDGE, 2);
+    reaches(&rig, 1, GATEWAY_IPV4);
+    let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
+    prints(&rig, &why, 0, "nothing is wrong");
+    assert_ne!(steered_replies(&rig), [0, 0]);
+
+    // A host of another VLAN, and the node's own broadcast, which the switch floods to the other member.
+    let [elsewhere, here] = [[172, 18, 6, 1], [172, 18, 6, 2]].map(Into::into);
+    let other_vlan = Arp::announcement(HOST, elsewhere).frame(Mac::BROADCAST);
+    let other_vlan = other_vlan.tagged(Tag::customer(200)).to_bytes();
+    let probe = Arp::probe(BRIDGE_MAC, here).frame(Mac::BROADCAST);
+    for (interface, frame) in [
+        ("member0-sw", other_vlan),
+        (BRIDGE, arp_announcement(BRIDGE_MAC, NODE_IPV4)),
+        (BRIDGE, probe.to_bytes()),
+    ] {
+        let node = rig.lab.node_netns();
+        rig.lab
+            .send(node, interface, &[frame], Duration::ZERO)
+            .unwrap();
+    }
+    wait_until(TIMEOUT, "the node's own probe to come back", || {
+        let probes = counted(&rig, "arp-probe", "flood");
+        (probes != [0, 0]).then_some(()).ok_or("none")
+    })
+    .unwrap();
+    let claims = |listed: &Value| listed["claims"].as_array().cloned().unwrap_or_default();
+    let listed = wait_until(TIMEOUT, "a host that announces itself", || {
+        let frame = arp_announcement(HOST, here);
+        rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
+        let listed = query(&rig, &["neighbors"]);
+        let listed = listed.as_array().cloned().unwrap_or_default();
+        let host = listed.iter().find(|it| it["address"] == here.to_string());
+        match host.map(claims).as_deref() {
+            Some([only]) if only["port"] == UPLINK_PATCH => Ok(listed),
+            _ => Err(json!(listed)),
+        }
+    })
+    .unwrap();
+    for neighbour in &listed {
+        assert_ne!(neighbour["address"], elsewhere.to_string());
+        let is_reflected =
+            |it: &Value| it["mac"] == BRIDGE_MAC.to_string() && it["port"].is_string();
+        assert!(!claims(neighbour).iter().any(is_reflected), "{neighbour}");
+    }
+    prints(&rig, &["status"], 0, "bridge br-phy, VLAN 100, bond bond0");
+}
+
+#[test]
+fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
+    let rig = Rig::start(2, &[1]);
+    let lab = &rig.lab;
+    lab.bond_uplink(BondOn::ExternalBridge, FlowSet::Base)
+        .unwrap();
+    let _agent = rig.agent(&STEER);
+    wait_for_steering(&rig, BRIDGE, 2);
+    for member in MEMBERS {
+        let in_port = format!("in_port={},", lab.ofport(member).unwrap());
+        assert_eq!(
+            lab.steered(&[COOKIE, "priority=52", &in_port]).unwrap().1,
+            4
+        );
+    }
+    prints(&rig, &["audit"], 0, BRIDGE);
+    reaches(&rig, 1, GATEWAY_IPV4);
+    let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
+    prints(&rig, &why, 0, "leave br-ex by bond0");
+
+    lab.set_carrier(MEMBERS[0], false).unwrap();
+    prints(
+        &rig,
+        &["status"],
+        0,
+        "bond bond0 of member0 (no carrier), member1",
+    );
+    let neighbour = IpAddr::from([172, 18, 5, 1]);
+    lab.add_external_host(neighbour).unwrap();
+    reaches(&rig, 1, neighbour);
+    rig.wait_for_bindings(neighbour, &[0, 1, 2]);
+    prints(&rig, &["audit"], 0, BRIDGE);
+    prints(&rig, &why, 0, "nothing is wrong");
+}
+
+#[test]
+fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
+    let rig = Rig::start(2, &[1]);
+    rig.lab.add_egress_gateway_bridge().unwrap();
+    let mut agent = rig.steering_agent();
+    wait_for_steering(&rig, EGRESS_BRIDGE, 2);
+    prints(
+        &rig,
+        &["topology"],
+        0,
+        "bridge br-ex1 (netdev, egress gateway)",
+    );
+    prints(&rig, &["audit"], 0, EGRESS_BRIDGE);
+
+    let mut ports = Vec::from_iter(
+        rig.lab
+            .networks()
+            .map(|it| format!("exgw-{}", it.external_port())),
+    );
+    ports.sort();
+    for gateway in [
+        EGRESS_GATEWAY_IPV4.into(),
+        IpAddr::from(EGRESS_GATEWAY_IPV6),
+    ] {
+        reaches(&rig, 1, gateway);
+        wait_until(
+            TIMEOUT,
+            "a row on each second port, and on no other",
+            || {
+                let rows = rig.lab.mac_bindings(gateway).unwrap();
+                let found = rows.iter().map(|row| &row.logical_port);
+                found.eq(&ports).then_some(()).ok_or(format!("{rows:?}"))
+            },
+        )
+        .unwrap();
+        let why = ["why", "tenant-1", &gateway.to_string()];
+        prints(&rig, &why, 0, "leave br-ex1 by egress0");
+    }
+    reaches(&rig, 1, GATEWAY_IPV4);
+    rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
+    let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
+    prints(&rig, &why, 0, "leave br-ex by");
+    prints(&rig, &["bindings"], 0, EGRESS_BRIDGE);
+    prints(
+        &rig,
+        &[&["doctor"], &STEER[..]].concat(),
+        0,
+        "steering on br-ex1",
+    );
+    prints(&rig, &["status"], 0, "mirror br-ex1");
+
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
+    assert!(rig.run(&["cleanup"]).status.success());
+    let flows = rig.lab.flows(EGRESS_BRIDGE).unwrap();
+    assert!(!flows.iter().any(|it| it.contains(COOKIE)), "{flows:?}");
+}

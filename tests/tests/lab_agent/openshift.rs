@@ -1,0 +1,126 @@
+//! OpenShift's layout: OVN's sockets in a folder of their own, and Open vSwitch as a user of its own.
+
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, symlink},
+    path::PathBuf,
+    process::Command,
+};
+
+use neighsteer_tests::{
+    chart::Pod,
+    lab::{Lab, binary, wait_until},
+};
+
+use crate::{
+    host_folders::POD,
+    rig::{Rig, STEER, TIMEOUT},
+    starts::steers_and_mirrors,
+};
+
+const SWITCH_USER: u32 = 800;
+
+/// A lab, and the folders that stand for the host's `/var/run/openvswitch` and `/var/run/ovn-ic`.
+struct Host {
+    rig: Rig,
+    switch: PathBuf,
+    ovn: PathBuf,
+}
+
+impl Host {
+    fn start() -> Self {
+        let builder = Lab::builder().manager(false).switch_user(SWITCH_USER);
+        let rig = Rig::build(builder, 1, &[]);
+        let (lab, folder) = (&rig.lab, rig.lab.directory());
+        for socket in ["db.sock", "br-ex.mgmt"] {
+            assert_eq!(
+                fs::metadata(folder.join(socket)).unwrap().uid(),
+                SWITCH_USER
+            );
+        }
+        let names: Vec<_> = fs::read_dir(folder).unwrap().flatten().collect();
+        let [switch, ovn] = ["openvswitch", "ovn-ic"].map(|name| folder.join(name));
+        for folder in [&switch, &ovn, &lab.state_directory()] {
+            fs::create_dir(folder).unwrap();
+        }
+        for entry in names {
+            let link = match entry.file_name().to_str().unwrap() {
+                "nb.sock" => ovn.join("ovnnb_db.sock"),
+                "sb.sock" => ovn.join("ovnsb_db.sock"),
+                name if name.starts_with("ovn-") => ovn.join(name),
+                name => switch.join(name),
+            };
+            symlink(entry.path(), link).unwrap();
+        }
+        // The lab's ovn-controller keeps its path by the key of its chassis.
+        let own = format!(
+            "external_ids:ovn-remote-{}={}",
+            lab.chassis(),
+            lab.southbound_remote()
+        );
+        let usual = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
+        lab.vsctl(["set", "Open_vSwitch", ".", &own, usual])
+            .unwrap();
+        Self { rig, switch, ovn }
+    }
+
+    /// `neighsteer` without any flag for a socket. It sees each folder of the host at a place.
+    fn neighsteer(&self, mounts: &[(&str, &str)], capabilities: &[String]) -> Command {
+        let mut command = self.rig.lab.node_netns().command("unshare");
+        command.args(["--mount", "sh", "-euc", POD, "sh"]);
+        for (folder, place) in mounts {
+            command.arg(place).arg(match *folder {
+                "/var/run/openvswitch" => self.switch.clone(),
+                "/var/run/ovn-ic" => self.ovn.clone(),
+                "/sys/fs/bpf" => self.rig.bpffs.clone(),
+                "/run/neighsteer" => self.rig.lab.state_directory(),
+                _ => panic!("the host has no {folder}"),
+            });
+        }
+        command
+            .args(["--", "setpriv", "--inh-caps=-all"])
+            .arg(format!("--bounding-set=-all,+{}", capabilities.join(",+")))
+            .arg(binary().unwrap());
+        command
+    }
+
+    /// An agent steers and counts, and the commands beside it find nothing wrong.
+    fn works(&self, mounts: &[(&str, &str)], capabilities: &[String]) {
+        let mut agent = self.neighsteer(mounts, capabilities);
+        agent.args(["agent", "--mirror=all"]).args(STEER);
+        let _agent = self.rig.lab.start_agent(agent).unwrap();
+        steers_and_mirrors(&self.rig, "172.18.7.1");
+        self.rig.wait_for_status("the datapath", |status| {
+            status["datapath"][0]["mode"].is_string().then_some(())
+        });
+        let doctor = [&["doctor"], &STEER[..]].concat();
+        for arguments in [&doctor[..], &["audit"], &["why", "tenant-1", "172.18.0.1"]] {
+            wait_until(TIMEOUT, format_args!("{arguments:?} to pass"), || {
+                let mut command = self.neighsteer(mounts, capabilities);
+                let output = command.args(arguments).output().unwrap();
+                (output.status.success().then_some(())).ok_or(format!("{output:?}"))
+            })
+            .unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_pod_of_the_openshift_values_steers_and_needs_the_capability_that_they_add() {
+    let (host, pod) = (Host::start(), Pod::on_openshift());
+    let mounts = pod.host_folders();
+    let mut agent = host.neighsteer(&mounts, &Pod::of_the_chart().capabilities());
+    agent.arg("agent");
+    let mut agent = host.rig.lab.start_agent(agent).unwrap();
+    assert!(!agent.wait(TIMEOUT).unwrap().success());
+    assert!(agent.log().contains("CAP_DAC_OVERRIDE"), "{}", agent.log());
+    host.works(&mounts, &pod.capabilities());
+}
+
+#[test]
+fn on_the_host_itself_the_sockets_in_ovn_ic_are_found_without_a_flag() {
+    let (host, pod) = (Host::start(), Pod::on_openshift());
+    let folders = pod.host_folders().into_iter();
+    let mounts: Vec<_> = folders.map(|(folder, _)| (folder, folder)).collect();
+    host.works(&mounts, &pod.capabilities());
+}
