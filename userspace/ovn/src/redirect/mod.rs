@@ -4,7 +4,7 @@
 //!
 //! * [`Announcement`]: a frame that OVN learns from.
 //! * [`Redirects`]: which addresses of a bridge are redirected, and until when.
-//! * [`flows`]: their flows.
+//! * [`flows()`]: their flows.
 
 mod announcement;
 mod flows;
