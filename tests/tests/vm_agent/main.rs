@@ -2,6 +2,7 @@
 //! `cargo xtask vm run`.
 
 mod bond;
+mod ovs_bond;
 mod redirect;
 
 use std::{fs, path::Path, process::Command, time::Duration};
