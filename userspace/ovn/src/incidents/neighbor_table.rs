@@ -242,6 +242,8 @@ impl Neighbour {
             let Some(last) = senders.next() else { continue };
             let other = senders.find(|it| it.mac != last.mac);
             let former = sender.replace(last.mac);
+            // In a failover the old host has stopped before the new one begins.
+            let is_failover = other.is_some_and(|other| other.last < last.first);
             let is_new = before.is_some_and(|before| last.first >= before);
             let changes = match other {
                 // The other one, the new one, the other one again, and the new one again.
@@ -252,14 +254,14 @@ impl Neighbour {
                 {
                     3
                 }
-                _ if former.is_some_and(|former| former != last.mac) => 1,
+                _ if is_failover || former.is_some_and(|former| former != last.mac) => 1,
                 // There and back.
                 Some(_) => 2,
                 None => 0,
             };
             has_changed |= other.is_some();
             turns = turns.max(changes);
-            overlaps = overlaps.max(changes * usize::from(other.is_some()));
+            overlaps = overlaps.max(changes * usize::from(other.is_some() && !is_failover));
         }
         self.claims.iter_mut().for_each(|claim| claim.new = [0; 3]);
         // The first reading has frames of unknown order.
@@ -388,6 +390,12 @@ impl NeighborTable {
     /// The neighbours by VLAN and address.
     pub fn neighbours(&self) -> impl Iterator<Item = (&VlanAddress, &Neighbour)> {
         self.neighbours.iter()
+    }
+
+    /// How many neighbours have a MAC that was first seen at an instant or later.
+    pub(super) fn new_since(&self, since: Millis) -> usize {
+        let is_new = |it: &&Neighbour| it.claims.iter().any(|claim| claim.first >= since);
+        self.neighbours.values().filter(is_new).count()
     }
 
     /// One neighbour.

@@ -42,6 +42,19 @@ fn an_address_that_moves_to_another_host_and_back_is_no_dispute() {
 }
 
 #[test]
+fn two_failovers_within_seconds_are_no_dispute() {
+    let mut segment = Segment::new();
+    for hosts in [&[1, 2][..], &[2, 3], &[3]] {
+        for host in hosts {
+            let mac = Mac([0x52, 0, 0, 0, 5, *host]);
+            segment.send(ip("172.18.0.9"), mac, Some("eth1"), [0, 1, 1]);
+            segment.now.at = segment.now.at.after(500);
+        }
+        assert_eq!(segment.pass(1), []);
+    }
+}
+
+#[test]
 fn an_address_that_was_on_many_hosts_is_no_dispute_while_one_has_it() {
     let mut segment = Segment::new();
     // As the address of a load balancer does while its nodes restart, one after the other.
