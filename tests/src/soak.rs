@@ -26,7 +26,7 @@ const GATES: [&str; 2] = [
 const COMMANDS: [&str; 5] = ["status", "incidents", "audit", "bindings", "doctor"];
 const HTTP: &str = "127.0.0.1:9477";
 /// Few enough for the fan-out of an observed node to stay within OVN's meter.
-const UDNS: u16 = 8;
+const UDNS: u16 = 5;
 /// The networks below this number have a pod.
 const PODS: u16 = 5;
 /// External hosts of each family.

@@ -7,6 +7,14 @@ use crate::time::Millis;
 
 /// Drops that are further apart are counted separately, ms. An incident stays open as long.
 const PAUSE_MS: u64 = 10_000;
+/// Fewer drops happen on any busy node, and cost one retry at most.
+const MIN_DROPS: u64 = 5;
+/// So many drops are an incident, whatever was dropped.
+const MANY_DROPS: u64 = 100;
+/// So are drops in so many reads.
+const LASTING_READS: u32 = 3;
+/// So many new neighbours at once are a burst: OVN-Kubernetes' rate.
+const BURST: usize = 25;
 
 /// What a meter of ovn-controller has dropped since it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +35,8 @@ pub struct MeterHistory {
 #[derive(Clone, Debug)]
 struct Drops {
     packets: u64,
+    /// In how many reads there were new ones.
+    reads: u32,
     rate: Option<u32>,
     since: Millis,
     last: Millis,
@@ -46,6 +56,7 @@ impl MeterHistory {
                 let before = self.meters.get(meter);
                 let drops = Drops {
                     packets: before.map_or(0, |it| it.packets) + packets,
+                    reads: before.map_or(0, |it| it.reads).saturating_add(1),
                     rate: rates.get(meter).copied(),
                     since: before.map_or(since, |it| it.since),
                     last: now,
@@ -59,13 +70,25 @@ impl MeterHistory {
     /// A finding for each meter with drops since the last call. `busiest` is the bridge with most frames.
     pub fn findings(&mut self, mode: AgentMode, busiest: Option<&NeighborTable>) -> Vec<Finding> {
         let new = self.meters.iter_mut().filter_map(|(meter, drops)| {
-            std::mem::take(&mut drops.is_new).then(|| drops.finding(meter, mode, busiest))
+            let is_found = std::mem::take(&mut drops.is_new) && drops.are_harmful(meter, busiest);
+            is_found.then(|| drops.finding(meter, mode, busiest))
         });
         new.collect()
     }
 }
 
 impl Drops {
+    /// The fan-out also offers replies of known neighbours to routers that did not request them, above all when OVN
+    /// probes its rows. If the meter cuts that short once, no pod notices.
+    fn are_harmful(&self, meter: &str, busiest: Option<&NeighborTable>) -> bool {
+        let is_burst = || busiest.is_some_and(|it| it.new_since(self.since) >= BURST);
+        self.packets >= MIN_DROPS
+            && (meter.contains("resolve")
+                || self.packets >= MANY_DROPS
+                || self.reads >= LASTING_READS
+                || is_burst())
+    }
+
     fn finding(&self, meter: &str, mode: AgentMode, busiest: Option<&NeighborTable>) -> Finding {
         let seconds = self.last.since(self.since).div_ceil(1_000).max(1);
         let rate = self
