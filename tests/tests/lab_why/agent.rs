@@ -93,7 +93,7 @@ fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_pr
 fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
     let rig = Rig::start(1, &[1]);
     let mut agent = rig.steering_agent();
-    expect(0, &["everything holds"], || {
+    expect(0, &["no findings"], || {
         // The address that `audit` traces a reply of.
         ping(&rig, 1, "172.18.0.2", false);
         let mut output = rig.run(&["audit"]);
@@ -132,4 +132,17 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
     });
     learn(0, "172.18.0.19");
     expect(1, &["missing: 172.18.0.19"], || rig.run(&["bindings"]));
+}
+
+#[test]
+fn the_fan_out_fails_an_audit_unless_the_agent_only_observes() {
+    let rig = Rig::start(2, &[]);
+    rig.lab
+        .set_flows(neighsteer_tests::lab::FlowSet::Legacy)
+        .unwrap();
+    expect(1, &["fan-out"], || rig.run(&["audit"]));
+    let _agent = rig.agent(&[]);
+    let state = rig.lab.state_directory().display().to_string();
+    let audit = || rig.run(&["audit", "--state-dir", &state]);
+    expect(0, &["fan-out", "only observes"], audit);
 }

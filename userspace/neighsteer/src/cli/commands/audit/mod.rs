@@ -10,12 +10,16 @@ use tokio::time::sleep;
 use crate::{
     agent::{
         Connection,
+        api::{
+            socket::{Command, request_as},
+            status::AgentStatus,
+        },
         clock::Clock,
         monitor::resubmits::{measure, observe},
     },
     audit::{self, BridgeAudit, RESUBMIT_LIMIT},
     cli::{
-        args::connection::ConnectionArgs,
+        args::connection::{ConnectionArgs, StateArgs},
         client::live,
         output::{Finding, Output},
     },
@@ -33,7 +37,7 @@ const MAX_REPEATS: usize = 3;
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Exit code 1 if there is a finding.
+Exit code 1 if there is a finding. While the agent only observes, the fan-out is listed, and counts only if a frame exceeds the limit.
 
 Examples:
   neighsteer audit
@@ -44,6 +48,8 @@ pub struct AuditArgs {
     bridge: Option<String>,
     #[command(flatten)]
     connection: ConnectionArgs,
+    #[command(flatten)]
+    state: StateArgs,
 }
 
 /// Audits the bridges; [`Finding::Found`] if one differs from the design.
@@ -65,8 +71,28 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             break;
         }
     }
-    output.report(&audits, |output| print(&audits, output))?;
-    Ok(Finding::if_any(has_findings(&audits)))
+    let is_expected = has_findings(&audits) && audits.iter().all(is_as_without_steering) && {
+        let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
+        status.is_ok_and(|status| !status.steering_gate)
+    };
+    output.report(&audits, |output| {
+        print(&audits, output)?;
+        match is_expected {
+            true => writeln!(
+                output,
+                "\nthe agent only observes, and no frame exceeds the limit: the fan-out is no fault yet"
+            ),
+            false => Ok(()),
+        }
+    })?;
+    Ok(Finding::if_any(has_findings(&audits) && !is_expected))
+}
+
+/// Whether a bridge has only the findings that every working one has before it is steered.
+fn is_as_without_steering(audit: &BridgeAudit) -> bool {
+    audit.findings.iter().all(|it| {
+        !audit.steered && matches!(it, audit::Finding::NotSteered | audit::Finding::FanOut(_))
+    })
 }
 
 fn has_findings(audits: &[BridgeAudit]) -> bool {
@@ -139,7 +165,7 @@ fn print(audits: &[BridgeAudit], output: &mut Output<'_>) -> io::Result<()> {
         }
         let bridge = &audit.bridge;
         match audit.findings.len() {
-            0 => writeln!(output, "bridge {bridge}: everything holds")?,
+            0 => writeln!(output, "bridge {bridge}: no findings")?,
             1 => writeln!(output, "bridge {bridge}: 1 finding")?,
             count => writeln!(output, "bridge {bridge}: {count} findings")?,
         }
