@@ -23,6 +23,16 @@ pub const NEIGHBOURS: &str = "NEIGHBOURS";
 pub const REQUESTS: &str = "REQUESTS";
 /// How many addresses it has room for. The least recently requested ones make room for new ones.
 pub const REQUESTS_MAX_ENTRIES: usize = 4_096;
+/// Name of the array of [`Attempts`], by [`attempts_slot`].
+pub const ATTEMPTS: &str = "ATTEMPTS";
+/// Its length.
+pub const ATTEMPTS_SLOTS: usize = 1_024;
+/// After this long without an attempt, the next one is the first again, ns.
+pub const ATTEMPT_PAUSE_NS: u64 = 15_000_000_000;
+/// Name of the array, by [`silent_slot`], of the first attempt since the last packet from a MAC; 0 for none.
+pub const SILENT: &str = "SILENT";
+/// Its length.
+pub const SILENT_SLOTS: usize = 8_192;
 /// Name of the settings' global; it holds the version, so that an object of another one is recognised by
 /// not having it.
 pub const SETTINGS: &str = "SETTINGS_V5";
@@ -229,8 +239,8 @@ pub struct NeighbourKey {
     pub address: [u8; 16],
     /// A [`Direction`].
     pub direction: number::Direction,
-    /// 1 if the frames have [`Notes::SENDER_MAC_DIFFERS`], as with VRRP or proxy ARP. A switch learns the other MAC
-    /// address.
+    /// 1 if the frames come from another MAC than they claim, as with VRRP or proxy ARP. A switch learns that other
+    /// MAC.
     pub proxied: u8,
     /// Zero.
     pub reserved: [u8; 2],
@@ -276,6 +286,45 @@ pub struct RequestCounts {
     pub requests: u64,
     /// When the last one did, as [`CounterValue::last_seen_ns`].
     pub last_seen_ns: u64,
+}
+
+/// This node's TCP SYNs and echo requests to one address since the last packet from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct Attempts {
+    /// Their destination; an IPv4 one as `::ffff:a.b.c.d`.
+    pub address: [u8; 16],
+    /// The MAC that they were sent to.
+    pub mac: [u8; 6],
+    /// The source MAC of the last answer; zero if there was none.
+    pub answered_by: [u8; 6],
+    /// How many; 0 after an answer.
+    pub count: u32,
+    /// When the first one left, as [`CounterValue::last_seen_ns`].
+    pub first_ns: u64,
+    /// When the last one did.
+    pub last_ns: u64,
+}
+
+/// The index of an address in [`ATTEMPTS`].
+#[inline(always)]
+#[must_use]
+pub const fn attempts_slot(address: [u8; 16]) -> u32 {
+    let [.., a, b, c, d] = address;
+    slot(u32::from_be_bytes([a, b, c, d]), ATTEMPTS_SLOTS)
+}
+
+/// The index of a MAC in [`SILENT`].
+#[inline(always)]
+#[must_use]
+pub const fn silent_slot([_, _, a, b, c, d]: [u8; 6]) -> u32 {
+    slot(u32::from_be_bytes([a, b, c, d]), SILENT_SLOTS)
+}
+
+/// Fibonacci hashing, which spreads the consecutive addresses of a subnet evenly.
+#[inline(always)]
+const fn slot(number: u32, slots: usize) -> u32 {
+    number.wrapping_mul(0x9e37_79b1) >> (32 - slots.ilog2())
 }
 
 /// An ARP/NDP event: the first one of a neighbour, or one that failed a check.
@@ -416,6 +465,7 @@ const _: () = {
     assert!(offset_of!(NeighbourKey, direction) == 28);
     assert!(size_of::<NeighbourCounts>() == 48);
     assert!(size_of::<RequestKey>() == 24 && size_of::<RequestCounts>() == 16);
+    assert!(size_of::<Attempts>() == 48);
     assert!(size_of::<FrameEvent>() == 32 + EVENT_BYTES && align_of::<FrameEvent>() == 8);
     assert!(EVENTS_BYTES.is_power_of_two() && EVENT_BYTES.is_power_of_two());
     assert!(KEYS_PER_INTERFACE <= COUNTERS_MAX_ENTRIES);
@@ -451,3 +501,6 @@ unsafe impl aya::Pod for RequestKey {}
 #[cfg(feature = "user")]
 // SAFETY: `repr(C)`, integers only, no padding (asserted above).
 unsafe impl aya::Pod for RequestCounts {}
+#[cfg(feature = "user")]
+// SAFETY: `repr(C)`, integers only, no padding (asserted above).
+unsafe impl aya::Pod for Attempts {}

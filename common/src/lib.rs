@@ -14,6 +14,7 @@ mod arp;
 pub mod backoff;
 pub mod check;
 pub mod classify;
+pub mod data;
 mod ethernet;
 pub mod frame;
 #[cfg(feature = "std")]

@@ -351,7 +351,7 @@ spec:
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
         summary: '{{ $labels.instance }}: {{ $labels.cause }} of a next hop'
-      expr: neighsteer_next_hop_incidents > 0
+      expr: neighsteer_next_hop_incidents{cause!="silent-host"} > 0
       for: 1m
       labels:
         severity: critical

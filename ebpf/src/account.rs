@@ -96,7 +96,7 @@ pub fn count_sender(
     direction: Direction,
     vlan: u16,
     sender: &Sender,
-    notes: Notes,
+    is_proxied: bool,
     now: u64,
 ) -> bool {
     let key = NeighbourKey {
@@ -105,7 +105,7 @@ pub fn count_sender(
         mac: sender.mac,
         address: sender.address,
         direction,
-        proxied: notes.bit(Notes::SENDER_MAC_DIFFERS) as u8,
+        proxied: u8::from(is_proxied),
         reserved: [0; 2],
     };
     if let Some(counts) = NEIGHBOURS.get_ptr_mut(key) {

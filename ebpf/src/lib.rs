@@ -2,6 +2,7 @@
 #![no_std]
 
 pub mod account;
+pub mod attempts;
 pub mod events;
 pub mod packet;
 pub mod recognise;
@@ -11,3 +12,10 @@ pub mod settings;
 ///
 /// Each object places it in its section `license`.
 pub const LICENSE: [u8; 13] = *b"Dual MIT/GPL\0";
+
+/// A MAC as a number, to compare with one branch: the verifier walks each.
+#[inline(always)]
+#[must_use]
+pub const fn mac_number([a, b, c, d, e, f]: [u8; 6]) -> u64 {
+    u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+}

@@ -14,11 +14,11 @@ use aya_ebpf::{
     programs::{TcContext, XdpContext},
 };
 use neighsteer_common::{
-    Decision, Kind, Notes, Recognised, Validate, Verdict,
+    Decision, Frame as _, Kind, Notes, Recognised, Validate, Verdict,
     abi::{Direction, Settings},
 };
 use neighsteer_ebpf::{
-    account, events,
+    account, attempts, events, mac_number,
     packet::{Context, Packet, Walked},
     recognise::{forget_path, forget_reasons},
     settings::settings,
@@ -54,6 +54,8 @@ pub fn tc_ingress(context: TcContext) -> i32 {
         if is_dropped {
             return TC_ACT_SHOT;
         }
+    } else {
+        note_data(&context);
     }
     TC_ACT_UNSPEC
 }
@@ -85,7 +87,7 @@ struct Classified {
     is_dropped: bool,
 }
 
-/// Classifies and counts a frame that is ARP or NDP; any other one costs no access to a map.
+/// Classifies and counts a frame that is ARP or NDP.
 #[inline(always)]
 fn judge<C: Context>(context: &C) -> Option<Classified> {
     let recognised = Recognised::in_frame(&Packet(context));
@@ -120,17 +122,13 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
         && let Some(sender) = recognised.sender(&frame)
     {
         let vlan = recognised.vlan(&frame);
-        is_of_note |= account::count_sender(
-            interface_index,
-            direction,
-            vlan,
-            &sender,
-            verdict.notes,
-            now,
-        );
+        let source = frame.load(6).map_or(0, mac_number);
+        let is_proxied = source != mac_number(sender.mac);
+        is_of_note |=
+            account::count_sender(interface_index, direction, vlan, &sender, is_proxied, now);
         // Pods of a localnet network have MACs of their own.
         if is_leaving
-            && is_same(sender.mac, settings.bridge_mac)
+            && mac_number(sender.mac) == mac_number(settings.bridge_mac)
             && let Some(target) = recognised.target_bytes(&frame)
         {
             account::count_request(interface_index, vlan, target, now);
@@ -151,13 +149,18 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     })
 }
 
-/// Compares with one branch: the verifier walks each.
+/// Notes the uplink's other frames for [`attempts`].
 #[inline(always)]
-const fn is_same(one: [u8; 6], other: [u8; 6]) -> bool {
-    const fn number([a, b, c, d, e, f]: [u8; 6]) -> u64 {
-        u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+fn note_data(context: &TcContext) -> Option<()> {
+    let (settings, frame) = (settings(), Packet(context));
+    if settings.policy_set == 0 || settings.direction != Direction::Ingress as u8 {
+        return None;
     }
-    number(one) == number(other)
+    if !context.is_leaving() {
+        return attempts::received(&frame);
+    }
+    (mac_number(frame.load(6)?) == mac_number(settings.bridge_mac)).then_some(())?;
+    attempts::sent(&frame)
 }
 
 #[panic_handler]

@@ -68,3 +68,26 @@ fn a_lab_that_misses_an_announcement_is_told_from_one_that_gets_it() {
     let kinds: Vec<_> = verdict.differences.iter().map(|it| it.kind).collect();
     assert_eq!(kinds, [Kind::Reach], "{usual:#?}\n{missed:#?}");
 }
+
+#[test]
+fn why_and_the_incidents_agree_with_the_pings() {
+    let campaign = Campaign {
+        version: OvnVersion::newest(),
+        modes: Vec::new(),
+        jobs: 1,
+        shrink: Duration::ZERO,
+    };
+    let cases = [
+        "agent start; move a4 h2; ping a4 1; leave a4 h2; ping a4 1",
+        "agent start; move a6 h2; send a6 h2 announcement; ping a6 1; move a6 h3; send a6 h3 announcement; \
+         send a6 h3 unicast-reply; move a6 h4; send a6 h4 announcement; ping a6 0,1",
+        "agent start; move a6 h2 virtual-mac; send a6 h2 announcement; wait 3; send a6 h2 announcement; ping a6 2",
+    ];
+    let cases = cases.map(|text| Case {
+        name: text.to_owned(),
+        history: text.parse().unwrap(),
+    });
+    let found = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
+    assert_eq!(found.false_ones, []);
+    assert!(found.answers[0] >= 2 && found.answers[1] >= 1, "{found}");
+}

@@ -7,6 +7,7 @@ use crate::{
 
 mod arp;
 mod check;
+mod data;
 mod ndp;
 mod neighbour;
 mod vlan;

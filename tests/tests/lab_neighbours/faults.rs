@@ -104,7 +104,7 @@ fn key(incident: &Value) -> String {
 }
 
 /// Repeats a fault until there is an incident for each key, whose text has the words beside it. Returns them in order.
-fn provoke<const N: usize>(
+pub(crate) fn provoke<const N: usize>(
     rig: &Rig,
     expected: [(String, &str); N],
     fault: impl Fn(),
@@ -142,7 +142,7 @@ fn provoke<const N: usize>(
 }
 
 /// The addresses that incidents are about.
-fn addresses(rig: &Rig) -> BTreeSet<IpAddr> {
+pub(crate) fn addresses(rig: &Rig) -> BTreeSet<IpAddr> {
     all(rig)
         .iter()
         .filter_map(|it| it["subject"].as_str()?.parse().ok())

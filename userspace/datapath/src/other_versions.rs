@@ -9,8 +9,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use neighsteer_common::abi;
-
 use crate::{
     load, owners,
     pins::{self, Pins},
@@ -52,7 +50,7 @@ pub(crate) fn reusable_maps(
 ) -> Vec<(&'static str, PathBuf)> {
     let has_shape = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
     let kept = pins.maps().into_iter().filter_map(|(name, pin)| {
-        if pin.exists() && (name != abi::REQUESTS || has_shape(name, &pin)) {
+        if pin.exists() && (!Pins::is_optional(name) || has_shape(name, &pin)) {
             return Some((name, pin));
         }
         let mut maps = others.iter().flat_map(Pins::maps);

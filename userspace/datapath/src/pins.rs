@@ -60,15 +60,22 @@ impl Pins {
     }
 
     /// The maps that outlive a program, with their pins.
-    pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 5] {
+    pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 7] {
         [
             abi::COUNTERS,
             abi::CHECKS,
             abi::NEIGHBOURS,
             abi::REQUESTS,
+            abi::ATTEMPTS,
+            abi::SILENT,
             abi::EVENTS,
         ]
         .map(|it| (it, self.map(it)))
+    }
+
+    /// Whether the objects of earlier releases lack a map.
+    pub(crate) fn is_optional(name: &str) -> bool {
+        [abi::REQUESTS, abi::ATTEMPTS, abi::SILENT].contains(&name)
     }
 
     /// The program.

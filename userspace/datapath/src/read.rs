@@ -8,7 +8,7 @@ use std::{
 
 use aya::{
     Pod,
-    maps::{HashMap, Map, MapData, MapError, PerCpuHashMap, PerCpuValues},
+    maps::{Array, HashMap, Map, MapData, MapError, PerCpuHashMap, PerCpuValues},
     programs::{TcAttachType, links::LinkType},
 };
 use neighsteer_common::{
@@ -231,6 +231,26 @@ pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, Datapa
         last_seen_ns: counts.last_seen_ns,
     });
     Ok(requested.collect())
+}
+
+/// The addresses whose last TCP SYNs or echo requests have no answer. With each comes the time of the first attempt
+/// since the last packet from [`abi::Attempts::answered_by`], if there is one. Empty with XDP.
+///
+/// # Errors
+/// If nothing is attached, the program is of a release without these maps, or they cannot be read.
+pub fn unanswered(
+    interface: &str,
+    bpffs: &Path,
+) -> Result<Vec<(abi::Attempts, Option<u64>)>, DatapathError> {
+    let attempts: Array<_, abi::Attempts> =
+        open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
+    let silent: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
+    let waiting = attempts.iter().flatten().filter(|it| it.count > 0);
+    let with_silence = waiting.map(|it| {
+        let since = silent.get(&abi::silent_slot(it.answered_by), 0).ok();
+        (it, since.filter(|ns| *ns > 0 && it.answered_by != [0; 6]))
+    });
+    Ok(with_silence.collect())
 }
 
 /// Those of `macs` from which an ARP reply or NA for `address` has come in by an interface since `since_ns`

@@ -32,6 +32,7 @@ pub(crate) mod incidents {
             gateway: &Gateway::of(evidence.group),
             bindings: evidence.mirror.map(Into::into),
             requests: None,
+            attempts: &[],
             own: &OwnAddresses::default(),
             mode: match evidence.mirror {
                 Some(_) => AgentMode::Steering {

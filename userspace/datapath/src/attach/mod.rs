@@ -198,8 +198,7 @@ pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached,
     for (name, pin) in pins.maps() {
         match ebpf.take_map(name) {
             Some(map) => maps.push((map, pin)),
-            // The objects of earlier releases lack it.
-            None if name == abi::REQUESTS => {}
+            None if Pins::is_optional(name) => {}
             None => return Err(DatapathError::Missing { name }),
         }
     }

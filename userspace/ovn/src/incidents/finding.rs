@@ -58,6 +58,8 @@ pub enum Cause {
     MirrorFull,
     /// The host's own neighbour table is nearly full.
     KernelTableFull,
+    /// Packets go to a neighbour's known MAC, and nothing comes back.
+    SilentHost,
     /// A cause that only a newer agent knows. This version never reports it.
     #[default]
     #[serde(other)]

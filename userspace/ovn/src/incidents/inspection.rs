@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    Bindings, Cause, Diagnosis, Figures, Finding, Forwarding, NeighborTable, Neighbour,
+    Attempts, Bindings, Cause, Diagnosis, Figures, Finding, Forwarding, NeighborTable, Neighbour,
     OwnAddresses, RequestTable, VlanAddress,
 };
 use crate::{
@@ -92,6 +92,8 @@ pub struct Inspection<'a> {
     pub bindings: Option<Bindings<'a>>,
     /// The requests that have left by the uplink; `None` if no program sees them.
     pub requests: Option<&'a RequestTable>,
+    /// The TCP SYNs and echo requests that have left by the uplink, and have no answer.
+    pub attempts: &'a [Attempts],
     /// The other hosts that claim this node's VIPs and EgressIPs.
     pub own: &'a OwnAddresses,
     /// What the agent does.
@@ -111,6 +113,7 @@ impl Inspection<'_> {
         self.forwarding(&mut found);
         self.addresses(&mut found);
         self.resolution(&mut found);
+        self.silent_hosts(&mut found);
         found.extend(self.mirror_full());
         found.sort_by_key(|it| it.diagnosis.cause);
         // A next hop concerns all pods that leave by it: nothing hides it.

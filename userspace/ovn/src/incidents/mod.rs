@@ -16,6 +16,7 @@ mod neighbor_table;
 mod own_addresses;
 mod requests;
 mod resolution;
+mod silent;
 mod tracker;
 mod uplink_counts;
 
@@ -32,6 +33,7 @@ pub use meters::{MeterDrops, MeterHistory};
 pub use neighbor_table::{Claim, NeighborTable, Neighbour, Rate, SenderCounts, VlanAddress};
 pub use own_addresses::OwnAddresses;
 pub use requests::{RequestCounts, RequestTable};
+pub use silent::Attempts;
 pub use tracker::{Incident, Incidents};
 pub use uplink_counts::{InterfaceSenders, UplinkCounts};
 

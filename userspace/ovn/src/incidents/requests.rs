@@ -151,6 +151,11 @@ impl RequestTable {
         });
     }
 
+    /// When the last request for an address left.
+    pub(super) fn last_request(&self, address: IpAddr) -> Option<Millis> {
+        Some(self.counted.as_ref()?.get(&address)?.1)
+    }
+
     pub(super) fn targets(&self) -> impl Iterator<Item = (IpAddr, &Target)> {
         self.targets.iter().map(|(address, it)| (*address, it))
     }

@@ -15,7 +15,8 @@ use crate::{
     gateway::Gateway,
     ids::Mac,
     incidents::{
-        AgentMode, Bindings, Forwarding, NeighborTable, OwnAddresses, RequestTable, UplinkCounts,
+        AgentMode, Attempts, Bindings, Forwarding, NeighborTable, OwnAddresses, RequestTable,
+        UplinkCounts,
     },
     rows::Rows,
     time::{Millis, Now},
@@ -38,6 +39,7 @@ pub(super) struct Bridge {
     pub(super) neighbors: NeighborTable,
     /// `None` if no program sees what leaves by the uplink.
     pub(super) requests: Option<RequestTable>,
+    pub(super) attempts: Vec<Attempts>,
     pub(super) own: OwnAddresses,
     /// Empty if the uplink is one network interface.
     uplink: UplinkCounts,
@@ -55,6 +57,7 @@ impl Bridge {
             gateway: Gateway::of(group),
             neighbors: NeighborTable::default(),
             requests: None,
+            attempts: Vec::new(),
             own: OwnAddresses::default(),
             uplink: UplinkCounts::default(),
             counted: BTreeMap::new(),
@@ -78,6 +81,7 @@ impl Bridge {
         (read_at, now): (Millis, Now),
     ) {
         self.host = reading.host;
+        self.attempts = reading.attempts;
         self.gateway = self
             .configured
             .clone()

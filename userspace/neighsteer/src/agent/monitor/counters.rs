@@ -1,12 +1,17 @@
 //! Reads the eBPF programs' maps and the kernel's neighbour tables. Blocks.
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv6Addr},
+    path::Path,
+    sync::Arc,
+};
 
 use super::kernel;
 use crate::{
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     ids::Mac,
-    incidents::{KernelTable, RequestCounts, SenderCounts, VlanAddress},
+    incidents::{Attempts, KernelTable, RequestCounts, SenderCounts, VlanAddress},
     time::Millis,
 };
 
@@ -37,6 +42,8 @@ pub(super) struct BridgeReading {
     pub(super) host_addresses: Vec<IpAddr>,
     /// The requests that have left by each of the uplink's interfaces; `None` if they cannot be read.
     pub(super) requests: Option<Vec<RequestCounts>>,
+    /// The TCP SYNs and echo requests that have left by the uplink, and have no answer.
+    pub(super) attempts: Vec<Attempts>,
 }
 
 /// What the program on an interface has counted.
@@ -103,6 +110,11 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
         let Interfaces { uplink, others } = interfaces;
         let requests: Option<Vec<_>> = uplink.iter().map(|it| requests(it, bpffs)).collect();
         let requests = requests.filter(|it| !it.is_empty()).map(|it| it.concat());
+        // On a bond, an answer may come in by another member, whose program has not seen the attempt.
+        let attempts = match uplink.as_slice() {
+            [only] => attempts(only, bpffs),
+            _ => Vec::new(),
+        };
         let interfaces = uplink.into_iter().chain(others).filter_map(|it| {
             // `status` says why nothing is attached.
             let counted = read(&it).inspect_err(
@@ -115,6 +127,7 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
             host,
             host_addresses: addresses.remove(&*bridge).unwrap_or_default(),
             requests,
+            attempts,
         };
         (bridge, reading)
     });
@@ -137,4 +150,22 @@ fn requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
         last: at(it.last_seen_ns),
     });
     Some(counts.collect())
+}
+
+fn attempts(uplink: &str, bpffs: &Path) -> Vec<Attempts> {
+    let unanswered = read::unanswered(uplink, bpffs)
+        .inspect_err(|error| tracing::debug!(interface = uplink, %error, "attempts not read"));
+    let attempts = unanswered
+        .into_iter()
+        .flatten()
+        .map(|(it, silent_ns)| Attempts {
+            address: Ipv6Addr::from(it.address).to_canonical(),
+            mac: Mac(it.mac),
+            count: it.count.into(),
+            first: at(it.first_ns),
+            last: at(it.last_ns),
+            has_answered: it.answered_by != [0; 6],
+            silent_since: silent_ns.map(at),
+        });
+    attempts.collect()
 }

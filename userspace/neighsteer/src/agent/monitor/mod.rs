@@ -369,6 +369,7 @@ impl Neighbours {
                 gateway: &bridge.gateway,
                 bindings: bindings(group, known, self.southbound.as_ref()),
                 requests: bridge.requests.as_ref(),
+                attempts: &bridge.attempts,
                 own: &bridge.own,
                 mode: bridge.mode,
                 stalled: self.stalled,

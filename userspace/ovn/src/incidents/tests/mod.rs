@@ -4,6 +4,7 @@ mod disputes;
 mod probes;
 mod recorded;
 mod resolution;
+mod silent;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -33,8 +34,10 @@ struct Segment {
     sent: Vec<SenderCounts>,
     requested: BTreeMap<IpAddr, RequestCounts>,
     requests: RequestTable,
+    attempts: Vec<Attempts>,
     own: OwnAddresses,
     host_addresses: Vec<IpAddr>,
+    mode: AgentMode,
     stalled: Millis,
     counted: u64,
     now: Now,
@@ -77,8 +80,12 @@ impl Segment {
             sent: Vec::new(),
             requested: BTreeMap::new(),
             requests: RequestTable::default(),
+            attempts: Vec::new(),
             own: OwnAddresses::default(),
             host_addresses: Vec::new(),
+            mode: AgentMode::Steering {
+                limits_scans: false,
+            },
             stalled: Millis(0),
             counted: 0,
             now,
@@ -180,10 +187,9 @@ impl Segment {
                 gateway: &gateway,
                 bindings,
                 requests: Some(&self.requests),
+                attempts: &self.attempts,
                 own: &self.own,
-                mode: AgentMode::Steering {
-                    limits_scans: false,
-                },
+                mode: self.mode,
                 stalled: self.stalled,
                 now,
             };
@@ -519,7 +525,7 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
     let mut history = MeterHistory::default();
     let drops = ["arp-rate-limiter", "nd-ns", "acl-logging", "standard"].map(|meter| MeterDrops {
         meter: meter.to_owned(),
-        packets: 9,
+        packets: 100,
     });
     let rates = [("arp-rate-limiter".to_owned(), 25)].into();
     history.read(&[], &rates, Millis(1_000));
@@ -530,11 +536,33 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
     assert_eq!(
         findings.map(|it| it.diagnosis.what).collect::<Vec<_>>(),
         [
-            "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 18 packets in 4 s",
-            "OVN's meter nd-ns dropped 9 packets in 2 s"
+            "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 200 packets in 4 s",
+            "OVN's meter nd-ns dropped 100 packets in 2 s"
         ]
     );
     assert_eq!(history.findings(AgentMode::Observing, None), []);
+}
+
+#[test]
+fn a_few_drops_are_an_incident_only_if_they_last_cut_new_neighbours_or_lose_requests() {
+    let is_found = |meter: &str, packets, reads, new_neighbours| {
+        let (mut segment, mut history) = (Segment::new(), MeterHistory::default());
+        let meter = meter.to_owned();
+        let drops = [MeterDrops { meter, packets }];
+        history.read(&[], &BTreeMap::new(), segment.now.at);
+        (0..new_neighbours).for_each(|host| segment.answer(&format!("172.18.3.{host}"), A, 1));
+        for _ in 0..reads {
+            segment.pass(1);
+            history.read(&drops, &BTreeMap::new(), segment.now.at);
+        }
+        let findings = history.findings(AgentMode::Observing, Some(&segment.book));
+        !findings.is_empty()
+    };
+    assert!(!is_found("arp-rate-limiter", 30, 2, 3));
+    assert!(!is_found("arp-rate-limiter", 1, 3, 40));
+    assert!(is_found("arp-rate-limiter", 2, 3, 0));
+    assert!(is_found("arp-rate-limiter", 15, 1, 40));
+    assert!(is_found("arp-resolve-rate-limiter", 5, 1, 0));
 }
 
 #[test]

@@ -112,3 +112,38 @@ fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
         ]
     );
 }
+
+#[test]
+fn advice_names_only_what_helps_in_the_agents_present_mode() {
+    let steering = |limits_scans| AgentMode::Steering { limits_scans };
+    let hints = [
+        "neighsteer status",
+        "neighsteer resume",
+        "an agent that steers",
+    ];
+    for (mode, old_mac, scan) in [
+        (AgentMode::Observing, None, Some(hints[2])),
+        (AgentMode::Paused, Some(hints[1]), Some(hints[1])),
+        (AgentMode::StandingDown, None, None),
+        (steering(false), Some(hints[0]), None),
+        (steering(true), Some(hints[0]), None),
+    ] {
+        let mut segment = Segment::new();
+        segment.mode = mode;
+        segment.learn("172.18.0.9", A, 2);
+        segment.pass(2);
+        segment.answer("172.18.0.9", B, 1);
+        for _ in 0..5 {
+            (100..120).for_each(|host| segment.request([172, 18, 0, host].into(), 1));
+            segment.pass(1);
+        }
+        let hint = |advice: &str| hints.into_iter().find(|it| advice.contains(it));
+        let open = segment.incidents.open();
+        let open = Vec::from_iter(open.map(|it| (it.issue.cause, hint(&it.issue.advice))));
+        assert_eq!(
+            open,
+            [(Cause::OldMac, old_mac), (Cause::Scan, scan)],
+            "{mode:?}"
+        );
+    }
+}

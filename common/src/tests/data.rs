@@ -1,0 +1,52 @@
+//! Which IP packets need an answer.
+
+use crate::{Bytes, data};
+
+/// An IP packet from host 1 to host 2.
+fn packet(is_ipv6: bool, is_tagged: bool, protocol: u8, body: &[u8]) -> Vec<u8> {
+    let mut frame = vec![2; 12];
+    if is_tagged {
+        frame.extend([0x81, 0, 0, 7]);
+    }
+    if is_ipv6 {
+        frame.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0, 20, protocol, 64]);
+        frame.extend([1; 16].into_iter().chain([2; 16]));
+    } else {
+        frame.extend([8, 0, 0x45, 0, 0, 40, 0, 0, 0x40, 0, 64, protocol, 0, 0]);
+        frame.extend([1, 1, 1, 1, 2, 2, 2, 2]);
+    }
+    frame.extend(body);
+    frame
+}
+
+#[test]
+fn only_a_syn_and_an_echo_request_are_attempts_and_every_packet_has_a_source() {
+    let tcp = |flags| [[0; 13].as_slice(), &[flags, 0]].concat();
+    for (is_ipv6, is_tagged) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (icmp, request, reply) = if is_ipv6 { (58, 128, 129) } else { (1, 8, 0) };
+        for (protocol, body, is_attempt) in [
+            (6, tcp(0x02), true),
+            (6, tcp(0xc2), true),
+            (6, tcp(0x12), false),
+            (6, tcp(0x10), false),
+            (6, vec![2; 13], false),
+            (17, tcp(0x02), false),
+            (icmp, vec![request, 0], true),
+            (icmp, vec![reply, 0], false),
+        ] {
+            let frame = packet(is_ipv6, is_tagged, protocol, &body);
+            let bytes = Bytes::from(frame.as_slice());
+            let host = |address: Option<[u8; 16]>| address.map(|it| (it[11] == 0xff, it[15]));
+            let expected = is_attempt.then_some((!is_ipv6, 2));
+            assert_eq!(host(data::attempt(&bytes)), expected, "{frame:02x?}");
+            assert_eq!(host(data::source(&bytes)), Some((!is_ipv6, 1)));
+        }
+    }
+}
+
+#[test]
+fn a_later_fragment_is_no_attempt() {
+    let mut frame = packet(false, false, 1, &[8, 0]);
+    frame[21] = 1;
+    assert_eq!(data::attempt(&Bytes::from(frame.as_slice())), None);
+}
