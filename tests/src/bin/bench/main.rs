@@ -24,6 +24,9 @@ use neighsteer_tests::{
 
 use self::plan::Plan;
 
+/// In the page's folder: the run up to its last step, for `--from` if the suite is killed.
+const PARTIAL: &str = "partial.json";
+
 /// Measures neighsteer and a baseline side by side, and prints the figures with their ratios.
 #[derive(Parser)]
 #[command(name = "neighsteer-bench", bin_name = "cargo xtask bench")]
@@ -58,6 +61,14 @@ struct Args {
     /// Read an earlier run from this file instead of measuring
     #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn"])]
     from: Option<PathBuf>,
+}
+
+impl Args {
+    fn folder(&self) -> &Path {
+        self.to
+            .as_deref()
+            .unwrap_or(Path::new("target/performance"))
+    }
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -115,15 +126,21 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
         scenarios.remove("nodes");
     }
     let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;
-    let run = runner::run(Plan::new(args.quick, &args.networks, ovn), scenarios)?;
+    let partial = args.folder().join(PARTIAL);
+    let save = |run: &Run| {
+        let data = serde_json::to_string(run).map_err(anyhow::Error::from);
+        if let Err(error) = data.and_then(|data| write(&partial, &data)) {
+            eprintln!("{error:#}");
+        }
+    };
+    let run = runner::run(Plan::new(args.quick, &args.networks, ovn), scenarios, save)?;
     let data = format!("{}\n", serde_json::to_string_pretty(&run)?);
     Ok((run, data))
 }
 
 /// Writes the page and the documents; returns the page's path.
 fn report(args: &Args, run: &Run, data: &str) -> anyhow::Result<PathBuf> {
-    let folder = args.to.as_deref();
-    let folder = folder.unwrap_or(Path::new("target/performance"));
+    let folder = args.folder();
     let page = folder.join("index.html");
     write(&folder.join(DATA), data)?;
     write(&page, &run.html()?)?;

@@ -129,7 +129,10 @@ fn status(lab: &Lab) -> anyhow::Result<Status> {
 
 /// The number of rows that the agent has written since its start.
 pub(crate) fn written(lab: &Lab) -> anyhow::Result<u64> {
-    let mirror = status(lab)?.mirror.remove(BRIDGE);
+    // A status request can time out while the node is overloaded.
+    let mirror = wait_until(TIMEOUT, "the agent's status", || status(lab))?
+        .mirror
+        .remove(BRIDGE);
     let mirror = mirror.context("the agent does not mirror")?;
     Ok(mirror.counters.writes.values().sum())
 }

@@ -1,7 +1,12 @@
 //! Runs the scenarios one after the other, each with a timeout. Those of one size share a lab.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::BTreeSet,
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::{Duration, Instant},
+};
 
+use anyhow::anyhow;
 use neighsteer_tests::{
     demo::{Progress, say},
     lab::{self, Lab, LabError, Versions},
@@ -33,11 +38,16 @@ struct Runner<'a> {
     run: Run,
 }
 
-/// Measures these scenarios. A step that fails is recorded in the run, and the next one starts.
+/// Measures these scenarios. A step that fails is recorded in the run, and the next one starts. After an interrupt the
+/// remaining steps are recorded as failures. `save` gets the run after each step.
 ///
 /// # Errors
-/// If the run is interrupted, or the machine cannot be described.
-pub(crate) fn run(plan: Plan, scenarios: BTreeSet<&str>) -> anyhow::Result<Run> {
+/// If the machine cannot be described.
+pub(crate) fn run(
+    plan: Plan,
+    scenarios: BTreeSet<&str>,
+    save: impl Fn(&Run),
+) -> anyhow::Result<Run> {
     lab::end_labs_on_signals()?;
     let mut steps = steps(&plan);
     steps.retain(|(scenario, ..)| scenarios.contains(scenario));
@@ -58,23 +68,33 @@ pub(crate) fn run(plan: Plan, scenarios: BTreeSet<&str>) -> anyhow::Result<Run> 
         progress.step(format_args!("{scenario}, {what}"));
         let deadline = (Instant::now() + plan.step_timeout).min(start + plan.run_timeout);
         lab::limit(Some(deadline));
-        let result = measure(&mut runner);
+        let result = match is_interrupted() {
+            true => Err(LabError::Interrupted.into()),
+            false => catch_unwind(AssertUnwindSafe(|| measure(&mut runner)))
+                .unwrap_or_else(|_| Err(anyhow!("the scenario panicked"))),
+        };
         lab::limit(None);
-        let Err(error) = result else { continue };
-        let mut causes = error.chain().filter_map(|it| it.downcast_ref());
-        if causes.any(|cause| matches!(cause, LabError::Interrupted)) {
-            return Err(error);
+        if let Err(error) = result {
+            let error = format!("{error:#}");
+            say(format_args!("not measured: {error}"));
+            runner.run.failures.push(Failure {
+                section: scenario.to_owned(),
+                what,
+                error,
+            });
         }
-        runner.run.failures.push(Failure {
-            section: scenario.to_owned(),
-            what,
-            error: format!("{error:#}"),
-        });
+        runner.run.seconds = start.elapsed().as_secs();
+        save(&runner.run);
     }
     runner.lab = None;
     progress.end();
-    runner.run.seconds = start.elapsed().as_secs();
     Ok(runner.run.with_ratios())
+}
+
+/// Whether ^C or SIGTERM has come, which ends every wait.
+fn is_interrupted() -> bool {
+    let waited = lab::wait_until(Duration::ZERO, "nothing", || Ok::<_, &str>(()));
+    matches!(waited, Err(LabError::Interrupted))
 }
 
 /// Every scenario at each of its sizes, in the order in which they run.
