@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use neighsteer_tests::performance::{DATA, FOLDER, Run, SCENARIOS, select};
+use neighsteer_tests::performance::{DATA, FOLDER, Figure, Run, SCENARIOS, select, variant};
 
 /// A small run with everything that a report can show, and the labels of an earlier commit.
 const SMALL: &str = r#"{
@@ -75,6 +75,23 @@ fn json_output_has_ratios_to_the_baseline_and_is_read_back_the_same() {
     assert_eq!(run, Run::parse(SMALL).unwrap());
     let ratios = Vec::from_iter(run.figures.iter().filter_map(|it| it.ratio));
     assert_eq!(ratios, [0.208, 0.01269, 0.009868, 1.105]);
+}
+
+#[test]
+fn a_failover_is_compared_with_rows_alone_and_is_in_the_readmes_chart() {
+    let mut run = Run::parse(SMALL).unwrap();
+    run.figures = Vec::from_iter(
+        [
+            (variant::LEGACY, 900.0),
+            (variant::ASKED, 10.0),
+            (variant::REFERENCE, 500.0),
+        ]
+        .map(|(variant, ms)| Figure::new("failover", variant, 500_u16, "ms", vec![ms])),
+    );
+    let documents = run.with_ratios().documents().unwrap();
+    let rows = "| reference mirror | 500 |\n| legacy | 900 = 1.80× |\n| neighsteer (asked) | 10 = 0.020× |";
+    assert!(documents["docs/performance.md"].contains(rows));
+    assert!(documents["docs/performance/readme.svg"].contains("Failover"));
 }
 
 #[test]

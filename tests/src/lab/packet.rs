@@ -242,7 +242,10 @@ fn collect(socket: &OwnedFd, frames: &Frames, stop: &AtomicBool) {
 }
 
 /// A packet socket (packet(7)) bound to an interface of the calling thread's namespace.
-pub(crate) fn packet_socket(interface: &str) -> Result<(OwnedFd, LinkAddr)> {
+///
+/// # Errors
+/// When there is no such interface.
+pub fn packet_socket(interface: &str) -> Result<(OwnedFd, LinkAddr)> {
     let address = link_address(interface)?;
     let socket = socket(
         AddressFamily::Packet,

@@ -206,7 +206,7 @@ impl Run {
                     .iter()
                     .filter(|it| it.scenario == figure.scenario)
             };
-            let mut baselines = variant::BASELINES.into_iter();
+            let mut baselines = variant::baselines(&figure.scenario);
             let name = baselines.find(|name| chart().any(|it| it.variant == *name))?;
             let baseline = chart().find(|it| it.variant == name && it.x == figure.x)?;
             let ratio = figure.median? / baseline.median?;

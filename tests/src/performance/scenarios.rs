@@ -51,7 +51,13 @@ const PAIRS: &str = "UDNs × neighbours";
 const STATIC: &str = "static rows";
 
 /// The charts of README.md.
-pub(super) const README: [&str; 2] = ["vswitchd-cpu", "vswitchd-cpu-new"];
+pub(super) const README: [&str; 5] = [
+    "lookups",
+    "vswitchd-cpu",
+    "vswitchd-cpu-new",
+    "failover",
+    "gateway",
+];
 
 /// All scenarios, in the order of the report.
 #[rustfmt::skip]
@@ -65,12 +71,15 @@ pub const SCENARIOS: &[Scenario] = &[
                mirror modes, so only new neighbours are measured with both.\n\n\
                A new neighbour costs more than its frame, because OVN adds flows for each router that gets its MAC binding. \
                `--mirror all` gives every router that binding, so it saves much less than `--mirror asked`, and with very few \
-               UDNs it can cost more than the fan-out. Past the resubmit limit, legacy does only a part of this work.",
+               UDNs it can cost more than the fan-out. Past the resubmit limit, legacy does only a part of this work.\n\n\
+               An ARP request for the external address of a service takes a flow of its own. The service here is a UDN's, so \
+               the source gets the request too.",
         charts: &[
             lines("lookups", "Resubmits for one ARP reply", UDNS),
             bars("routers", "Gateway routers that learn the neighbour", UDNS),
             lines("vswitchd-cpu", "ovs-vswitchd CPU for 1,000 replies of known neighbours", UDNS),
             lines("vswitchd-cpu-new", "ovs-vswitchd CPU for 1,000 new neighbours", UDNS),
+            lines("lookups-service", "Resubmits for an ARP request for a service", UDNS),
         ],
     },
     Scenario {
@@ -100,8 +109,8 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Cost of mirroring",
         text: "A tenth of the UDNs send to all neighbours, and the others are idle. Rows are refreshed and age out, but faster \
                than on a node. Writes and CPU time are scaled back to a node's time, which understates the work that a daemon \
-               does on a timer. A full run has 60 and 500 UDNs with 10 and 50 neighbours each, so the step from 3,000 to 5,000 \
-               comes from the number of UDNs.",
+               does on a timer. The daemons' cost also grows with the number of UDNs, which differs between sizes. OVN 26.03 \
+               probes rows that nobody uses, which adds to the cost of the reference mirror and of `--mirror all`.",
         charts: &[
             lines("rows", "Size of MAC_Binding", PAIRS),
             lines("writes", "Writes of the mirror", PAIRS),
@@ -134,8 +143,18 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "gateway",
         aliases: &[],
         title: "Gateway failover",
-        text: "The gateway announces a new MAC by gratuitous ARP. The time runs until the last gateway router forwards to that MAC.",
-        charts: &[lines("gateway", "From the announcement to the last router", UDNS)],
+        text: "Every router has the gateway's row. The last UDN's pod sends a datagram through the gateway about every \
+               millisecond, and the gateway announces a new MAC by gratuitous ARP. The time runs until the pod's packets on the \
+               wire have the new MAC and keep it.\n\n\
+               The baseline is the reference mirror, which has rows alone, as OVN-Kubernetes' own gate does: the pod follows \
+               when ovn-controller has taken its router's row. The agent also redirects the packets on the bridge until then. \
+               Past the resubmit limit, legacy does not bring the announcement to the pod's router. The variants take turns, with \
+               three failovers each.",
+        charts: &[
+            lines("failover", "Failover: until a pod sends to the new MAC", UDNS),
+            // Of runs that were made before `failover` replaced it.
+            lines("gateway", "Failover: until the last router has the flow", UDNS),
+        ],
     },
     Scenario {
         name: "start",
@@ -150,7 +169,7 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &[],
         title: "Static rows for node IPs",
         text: "With `--nodes`, every follower gets a `Static_MAC_Binding` row for each IP of another node. The agent runs with \
-               `--mirror all`. Its memory is measured after a restart. Compare releases of OVN at the same number of rows.",
+               `--mirror all`. Its memory is measured after a restart. `--ovn 23.03` shows why the agent limits these rows on that release.",
         charts: &[
             lines("static-written", "Until all rows are committed", STATIC),
             lines("static-followed", "Until OVN has applied all rows", STATIC),

@@ -17,7 +17,7 @@ pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table
     let tables = scenario.charts.iter().map(|chart| {
         let figures = Vec::from_iter(run.figures.iter().filter(|it| it.scenario == chart.name));
         let mut variants = distinct(figures.iter().map(|it| it.variant.as_str()));
-        variants.sort_by_key(|it| variant::rank(it));
+        variants.sort_by_key(|it| variant::rank(chart.name, it));
         let mut columns = distinct(figures.iter().map(|it| &it.x));
         // Names keep the order of the data.
         columns.sort_by_key(|x| x.size());
@@ -85,7 +85,11 @@ fn cell(figure: Option<&Figure>) -> String {
         let _ = write!(text, " ({}–{})", number(min), number(max));
     }
     if let Some(ratio) = figure.ratio {
-        let digits = if ratio < 0.1 { 3 } else { 2 };
+        let digits = match ratio {
+            ..0.001 => 4,
+            ..0.1 => 3,
+            _ => 2,
+        };
         let _ = write!(text, " = {ratio:.digits$}×");
     }
     text

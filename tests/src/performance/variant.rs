@@ -12,6 +12,8 @@ pub const ALL: &str = "neighsteer (all)";
 pub const ASKED: &str = "neighsteer (asked)";
 /// The same, while up to five UDNs ping at once.
 pub const ASKED_TOGETHER: &str = "asked, several UDNs at once";
+/// The agent with `--mirror asked --no-redirect`.
+pub const ROWS_ALONE: &str = "neighsteer (rows alone)";
 /// An eBPF program that only returns.
 pub const EMPTY: &str = "empty";
 /// A veth pair without an eBPF program.
@@ -23,13 +25,20 @@ pub const START_PHASES: [&str; 3] = ["first frame counted", "steering", "converg
 /// The note of a frame that Open vSwitch did not translate to its end.
 pub const OVER_LIMIT: &str = "Open vSwitch stopped at its limit of 4,096 resubmits";
 
-/// The first of these that a chart has is its baseline.
+/// The variants that can be a baseline.
 pub(super) const BASELINES: [&str; 6] = [LEGACY, OVN_ALONE, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS];
 
+/// The first of these that a chart has is its baseline. A failover is compared with rows alone, because legacy does
+/// not follow it past the resubmit limit.
+pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
+    let first = (chart == "failover").then_some(REFERENCE);
+    first.into_iter().chain(BASELINES)
+}
+
 /// The order of variants in tables and legends. Others follow in the order of the data.
-pub(super) fn rank(variant: &str) -> usize {
-    let order = BASELINES.iter().chain(&[ALL, ASKED]);
-    order.take_while(|it| **it != variant).count()
+pub(super) fn rank(chart: &str, variant: &str) -> usize {
+    let order = baselines(chart).chain([ROWS_ALONE, ALL, ASKED]);
+    order.take_while(|it| *it != variant).count()
 }
 
 /// The current form of a label that an earlier run has.

@@ -16,6 +16,8 @@ pub(crate) enum Kind {
     All,
     /// The agent with `--mirror asked`.
     Asked,
+    /// The same without the redirect of a failover.
+    RowsAlone,
 }
 
 impl Kind {
@@ -26,13 +28,14 @@ impl Kind {
             Self::Reference => variant::REFERENCE,
             Self::All => variant::ALL,
             Self::Asked => variant::ASKED,
+            Self::RowsAlone => variant::ROWS_ALONE,
         }
     }
 
     /// The agent's flag. It is always given, because `auto` depends on OVN's release and on the number of rows.
     pub(crate) fn flag(self) -> &'static str {
         match self {
-            Self::Asked => "--mirror=asked",
+            Self::Asked | Self::RowsAlone => "--mirror=asked",
             _ => "--mirror=all",
         }
     }
@@ -48,9 +51,11 @@ pub(crate) enum Mirror<'a> {
 impl<'a> Mirror<'a> {
     /// Starts it for rows with an age threshold of `age` seconds, and waits until it is idle.
     pub(crate) fn start(lab: &'a Lab, kind: Kind, age: u32) -> anyhow::Result<Self> {
-        let agent = node::agent(lab, &["--scan-limit", kind.flag()])?;
+        let mut flags = vec!["--scan-limit", kind.flag()];
+        flags.extend((kind == Kind::RowsAlone).then_some("--no-redirect"));
+        let agent = node::agent(lab, &flags)?;
         Ok(match kind {
-            Kind::All | Kind::Asked => Self::Agent(lab, agent),
+            Kind::All | Kind::Asked | Kind::RowsAlone => Self::Agent(lab, agent),
             // The agent is killed, and its steering flows stay.
             Kind::None => Self::None,
             Kind::Reference => {

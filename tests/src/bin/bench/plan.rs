@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use neighsteer_tests::lab::OvnVersion;
 
-/// Followers and other nodes of the scenario `nodes`. With more, northd 23.03 takes minutes.
-const NODES: [(u16, u16); 3] = [(50, 50), (100, 100), (200, 200)];
+/// Followers and other nodes of the scenario `nodes`.
+const NODES: [(u16, u16); 2] = [(50, 50), (200, 200)];
+/// With more, northd 23.03 takes minutes.
 const NODES_23_03: [(u16, u16); 3] = [(50, 20), (50, 50), (100, 50)];
 
 /// What a run measures.
@@ -14,9 +15,9 @@ pub(crate) struct Plan {
     pub(crate) ovn: OvnVersion,
     /// Numbers of UDNs, one lab each.
     pub(crate) networks: Vec<u16>,
-    /// The subset for `gateway` and `pings`, which take minutes.
-    slow: Vec<u16>,
-    /// The subset for `rows`, which takes longest.
+    /// The subsets for the scenarios that take minutes at each size.
+    gateway: Vec<u16>,
+    ping_sizes: Vec<u16>,
     rows: Vec<u16>,
     /// The release, followers and other nodes for `nodes`, one lab each.
     pub(crate) nodes: Vec<(OvnVersion, u16, u16)>,
@@ -36,35 +37,42 @@ pub(crate) struct Plan {
 impl Plan {
     /// If `networks` is not empty, it replaces the sizes of every scenario.
     pub(crate) fn new(quick: bool, networks: &[u16], ovn: OvnVersion) -> Self {
-        let newer = NODES.map(|(followers, nodes)| (ovn, followers, nodes));
-        let newer = newer.into_iter().filter(|_| ovn != OvnVersion::V23_03);
-        let older = NODES_23_03.map(|(followers, nodes)| (OvnVersion::V23_03, followers, nodes));
+        let nodes = match ovn {
+            OvnVersion::V23_03 => &NODES_23_03[..],
+            _ => &NODES,
+        };
         let full = Self {
             quick,
             ovn,
-            networks: vec![1, 5, 20, 60, 200, 500],
-            slow: vec![5, 60, 200, 500],
-            rows: vec![60, 500],
-            nodes: newer.chain(older).collect(),
-            rounds: 3,
-            pings: 12,
-            neighbours: &[10, 50],
+            networks: vec![5, 60, 200, 500],
+            gateway: vec![5, 60, 500],
+            ping_sizes: vec![5, 500],
+            // With more, OVN 26.03 would send about 800 probes a second at this speedup.
+            rows: vec![60, 200],
+            nodes: Vec::from_iter(
+                nodes
+                    .iter()
+                    .map(|&(followers, nodes)| (ovn, followers, nodes)),
+            ),
+            rounds: 2,
+            pings: 6,
+            neighbours: &[10],
             speedup: 10,
             window: Duration::from_secs(30),
-            step_timeout: Duration::from_mins(30),
+            step_timeout: Duration::from_mins(10),
             run_timeout: Duration::from_hours(10),
         };
-        let (step_timeout, run_timeout) = (full.step_timeout, full.run_timeout);
+        let run_timeout = full.run_timeout;
         let plan = match quick {
             false => full,
             true => Self {
                 networks: vec![5, 60, 150],
-                slow: vec![5, 60, 150],
+                gateway: vec![5, 150],
+                ping_sizes: vec![5, 60, 150],
                 rows: vec![60, 150],
                 nodes: vec![(ovn, 50, 20)],
                 rounds: 1,
                 pings: 3,
-                neighbours: &[50],
                 speedup: 30,
                 window: Duration::from_secs(6),
                 step_timeout: Duration::from_mins(3),
@@ -80,11 +88,12 @@ impl Plan {
         networks.sort_unstable();
         networks.dedup();
         Self {
-            slow: networks.clone(),
+            gateway: networks.clone(),
+            ping_sizes: networks.clone(),
             rows: networks.clone(),
             nodes: Vec::from_iter(networks.iter().map(|it| (ovn, *it, (*it).min(200)))),
             networks,
-            step_timeout,
+            step_timeout: Duration::from_mins(30),
             run_timeout,
             ..plan
         }
@@ -95,7 +104,8 @@ impl Plan {
         match scenario {
             "frames" => &self.networks,
             "rows" => &self.rows,
-            "gateway" | "pings" => &self.slow,
+            "gateway" => &self.gateway,
+            "pings" => &self.ping_sizes,
             "start" => self.networks.last().map_or(&[], std::slice::from_ref),
             _ => &[],
         }

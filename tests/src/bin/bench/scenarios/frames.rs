@@ -1,12 +1,19 @@
-//! What an ARP reply costs and which routers learn from it, with the fan-out flows and with steering.
+//! What an ARP reply and a request for a service address cost, and which routers learn from the reply, with the fan-out flows and with steering.
+
+use std::{net::Ipv4Addr, time::Duration};
 
 use neighsteer_tests::{
     demo::{Addresses, arp_reply, known_neighbours, new_neighbours, say, wait_until_steered},
-    lab::{FlowSet, Lab, STEERING},
+    frames::who_has,
+    lab::{BRIDGE, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, STEERING, Trace, wait_until},
     performance::{Figure, variant},
 };
 
 use crate::{mirror::Kind, node, plan::Plan};
+
+const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
+/// For the agent to add its flow for the service.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     node::legacy(lab)?;
@@ -41,7 +48,28 @@ fn round(lab: &Lab, kind: Option<Kind>, figures: &mut Vec<Figure>) -> anyhow::Re
             figure("routers", "%", share * 100.0),
             figure("vswitchd-cpu", "s", known_neighbours(lab, &addresses)?),
         ]);
+        let trace = service_request(lab, kind.is_some())?;
+        let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
+        let lookups = u32::try_from(trace.lookups)?.into();
+        figures.push(figure("lookups-service", "", lookups).note(note));
     }
     lab.clear_mac_bindings()?;
     Ok(())
+}
+
+/// An ARP request for the address of a UDN's service, which costs more than the default network's: the source gets it.
+fn service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
+    let flow = lab.service_flow(Network(1), SERVICE.into(), None)?;
+    lab.ofctl_on(BRIDGE, &["add-flow"], &[flow.trim_end()])?;
+    let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, SERVICE);
+    let trace = wait_until(TIMEOUT, "the agent's flow for a service", || {
+        match lab.trace(&lab.uplink(), &request) {
+            Ok(trace) if is_steered && trace.entered > 1 => {
+                Err(format!("{} routers get the request", trace.entered))
+            }
+            traced => Ok(traced),
+        }
+    })??;
+    lab.ofctl_on(BRIDGE, &["del-flows"], &[&format!("arp,arp_tpa={SERVICE}")])?;
+    Ok(trace)
 }

@@ -1,144 +1,240 @@
-//! The time from a gateway's gratuitous ARP with a new MAC until the last gateway router forwards to that MAC.
+//! For how long a pod's packets go to a gateway's old MAC after its gratuitous ARP with a new one.
 
 use std::{
-    thread,
+    net::{Ipv4Addr, UdpSocket},
+    os::fd::{AsRawFd as _, OwnedFd},
+    sync::mpsc::{Receiver, RecvTimeoutError},
     time::{Duration, Instant},
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     demo::{say, wait_until_idle},
     frames::arp_announcement,
-    lab::{FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, LabError, wait_until},
+    lab::{
+        BRIDGE, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, LabError, Network,
+        packet_socket, wait_until,
+    },
     performance::{Figure, variant},
     southbound::now,
+};
+use nix::{
+    errno::Errno,
+    sys::socket::{MsgFlags, recv, send},
 };
 
 use crate::{
     mirror::{Kind, Mirror},
-    node::{AGE_S, legacy},
+    node::{self, AGE_S},
     plan::Plan,
 };
 
-/// Between two flow dumps, each of which starts a program.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// A router that does not have the new MAC by then never gets it.
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// For all routers to have the gateway's first MAC.
+/// An address behind the gateway.
+const DESTINATION: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
+/// Between two datagrams of the pod, and so the resolution.
+const SEND_INTERVAL: Duration = Duration::from_millis(1);
+/// For how long the pod's packets flow before an announcement.
+const WARM_UP: Duration = Duration::from_millis(300);
+/// A pod whose packets do not have the new MAC by then counts as cut off.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// For the pod's first packet, and for all routers to have a row.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// An agent delays a neighbour's fourth move within a minute, so each round starts a new one.
+const MOVES_PER_ROUND: usize = 3;
+/// Selects the flows of redirects.
+const REDIRECTS: &str = "cookie=0x6e65696772646972/-1";
+/// [`None`] is legacy.
+const KINDS: [Option<Kind>; 4] = [
+    None,
+    Some(Kind::Reference),
+    Some(Kind::Asked),
+    Some(Kind::RowsAlone),
+];
+
+/// The time of each move; [`None`] if the pod did not follow.
+type Samples = Vec<Option<Duration>>;
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    legacy(lab)?;
-    figures.push(rounds(lab, plan, variant::LEGACY, &mut Mirror::None)?);
-    lab.set_flows(FlowSet::Base)?;
-    for kind in [Kind::Reference, Kind::All, Kind::Asked] {
-        lab.clear_mac_bindings()?;
-        let mut mirror = Mirror::start(lab, kind, AGE_S)?;
-        figures.push(rounds(lab, plan, kind.name(), &mut mirror)?);
+    let mut samples = KINDS.map(|kind| (kind, Samples::new()));
+    // The variants take turns, because a machine's speed drifts.
+    let measured = (1..=plan.rounds).try_for_each(|number| {
+        samples.iter_mut().try_for_each(|(kind, samples)| {
+            say(format_args!("{}, round {number}", name(*kind)));
+            round(lab, *kind, samples).context(name(*kind))
+        })
+    });
+    let samples = samples.iter().filter(|(_, samples)| !samples.is_empty());
+    figures.extend(samples.map(|(kind, samples)| figure(name(*kind), lab.state().udns, samples)));
+    measured?;
+    set_gateway_mac(lab, GATEWAY_MAC)?;
+    Ok(lab.clear_mac_bindings()?)
+}
+
+fn name(kind: Option<Kind>) -> &'static str {
+    kind.map_or(variant::LEGACY, Kind::name)
+}
+
+/// It has no median if most moves were not followed.
+fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
+    let times = samples.iter().flatten().map(|it| it.as_secs_f64() * 1e3);
+    let mut times = Vec::from_iter(times);
+    let (rounds, late) = (samples.len(), samples.len() - times.len());
+    if late > times.len() {
+        times.clear();
+    }
+    let seconds = TIMEOUT.as_secs();
+    let note =
+        format!("no packet had the new MAC after {seconds} s in {late} of {rounds} failovers");
+    let figure = Figure::new("failover", variant, udns, "ms", times);
+    Figure {
+        rounds,
+        ..figure.note((late > 0).then_some(note))
+    }
+}
+
+fn round(lab: &Lab, kind: Option<Kind>, samples: &mut Samples) -> anyhow::Result<()> {
+    // No other address has ever had this MAC.
+    let mut mac = random_mac();
+    set_gateway_mac(lab, mac)?;
+    node::legacy(lab)?;
+    let mut mirror = Mirror::None;
+    if let Some(kind) = kind {
+        lab.set_flows(FlowSet::Base)?;
+        mirror = Mirror::start(lab, kind, AGE_S)?;
+    }
+    insert_rows(lab, mac)?;
+    for _ in 0..MOVES_PER_ROUND {
+        wait_for_rows(lab, mac)?;
+        mirror.settle()?;
+        wait_for_no_redirect(lab)?;
+        lab.sync()?;
+        wait_until_idle(lab)?;
+        let old = std::mem::replace(&mut mac, random_mac());
+        let time = node::under_load(|stop| stream(lab, stop), || fail_over(lab, old, mac))?;
+        samples.push(time);
+        if time.is_none() {
+            break;
+        }
     }
     Ok(())
 }
 
-fn rounds(
-    lab: &Lab,
-    plan: &Plan,
-    variant: &str,
-    mirror: &mut Mirror<'_>,
-) -> anyhow::Result<Figure> {
-    let routers = lab.networks().count();
-    let (mut times, mut late) = (Vec::new(), Vec::new());
-    let (mut mac, rounds) = (GATEWAY_MAC, plan.rounds.max(3));
-    for round in 1..=rounds {
-        say(format_args!("{variant}, round {round}"));
-        let table = known_to_all(lab, mac)?;
-        mirror.settle()?;
-        wait_until_idle(lab)?;
-        mac = Mac([0x02, 0xee, 0, 0, fastrand::u8(..), round]);
-        match announce(lab, &table, mac)? {
-            Ok(time) => times.push(time.as_secs_f64() * 1e3),
-            Err(forward) => late.push(forward),
-        }
-        // The majority of the rounds decides.
-        if late.len() * 2 > rounds.into() {
-            times.clear();
-            break;
-        }
-    }
-    let note = late.iter().min().map(|least| {
-        let seconds = TIMEOUT.as_secs();
-        format!("{least} of {routers} routers had the new MAC after {seconds} s, in {} of {rounds} rounds", late.len())
-    });
-    let figure = Figure::new("gateway", variant, lab.state().udns, "ms", times);
-    Ok(Figure {
-        rounds: rounds.into(),
-        ..figure.note(note)
-    })
+fn random_mac() -> Mac {
+    let [a, b, c, d] = fastrand::u32(..).to_be_bytes();
+    Mac([0x02, 0xee, a, b, c, d])
 }
 
-/// The time until all routers forward to this MAC, or else how many do at the timeout.
-fn announce(lab: &Lab, table: &str, mac: Mac) -> anyhow::Result<Result<Duration, usize>> {
-    let routers = lab.networks().count();
+/// The gateway announces nothing by itself. It answers OVN's probes with this MAC.
+fn set_gateway_mac(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
+    let mut ip = lab.external_netns().command("ip");
+    ip.args([
+        "link",
+        "set",
+        EXTERNAL_INTERFACE,
+        "address",
+        &mac.to_string(),
+    ]);
+    ensure!(
+        ip.status()?.success(),
+        "cannot give the gateway the MAC {mac}"
+    );
+    Ok(())
+}
+
+/// The last UDN's pod sends datagrams through the gateway.
+fn stream(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
+    let pod = lab.pod_netns(Network(lab.state().udns));
+    let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:0"))??;
+    while stop.recv_timeout(SEND_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        socket.send_to(&[0], (DESTINATION, 9))?;
+    }
+    Ok(())
+}
+
+/// The time from the announcement to the first packet with the new MAC that no packet with another one follows.
+fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> {
+    let (wire, _) = lab
+        .external_netns()
+        .enter(|| packet_socket(EXTERNAL_INTERFACE))??;
+    let steady = steady_since(&wire, old, WARM_UP, SETUP_TIMEOUT)?;
+    steady.context("the pod's packets do not reach the gateway")?;
+    set_gateway_mac(lab, new)?;
+    // Packets that have queued up meanwhile would delay the reading of later ones.
+    while recv(wire.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT).is_ok() {}
+    // Longer than the rows take, so that a redirect that ends too early shows.
+    let hold = WARM_UP + Duration::from_millis(3) * u32::from(lab.state().udns);
+    let announcement = arp_announcement(new, GATEWAY_IPV4);
     let start = Instant::now();
-    lab.send_from_outside(&[arp_announcement(mac, GATEWAY_IPV4)], Duration::ZERO)?;
+    send(wire.as_raw_fd(), &announcement, MsgFlags::empty())?;
+    Ok(steady_since(&wire, new, hold, TIMEOUT)?.map(|since| since - start))
+}
+
+/// Since when the pod's packets go to this MAC, once they have done so for `hold`.
+fn steady_since(
+    wire: &OwnedFd,
+    mac: Mac,
+    hold: Duration,
+    timeout: Duration,
+) -> anyhow::Result<Option<Instant>> {
+    let (start, mut since) = (Instant::now(), None::<Instant>);
+    // Up to the end of the IPv4 header.
+    let mut frame = [0; 34];
     loop {
-        let forward = binding_flows(lab, &[table], mac)?.len();
-        if forward >= routers {
-            return Ok(Ok(start.elapsed()));
+        match recv(wire.as_raw_fd(), &mut frame, MsgFlags::empty()) {
+            Ok(34) if frame[12..14] == [8, 0] && frame[30..] == DESTINATION.octets() => {
+                since = (frame[..6] == mac.0).then(|| since.unwrap_or_else(Instant::now));
+            }
+            Ok(_) | Err(Errno::EAGAIN | Errno::EINTR) => {}
+            Err(error) => return Err(error).context("cannot read the gateway's interface"),
         }
-        if start.elapsed() > TIMEOUT {
-            return Ok(Err(forward));
+        match since {
+            Some(since) if since.elapsed() >= hold => return Ok(Some(since)),
+            None if start.elapsed() >= timeout => return Ok(None),
+            _ => {}
         }
-        // `wait_until` polls too seldom to measure with.
-        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Gives every router the gateway's row, as on a node whose networks all have traffic. Returns the OpenFlow table of MAC
-/// bindings as `table=N`: its number depends on OVN's release.
-fn known_to_all(lab: &Lab, mac: Mac) -> anyhow::Result<String> {
-    let gateway = GATEWAY_IPV4.to_string();
-    let has = lab.mac_bindings(GATEWAY_IPV4.into())?;
-    for network in lab.networks() {
-        let port = network.external_port();
-        match has.iter().find(|row| row.logical_port == port) {
-            Some(row) if row.mac == mac.to_string() => continue,
-            Some(_) => lab.delete_mac_binding(network, &gateway)?,
-            None => {}
-        }
-        let timestamp = u64::try_from(now())?;
-        match lab.insert_mac_binding(network, &gateway, &mac.to_string(), timestamp) {
-            // The mirror was faster.
+/// Gives every router the gateway's row, as on a node whose networks all have traffic. The source is last: a mirror
+/// would race with the other inserts.
+fn insert_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
+    let (gateway, mac) = (GATEWAY_IPV4.to_string(), mac.to_string());
+    for network in lab.networks().rev() {
+        match lab.insert_mac_binding(network, &gateway, &mac, u64::try_from(now())?) {
+            // The router has resolved the gateway itself.
             Ok(()) | Err(LabError::Transaction { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    let routers = lab.networks().count();
-    let flows = wait_until(
-        SETUP_TIMEOUT,
-        "all routers to know the gateway",
-        || match binding_flows(lab, &[], mac).map_err(|error| error.to_string())? {
-            flows if flows.len() >= routers => Ok(flows),
-            flows => Err(format!("{} of {routers}", flows.len())),
-        },
-    )?;
-    let mut fields = flows.iter().flat_map(|flow| flow.split([' ', ',']));
-    let table = fields.find(|field| field.starts_with("table="));
-    Ok(table.context("the flows name no table")?.to_owned())
+    Ok(())
 }
 
-/// The flows, one for each router, that send packets for the gateway to this MAC.
-fn binding_flows(lab: &Lab, filter: &[&str], mac: Mac) -> anyhow::Result<Vec<String>> {
-    let flows = lab.ofctl_on("br-int", &["--no-stats", "dump-flows"], filter)?;
-    let gateway = format!("reg0={:#x},", GATEWAY_IPV4.to_bits());
-    let mac = mac.to_string();
-    let is_binding = |flow: &&str| {
-        let (matches, actions) = flow.split_once("actions=").unwrap_or_default();
-        matches.contains(&gateway) && actions.contains(&mac)
-    };
-    Ok(flows
-        .lines()
-        .filter(is_binding)
-        .map(str::to_owned)
-        .collect())
+fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
+    let (routers, mac) = (lab.networks().count(), mac.to_string());
+    wait_until(
+        SETUP_TIMEOUT,
+        "all routers to have the gateway's MAC",
+        || {
+            let rows = lab.mac_bindings(GATEWAY_IPV4.into());
+            let rows = rows.map_err(|error| error.to_string())?;
+            match rows.iter().filter(|row| row.mac == mac).count() {
+                right if right >= routers => Ok(()),
+                right => Err(format!("{right} of {routers}")),
+            }
+        },
+    )?;
+    Ok(())
+}
+
+/// Each failover is measured by itself, not as a move during the last one's redirect.
+fn wait_for_no_redirect(lab: &Lab) -> anyhow::Result<()> {
+    wait_until(SETUP_TIMEOUT, "the last redirect to end", || {
+        let flows = lab.ofctl_on(BRIDGE, &["--no-stats", "dump-flows"], &[REDIRECTS]);
+        match flows.map_err(|error| error.to_string())? {
+            flows if flows.contains("actions=") => Err(flows),
+            _ => Ok(()),
+        }
+    })?;
+    Ok(())
 }
