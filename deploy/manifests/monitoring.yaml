@@ -45,6 +45,449 @@ data:
       },
       "panels": [
         {
+          "id": 9,
+          "type": "row",
+          "title": "Fleet: all nodes",
+          "collapsed": false,
+          "gridPos": {
+            "h": 1,
+            "w": 24,
+            "x": 0,
+            "y": 0
+          },
+          "panels": []
+        },
+        {
+          "id": 10,
+          "type": "stat",
+          "title": "Agents",
+          "description": "Agents that answer.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 4,
+            "w": 4,
+            "x": 0,
+            "y": 1
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "thresholds": {
+                "mode": "absolute",
+                "steps": [
+                  {
+                    "color": "text",
+                    "value": null
+                  }
+                ]
+              }
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "count(count by (instance) (neighsteer_build_info)) or vector(0)",
+              "instant": true
+            }
+          ]
+        },
+        {
+          "id": 11,
+          "type": "stat",
+          "title": "Steering",
+          "description": "Nodes on which the agent steers a bridge.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 4,
+            "w": 4,
+            "x": 4,
+            "y": 1
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "thresholds": {
+                "mode": "absolute",
+                "steps": [
+                  {
+                    "color": "text",
+                    "value": null
+                  }
+                ]
+              }
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "count(count by (instance) (neighsteer_steering == 1)) or vector(0)",
+              "instant": true
+            }
+          ]
+        },
+        {
+          "id": 12,
+          "type": "stat",
+          "title": "With an incident",
+          "description": "Nodes with an open incident.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 4,
+            "w": 4,
+            "x": 8,
+            "y": 1
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "thresholds": {
+                "mode": "absolute",
+                "steps": [
+                  {
+                    "color": "green",
+                    "value": null
+                  },
+                  {
+                    "color": "red",
+                    "value": 1
+                  }
+                ]
+              }
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "count(count by (instance) (neighsteer_incidents > 0)) or vector(0)",
+              "instant": true
+            }
+          ]
+        },
+        {
+          "id": 13,
+          "type": "stat",
+          "title": "Not ready",
+          "description": "Nodes with a bridge that has not converged, or a disconnected database.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 4,
+            "w": 4,
+            "x": 12,
+            "y": 1
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "thresholds": {
+                "mode": "absolute",
+                "steps": [
+                  {
+                    "color": "green",
+                    "value": null
+                  },
+                  {
+                    "color": "red",
+                    "value": 1
+                  }
+                ]
+              }
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "count(count by (instance) (neighsteer_converged == 0 or neighsteer_database_connected == 0)) or vector(0)",
+              "instant": true
+            }
+          ]
+        },
+        {
+          "id": 14,
+          "type": "stat",
+          "title": "Silent",
+          "description": "Agents that answered within the last day, and do not now.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 4,
+            "w": 4,
+            "x": 16,
+            "y": 1
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "thresholds": {
+                "mode": "absolute",
+                "steps": [
+                  {
+                    "color": "green",
+                    "value": null
+                  },
+                  {
+                    "color": "red",
+                    "value": 1
+                  }
+                ]
+              }
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "count(count by (instance) (up == 0 and on (instance) last_over_time(neighsteer_build_info[1d]))) or vector(0)",
+              "instant": true
+            }
+          ]
+        },
+        {
+          "id": 15,
+          "type": "stat",
+          "title": "Most gateway routers",
+          "description": "On one bridge. Without steering, a frame exceeds the resubmit limit at 35 to 80.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 4,
+            "w": 4,
+            "x": 20,
+            "y": 1
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "thresholds": {
+                "mode": "absolute",
+                "steps": [
+                  {
+                    "color": "text",
+                    "value": null
+                  }
+                ]
+              }
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "max(neighsteer_gateway_routers)",
+              "instant": true
+            }
+          ]
+        },
+        {
+          "id": 16,
+          "type": "timeseries",
+          "title": "Nodes with an incident, by cause",
+          "description": "A cause on most nodes points to the external network; a cause on one node points to that node.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 7,
+            "w": 12,
+            "x": 0,
+            "y": 5
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "min": 0,
+              "decimals": 0
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "count by (cause) (neighsteer_incidents > 0)",
+              "legendFormat": "{{cause}}"
+            }
+          ]
+        },
+        {
+          "id": 17,
+          "type": "timeseries",
+          "title": "Agents by version",
+          "description": "",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 7,
+            "w": 12,
+            "x": 12,
+            "y": 5
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "none",
+              "min": 0,
+              "decimals": 0
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "count by (version, mode) (neighsteer_build_info)",
+              "legendFormat": "{{version}} {{mode}}"
+            }
+          ]
+        },
+        {
+          "id": 18,
+          "type": "table",
+          "title": "Nodes",
+          "description": "A node's link selects it for the panels below.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 9,
+            "w": 24,
+            "x": 0,
+            "y": 12
+          },
+          "fieldConfig": {
+            "defaults": {
+              "decimals": 0
+            },
+            "overrides": [
+              {
+                "matcher": {
+                  "id": "byName",
+                  "options": "instance"
+                },
+                "properties": [
+                  {
+                    "id": "links",
+                    "value": [
+                      {
+                        "title": "Select this node",
+                        "url": "/d/neighsteer?var-instance=${__value.text:percentencode}&${datasource:queryparam}&${__url_time_range}"
+                      }
+                    ]
+                  }
+                ]
+              }
+            ]
+          },
+          "options": {
+            "sortBy": [
+              {
+                "displayName": "incidents",
+                "desc": true
+              }
+            ]
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "sum by (instance) (neighsteer_incidents)",
+              "instant": true,
+              "format": "table"
+            },
+            {
+              "refId": "B",
+              "expr": "sum by (instance) (neighsteer_steering)",
+              "instant": true,
+              "format": "table"
+            },
+            {
+              "refId": "C",
+              "expr": "sum by (instance) (1 - neighsteer_converged)",
+              "instant": true,
+              "format": "table"
+            },
+            {
+              "refId": "D",
+              "expr": "sum by (instance) (1 - neighsteer_database_connected)",
+              "instant": true,
+              "format": "table"
+            },
+            {
+              "refId": "E",
+              "expr": "sum by (instance) (neighsteer_gateway_routers)",
+              "instant": true,
+              "format": "table"
+            },
+            {
+              "refId": "F",
+              "expr": "sum by (instance) (neighsteer_neighbours)",
+              "instant": true,
+              "format": "table"
+            },
+            {
+              "refId": "G",
+              "expr": "sum by (instance) (neighsteer_frames_per_second)",
+              "instant": true,
+              "format": "table"
+            }
+          ],
+          "transformations": [
+            {
+              "id": "merge",
+              "options": {}
+            },
+            {
+              "id": "organize",
+              "options": {
+                "excludeByName": {
+                  "Time": true
+                },
+                "renameByName": {
+                  "Value #A": "incidents",
+                  "Value #B": "steered bridges",
+                  "Value #C": "bridges not converged",
+                  "Value #D": "disconnected databases",
+                  "Value #E": "gateway routers",
+                  "Value #F": "neighbours",
+                  "Value #G": "frames per second"
+                }
+              }
+            }
+          ]
+        },
+        {
+          "id": 19,
+          "type": "row",
+          "title": "Selected nodes",
+          "collapsed": false,
+          "gridPos": {
+            "h": 1,
+            "w": 24,
+            "x": 0,
+            "y": 21
+          },
+          "panels": []
+        },
+        {
           "id": 1,
           "type": "timeseries",
           "title": "Open incidents",
@@ -57,7 +500,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 0,
-            "y": 0
+            "y": 22
           },
           "fieldConfig": {
             "defaults": {
@@ -87,7 +530,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 12,
-            "y": 0
+            "y": 22
           },
           "fieldConfig": {
             "defaults": {
@@ -117,7 +560,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 0,
-            "y": 7
+            "y": 29
           },
           "fieldConfig": {
             "defaults": {
@@ -147,7 +590,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 12,
-            "y": 7
+            "y": 29
           },
           "fieldConfig": {
             "defaults": {
@@ -182,7 +625,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 0,
-            "y": 14
+            "y": 36
           },
           "fieldConfig": {
             "defaults": {
@@ -212,7 +655,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 12,
-            "y": 14
+            "y": 36
           },
           "fieldConfig": {
             "defaults": {
@@ -242,7 +685,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 0,
-            "y": 21
+            "y": 43
           },
           "fieldConfig": {
             "defaults": {
@@ -282,7 +725,7 @@ data:
             "h": 7,
             "w": 12,
             "x": 12,
-            "y": 21
+            "y": 43
           },
           "fieldConfig": {
             "defaults": {
