@@ -2,6 +2,7 @@
 
 pub(crate) mod http;
 pub mod metrics;
+pub(crate) mod named;
 pub(crate) mod retired;
 pub mod socket;
 pub mod status;

@@ -66,6 +66,8 @@ pub enum Command {
     Rates,
     /// The recent ARP and NDP events after the one with this number.
     Events(u64),
+    /// The node's name alone.
+    NodeName,
 }
 
 /// The answer to [`Command::Pause`] and [`Command::Resume`].

@@ -101,7 +101,7 @@ impl AgentStatus {
     /// The status of an agent on the host of a DPU, which only runs the eBPF program.
     pub(crate) fn of_dpu_host(config: &AgentConfig, datapath: Vec<DatapathStatus>) -> Self {
         Self {
-            node: config.nodes.name.clone().unwrap_or_else(host_name),
+            node: node_name(config, None),
             settled: true,
             datapath,
             ..Self::new(config.connection.host.mode)
@@ -120,10 +120,8 @@ impl AgentStatus {
             let mut left_out = topology.skipped.iter();
             topology.group(bridge).is_some() || left_out.any(|it| *it.object == *bridge)
         };
-        let node_object = || Some(parts.nodes?.own_name(topology)?.to_string());
-        let node = config.nodes.name.clone().or_else(node_object);
         Self {
-            node: node.unwrap_or_else(host_name),
+            node: node_name(config, parts.nodes.zip(Some(topology))),
             paused: parts.paused,
             settled,
             steering_gate: config.gates.steering(),
@@ -193,7 +191,17 @@ pub(crate) struct Parts<'a> {
     pub(crate) incidents: &'a Incidents,
 }
 
-fn host_name() -> String {
+/// `--node-name`, else the name of this chassis' Node object, else the host name.
+pub(crate) fn node_name(config: &AgentConfig, known: Option<(&NodeBindings, &Topology)>) -> String {
+    let node_object = || {
+        let (nodes, topology) = known?;
+        Some(nodes.own_name(topology)?.to_string())
+    };
+    let name = config.nodes.name.clone().or_else(node_object);
+    name.unwrap_or_else(host_name)
+}
+
+pub(crate) fn host_name() -> String {
     let name = nix::unistd::gethostname().unwrap_or_default();
     name.to_string_lossy().into_owned()
 }

@@ -155,6 +155,7 @@ fn answer(
         Command::Status => status().to_json()?,
         Command::Metrics => Samples::of_agent(&status()).text()?.into(),
         Command::Nodes => serde_json::json!({}),
+        Command::NodeName => serde_json::json!({ "node": status().node }),
         Command::Pause
         | Command::Resume
         | Command::Neighbours

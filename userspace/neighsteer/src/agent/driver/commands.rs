@@ -6,15 +6,23 @@ use super::Driver;
 use crate::agent::{
     api::{
         metrics::Samples,
+        named::named,
         socket::{Command, IncidentsAnswer, PauseAnswer},
-        status::{AgentStatus, Parts},
+        status::{AgentStatus, Parts, node_name},
     },
     monitor::Known,
 };
 
 impl Driver {
     pub(super) fn call(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
+        let answer = self.run_command(command)?;
+        let known = self.nodes.as_ref().zip(Some(self.model.topology()));
+        Ok(named(command, answer, &node_name(&self.config, known)))
+    }
+
+    fn run_command(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
         Ok(match command {
+            Command::NodeName => serde_json::json!({}),
             Command::Status => self.status().to_json()?,
             Command::Pause => serde_json::to_value(self.pause(true))?,
             Command::Resume => serde_json::to_value(self.pause(false))?,

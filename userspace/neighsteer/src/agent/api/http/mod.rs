@@ -49,6 +49,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// The media type of OpenMetrics.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const JSON: &str = "application/json";
+/// Names the node also for an answer that has no room for it: an empty array, or an object with bridges as keys.
+const NODE_HEADER: &str = "neighsteer-node";
 
 /// The status page. It loads nothing but this port's own answers.
 const PAGE: &str = include_str!("page.html");
@@ -144,6 +147,11 @@ struct Port {
 }
 
 impl Port {
+    async fn node_name(&self) -> Option<header::HeaderValue> {
+        let answer = self.caller.call(Command::NodeName).await.ok()?;
+        answer.get("node")?.as_str()?.parse().ok()
+    }
+
     async fn serve_client(self: Arc<Self>, stream: TcpStream) {
         // It is kept until the answer has been sent.
         let slot = OnceLock::new();
@@ -159,7 +167,12 @@ impl Port {
                     _ => None,
                 };
                 let answer = answer(&request, port.audience, &port.caller).await;
-                Ok::<_, Infallible>(response(answer))
+                let is_json = answer.1 == JSON;
+                let mut response = response(answer);
+                if is_json && let Some(name) = port.node_name().await {
+                    response.headers_mut().insert(NODE_HEADER, name);
+                }
+                Ok::<_, Infallible>(response)
             }
         });
         let connection = http1::Builder::new()
@@ -239,7 +252,7 @@ async fn answer<B>(request: &Request<B>, audience: Audience, caller: &Caller) ->
                 &format!("the status cannot be read: {error}"),
             ),
         },
-        (_, value) => (StatusCode::OK, "application/json", value.to_string()),
+        (_, value) => (StatusCode::OK, JSON, value.to_string()),
     }
 }
 
