@@ -175,6 +175,7 @@ pub fn main() -> ExitCode {
             None => return failed(&error),
         },
     };
+    output::node::configure(&parsed);
     let mut stdout = Terminal::new(std::io::stdout());
     let is_agent = matches!(cli.command, Command::Agent(_));
     let result = output::log::start(cli.log.as_deref(), cli.output, is_agent).and_then(|()| {

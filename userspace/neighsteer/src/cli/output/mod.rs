@@ -1,6 +1,7 @@
 //! How commands print: text for people, JSON for programs.
 
 pub(crate) mod log;
+pub(crate) mod node;
 pub(crate) mod terminal;
 
 use std::{
@@ -37,7 +38,7 @@ impl Output<'_> {
         self.format == Format::Json
     }
 
-    /// Prints a report: one JSON document, or what `text` prints.
+    /// Prints a report: one JSON document that names the node, or what `text` prints.
     pub(super) fn report(
         &mut self,
         report: &impl Serialize,
@@ -46,21 +47,34 @@ impl Output<'_> {
         if !self.is_json() {
             return text(self);
         }
-        serde_json::to_writer_pretty(&mut *self.writer, report)?;
-        writeln!(self.writer)
+        let json = node::add(serde_json::to_string_pretty(report)?, "node", node::name)?;
+        writeln!(self.writer, "{json}")
     }
 
-    /// Prints one record of many: a line of JSON, or what `text` prints.
+    /// Prints one record of many: a line of JSON that names the node, or what `text` prints.
     pub(super) fn record(
         &mut self,
+        record: &impl Serialize,
+        text: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.record_naming(Some("node"), record, text)
+    }
+
+    /// The same with the node's name in another field, or in none.
+    pub(super) fn record_naming(
+        &mut self,
+        field: Option<&str>,
         record: &impl Serialize,
         text: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
         if !self.is_json() {
             return text(self);
         }
-        serde_json::to_writer(&mut *self.writer, record)?;
-        writeln!(self.writer)
+        let mut json = serde_json::to_string(record)?;
+        if let Some(field) = field {
+            json = node::add(json, field, node::name)?;
+        }
+        writeln!(self.writer, "{json}")
     }
 
     /// Prints a line of text. A line break inside it is escaped, since names out of databases may hold some.

@@ -186,7 +186,10 @@ impl Watcher<'_> {
     fn print(&mut self, output: &mut Output<'_>) -> io::Result<()> {
         self.due = None;
         for record in self.watch.take(self.clock.now()) {
-            output.record(&record, |output| writeln!(output, "{record}"))?;
+            // A record's `node` is released as a boolean.
+            output.record_naming(Some("node_name"), &record, |output| {
+                writeln!(output, "{record}")
+            })?;
         }
         output.writer.flush()
     }

@@ -127,7 +127,10 @@ fn print_all(
             destination: frame.destination,
             addresses: Addresses::of(&frame.bytes),
         };
-        let printed = output.record(&line, |output| print(&line, verdict, frame.is_cut, output));
+        // A capture may be of any node.
+        let printed = output.record_naming(None, &line, |output| {
+            print(&line, verdict, frame.is_cut, output)
+        });
         printed.context("cannot write the verdicts")?;
     }
     let unread = first.map(|(first, problem)| {

@@ -1,0 +1,147 @@
+//! Names the node in JSON output.
+//!
+//! The name is a property of the process, not a field of [`Output`](super::Output): other crates build that
+//! structure from its two released fields.
+
+use std::{collections::BTreeMap, path::PathBuf, sync::OnceLock, thread};
+
+use clap::ArgMatches;
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::value::RawValue;
+
+use crate::{
+    agent::api::{
+        socket::{Command, request_as},
+        status::host_name,
+    },
+    cli::args::parse::Parsed,
+};
+
+static NAME: OnceLock<String> = OnceLock::new();
+/// `--node-name` and `--state-dir`. Unset unless this process is the command line.
+static SETTINGS: OnceLock<(Option<String>, Option<PathBuf>)> = OnceLock::new();
+
+/// Takes the settings that lead to the name. A command without these flags has their variables and the file.
+pub(in crate::cli) fn configure(parsed: &Parsed) {
+    fn value<T: Clone + Send + Sync + 'static>(of: [&ArgMatches; 2], id: &str) -> Option<T> {
+        of.iter().find_map(|it| it.try_get_one(id).ok()?.cloned())
+    }
+    let mut given = &parsed.matches;
+    while let Some((_, below)) = given.subcommand() {
+        given = below;
+    }
+    let agent = parsed.command.find_subcommand("agent");
+    let flags = agent.into_iter().flat_map(clap::Command::get_arguments);
+    let flags = flags.filter(|it| ["node_name", "state_dir"].contains(&it.get_id().as_str()));
+    let defaults = clap::Command::new("")
+        .args(flags)
+        .try_get_matches_from([""]);
+    let all = [given, &defaults.unwrap_or_default()];
+    SETTINGS.get_or_init(|| (value(all, "node_name"), value(all, "state_dir")));
+}
+
+/// Has the output name this node, such as a bundle's.
+pub(in crate::cli) fn set(name: String) {
+    NAME.get_or_init(|| name);
+}
+
+/// The configured name, else the running agent's, else the host name.
+pub(in crate::cli) fn name() -> Option<&'static str> {
+    let (name, state_dir) = SETTINGS.get()?;
+    let name = NAME.get_or_init(|| {
+        let name = name.clone().or_else(|| of_agent(state_dir.clone()?));
+        name.unwrap_or_else(host_name)
+    });
+    Some(name)
+}
+
+/// The name that was configured.
+pub(in crate::cli) fn configured() -> Option<String> {
+    SETTINGS.get()?.0.clone()
+}
+
+fn of_agent(state_dir: PathBuf) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Status {
+        node: String,
+    }
+    // The caller may be on a runtime, which cannot be blocked on.
+    let request = thread::Builder::new().spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().ok()?;
+        let status = runtime.block_on(request_as::<Status>(&state_dir, Command::Status));
+        Some(status.ok()?.node)
+    });
+    request.ok()?.join().ok()?
+}
+
+/// Adds `field` to a JSON object, or to each object of an array, unless it has that field. The text is edited,
+/// because a `Value` would sort the other fields.
+pub(super) fn add<'a>(
+    json: String,
+    field: &str,
+    name: impl Fn() -> Option<&'a str>,
+) -> serde_json::Result<String> {
+    let values: Vec<&RawValue> = match json.starts_with('[') {
+        true => serde_json::from_str(&json)?,
+        false => vec![serde_json::from_str(&json)?],
+    };
+    let (mut named, mut rest) = (String::new(), &*json);
+    for value in values.iter().map(|it| it.get()) {
+        let Some((before, after)) = rest.split_once(value) else {
+            break;
+        };
+        named += before;
+        rest = after;
+        let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(value).ok();
+        let fields = fields.filter(|it| !it.contains_key(field));
+        match (value.strip_prefix('{'), fields) {
+            (Some(body), Some(fields)) if let Some(name) = name() => {
+                let indent = body.strip_suffix(body.trim_start()).unwrap_or_default();
+                let space = if indent.is_empty() { "" } else { " " };
+                let comma = if fields.is_empty() { "" } else { "," };
+                let name = serde_json::to_string(name)?;
+                named += &format!("{{{indent}\"{field}\":{space}{name}{comma}{body}");
+            }
+            _ => named += value,
+        }
+    }
+    Ok(named + rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_object_and_each_object_of_an_array_get_the_name_unless_they_have_the_field() {
+        let name = "a \"b\"";
+        for (given, expected) in [
+            (json!({}), json!({ "node": name })),
+            (json!([]), json!([])),
+            (json!({ "node": null }), json!({ "node": null })),
+            (
+                json!({ "x": { "node": true } }),
+                json!({ "node": name, "x": { "node": true } }),
+            ),
+            (
+                json!([{ "x": 1 }, { "x": 1 }, "{}", {}, { "node": "c" }]),
+                json!([{ "node": name, "x": 1 }, { "node": name, "x": 1 }, "{}", { "node": name }, { "node": "c" }]),
+            ),
+        ] {
+            for text in [format!("{given}"), format!("{given:#}")] {
+                let named = add(text, "node", || Some(name)).unwrap();
+                assert_eq!(serde_json::from_str::<Value>(&named).unwrap(), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn the_name_comes_first_and_the_other_fields_keep_their_order() {
+        let named = add("{\n  \"z\": 1,\n  \"a\": 2\n}".into(), "node", || Some("n"));
+        let expected = "{\n  \"node\": \"n\",\n  \"z\": 1,\n  \"a\": 2\n}";
+        assert_eq!(named.unwrap(), expected);
+    }
+}
