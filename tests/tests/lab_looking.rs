@@ -269,6 +269,7 @@ fn look_at_everything(rig: &Rig) {
         &["audit"][..],
         &["topology"],
         &["bindings"],
+        &["bundle", "-"],
         &["why", "tenant-1", "172.18.0.1", "--passive"],
         &["flows"],
         &["flows", "--diff"],

@@ -196,7 +196,7 @@ impl Rig {
         let flags = self.lab.agent_flags();
         let wanted = match arguments[0] {
             "cleanup" => &["--ovs-db", "--ovn-nb", "--ovs-rundir", "--state-dir"][..],
-            "agent" | "doctor" | "why" => &[
+            "agent" | "bundle" | "doctor" | "why" => &[
                 "--ovs-db",
                 "--ovn-nb",
                 "--ovn-sb",

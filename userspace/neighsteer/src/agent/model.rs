@@ -39,7 +39,7 @@ pub struct Model {
     /// Computed on first use.
     local_routers: OnceLock<Vec<LocalRouter>>,
     /// What is known of the host, if this is its DPU. The next [`Model::rebuild`] goes by it.
-    pub(super) dpu: Option<Dpu>,
+    pub(crate) dpu: Option<Dpu>,
     /// The source that each bridge's group had last. A group that is gone for a while, as while
     /// the switch restarts, comes back with the same one.
     pub incumbents: Incumbents,

@@ -1,6 +1,7 @@
 //! The command line: arguments in, text or JSON out.
 
 pub mod args;
+pub(crate) mod bundle;
 pub mod capture;
 pub(crate) mod client;
 pub mod commands;
@@ -47,6 +48,7 @@ Examples:
   neighsteer bindings                                   which followers lack which binding
   neighsteer audit                                      where a bridge differs from the design
   neighsteer doctor                                     what the agent would lack here
+  neighsteer bundle                                     record the node in one file, for a bug report
   neighsteer cleanup                                    remove neighsteer's changes from the node
 
 Exit codes: 0 done, 1 done and something was found, 2 not done (standard error says why)."
@@ -146,6 +148,14 @@ enum Command {
     /// This command checks the kernel, the databases, ovn-northd, the bridges and the running agent. It changes
     /// nothing. Each line is ok, warning or error, and says what to do.
     Doctor(Box<commands::doctor::DoctorArgs>),
+    /// Record the node in one .tar.gz file, for a bug report or for reading elsewhere
+    ///
+    /// The file has the agent's status, incidents, neighbours and recent frames; the flows, ports and traces of the
+    /// bridges; the database rows that neighsteer reads; versions and settings. It names networks, pods and addresses,
+    /// and has no key or token. This command changes nothing on the node.
+    ///
+    /// `topology`, `audit`, `bindings`, `incidents` and `why` read the file with --from.
+    Bundle(commands::bundle::BundleArgs),
     /// Show the agent's settings, and where each comes from
     ///
     /// A setting has the name of the agent's flag, without the dashes in front. The command line overrides the
@@ -225,6 +235,7 @@ fn run(cli: &Cli, parsed: &Parsed, output: &mut Output<'_>) -> anyhow::Result<Fi
         Command::Trace(args) => block_on(commands::trace::run(args, output)),
         Command::Why(args) => block_on(commands::why::run(args, output)),
         Command::Doctor(args) => block_on(commands::doctor::run(args, output)),
+        Command::Bundle(args) => block_on(commands::bundle::run(args, parsed, output)),
         Command::Cleanup(args) => block_on(commands::cleanup::run(args, output)),
         Command::Config(args) => {
             commands::config::show(args, parsed, output).map(|()| Finding::Clean)

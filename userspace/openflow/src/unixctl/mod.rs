@@ -349,8 +349,11 @@ impl UnixCtlSession {
     }
 }
 
-/// Reads the output of `fdb/show`, heading included; an error is the first line of another shape.
-fn parse_fdb(text: &str) -> Result<Vec<FdbEntry>, String> {
+/// Reads the output of `fdb/show`, heading included.
+///
+/// # Errors
+/// The first line of another shape.
+pub fn parse_fdb(text: &str) -> Result<Vec<FdbEntry>, String> {
     let lines = text.lines().skip(1).filter(|line| !line.trim().is_empty());
     lines
         .map(|line| parse_fdb_line(line).ok_or_else(|| line.to_owned()))

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{Configured, LeadsTo, PortName};
 
 /// A port of an embedded switch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SwitchPort {
     /// `phys_switch_id`; a simulator's ports have none.
     pub switch: Option<Arc<str>>,

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// A port of an embedded switch, by `phys_port_name`. Its forms are devlink's
 /// (`Documentation/networking/devlink/devlink-port.rst`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortName {
     /// `c1` before the others: the controller of a function. One other than 0 is that of a host beside the
     /// DPU.
@@ -14,7 +16,8 @@ pub struct PortName {
 }
 
 /// What a port of an embedded switch leads to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum LeadsTo {
     /// `p0`: out of the node. It is no representor.
     Outside(u32),

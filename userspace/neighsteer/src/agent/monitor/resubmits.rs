@@ -21,6 +21,22 @@ use crate::{
     topology::BridgeGroup,
 };
 
+/// Has the output of `ofproto/trace`: ovs-vswitchd, or a recording of it.
+pub(crate) trait Tracing {
+    async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String>;
+}
+
+impl Tracing for UnixCtlSession {
+    async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
+        Ok(self.trace(bridge, flow).await?)
+    }
+}
+
+/// A frame as `ofproto/trace` takes it.
+pub(crate) fn flow(in_port: Port, fields: &Fields) -> String {
+    format!("in_port={in_port}{}", fields.text)
+}
+
 /// Reads one bridge.
 pub(crate) async fn observe(
     group: &BridgeGroup,
@@ -41,7 +57,7 @@ pub(crate) async fn observe(
 pub(crate) async fn measure(
     group: &BridgeGroup,
     names: &PortNames,
-    control: &mut UnixCtlSession,
+    control: &mut impl Tracing,
 ) -> anyhow::Result<Vec<Lookups>> {
     let mut measured = Vec::new();
     let in_port = Port::Number(group.uplink.ofport);
@@ -101,11 +117,10 @@ pub(crate) async fn translate(
     in_port: Port,
     fields: &Fields,
     datapath: &DatapathPorts,
-    control: &mut UnixCtlSession,
+    control: &mut impl Tracing,
 ) -> anyhow::Result<(Translation, Vec<Delivery>)> {
     let bridge = &group.bridge;
-    let flow = format!("in_port={in_port}{}", fields.text);
-    let traced = control.trace(bridge, &flow).await;
+    let traced = control.trace_text(bridge, &flow(in_port, fields)).await;
     let text = traced.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
     let translation = Translation::parse(&text).with_names(names, datapath);
     let deliveries = deliveries(group, names, &translation);

@@ -146,10 +146,16 @@ impl NotMirrored {
         let log = |error: &ControlError| tracing::debug!(%error, "the agent does not say what it mirrors");
         let nodes = request_as(&state.state_dir, Command::Nodes).await;
         let status = request_as::<AgentStatus>(&state.state_dir, Command::Status).await;
-        Self {
-            nodes: nodes.inspect_err(log).unwrap_or_default(),
-            mirrors: status.inspect_err(log).unwrap_or_default().mirror,
-        }
+        Self::of(
+            nodes.inspect_err(log).unwrap_or_default(),
+            status.inspect_err(log).unwrap_or_default(),
+        )
+    }
+
+    /// Takes the agent's answers.
+    pub(crate) fn of(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
+        let mirrors = status.mirror;
+        Self { nodes, mirrors }
     }
 
     /// A group as the agent mirrors it; `others` are further addresses that it leaves alone.

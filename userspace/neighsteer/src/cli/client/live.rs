@@ -52,15 +52,35 @@ pub(crate) async fn model_up_to(last: Database, connection: &Connection) -> anyh
 
 /// The same of all databases, with the routers of other chassis among what is left out.
 pub(crate) async fn model_of_every_chassis(connection: &Connection) -> anyhow::Result<Model> {
-    let every_router = |request: &mut MonitorRequest| {
-        for table in &mut request.tables {
-            if &*table.table == Table::LogicalRouter.name() {
-                table.condition = MonitorCondition::Every;
-            }
-        }
-    };
     let model = read(Database::Southbound, connection, every_router).await;
     model.context(WHERE)
+}
+
+/// The rows of one database for [`model_of_every_chassis`]. `model` has those of the databases before it.
+pub(crate) async fn of_every_chassis(
+    connection: &Connection,
+    model: &Model,
+    database: Database,
+) -> anyhow::Result<Vec<Change>> {
+    let mut request = of_chassis(model, database)?;
+    every_router(&mut request);
+    fetch(connection, model, database, request).await
+}
+
+fn every_router(request: &mut MonitorRequest) {
+    for table in &mut request.tables {
+        if &*table.table == Table::LogicalRouter.name() {
+            table.condition = MonitorCondition::Every;
+        }
+    }
+}
+
+fn of_chassis(model: &Model, database: Database) -> anyhow::Result<MonitorRequest> {
+    let chassis = match database {
+        Database::OpenVSwitch => "".into(),
+        _ => id(model, "system-id")?,
+    };
+    Ok(request(database, &chassis))
 }
 
 async fn read(
@@ -70,11 +90,7 @@ async fn read(
 ) -> anyhow::Result<Model> {
     let mut model = Model::default();
     for database in DATABASES {
-        let chassis = match database {
-            Database::OpenVSwitch => "".into(),
-            _ => id(&model, "system-id")?,
-        };
-        let mut request = request(database, &chassis);
+        let mut request = of_chassis(&model, database)?;
         adjust(&mut request);
         model.apply(&fetch(connection, &model, database, request).await?);
         if database == last {
@@ -101,7 +117,7 @@ pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
 }
 
 /// Reads rows of a database, all of the same moment.
-async fn fetch(
+pub(crate) async fn fetch(
     connection: &Connection,
     model: &Model,
     database: Database,
@@ -138,7 +154,7 @@ async fn fetch(
 }
 
 /// Some columns of a table, of the rows of these ports.
-fn of_ports<'a>(
+pub(crate) fn of_ports<'a>(
     table: &str,
     columns: impl IntoIterator<Item = &'a str>,
     ports: impl Iterator<Item = &'a Arc<str>>,

@@ -1,4 +1,5 @@
-//! Reads the node for commands: from the running agent, or from the databases.
+//! Reads the node for commands: from the running agent, from the databases, or from a bundle.
 
 pub(crate) mod answer;
 pub(crate) mod live;
+pub(crate) mod source;

@@ -33,7 +33,7 @@ enum Verb {
 
 /// A setting, and where it comes from.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Shown {
+pub(super) struct Shown {
     name: String,
     value: Option<String>,
     from: String,
@@ -50,13 +50,7 @@ pub(crate) fn show(
 ) -> anyhow::Result<()> {
     let Verb::Show(settings) = &args.verb;
     settings.config()?;
-    let given = parsed.matches.subcommand_matches("config");
-    let given = given.and_then(|matches| matches.subcommand_matches("show"));
-    let given = given.context("there is nothing to show")?;
-    let agent = parsed.command.find_subcommand("agent");
-    let arguments = agent.into_iter().flat_map(clap::Command::get_arguments);
-    let shown = arguments.filter_map(|arg| shown(arg, given, &parsed.file));
-    let shown: Vec<Shown> = shown.collect();
+    let shown = all(parsed, &parsed.matches)?;
     output.report(&shown, |output| {
         let rows = shown.iter().map(|it| {
             let value = it.value.as_deref().unwrap_or("-");
@@ -65,6 +59,25 @@ pub(crate) fn show(
         output.table("setting|value|from", rows, [])
     })?;
     Ok(())
+}
+
+/// What `neighsteer config show` prints without flags.
+pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Shown>> {
+    let arguments = ["neighsteer", "config", "show"];
+    all(
+        parsed,
+        &parsed.command.clone().try_get_matches_from(arguments)?,
+    )
+}
+
+fn all(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Shown>> {
+    let given = matches.subcommand_matches("config");
+    let given = given.and_then(|matches| matches.subcommand_matches("show"));
+    let given = given.context("there is nothing to show")?;
+    let agent = parsed.command.find_subcommand("agent");
+    let arguments = agent.into_iter().flat_map(clap::Command::get_arguments);
+    let shown = arguments.filter_map(|arg| shown(arg, given, &parsed.file));
+    Ok(shown.collect())
 }
 
 fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Shown> {

@@ -58,14 +58,10 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
             request_as(&args.state.state_dir, Command::Events(last)).await?;
         for event in &events {
             last = event.number;
-            let (bytes, text) = describe(event);
+            let (_, text) = describe(event);
             output.record(event, |output| writeln!(output, "{text}"))?;
-            if let Some(file) = file.as_mut().filter(|_| event.redirect.is_none()) {
-                let at_ms = u64::try_from(event.at_ms).unwrap_or_default();
-                let length = u64::from(event.length);
-                let is_leaving = event.direction == "egress";
-                file.frame(at_ms, &bytes, length, is_leaving, &text)
-                    .context("cannot write the frames")?;
+            if let Some(file) = &mut file {
+                write_frame(file, event).context("cannot write the frames")?;
             }
         }
         output.writer.flush()?;
@@ -79,6 +75,21 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
             return Ok(Finding::Clean);
         }
     }
+}
+
+/// Adds an event's frame to a capture, with its line as a comment.
+pub(super) fn write_frame(
+    file: &mut Pcapng<impl std::io::Write>,
+    event: &KeptEvent,
+) -> std::io::Result<()> {
+    // A redirect is an event without a frame.
+    if event.redirect.is_some() {
+        return Ok(());
+    }
+    let (bytes, text) = describe(event);
+    let at_ms = u64::try_from(event.at_ms).unwrap_or_default();
+    let is_leaving = event.direction == "egress";
+    file.frame(at_ms, &bytes, event.length.into(), is_leaving, &text)
 }
 
 /// The frame's bytes, and a line about it.

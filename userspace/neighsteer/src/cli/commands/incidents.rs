@@ -10,7 +10,7 @@ use crate::{
     },
     cli::{
         args::connection::StateArgs,
-        client::answer::Answer,
+        client::{answer::Answer, source::FromArgs},
         output::{Finding, Output},
     },
     incidents::Incident,
@@ -24,24 +24,32 @@ Exit code 1 while an incident is open.
 Examples:
   neighsteer incidents
   neighsteer incidents --all
+  neighsteer incidents --from case.tar.gz
   neighsteer incidents --output json | jq '.open[].what'")]
 pub(crate) struct IncidentsArgs {
     /// Also those that are over
     #[arg(long)]
     all: bool,
     #[command(flatten)]
+    from: FromArgs,
+    #[command(flatten)]
     state: StateArgs,
 }
 
 /// Prints the incidents; [`Finding::Found`] while one is open.
 pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let mut report: Answer<IncidentsAnswer> =
-        request_as(&args.state.state_dir, Command::Incidents).await?;
+    let limit = "ages count to then, and a bundle cannot tell whether an incident is still open";
+    let (mut report, now_ms): (Answer<IncidentsAnswer>, _) = match args.from.open(limit)? {
+        Some(bundle) => (bundle.answer(Command::Incidents)?, bundle.manifest.at_ms),
+        None => (
+            request_as(&args.state.state_dir, Command::Incidents).await?,
+            Clock::start().now().wall_ms,
+        ),
+    };
     if !args.all {
         report.omit("over");
     }
     let is_any_open = !report.open.is_empty();
-    let now_ms = Clock::start().now().wall_ms;
     output.report(&report, |output| {
         let over = report.over.iter().filter(|_| args.all);
         for incident in report.open.iter().chain(over) {

@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod audit;
 pub mod bindings;
+pub(crate) mod bundle;
 pub(crate) mod classify;
 pub(crate) mod cleanup;
 pub(crate) mod config;

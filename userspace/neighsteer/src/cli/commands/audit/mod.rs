@@ -9,22 +9,16 @@ use tokio::time::sleep;
 
 use crate::{
     agent::{
-        Connection,
-        api::{
-            socket::{Command, request_as},
-            status::AgentStatus,
-        },
-        clock::Clock,
-        monitor::resubmits::{measure, observe},
+        api::{socket::Command, status::AgentStatus},
+        monitor::resubmits::measure,
     },
     audit::{self, BridgeAudit, RESUBMIT_LIMIT},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
-        client::live,
-        output::{Finding, Output},
+        client::source::{FromArgs, NotTraced, Source},
+        output::{Finding, Output, terminal::say},
     },
     mirror::GroupMembers,
-    openflow::Switch,
     plan::{Gates, Install, is_steered_by_others, plan},
     topology::{BridgeGroup, Topology},
 };
@@ -47,22 +41,26 @@ pub struct AuditArgs {
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    from: FromArgs,
     #[command(flatten)]
     state: StateArgs,
+    #[command(flatten)]
+    connection: ConnectionArgs,
 }
 
 /// Audits the bridges; [`Finding::Found`] if one differs from the design.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
+    let limit =
+        "a bundle cannot tell whether a finding lasted, or the agent was just restoring a flow";
+    let source = Source::open(&args.from, (&args.connection, &args.state), limit)?;
     let named = args.bridge.as_deref();
-    let mut audits = audit_once(&connection, named).await?;
+    let mut audits = audit_once(&source, named).await?;
     for _ in 0..MAX_REPEATS {
-        if !has_findings(&audits) {
+        if !has_findings(&audits) || source.bundle().is_some() {
             break;
         }
         sleep(SETTLE_TIME).await;
-        let former = std::mem::replace(&mut audits, audit_once(&connection, named).await?);
+        let former = std::mem::replace(&mut audits, audit_once(&source, named).await?);
         if former
             .iter()
             .map(|it| &it.findings)
@@ -72,7 +70,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         }
     }
     let is_expected = has_findings(&audits) && audits.iter().all(is_as_without_steering) && {
-        let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
+        let status = source.agent::<AgentStatus>(Command::Status).await;
         status.is_ok_and(|status| !status.steering_gate)
     };
     output.report(&audits, |output| {
@@ -99,11 +97,8 @@ fn has_findings(audits: &[BridgeAudit]) -> bool {
     audits.iter().any(|audit| !audit.findings.is_empty())
 }
 
-async fn audit_once(
-    connection: &Connection,
-    named: Option<&str>,
-) -> anyhow::Result<Vec<BridgeAudit>> {
-    let model = live::model(connection).await?;
+async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<BridgeAudit>> {
+    let model = source.model().await?;
     let mut left_out = audit::left_out(model.topology(), model.rows());
     left_out.retain(|audit| named.is_none_or(|name| *audit.bridge == *name));
     let groups = match chosen(model.topology(), named) {
@@ -111,13 +106,21 @@ async fn audit_once(
         Err(_) if !left_out.is_empty() => Vec::new(),
         chosen => chosen?,
     };
-    let switch = Switch::new(&connection.ovs_run_directory);
-    let mut control = live::control(connection).await?;
+    let mut control = source.control().await?;
     let gates = Gates::new(true, true)?;
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
-        let observed = observe(group, model.rows(), &switch, &mut control).await?;
-        let lookups = measure(group, &observed.names, &mut control).await?;
+        let observed = control.observe(group, &model).await?;
+        let lookups = match measure(group, &observed.names, &mut control).await {
+            Err(error) if error.is::<NotTraced>() => {
+                let bridge = &group.bridge;
+                say(&format!(
+                    "warning: the bundle lacks a trace on bridge {bridge}, so resubmits are not checked there"
+                ));
+                Vec::new()
+            }
+            lookups => lookups?,
+        };
         // The complete set: the design has the same rules beside a manager, which installs all but the
         // steering flows.
         let plan = plan(group, gates, Install::Complete);
@@ -125,10 +128,10 @@ async fn audit_once(
         if is_steered_by_others(&observed.flows) {
             // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
             let members = GroupMembers::of(group, Arc::default());
-            let rows = live::binding_rows(connection, &model, [&members]).await?;
+            let rows = source.binding_rows(&model, [&members]).await?;
             let ports = group.followers.iter().map(|it| &it.external_port);
-            let statics = live::static_rows(connection, &model, ports).await?;
-            let (rows, now) = (Vec::from_iter(&rows), Clock::start().now());
+            let statics = source.static_rows(&model, ports).await?;
+            let (rows, now) = (Vec::from_iter(&rows), source.now());
             let mirrored = audit::mirrored(group, &rows, &statics, now);
             audit.findings.extend(mirrored);
         }

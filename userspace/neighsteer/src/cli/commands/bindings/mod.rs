@@ -21,31 +21,23 @@ use tokio::time::sleep;
 
 use super::audit::chosen;
 use crate::{
-    agent::{
-        Connection,
-        api::{
-            socket::{Command, request_as},
-            status::AgentStatus,
-        },
-        clock::Clock,
-    },
+    agent::api::{socket::Command, status::AgentStatus},
     cli::{
         args::{
             connection::{ConnectionArgs, StateArgs},
             nodes::NotMirrored,
         },
-        client::live,
+        client::source::{FromArgs, Source},
         output::{Finding, Output},
     },
     ids::Mac,
     mirror::{BindingRow, Compared, GroupMembers, RowState, ServerClock, Settings, Skip, compare},
-    openflow::Switch,
     plan::is_steering,
     time::Now,
 };
 
 /// A difference counts once it has lasted this long. The mirror leaves a row to OVN for 2 s after a request.
-const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The flags of `neighsteer bindings`.
@@ -74,8 +66,10 @@ pub struct BindingsArgs {
     #[arg(long, conflicts_with = "watch")]
     pub(crate) all: bool,
     /// Print the state of each bridge, then one line for each change. Changes within 100 ms are one line
-    #[arg(long)]
+    #[arg(long, conflicts_with = "bundle")]
     pub(crate) watch: bool,
+    #[command(flatten)]
+    pub(crate) from: FromArgs,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
     #[command(flatten)]
@@ -87,16 +81,20 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     if args.watch {
         return self::follow::run(args, output).await;
     }
-    let connection = args.connection.parse(live::TIMEOUT)?;
-    let mut reports = read(args, &connection).await?;
-    let is_unmirrored = is_unmirrored(args, &connection, &reports).await;
-    let mut lasting = differences(&reports);
-    // Without a mirror each router resolves what it needs, and no row is due.
-    lasting.retain(|(.., state)| !is_unmirrored || *state == RowState::Wrong);
+    let limit = "ages count to then, and a bundle cannot tell what has changed since";
+    let mut source = Source::open(&args.from, (&args.connection, &args.state), limit)?;
+    let (bridge, node_addresses) = (args.bridge.as_deref(), &*args.node_address);
+    let mut reports = read(&source, bridge, node_addresses).await?;
+    let is_unmirrored = is_unmirrored(&source, &reports).await;
+    let mut lasting = faults(&reports, is_unmirrored);
     let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
-    while !lasting.is_empty() && Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
-        reports = read(args, &connection).await?;
+    while !lasting.is_empty() {
+        if source.bundle().is_none() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        } else if !source.advance() {
+            break;
+        }
+        reports = read(&source, bridge, node_addresses).await?;
         lasting = &lasting & &differences(&reports);
     }
     output.report(&reports, |output| {
@@ -119,6 +117,19 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     Ok(Finding::if_any(!lasting.is_empty()))
 }
 
+/// Whether this command would read the rows again, to see if a difference lasts.
+pub(super) async fn has_differences(source: &Source) -> bool {
+    let reports = read(source, None, &[]).await.unwrap_or_default();
+    !faults(&reports, is_unmirrored(source, &reports).await).is_empty()
+}
+
+fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<(String, IpAddr, RowState)> {
+    let mut faults = differences(reports);
+    // Without a mirror each router resolves what it needs, and no row is due.
+    faults.retain(|(.., state)| !is_unmirrored || *state == RowState::Wrong);
+    faults
+}
+
 /// Each follower's port, neighbor and state of a row that differs from the source's.
 fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState)> {
     let followers = reports.iter().flat_map(|report| &report.followers);
@@ -130,18 +141,13 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState
 }
 
 /// Whether the running agent only observes, and no other program steers one of the bridges.
-async fn is_unmirrored(
-    args: &BindingsArgs,
-    connection: &Connection,
-    reports: &[BindingsReport],
-) -> bool {
-    let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
+async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
+    let status = source.agent::<AgentStatus>(Command::Status).await;
     if !status.is_ok_and(|status| !status.steering_gate) {
         return false;
     }
-    let switch = Switch::new(&connection.ovs_run_directory);
     for report in reports {
-        let flows = switch.dump_flows(&report.bridge, None).await;
+        let flows = source.flows(&report.bridge).await;
         if !flows.is_ok_and(|flows| flows.iter().all(|it| !is_steering(&it.flow))) {
             return false;
         }
@@ -149,18 +155,25 @@ async fn is_unmirrored(
     true
 }
 
-async fn read(args: &BindingsArgs, connection: &Connection) -> anyhow::Result<Vec<BindingsReport>> {
-    let model = live::model(connection).await?;
-    let groups = chosen(model.topology(), args.bridge.as_deref())?;
-    let agent = NotMirrored::ask(&args.state).await;
+async fn read(
+    source: &Source,
+    bridge: Option<&str>,
+    node_addresses: &[IpAddr],
+) -> anyhow::Result<Vec<BindingsReport>> {
+    let model = source.model().await?;
+    let groups = chosen(model.topology(), bridge)?;
+    let agent = NotMirrored::of(
+        source.agent(Command::Nodes).await.unwrap_or_default(),
+        source.agent(Command::Status).await.unwrap_or_default(),
+    );
     // Sources of other bridges, too: what they know tells which rows a router brought along from there.
     let all = model.topology().groups.iter();
     let members: BTreeMap<&str, GroupMembers> = all
-        .map(|group| (&*group.bridge, agent.members(group, &args.node_address)))
+        .map(|group| (&*group.bridge, agent.members(group, node_addresses)))
         .collect();
-    let rows = live::binding_rows(connection, &model, members.values()).await?;
+    let rows = source.binding_rows(&model, members.values()).await?;
     let rows: Vec<&BindingRow> = rows.iter().collect();
-    let now = Clock::start().now();
+    let now = source.now();
     let reports = groups.into_iter().filter_map(|group| {
         let bridge = &*group.bridge;
         let others = members.iter().filter(|(other, _)| **other != bridge);

@@ -9,13 +9,10 @@ use serde::Serialize;
 
 use super::{plural::count, status::nodes::sentence};
 use crate::{
-    agent::api::{
-        socket::{Command, request_as},
-        status::AgentStatus,
-    },
+    agent::api::{socket::Command, status::AgentStatus},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
-        client::live,
+        client::source::{FromArgs, Source},
         output::{Finding, Output},
     },
     ids::OfPort,
@@ -32,6 +29,8 @@ Examples:
   neighsteer topology
   neighsteer topology --output json | jq '.skipped[]'")]
 pub struct TopologyArgs {
+    #[command(flatten)]
+    from: FromArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
@@ -56,9 +55,10 @@ struct NodeIps {
 
 /// Prints the groups of this node.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let connection = args.connection.parse(live::TIMEOUT)?;
-    let model = live::model_of_every_chassis(&connection).await?;
-    let status = request_as::<AgentStatus>(&args.state.state_dir, Command::Status).await;
+    let limit = "a bundle cannot tell what has changed since";
+    let source = Source::open(&args.from, (&args.connection, &args.state), limit)?;
+    let model = source.model_of_every_chassis().await?;
+    let status = source.agent::<AgentStatus>(Command::Status).await;
     let nodes = status
         .ok()
         .filter(AgentStatus::should_steer)

@@ -9,32 +9,40 @@ use std::{
 
 use tokio::time::sleep;
 
-use super::{WhyArgs, probe, running};
+use super::{
+    WhyArgs,
+    frames::{Frame, Frames, are_alike},
+    probe,
+    record::REMOTE,
+    running,
+};
 use crate::{
-    agent::{Connection, model::Model, monitor::resubmits::translate},
-    audit::{DatapathPorts, Delivery, Fields, PortNames, Translation},
-    cli::client::live,
-    frames::Neighbour,
+    agent::{model::Model, monitor::resubmits::translate},
+    audit::{DatapathPorts, Delivery, Fields, PortNames, Step, Translation},
+    cli::client::{
+        live,
+        source::{Control, NotTraced, Source},
+    },
     gateway::{Form, Gateway, Role},
     ids::Mac,
     mirror::GroupMembers,
-    openflow::{Port, unixctl::UnixCtlSession},
+    openflow::Port,
     plan::{COOKIE, STEERING_PRIORITY},
     statics::Owner,
     topology::{BridgeGroup, GatewayRouter},
-    why::{Egress, Evidence, OnWire, ReplyPath, StaticBinding, Steering},
+    why::{
+        Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, Steering, verdict,
+    },
 };
 
 /// How long OVN may take to write the row for a reply.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Stands in for a neighbor's MAC that is not known: a locally administered address.
-const ANY_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
 /// One gateway router of this node, and the means to examine it.
 pub(super) struct Examiner<'a> {
     pub(super) args: &'a WhyArgs,
-    pub(super) connection: &'a Connection,
+    pub(super) source: &'a Source,
     pub(super) model: &'a Model,
     pub(super) group: &'a BridgeGroup,
     pub(super) gateway: &'a Gateway,
@@ -46,19 +54,19 @@ struct Tracer<'a> {
     group: &'a BridgeGroup,
     names: PortNames,
     datapath: DatapathPorts,
-    control: UnixCtlSession,
+    control: Control<'a>,
 }
 
 /// A frame's translation, and the networks behind patch ports that it reaches.
 struct Trace(Translation, Vec<Delivery>);
 
 impl<'a> Examiner<'a> {
-    /// Everything about a neighbor that the router sends packets from `source` to.
-    pub(super) async fn gather(
+    /// Checks a neighbor that the router sends packets from `source` to.
+    pub(super) async fn examine(
         &self,
         neighbor: IpAddr,
         source: Option<IpAddr>,
-    ) -> anyhow::Result<Evidence<'a>> {
+    ) -> anyhow::Result<(OnWire, Vec<Check>)> {
         let (group, gateway, router) = (self.group, self.gateway, self.router);
         // The reply to the probe corrects a stale row, so the rows are read first.
         let before = self.bindings(neighbor).await?;
@@ -70,53 +78,64 @@ impl<'a> Examiner<'a> {
             .or(before[0]);
 
         let mut tracer = self.tracer().await?;
-        let mut entries = tracer.control.fdb_show(&group.bridge).await?;
+        let mut entries = tracer.control.fdb(&group.bridge).await?;
         entries.retain(|entry| entry.vlan == gateway.vlan());
-        let entry = entries.iter().find(|entry| Some(entry.mac) == mac);
-        let port = entry.and_then(|entry| entry.port);
-        let mac = mac.unwrap_or(ANY_MAC);
-
-        let patch = Port::Number(router.ofport);
-        let packet = echo_request(group, source, self.args.address, mac);
-        let packet = tracer.trace(patch, &packet).await?;
-        let request = probe::request(group, neighbor, group.gateway_vlan).unwrap_or_default();
-        let request = tracer.trace(patch, &Fields::of(&request)).await?;
-        let mut ingress = group.ingress_ports().map(|it| Port::Number(it.ofport));
-        let ingress = ingress.find(|it| Some(*it) == port);
-        let reply = reply.map_or_else(|| Neighbour::answer(group, neighbor, mac).to_frame(), Ok)?;
-        let ingress = ingress.unwrap_or(Port::Number(group.uplink.ofport));
-        let reply = tracer.trace(ingress, &Fields::of(&reply)).await?;
-
-        let is_masquerade = |ip: &IpAddr| gateway.role(*ip) == Role::Masquerade;
+        let frames = Frames::new((group, router), (neighbor, mac), &entries);
         let mut evidence = Evidence {
             group,
             gateway,
             router: Arc::clone(&router.name),
             neighbor,
-            agent: running::state(&self.args.state.state_dir).await,
+            agent: running::state(self.source).await,
             wire,
             static_binding,
             before,
             after: before,
-            port: port.map(|port| port_name(group, &tracer.names.name(port))),
-            egress: Egress {
-                ports: packet.external_ports(group),
-                is_switched: packet.has_action(|it| it == "NORMAL"),
-                untranslated: source
-                    .filter(is_masquerade)
-                    .filter(|_| !packet.has_action(|it| it.contains("nat(src="))),
-                request_ports: request.external_ports(group),
-            },
-            reply: ReplyPath {
-                router: reply.reaches(router),
-                source: reply.reaches(&group.source),
-                is_over_limit: reply.0.over_limit,
-                is_switched: reply.has_action(|it| it == "NORMAL"),
-                is_pinned: entries
-                    .iter()
-                    .any(|it| it.is_static && it.mac == group.bridge_mac),
-                steering: steering(&reply, &request),
-            },
+            port: frames
+                .port
+                .map(|port| port_name(group, &tracer.names.name(port))),
+            egress: Egress::default(),
+            reply: ReplyPath::default(),
+        };
+        let traced = async {
+            let packet = self.packet(&mut tracer, &frames, source, neighbor).await?;
+            let reply = tracer.trace(&frames.reply(reply)?).await?;
+            // Unless the bridge is steered, its trace is long and seldom matters.
+            let is_bound = static_binding.is_some() || before[0].is_some();
+            let request = match is_bound && !reply.begins_with_our_flow() {
+                true => None,
+                false => Some(tracer.trace(&frames.request()).await?),
+            };
+            anyhow::Ok((packet, request, reply))
+        };
+        let (packet, request, reply) = match traced.await {
+            Err(error) if error.is::<NotTraced>() => {
+                let checks = self.checks_without_traces(&evidence);
+                return Ok((evidence.wire, checks));
+            }
+            traced => traced?,
+        };
+
+        let is_masquerade = |ip: &IpAddr| gateway.role(*ip) == Role::Masquerade;
+        evidence.egress = Egress {
+            ports: packet.external_ports(group),
+            is_switched: packet.has_action(|it| it == "NORMAL"),
+            untranslated: source
+                .filter(is_masquerade)
+                .filter(|_| !packet.has_action(|it| it.contains("nat(src="))),
+            request_ports: (request.iter())
+                .flat_map(|it| it.external_ports(group))
+                .collect(),
+        };
+        evidence.reply = ReplyPath {
+            router: reply.reaches(router),
+            source: reply.reaches(&group.source),
+            is_over_limit: reply.0.over_limit,
+            is_switched: reply.has_action(|it| it == "NORMAL"),
+            is_pinned: entries
+                .iter()
+                .any(|it| it.is_static && it.mac == group.bridge_mac),
+            steering: steering(&reply, request.as_ref()),
         };
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         while matches!(evidence.wire, OnWire::Probed(_)) {
@@ -126,17 +145,77 @@ impl<'a> Examiner<'a> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Ok(evidence)
+        let checks = evidence.checks();
+        Ok((evidence.wire, checks))
+    }
+
+    /// Traces the router's packet. In a bundle, a packet for another address may stand in for it.
+    async fn packet(
+        &self,
+        tracer: &mut Tracer<'_>,
+        frames: &Frames<'_>,
+        source: Option<IpAddr>,
+        neighbor: IpAddr,
+    ) -> anyhow::Result<Trace> {
+        let address = self.args.address;
+        let mut traced = tracer.trace(&frames.packet(source, address)).await;
+        let others = REMOTE.into_iter().chain([neighbor]);
+        for other in others.filter(|it| it.is_ipv4() == address.is_ipv4()) {
+            if traced.as_ref().is_err_and(anyhow::Error::is::<NotTraced>)
+                && self.are_alike(address, other).await?
+            {
+                traced = tracer.trace(&frames.packet(source, other)).await;
+            }
+        }
+        traced
+    }
+
+    /// Whether the flows between the router and the wire treat packets for two addresses alike.
+    async fn are_alike(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
+        let mut flows = self.source.flows(&self.group.bridge).await?;
+        if let Some(bridge) = self.group.physical_bridge() {
+            flows.extend(self.source.flows(bridge).await?);
+        }
+        Ok(are_alike(&flows, one, other))
+    }
+
+    /// The checks that need no trace, and an unknown one for the others.
+    fn checks_without_traces(&self, evidence: &Evidence<'_>) -> Vec<Check> {
+        let has_port = evidence.port.is_some() || self.group.mac_trouble().is_some();
+        let mut checks = evidence.checks();
+        checks.retain(|check| match check.part {
+            Part::Wire | Part::Binding => true,
+            Part::Forwarding => has_port,
+            _ => false,
+        });
+        if verdict(&checks) != Outcome::Wrong {
+            let (router, address) = (&self.router.name, self.args.address);
+            let why = self.source.bundle();
+            let why = why.and_then(|it| it.manifest.traces_left_out.as_ref());
+            let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
+            checks.push(Part::Flows.unknown(
+                format!("the bundle has no trace of the frames between {router} and {address}{why}"),
+                format!("record another with `neighsteer bundle --address {address}`, or run this command on the node"),
+            ));
+        }
+        checks
     }
 
     /// What the neighbor sends, and its reply as it came in by the uplink.
     pub(super) async fn wire(&self, neighbor: IpAddr) -> anyhow::Result<(OnWire, Option<Vec<u8>>)> {
         let (group, bridge) = (self.group, &self.group.bridge);
         let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
-        let is_down = probe::is_uplink_down(group);
-        if is_down && (self.args.passive || !has_other_ports) {
+        let is_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
+        let is_passive = self.args.passive || self.source.bundle().is_some();
+        if is_down && (is_passive || !has_other_ports) {
             return Ok((OnWire::LinkDown, None));
         }
+        let Source::Live { connection, .. } = self.source else {
+            let reason = "this is a bundle".to_owned();
+            return self
+                .not_probed(neighbor, reason, "run this command on the node")
+                .await;
+        };
         if self.args.passive {
             let reason = "--passive is given".to_owned();
             return self
@@ -144,7 +223,7 @@ impl<'a> Examiner<'a> {
                 .await;
         }
         // An access port drops tagged frames, and adds the tag itself.
-        let access_vlan = live::access_vlan(self.connection, self.model, bridge).await?;
+        let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
         let tag = group.gateway_vlan.filter(|_| access_vlan.is_none());
         let Some(request) = probe::request(group, neighbor, tag) else {
             let reason = format!("the node has no address of this family on {bridge}");
@@ -175,7 +254,7 @@ impl<'a> Examiner<'a> {
             let probe = self
                 .tracer()
                 .await?
-                .trace(Port::Local, &Fields::of(&request))
+                .trace(&(Port::Local, Fields::of(&request)))
                 .await?;
             if !probe.external_ports(group).contains(group.uplink_name()) {
                 let reason =
@@ -200,7 +279,7 @@ impl<'a> Examiner<'a> {
         reason: String,
         advice: &'static str,
     ) -> anyhow::Result<(OnWire, Option<Vec<u8>>)> {
-        let mac = running::last_seen(&self.args.state.state_dir, self.group, neighbor).await;
+        let mac = running::last_seen(self.source, self.group, neighbor).await;
         let wire = OnWire::NotProbed {
             reason,
             advice,
@@ -215,7 +294,7 @@ impl<'a> Examiner<'a> {
         members
             .followers
             .retain(|it| it.port == self.router.external_port);
-        let rows = live::binding_rows(self.connection, self.model, [&members]).await?;
+        let rows = self.source.binding_rows(self.model, [&members]).await?;
         Ok([self.router, &self.group.source].map(|router| {
             let mut rows = rows.iter().filter(|it| it.port == router.external_port);
             rows.find(|it| it.ip == neighbor)?.mac
@@ -224,7 +303,7 @@ impl<'a> Examiner<'a> {
 
     async fn static_binding(&self, neighbor: IpAddr) -> anyhow::Result<Option<StaticBinding>> {
         let port = [&self.router.external_port].into_iter();
-        let rows = live::static_rows(self.connection, self.model, port).await?;
+        let rows = self.source.static_rows(self.model, port).await?;
         let row = rows.iter().find(|row| row.ip == Some(neighbor));
         Ok(row.and_then(|row| {
             Some(StaticBinding {
@@ -236,18 +315,18 @@ impl<'a> Examiner<'a> {
     }
 
     async fn tracer(&self) -> anyhow::Result<Tracer<'a>> {
-        let mut control = live::control(self.connection).await?;
+        let mut control = self.source.control().await?;
         Ok(Tracer {
             group: self.group,
             names: PortNames::of(self.model.rows(), &self.group.bridge),
-            datapath: DatapathPorts::parse(&control.call("dpif/show", &[]).await?),
+            datapath: control.datapath_ports().await?,
             control,
         })
     }
 }
 
 impl Tracer<'_> {
-    async fn trace(&mut self, in_port: Port, fields: &Fields) -> anyhow::Result<Trace> {
+    async fn trace(&mut self, (in_port, fields): &Frame) -> anyhow::Result<Trace> {
         let Self {
             group,
             names,
@@ -255,12 +334,20 @@ impl Tracer<'_> {
             control,
         } = self;
         let (translation, deliveries) =
-            translate(group, names, in_port, fields, datapath, control).await?;
+            translate(group, names, *in_port, fields, datapath, control).await?;
         Ok(Trace(translation, deliveries))
     }
 }
 
 impl Trace {
+    fn first_step(&self) -> Option<&Step> {
+        self.0.visits.first()?.steps.first()
+    }
+
+    fn begins_with_our_flow(&self) -> bool {
+        self.first_step().is_some_and(|step| step.cookie == COOKIE)
+    }
+
     fn reaches(&self, router: &GatewayRouter) -> bool {
         (self.1.iter()).any(|it| it.port == router.patch_port && !it.cut_off)
     }
@@ -304,41 +391,15 @@ fn port_name(group: &BridgeGroup, interface: &Arc<str>) -> Arc<str> {
     })
 }
 
-fn steering(reply: &Trace, request: &Trace) -> Steering {
-    let first = |trace: &Trace| {
-        let step = trace.0.visits.first()?.steps.first()?;
-        Some((
-            step.cookie == COOKIE,
-            step.priority == Some(STEERING_PRIORITY),
-        ))
-    };
-    match (first(reply), first(request)) {
-        (Some((true, _)), Some((true, _))) => Steering::Ours,
-        (Some((true, _)), _) => Steering::Incomplete,
-        (Some((false, true)), _) => Steering::Theirs,
+fn steering(reply: &Trace, request: Option<&Trace>) -> Steering {
+    match reply.first_step() {
+        Some(step) if step.cookie == COOKIE => {
+            match request.is_some_and(Trace::begins_with_our_flow) {
+                true => Steering::Ours,
+                false => Steering::Incomplete,
+            }
+        }
+        Some(step) if step.priority == Some(STEERING_PRIORITY) => Steering::Theirs,
         _ => Steering::None,
-    }
-}
-
-/// The fields of a ping as a gateway router sends it to the neighbor with this MAC.
-fn echo_request(
-    group: &BridgeGroup,
-    source: Option<IpAddr>,
-    destination: IpAddr,
-    mac: Mac,
-) -> Fields {
-    let (protocol, from, to, kind) = match destination {
-        IpAddr::V4(_) => ("icmp", "nw_src", "nw_dst", "icmp_type=8"),
-        IpAddr::V6(_) => ("icmp6", "ipv6_src", "ipv6_dst", "icmpv6_type=128"),
-    };
-    let source = source.or(group.own_address(destination));
-    let source = source.map(|ip| format!(",{from}={ip}")).unwrap_or_default();
-    let vlan = group.gateway_vlan.map(|vlan| format!(",dl_vlan={vlan}"));
-    let (vlan, bridge_mac) = (vlan.unwrap_or_default(), group.bridge_mac);
-    Fields {
-        text: format!(
-            "{vlan},dl_src={bridge_mac},dl_dst={mac},{protocol}{source},{to}={destination},nw_ttl=63,{kind}"
-        ),
-        unsaid: Vec::new(),
     }
 }

@@ -1,7 +1,9 @@
 //! `neighsteer why`: why a network cannot reach an address.
 
 mod evidence;
+mod frames;
 mod probe;
+pub(super) mod record;
 mod running;
 mod sender;
 
@@ -16,10 +18,9 @@ use serde::Serialize;
 
 use self::evidence::Examiner;
 use crate::{
-    agent::monitor::kernel,
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
-        client::live,
+        client::source::{FromArgs, Source},
         output::{Finding, Output},
     },
     gateway::{Gateway, network_name},
@@ -30,7 +31,8 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 This command probes the neighbor as arping and ndisc6 do: up to three requests from the node's address, which
-needs the capability NET_RAW. OVN may learn from the reply; the output then says so. --passive sends nothing.
+needs the capability NET_RAW. OVN may learn from the reply; the output then says so. --passive sends nothing,
+and --from implies it.
 
 Exit code 0 if every check passed, 1 if one failed, 2 if one could not be made. With --passive the
 wire is unknown, which alone does not change the exit code.
@@ -39,7 +41,8 @@ Examples:
   neighsteer why shop/blue 172.18.0.9            the UDN blue of the namespace shop
   neighsteer why default 8.8.8.8                 the next hop towards it
   neighsteer why my-namespace/my-pod fd00:18::9
-  neighsteer why GR_blue_worker1 172.18.0.9 --passive")]
+  neighsteer why GR_blue_worker1 172.18.0.9 --passive
+  neighsteer why shop/blue 172.18.0.9 --from case.tar.gz")]
 pub(crate) struct WhyArgs {
     /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a gateway router
     #[arg(value_name = "NETWORK|ROUTER|POD")]
@@ -49,6 +52,8 @@ pub(crate) struct WhyArgs {
     /// Send nothing: use what the running agent has seen
     #[arg(long)]
     passive: bool,
+    #[command(flatten)]
+    bundle: FromArgs,
     #[command(flatten)]
     state: StateArgs,
     #[command(flatten)]
@@ -75,22 +80,20 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         !is_of_no_host && address != Ipv4Addr::BROADCAST,
         "{address} is no address of another host"
     );
-    let connection = args.connection.parse(live::TIMEOUT)?;
-    let model = live::model(&connection).await?;
-    let northbound = live::northbound(&connection, &model).await?;
+    let limit =
+        "a bundle cannot tell whether a host answers, and has traces only for some addresses";
+    let source = Source::open(&args.bundle, (&args.connection, &args.state), limit)?;
+    let model = source.model().await?;
+    let northbound = source.northbound(&model).await?;
     let sender = sender::find(model.topology(), &northbound, &args.from)?;
     let sender = sender.towards(model.topology(), &northbound, address);
     let (group, router) = (sender.group, sender.router);
     let gateway = &Gateway::of(group)
         .with_nat_addresses(model.rows())
-        .with_host_addresses(
-            kernel::addresses()
-                .remove(&*group.bridge)
-                .unwrap_or_default(),
-        );
+        .with_host_addresses(source.host_addresses(&group.bridge)?);
     let examiner = Examiner {
         args,
-        connection: &connection,
+        source: &source,
         model: &model,
         group,
         gateway,
@@ -117,9 +120,9 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
             steps.push(wire.check(group, gateway, neighbor));
             wire
         } else {
-            let evidence = examiner.gather(neighbor, route.source).await?;
-            steps.extend(evidence.checks());
-            evidence.wire
+            let (wire, checks) = examiner.examine(neighbor, route.source).await?;
+            steps.extend(checks);
+            wire
         };
         subjects.push(neighbor.to_string());
         subjects.extend(wire.mac(gateway).map(|mac| mac.to_string()));
@@ -127,8 +130,8 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
             break;
         }
     }
-    steps.extend(running::redirects(&args.state.state_dir, group, &route.neighbors).await);
-    steps.extend(running::incidents(&args.state.state_dir, group, router, &subjects).await);
+    steps.extend(running::redirects(&source, group, &route.neighbors).await);
+    steps.extend(running::incidents(&source, group, router, &subjects).await);
     let report = Report {
         network: network_name(router.network.as_deref()),
         router: Arc::clone(&router.name),
@@ -138,7 +141,8 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     };
     output.report(&report, |output| report.print(&route.neighbors, output))?;
     // Who declines the probe has asked about this node alone.
-    let is_declined = |step: &Check| args.passive && step.part == Part::Wire;
+    let is_passive = args.passive || source.bundle().is_some();
+    let is_declined = |step: &Check| is_passive && step.part == Part::Wire;
     let mut unknown = report
         .steps
         .iter()

@@ -1,15 +1,13 @@
 //! Sends ARP requests or neighbor solicitations for a neighbor, as arping and ndisc6 do.
 
 use std::{
+    collections::BTreeSet,
     io,
     net::IpAddr,
     time::{Duration, Instant},
 };
 
-use nix::{
-    ifaddrs::getifaddrs,
-    net::if_::{InterfaceFlags, if_nametoindex},
-};
+use nix::net::if_::if_nametoindex;
 
 use crate::{
     datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
@@ -94,14 +92,7 @@ pub(super) fn send(
 }
 
 /// Whether none of the uplink's interfaces has a carrier.
-pub(super) fn is_uplink_down(group: &BridgeGroup) -> bool {
+pub(super) fn is_uplink_down(group: &BridgeGroup, without_carrier: &BTreeSet<String>) -> bool {
     let is_known = (group.uplink_path.as_ref()).is_none_or(|it| !it.interfaces.is_empty());
-    is_known && group.uplink_interfaces().all(|it| is_down(it))
-}
-
-/// Whether the kernel has this interface, and it has no carrier.
-fn is_down(interface: &str) -> bool {
-    let mut all = getifaddrs().into_iter().flatten();
-    let found = all.find(|it| it.interface_name == interface);
-    found.is_some_and(|it| !it.flags.contains(InterfaceFlags::IFF_RUNNING))
+    is_known && (group.uplink_interfaces()).all(|it| without_carrier.contains(&**it))
 }

@@ -1,12 +1,13 @@
 //! What the running agent knows. Without one, nothing is known.
 
-use std::{cmp::Reverse, net::IpAddr, path::Path};
+use std::{cmp::Reverse, net::IpAddr};
 
 use crate::{
     agent::api::{
-        socket::{Command, IncidentsAnswer, request_as},
+        socket::{Command, IncidentsAnswer},
         status::AgentStatus,
     },
+    cli::client::source::Source,
     ids::Mac,
     incidents::{Cause, Diagnosis, Listed},
     topology::{BridgeGroup, GatewayRouter},
@@ -16,8 +17,8 @@ use crate::{
 /// How many open incidents are listed.
 const MAX_INCIDENTS: usize = 8;
 
-pub(super) async fn state(state_dir: &Path) -> Agent {
-    match request_as::<AgentStatus>(state_dir, Command::Status).await {
+pub(super) async fn state(source: &Source) -> Agent {
+    match source.agent::<AgentStatus>(Command::Status).await {
         Err(_) => Agent::Absent,
         Ok(status) if !status.steering_gate => Agent::Observing,
         Ok(status) if status.paused => Agent::Paused,
@@ -27,11 +28,11 @@ pub(super) async fn state(state_dir: &Path) -> Agent {
 
 /// A note for each present redirect of these neighbors.
 pub(super) async fn redirects(
-    state_dir: &Path,
+    source: &Source,
     group: &BridgeGroup,
     neighbors: &[IpAddr],
 ) -> Vec<Check> {
-    let status = request_as::<AgentStatus>(state_dir, Command::Status).await;
+    let status = source.agent::<AgentStatus>(Command::Status).await;
     let here = status
         .ok()
         .and_then(|mut it| it.redirects.remove(&*group.bridge));
@@ -43,21 +44,26 @@ pub(super) async fn redirects(
 
 /// The MAC that last claimed a neighbor's address.
 pub(super) async fn last_seen(
-    state_dir: &Path,
+    source: &Source,
     group: &BridgeGroup,
     neighbor: IpAddr,
 ) -> Option<Mac> {
-    let listed = request_as::<Vec<Listed>>(state_dir, Command::Neighbours).await;
+    let listed = source.agent::<Vec<Listed>>(Command::Neighbours).await;
+    last_mac(&listed.ok()?, group, neighbor)
+}
+
+/// The same in the agent's list.
+pub(super) fn last_mac(listed: &[Listed], group: &BridgeGroup, neighbor: IpAddr) -> Option<Mac> {
     let vlan = group.gateway_vlan.unwrap_or_default();
     let is_its =
-        |it: &Listed| it.bridge == group.bridge && it.vlan == vlan && it.address == neighbor;
-    Some(listed.ok()?.into_iter().find(is_its)?.claims.first()?.mac)
+        |it: &&Listed| it.bridge == group.bridge && it.vlan == vlan && it.address == neighbor;
+    Some(listed.iter().find(is_its)?.claims.first()?.mac)
 }
 
 /// The open incidents that disturb the router, and as notes the others that are about `subjects`: the address, the
 /// next hops and their MACs.
 pub(super) async fn incidents(
-    state_dir: &Path,
+    source: &Source,
     group: &BridgeGroup,
     router: &GatewayRouter,
     subjects: &[String],
@@ -80,7 +86,7 @@ pub(super) async fn incidents(
             false => is_subject.then(|| Part::Incident.note(found)),
         }
     };
-    let report = request_as::<IncidentsAnswer>(state_dir, Command::Incidents).await;
+    let report = source.agent::<IncidentsAnswer>(Command::Incidents).await;
     let open = report.into_iter().flat_map(|it| it.open).map(|it| it.issue);
     let here = open.filter(|it| it.bridge.as_ref().is_none_or(|it| *it == group.bridge));
     let mut checks: Vec<_> = here.filter_map(check).collect();

@@ -1,0 +1,138 @@
+//! Committed bundles, which every later release must read. See "Released interfaces" in docs/development.md.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::{Command, Output},
+};
+
+use neighsteer_tests::lab::binary;
+use serde_json::{Value, json};
+
+fn fixture() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/bundles/format-1.tar.gz")
+}
+
+fn command(line: &str, file: &Path) -> Command {
+    let mut command = Command::new(binary().unwrap());
+    command.args(line.split(' ')).arg("--from").arg(file);
+    command
+}
+
+fn read(line: &str) -> Value {
+    let output = command(line, &fixture()).arg("-ojson").output().unwrap();
+    assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
+    let note = String::from_utf8(output.stderr).unwrap();
+    assert!(note.contains("node worker-7 as it was at 20"), "{note}");
+    assert!(note.contains("a bundle cannot tell"), "{note}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn a_bundle_of_format_1_answers_every_command() {
+    let topology = read("topology");
+    assert_eq!(topology["node"], "worker-7");
+    let followers = topology["groups"][0]["followers"].as_array().unwrap();
+    assert_eq!(followers.len(), 2);
+
+    let audit = &read("audit")[0];
+    assert_eq!(audit["steered"], true);
+    assert_eq!(audit["lookups"][0]["routers"], 1, "{audit}");
+
+    let bindings = read("bindings");
+    let mut bindings = bindings[0]["bindings"].as_array().unwrap().iter();
+    let gateway = bindings.find(|it| it["ip"] == "172.18.0.1").unwrap();
+    assert_eq!(gateway["followers"]["right"], 2);
+    assert!((0..60_000).contains(&gateway["age_ms"].as_i64().unwrap()));
+
+    assert_eq!(read("incidents")["open"][0]["cause"], "address-disputed");
+
+    for (line, expected) in [
+        ("why tenant-1 8.8.8.8", json!(["unknown", "answer", "ok"])),
+        (
+            "why tenant-1 172.18.0.9",
+            json!(["wrong", "incident", "wrong"]),
+        ),
+    ] {
+        let why = read(line);
+        let last = why["steps"].as_array().unwrap().last().unwrap();
+        let found = json!([why["verdict"], last["part"], last["outcome"]]);
+        assert_eq!(found, expected, "{why}");
+    }
+}
+
+#[test]
+fn a_bundle_is_read_from_standard_input() {
+    let mut topology = command("topology", Path::new("-"));
+    let output = topology.stdin(File::open(fixture()).unwrap()).output();
+    assert!(String::from_utf8_lossy(&output.unwrap().stdout).contains("bridge br-ex"));
+}
+
+/// Runs a command on the fixture after `tar` has packed it again, with a text replaced in these parts.
+fn changed(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
+    let folder = tempfile::tempdir().unwrap();
+    let (unpacked, file) = (folder.path().join("a"), folder.path().join("a.tar.gz"));
+    let tar = |arguments: &[&str], file: &Path| {
+        let mut tar = Command::new("tar");
+        tar.args(arguments).arg(file).current_dir(&unpacked);
+        tar
+    };
+    fs::create_dir(&unpacked).unwrap();
+    let unpack = ["--no-same-owner", "--strip-components=1", "-xzf"];
+    assert!(tar(&unpack, &fixture()).status().unwrap().success());
+    for part in parts.iter().map(|it| unpacked.join(it)) {
+        let text = fs::read_to_string(&part).unwrap();
+        assert!(text.contains(from), "{part:?}");
+        fs::write(part, text.replace(from, to)).unwrap();
+    }
+    assert!(
+        tar(&["-czf"], &file)
+            .arg("-C..")
+            .arg("a")
+            .status()
+            .unwrap()
+            .success()
+    );
+    command(line, &file).output().unwrap()
+}
+
+#[test]
+fn names_from_a_bundle_are_printed_as_text() {
+    let odd = r"x\u001b[2J\ny";
+    for (line, part, name) in [
+        ("topology", "manifest.json", "worker-7"),
+        ("topology", "rows/northbound.jsonl", "tenant-1"),
+        ("incidents", "agent/incidents.json", "br-ex"),
+    ] {
+        let output = changed(line, &[part], (name, odd));
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains(r"x\u001b[2J\u000ay"), "{text}");
+        assert!(!text.contains('\x1b'), "{text}");
+    }
+}
+
+#[test]
+fn a_newer_format_and_a_damaged_part_end_with_exit_code_2_and_the_reason() {
+    for (part, replaced, expected) in [
+        (
+            "manifest.json",
+            (r#""format": 1"#, r#""format": 2"#),
+            "use a newer neighsteer",
+        ),
+        (
+            "rows/southbound.jsonl",
+            ("uuid", "id"),
+            "part rows/southbound.jsonl is damaged",
+        ),
+        (
+            "switch/br-ex.flows",
+            ("actions=", ""),
+            "part switch/br-ex.flows is damaged",
+        ),
+    ] {
+        let output = changed("audit", &[part], replaced);
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.contains(expected), "{error}");
+        assert_eq!((output.status.code(), &*output.stdout), (Some(2), &[][..]));
+    }
+}

@@ -1,0 +1,192 @@
+//! A bundle: what `neighsteer bundle` has read of a node, and what commands read back with `--from`.
+//!
+//! It holds what the daemons sent, not what was concluded from it, so a later release can conclude otherwise.
+
+mod archive;
+pub(crate) mod parts;
+mod read;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    sync::{Arc, OnceLock},
+};
+
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use serde::{
+    Deserialize, Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+
+use self::archive::{Files, MAX_UNPACKED_BYTES};
+
+/// Grows only if an earlier release would read a bundle wrongly. A new part or field does not need that.
+const FORMAT: u64 = 1;
+const MANIFEST: &str = "manifest.json";
+/// Room for the manifest and for the headers of the archive.
+const RESERVE_BYTES: u64 = 8 << 20;
+
+/// What a bundle says about itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Manifest {
+    format: u64,
+    pub(crate) node: String,
+    /// When the recording began, ms since the epoch.
+    pub(crate) at_ms: i64,
+    /// By program.
+    pub(crate) versions: BTreeMap<String, String>,
+    /// When each part was read, ms since the epoch.
+    parts: BTreeMap<String, i64>,
+    /// Why a part could not be read.
+    pub(crate) missing: BTreeMap<String, String>,
+    /// Router ports whose `MAC_Binding` rows did not fit.
+    pub(crate) bindings_left_out: BTreeSet<Arc<str>>,
+    /// The same for `Static_MAC_Binding`.
+    pub(crate) static_bindings_left_out: BTreeSet<Arc<str>>,
+    /// Why not all frames were traced.
+    pub(crate) traces_left_out: Option<String>,
+}
+
+/// The parts of a node, in memory.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Bundle {
+    pub(crate) manifest: Manifest,
+    files: Files,
+    traces: OnceLock<parts::Traces>,
+}
+
+impl Bundle {
+    /// A bundle without parts.
+    pub(crate) fn new(node: String, at_ms: i64) -> Self {
+        let manifest = Manifest {
+            format: FORMAT,
+            node,
+            at_ms,
+            ..Manifest::default()
+        };
+        Self {
+            manifest,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a part, or the reason why there is none.
+    pub(crate) fn add(&mut self, name: &str, at_ms: i64, content: Result<Vec<u8>, String>) {
+        let used: usize = self.files.values().map(Vec::len).sum();
+        let content = content.and_then(|bytes| {
+            let fits = (used + bytes.len()) as u64 + RESERVE_BYTES <= MAX_UNPACKED_BYTES;
+            let limit = MAX_UNPACKED_BYTES >> 20;
+            fits.then_some(bytes)
+                .ok_or_else(|| format!("the bundle would have more than {limit} MiB"))
+        });
+        match content {
+            Ok(bytes) => {
+                self.manifest.parts.insert(name.to_owned(), at_ms);
+                self.files.insert(name.to_owned(), bytes);
+            }
+            Err(reason) => drop(self.manifest.missing.insert(name.to_owned(), reason)),
+        }
+    }
+
+    /// The folder of the archive, which is also its default name.
+    pub(crate) fn folder(&self) -> String {
+        let node: String = self.manifest.node.chars().take(100).collect();
+        let time = self.time().strftime("%Y%m%dT%H%M%SZ");
+        format!("neighsteer-{}-{time}", parts::file_name(&node))
+    }
+
+    /// When the recording began.
+    pub(crate) fn time(&self) -> Timestamp {
+        Timestamp::from_millisecond(self.manifest.at_ms).unwrap_or_default()
+    }
+
+    /// The archive, with the manifest first.
+    pub(crate) fn pack(&self) -> io::Result<Vec<u8>> {
+        let manifest = parts::json(&self.manifest)?;
+        let files = self.files.iter().map(|(name, bytes)| (&**name, &**bytes));
+        let files = [(MANIFEST, &*manifest)].into_iter().chain(files);
+        let seconds = u64::try_from(self.manifest.at_ms / 1_000).unwrap_or_default();
+        archive::pack(&self.folder(), seconds, files)
+    }
+
+    /// Reads a file, or standard input if the path is `-`.
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
+        let bundle = archive::read(path).and_then(|packed| Self::unpack(&packed));
+        bundle.with_context(|| format!("cannot read the bundle {}", path.display()))
+    }
+
+    fn unpack(packed: &[u8]) -> anyhow::Result<Self> {
+        #[derive(Deserialize)]
+        struct Version {
+            format: u64,
+        }
+        let mut files = archive::unpack(packed)?;
+        let Some(manifest) = files.remove(MANIFEST) else {
+            let is_nested = |name: &String| name.ends_with(".tar.gz") || name.ends_with(MANIFEST);
+            ensure!(
+                !files.keys().any(is_nested),
+                "it is an archive of bundles: unpack it, and give the bundle of one node"
+            );
+            bail!("it has no {MANIFEST}, so `neighsteer bundle` did not write it");
+        };
+        let damaged = |name: &str| format!("its part {name} is damaged");
+        // The other fields of a newer format may have other types.
+        let Version { format } = serde_json::from_slice(&manifest).context(damaged(MANIFEST))?;
+        ensure!(
+            format <= FORMAT,
+            "it has format {format}, and this release reads up to format {FORMAT}: use a newer neighsteer"
+        );
+        let manifest: Manifest = serde_json::from_slice(&manifest).context(damaged(MANIFEST))?;
+        for (name, at_ms) in &manifest.parts {
+            Timestamp::from_millisecond(*at_ms).map_err(|_| anyhow::anyhow!(damaged(MANIFEST)))?;
+            let bytes = files.get(name);
+            let bytes =
+                bytes.with_context(|| format!("it lacks {name}, which its manifest lists"))?;
+            // Commands go on without an answer of the agent, so they would not notice.
+            if name.starts_with(parts::AGENT_FOLDER) && name.ends_with(".json") {
+                serde_json::from_slice::<IgnoredAny>(bytes).with_context(|| damaged(name))?;
+            }
+        }
+        Ok(Self {
+            manifest,
+            files,
+            ..Self::default()
+        })
+    }
+
+    /// Whether the part was recorded.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.files.contains_key(name)
+    }
+
+    /// When a part was read, ms since the epoch.
+    pub(crate) fn read_at_ms(&self, name: &str) -> i64 {
+        *(self.manifest.parts.get(name)).unwrap_or(&self.manifest.at_ms)
+    }
+
+    /// Parses a part. The error says why the bundle lacks it, or that it is damaged.
+    fn parse<T>(
+        &self,
+        name: &str,
+        parse: impl FnOnce(&str) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let bytes = match (self.files.get(name), self.manifest.missing.get(name)) {
+            (Some(bytes), _) => bytes,
+            (None, Some(reason)) => {
+                bail!("the bundle lacks {name}, which could not be read on the node: {reason}")
+            }
+            (None, None) => bail!("the bundle has no {name}"),
+        };
+        let parsed = str::from_utf8(bytes).map_err(Into::into).and_then(parse);
+        parsed.with_context(|| format!("the bundle's part {name} is damaged"))
+    }
+
+    fn json<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<T> {
+        self.parse(name, |text| Ok(serde_json::from_str(text)?))
+    }
+}

@@ -1,0 +1,208 @@
+//! The names and encodings of a bundle's parts. Released bundles have them, so they can only be added to.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    io,
+    net::IpAddr,
+    sync::Arc,
+};
+
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    agent::{NodeMode, api::socket::Command},
+    ids::OfPort,
+    openflow::{InstalledFlow, PortDescription},
+    ovsdb::{Atom, Change, Datum, Row, Uuid},
+    representor::Reading,
+    rows::Database,
+};
+
+pub(super) const AGENT_FOLDER: &str = "agent/";
+pub(crate) const STATUS: &str = "agent/status.json";
+/// The commands whose answers are recorded. None of them changes anything.
+pub(crate) const ANSWERS: [(Command, &str); 7] = [
+    (Command::Status, STATUS),
+    (Command::Incidents, "agent/incidents.json"),
+    (Command::Neighbours, "agent/neighbors.json"),
+    (Command::Nodes, "agent/node-ips.json"),
+    (Command::Events(0), "agent/events.json"),
+    (Command::Rates, "agent/rates.json"),
+    (Command::Metrics, "agent/metrics.txt"),
+];
+pub(crate) const FRAMES: &str = "agent/events.pcapng";
+pub(crate) const STATE: &str = "state.json";
+pub(crate) const SETTINGS: &str = "settings.json";
+pub(crate) const HOST: &str = "host.json";
+pub(crate) const ROUTING: &str = "rows/routing.jsonl";
+pub(crate) const STATIC_BINDINGS: &str = "rows/static-mac-bindings.jsonl";
+pub(crate) const BINDINGS: &str = "rows/mac-bindings.jsonl";
+/// The same rows some seconds later, only if a follower's row differed: it may have been in flight.
+pub(crate) const LATER_BINDINGS: &str = "rows/mac-bindings-later.jsonl";
+pub(crate) const DATAPATH_PORTS: &str = "switch/dpif.txt";
+pub(crate) const TRACES: &str = "switch/traces.json";
+
+/// Keys of maps such as `external_ids` whose values are not recorded.
+const SECRET_WORDS: [&str; 7] = [
+    "psk",
+    "secret",
+    "token",
+    "passw",
+    "passphrase",
+    "credential",
+    "key",
+];
+const REDACTED: &str = "(redacted)";
+
+/// The output of `ofproto/trace`, by bridge and flow.
+pub(crate) type Traces = BTreeMap<String, BTreeMap<String, String>>;
+
+/// The rows that the topology is built from.
+pub(crate) const fn database(database: Database) -> &'static str {
+    match database {
+        Database::OpenVSwitch => "rows/open-vswitch.jsonl",
+        Database::Northbound => "rows/northbound.jsonl",
+        Database::Southbound => "rows/southbound.jsonl",
+    }
+}
+
+pub(crate) fn flows(bridge: &str) -> String {
+    format!("switch/{}.flows", file_name(bridge))
+}
+
+pub(crate) fn ports(bridge: &str) -> String {
+    format!("switch/{}.ports.json", file_name(bridge))
+}
+
+pub(crate) fn fdb(bridge: &str) -> String {
+    format!("switch/{}.fdb", file_name(bridge))
+}
+
+/// A name as one component of a path, with percent-encoding.
+pub(super) fn file_name(name: &str) -> String {
+    let mut encoded = String::new();
+    for byte in name.bytes() {
+        match byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
+            true => encoded.push(byte.into()),
+            false => drop(write!(encoded, "%{byte:02X}")),
+        }
+    }
+    encoded
+}
+
+/// What the kernel and the flags say about the node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Host {
+    pub(crate) mode: NodeMode,
+    /// By interface.
+    pub(crate) addresses: BTreeMap<String, Vec<IpAddr>>,
+    pub(crate) without_carrier: BTreeSet<String>,
+    /// The values of `--host-representor`.
+    pub(crate) representors: Vec<String>,
+    /// On a DPU, what sysfs says of each interface.
+    pub(crate) switch_ports: BTreeMap<Arc<str>, Reading>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct RecordedPort {
+    ofport: i64,
+    name: String,
+    no_flood: bool,
+}
+
+/// One line of a file of rows. The values are those of RFC 7047.
+#[derive(Serialize, Deserialize)]
+struct RecordedRow {
+    table: Arc<str>,
+    uuid: Uuid,
+    row: BTreeMap<Arc<str>, Datum>,
+}
+
+pub(crate) fn json(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut bytes = serde_json::to_vec_pretty(value)?;
+    bytes.push(b'\n');
+    Ok(bytes)
+}
+
+pub(crate) fn encode_flows(flows: &[InstalledFlow]) -> Vec<u8> {
+    let line = |it: &InstalledFlow| {
+        let (packets, bytes, flow) = (it.packets, it.bytes, &it.flow);
+        format!("n_packets={packets}, n_bytes={bytes}, {flow}\n")
+    };
+    String::from_iter(flows.iter().map(line)).into_bytes()
+}
+
+pub(crate) fn encode_ports(ports: Vec<PortDescription>) -> io::Result<Vec<u8>> {
+    let ports = ports.into_iter().map(|port| RecordedPort {
+        ofport: port.ofport.get().into(),
+        name: port.name,
+        no_flood: port.no_flood,
+    });
+    json(&Vec::from_iter(ports))
+}
+
+pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {
+    let ports: Vec<RecordedPort> = serde_json::from_str(text)?;
+    let ports = ports.into_iter().map(|port| {
+        let ofport = OfPort::from_column(Some(port.ofport));
+        Ok(PortDescription {
+            ofport: ofport.with_context(|| format!("{} is no port number", port.ofport))?,
+            name: port.name,
+            no_flood: port.no_flood,
+        })
+    });
+    ports.collect()
+}
+
+/// One line for each row, without secrets.
+pub(crate) fn encode_rows(changes: &[Change]) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for change in changes {
+        let columns = change.new.iter().flat_map(Row::iter);
+        let columns = columns.map(|(name, value)| (name.into(), without_secrets(value)));
+        let row = RecordedRow {
+            table: Arc::clone(&change.table),
+            uuid: change.uuid,
+            row: columns.collect(),
+        };
+        serde_json::to_writer(&mut bytes, &row)?;
+        bytes.push(b'\n');
+    }
+    Ok(bytes)
+}
+
+pub(super) fn decode_rows(text: &str, mut take: impl FnMut(Change)) -> anyhow::Result<()> {
+    for row in serde_json::Deserializer::from_str(text).into_iter() {
+        let RecordedRow { table, uuid, row } = row?;
+        take(Change {
+            table,
+            uuid,
+            old: None,
+            new: Some(row.into()),
+        });
+    }
+    Ok(())
+}
+
+/// No column that is read is meant for secrets, but any program can put one into a map.
+fn without_secrets(value: &Datum) -> Datum {
+    let Datum::Map(pairs) = value else {
+        return value.clone();
+    };
+    let pairs = pairs.iter().map(|pair| match pair {
+        (Atom::String(key), Atom::String(value)) if is_secret(key, value) => {
+            (key.into(), REDACTED.into())
+        }
+        pair => pair.clone(),
+    });
+    Datum::Map(pairs.collect())
+}
+
+fn is_secret(key: &str, value: &str) -> bool {
+    // OVN's `requested-tnl-key` is a number in a tunnel's header.
+    let key = key.to_ascii_lowercase().replace("tnl-key", "");
+    SECRET_WORDS.iter().any(|word| key.contains(word)) || value.contains("PRIVATE KEY-----")
+}

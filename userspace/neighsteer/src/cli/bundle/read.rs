@@ -1,0 +1,166 @@
+//! Reads a bundle's parts as the types that commands get from a node.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use anyhow::{Context as _, anyhow, bail};
+use serde::de::DeserializeOwned;
+
+use super::{
+    Bundle,
+    parts::{self, Host},
+};
+use crate::{
+    agent::{NodeMode, api::socket::Command, model::Model},
+    cli::client::live::{self, DATABASES},
+    gateway::Northbound,
+    mirror::BindingRow,
+    openflow::{
+        InstalledFlow, PortDescription, parse_dump,
+        unixctl::{FdbEntry, parse_fdb},
+    },
+    ovsdb::{Change, Row},
+    representor::Representors,
+    rows::Table,
+    statics::StaticRow,
+    topology::Dpu,
+};
+
+impl Bundle {
+    /// The agent's answer to a command.
+    pub(crate) fn answer<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
+        let part = parts::ANSWERS.iter().find(|(it, _)| *it == command);
+        let (_, name) = part.context("a bundle has no answer to this command")?;
+        self.json(name)
+    }
+
+    pub(crate) fn host(&self) -> anyhow::Result<Host> {
+        self.json(parts::HOST)
+    }
+
+    /// The groups. Routers of other chassis are among what is left out only with `every_chassis`.
+    pub(crate) fn model(&self, every_chassis: bool) -> anyhow::Result<Model> {
+        let mut model = Model::default();
+        for database in DATABASES {
+            let chassis = live::id(&model, "system-id").ok();
+            let is_elsewhere = |row: &Row| {
+                let options = row.string_map("options").unwrap_or_default();
+                options.get("chassis") != chassis.as_ref()
+            };
+            self.rows(parts::database(database), |change| {
+                let is_router = &*change.table == Table::LogicalRouter.name();
+                if every_chassis || !is_router || !change.new.as_ref().is_some_and(is_elsewhere) {
+                    model.apply(&[change]);
+                }
+            })?;
+        }
+        model.dpu = dpu(self.host()?)?;
+        model.rebuild();
+        Ok(model)
+    }
+
+    pub(crate) fn northbound(&self) -> anyhow::Result<Northbound> {
+        let mut northbound = Northbound::default();
+        self.rows(parts::ROUTING, |change| {
+            if let Some(row) = &change.new {
+                northbound.insert(&change.table, change.uuid, row);
+            }
+        })?;
+        Ok(northbound)
+    }
+
+    /// The rows of these ports in one of the parts with `MAC_Binding` rows.
+    pub(crate) fn binding_rows(
+        &self,
+        part: &str,
+        ports: &BTreeSet<Arc<str>>,
+    ) -> anyhow::Result<Vec<BindingRow>> {
+        if let Some(port) = self.manifest.bindings_left_out.intersection(ports).next() {
+            bail!(
+                "the node had too many MAC_Binding rows, and the bundle lacks those of {port}: run this command on the node"
+            );
+        }
+        let ipv4_only = self.host()?.mode == NodeMode::Dpu;
+        let is_wanted =
+            |row: &BindingRow| ports.contains(&row.port) && (!ipv4_only || row.ip.is_ipv4());
+        let mut rows = Vec::new();
+        self.rows(part, |Change { uuid, new, .. }| {
+            let row = new.and_then(|row| BindingRow::parse(uuid, &row).ok());
+            rows.extend(row.filter(is_wanted));
+        })?;
+        Ok(rows)
+    }
+
+    /// The rows of `Static_MAC_Binding` of these ports.
+    pub(crate) fn static_rows(&self, ports: &BTreeSet<Arc<str>>) -> anyhow::Result<Vec<StaticRow>> {
+        if let Some(port) = self
+            .manifest
+            .static_bindings_left_out
+            .intersection(ports)
+            .next()
+        {
+            bail!(
+                "the node had too many Static_MAC_Binding rows, and the bundle lacks those of {port}: run this command on the node"
+            );
+        }
+        let mut rows = Vec::new();
+        self.rows(parts::STATIC_BINDINGS, |Change { uuid, new, .. }| {
+            let row = new.and_then(|row| StaticRow::parse(uuid, &row).ok());
+            rows.extend(row.filter(|row| ports.contains(&row.port)));
+        })?;
+        Ok(rows)
+    }
+
+    pub(crate) fn flows(&self, bridge: &str) -> anyhow::Result<Vec<InstalledFlow>> {
+        self.parse(&parts::flows(bridge), |text| Ok(parse_dump(text)?))
+    }
+
+    pub(crate) fn ports(&self, bridge: &str) -> anyhow::Result<Vec<PortDescription>> {
+        self.parse(&parts::ports(bridge), parts::decode_ports)
+    }
+
+    pub(crate) fn fdb(&self, bridge: &str) -> anyhow::Result<Vec<FdbEntry>> {
+        self.parse(&parts::fdb(bridge), |text| {
+            parse_fdb(text).map_err(|line| anyhow!("{line:?} is no forwarding entry"))
+        })
+    }
+
+    /// The output of `dpif/show`.
+    pub(crate) fn datapath_ports(&self) -> anyhow::Result<String> {
+        self.parse(parts::DATAPATH_PORTS, |text| Ok(text.to_owned()))
+    }
+
+    /// The output of `ofproto/trace` for a flow, if that was traced.
+    pub(crate) fn trace(&self, bridge: &str, flow: &str) -> anyhow::Result<Option<&str>> {
+        let traces = match self.traces.get() {
+            Some(traces) => traces,
+            None => {
+                let traces = self.json(parts::TRACES)?;
+                self.traces.get_or_init(|| traces)
+            }
+        };
+        let trace = traces.get(bridge).and_then(|traces| traces.get(flow));
+        Ok(trace.map(String::as_str))
+    }
+
+    fn rows(&self, name: &str, take: impl FnMut(Change)) -> anyhow::Result<()> {
+        self.parse(name, |text| parts::decode_rows(text, take))
+    }
+}
+
+fn dpu(host: Host) -> anyhow::Result<Option<Dpu>> {
+    if host.mode != NodeMode::Dpu {
+        return Ok(None);
+    }
+    let configured = host.representors.iter().map(|it| it.parse());
+    let configured = configured.collect::<Result<_, String>>();
+    let configured = configured
+        .map_err(|error| anyhow!("the bundle's part {} is damaged: {error}", parts::HOST))?;
+    let mut representors = Representors::new(configured);
+    for (interface, reading) in host.switch_ports {
+        representors.learn(&interface, reading);
+    }
+    Ok(Some(Dpu {
+        representors,
+        address: None,
+    }))
+}

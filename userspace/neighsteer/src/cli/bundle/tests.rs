@@ -1,0 +1,203 @@
+use std::io::Write as _;
+
+use flate2::{Compression, write::GzEncoder};
+use serde_json::{Value, json};
+use tar::{EntryType, Header};
+
+use super::{
+    archive::{MAX_ENTRIES, MAX_PACKED_BYTES},
+    *,
+};
+use crate::{
+    agent::{api::socket::Command, chain},
+    ovsdb::{Change, Datum, Uuid},
+};
+
+fn bundle() -> Bundle {
+    let mut bundle = Bundle::new("../a b".to_owned(), 1_700_000_000_000);
+    bundle.add(parts::STATUS, 1, Ok(br#"{"paused":true}"#.to_vec()));
+    bundle.add(parts::HOST, 2, Err("it hangs".to_owned()));
+    bundle
+}
+
+fn refusal(packed: &[u8]) -> String {
+    chain(&*Bundle::unpack(packed).unwrap_err())
+}
+
+fn packed(files: &[(&str, &str)]) -> Vec<u8> {
+    let files = files.iter().map(|(name, text)| (*name, text.as_bytes()));
+    archive::pack("folder", 0, files).unwrap()
+}
+
+/// A header that `tar` would refuse to write.
+fn header(path: &str, kind: EntryType, size: u64) -> Vec<u8> {
+    let mut header = Header::new_gnu();
+    header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
+    header.set_entry_type(kind);
+    header.set_size(size);
+    header.set_cksum();
+    header.as_bytes().to_vec()
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn a_bundle_reads_back_and_says_why_it_lacks_a_part() {
+    let read = Bundle::unpack(&bundle().pack().unwrap()).unwrap();
+    assert_eq!(read.folder(), "neighsteer-..%2Fa%20b-20231114T221320Z");
+    let status: Value = read.answer(Command::Status).unwrap();
+    assert_eq!(status, json!({ "paused": true }));
+    assert_eq!(
+        read.host().unwrap_err().to_string(),
+        "the bundle lacks host.json, which could not be read on the node: it hangs"
+    );
+}
+
+#[test]
+fn an_archive_that_is_cut_anywhere_or_has_a_wrong_byte_is_refused() {
+    let whole = bundle().pack().unwrap();
+    for length in 2..whole.len() {
+        let refusal = refusal(&whole[..length]);
+        assert!(
+            refusal.contains("damaged or cut off"),
+            "{length}: {refusal}"
+        );
+    }
+    // The header of gzip has fields that nothing checks.
+    for position in 10..whole.len() {
+        let mut changed = whole.clone();
+        changed[position] ^= 0xff;
+        Bundle::unpack(&changed).unwrap_err();
+    }
+}
+
+#[test]
+fn what_is_no_bundle_of_this_release_is_refused_with_the_reason() {
+    let lists = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
+    let nested = [("a/manifest.json", "{}"), ("b/manifest.json", "{}")];
+    for (packed, expected) in [
+        (Vec::new(), "no gzip file"),
+        (gzip(&[b'x'; 600]), "damaged"),
+        (packed(&[("a.txt", "")]), "has no manifest.json"),
+        (packed(&[("a.tar.gz", "")]), "an archive of bundles"),
+        (packed(&nested), "an archive of bundles"),
+        (packed(&[(MANIFEST, "{}")]), "manifest.json is damaged"),
+        (
+            packed(&[(MANIFEST, r#"{"format":2,"node":[]}"#)]),
+            "it has format 2, and this release reads up to format 1",
+        ),
+        (packed(&[(MANIFEST, lists)]), "it lacks agent/status.json"),
+        (
+            packed(&[(MANIFEST, lists), (parts::STATUS, "{")]),
+            "agent/status.json is damaged",
+        ),
+        (
+            packed(&[(MANIFEST, lists), (MANIFEST, lists)]),
+            "a second entry",
+        ),
+    ] {
+        let refusal = refusal(&packed);
+        assert!(refusal.contains(expected), "{refusal}");
+    }
+}
+
+#[test]
+fn parts_and_fields_that_a_later_release_adds_are_no_error() {
+    let manifest = r#"{"format":1,"node":"a","new":[],"parts":{"new.bin":1}}"#;
+    let read = Bundle::unpack(&packed(&[("new.bin", "x"), (MANIFEST, manifest)])).unwrap();
+    assert_eq!(read.manifest.node, "a");
+}
+
+#[test]
+fn a_path_out_of_the_folder_and_a_link_are_refused() {
+    for (path, kind, expected) in [
+        ("../a", EntryType::Regular, "leads out of its folder"),
+        ("a/../../b", EntryType::Directory, "leads out of its folder"),
+        ("/a", EntryType::Regular, "leads out of its folder"),
+        ("a/b", EntryType::Symlink, "not a regular file"),
+        ("a/b", EntryType::Link, "not a regular file"),
+        ("a/b", EntryType::Fifo, "not a regular file"),
+    ] {
+        let refusal = refusal(&gzip(&header(path, kind, 0)));
+        assert!(refusal.contains(expected), "{path}: {refusal}");
+    }
+}
+
+#[test]
+fn an_archive_past_a_limit_is_refused_before_its_content_is_read() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(MAX_PACKED_BYTES + 1).unwrap();
+    let error = chain(&*Bundle::open(file.path()).unwrap_err());
+    assert!(error.ends_with("it has more than 64 MiB"), "{error}");
+
+    let large = header("a/b", EntryType::Regular, MAX_UNPACKED_BYTES + 1);
+    assert_eq!(refusal(&gzip(&large)), "unpacked, it has more than 128 MiB");
+    let many = header("a/", EntryType::Directory, 0).repeat(MAX_ENTRIES + 1);
+    assert_eq!(refusal(&gzip(&many)), "it has more than 4096 entries");
+}
+
+#[test]
+fn a_name_that_decompresses_past_the_limit_is_refused() {
+    // A block of deflate that refers to nothing before it can be repeated.
+    let block = |bytes: &[u8]| {
+        let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(bytes).unwrap();
+        encoder.flush().unwrap();
+        encoder.get_ref().clone()
+    };
+    let mut packed = gzip(b"")[..10].to_vec();
+    packed.extend(block(&header(
+        "././@LongLink",
+        EntryType::GNULongName,
+        1 << 32,
+    )));
+    packed.extend(block(&vec![b'a'; 1 << 20]).repeat(130));
+    assert_eq!(refusal(&packed), "unpacked, it has more than 128 MiB");
+}
+
+#[test]
+fn a_part_that_would_make_the_bundle_unreadable_is_left_out() {
+    let mut bundle = bundle();
+    let large = vec![0; usize::try_from(MAX_UNPACKED_BYTES).unwrap()];
+    bundle.add(parts::BINDINGS, 3, Ok(large));
+    let read = Bundle::unpack(&bundle.pack().unwrap()).unwrap();
+    assert!(read.manifest.missing[parts::BINDINGS].contains("more than 128 MiB"));
+    assert!(read.has(parts::STATUS));
+}
+
+#[test]
+fn rows_read_back_without_the_values_that_may_be_secrets() {
+    let pem = "-----BEGIN EC PRIVATE KEY-----";
+    let ids = |hidden: Option<&'static str>| {
+        let secrets = [
+            ("psk", "a"),
+            ("k8s-api-Token", "b"),
+            ("api_key", "c"),
+            ("x", pem),
+        ];
+        let secrets = secrets.map(|(key, value)| (key, hidden.unwrap_or(value)));
+        Datum::map(secrets.into_iter().chain([("requested-tnl-key", "7")]))
+    };
+    let change = |ids| {
+        let columns = [
+            ("external_ids".into(), ids),
+            ("ports".into(), Datum::set([Uuid::NIL])),
+            ("tag".into(), Datum::Set(Vec::new())),
+            ("ofport".into(), 3.into()),
+        ];
+        Change {
+            table: "Port".into(),
+            uuid: Uuid::NIL,
+            old: None,
+            new: Some(BTreeMap::from(columns).into()),
+        }
+    };
+    let text = parts::encode_rows(&[change(ids(None))]).unwrap();
+    let mut read = Vec::new();
+    parts::decode_rows(str::from_utf8(&text).unwrap(), |it| read.push(it.new)).unwrap();
+    assert_eq!(read, [change(ids(Some("(redacted)"))).new]);
+}

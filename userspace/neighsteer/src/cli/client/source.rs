@@ -1,0 +1,297 @@
+//! What a command looks at: the node as it is now, or a bundle that was recorded on one.
+
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
+use serde::de::DeserializeOwned;
+
+use super::live;
+use crate::{
+    agent::{
+        Connection,
+        api::socket::{Command, request_as},
+        clock::Clock,
+        model::Model,
+        monitor::{
+            kernel,
+            resubmits::{Tracing, observe},
+        },
+    },
+    audit::{DatapathPorts, Observed, PortNames},
+    cli::{
+        args::connection::{ConnectionArgs, StateArgs},
+        bundle::{Bundle, parts},
+        output::{node, terminal::say},
+    },
+    gateway::Northbound,
+    mirror::{BindingRow, GroupMembers},
+    openflow::{
+        InstalledFlow, Switch,
+        unixctl::{FdbEntry, UnixCtlSession},
+    },
+    statics::StaticRow,
+    time::Now,
+    topology::BridgeGroup,
+};
+
+/// The flag that names a bundle.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct FromArgs {
+    /// Read this file of `neighsteer bundle` instead of the node; `-` is standard input. Needs no privilege
+    #[arg(id = "bundle", long = "from", value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+impl FromArgs {
+    /// Opens the bundle, if one is named. Standard error then says whose it is, and the `limit` of a recording.
+    pub(crate) fn open(&self, limit: &str) -> anyhow::Result<Option<Bundle>> {
+        let Some(path) = &self.file else {
+            return Ok(None);
+        };
+        let bundle = Bundle::open(path)?;
+        let (name, time) = (&bundle.manifest.node, bundle.time());
+        node::set(name.clone());
+        let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
+        say(&format!(
+            "note: this is node {name} as it was at {time}; {limit}"
+        ));
+        Ok(Some(bundle))
+    }
+}
+
+/// The node, or a recording of one.
+#[derive(Debug)]
+pub(crate) enum Source {
+    Live {
+        connection: Box<Connection>,
+        state_dir: PathBuf,
+    },
+    Recorded {
+        bundle: Arc<Bundle>,
+        /// The part that `MAC_Binding` rows are read from.
+        bindings: &'static str,
+    },
+}
+
+impl From<Arc<Bundle>> for Source {
+    fn from(bundle: Arc<Bundle>) -> Self {
+        Self::Recorded {
+            bundle,
+            bindings: parts::BINDINGS,
+        }
+    }
+}
+
+impl Source {
+    /// The bundle if `from` names one, else the node. See [`FromArgs::open`] for `limit`.
+    pub(crate) fn open(
+        from: &FromArgs,
+        (connection, state): (&ConnectionArgs, &StateArgs),
+        limit: &str,
+    ) -> anyhow::Result<Self> {
+        let Some(bundle) = from.open(limit)? else {
+            return Ok(Self::Live {
+                connection: Box::new(connection.parse(live::TIMEOUT)?),
+                state_dir: state.state_dir.clone(),
+            });
+        };
+        if let Err(error) = bundle.answer::<serde::de::IgnoredAny>(Command::Status) {
+            say(&format!(
+                "note: what the agent knew is not considered: {error}"
+            ));
+        }
+        Ok(Arc::new(bundle).into())
+    }
+
+    /// The bundle, unless this is the node.
+    pub(crate) fn bundle(&self) -> Option<&Bundle> {
+        match self {
+            Self::Live { .. } => None,
+            Self::Recorded { bundle, .. } => Some(bundle),
+        }
+    }
+
+    /// Moves on to a bundle's later `MAC_Binding` rows. Returns whether there are any that were not read yet.
+    pub(crate) fn advance(&mut self) -> bool {
+        let Self::Recorded { bundle, bindings } = self else {
+            return false;
+        };
+        let has_later = *bindings == parts::BINDINGS && bundle.has(parts::LATER_BINDINGS);
+        if has_later {
+            *bindings = parts::LATER_BINDINGS;
+        }
+        has_later
+    }
+
+    /// The time that the ages of `MAC_Binding` rows count to.
+    pub(crate) fn now(&self) -> Now {
+        let mut now = Clock::start().now();
+        if let Self::Recorded { bundle, bindings } = self {
+            now.wall_ms = bundle.read_at_ms(bindings);
+        }
+        now
+    }
+
+    /// The agent's answer to a command that changes nothing.
+    pub(crate) async fn agent<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
+        match self {
+            Self::Live { state_dir, .. } => Ok(request_as(state_dir, command).await?),
+            Self::Recorded { bundle, .. } => bundle.answer(command),
+        }
+    }
+
+    pub(crate) async fn model(&self) -> anyhow::Result<Model> {
+        match self {
+            Self::Live { connection, .. } => live::model(connection).await,
+            Self::Recorded { bundle, .. } => bundle.model(false),
+        }
+    }
+
+    /// The model, with the routers of other chassis among what is left out.
+    pub(crate) async fn model_of_every_chassis(&self) -> anyhow::Result<Model> {
+        match self {
+            Self::Live { connection, .. } => live::model_of_every_chassis(connection).await,
+            Self::Recorded { bundle, .. } => bundle.model(true),
+        }
+    }
+
+    pub(crate) async fn northbound(&self, model: &Model) -> anyhow::Result<Northbound> {
+        match self {
+            Self::Live { connection, .. } => live::northbound(connection, model).await,
+            Self::Recorded { bundle, .. } => bundle.northbound(),
+        }
+    }
+
+    /// The rows of `MAC_Binding` of these groups' routers.
+    pub(crate) async fn binding_rows<'a>(
+        &self,
+        model: &Model,
+        groups: impl IntoIterator<Item = &'a GroupMembers>,
+    ) -> anyhow::Result<Vec<BindingRow>> {
+        match self {
+            Self::Live { connection, .. } => live::binding_rows(connection, model, groups).await,
+            Self::Recorded { bundle, bindings } => {
+                let members = groups.into_iter();
+                let members = members.flat_map(|it| it.source.iter().chain(&it.followers));
+                bundle.binding_rows(bindings, &members.map(|it| Arc::clone(&it.port)).collect())
+            }
+        }
+    }
+
+    /// The rows of `Static_MAC_Binding` of these ports.
+    pub(crate) async fn static_rows<'a>(
+        &self,
+        model: &Model,
+        ports: impl Iterator<Item = &'a Arc<str>>,
+    ) -> anyhow::Result<Vec<StaticRow>> {
+        match self {
+            Self::Live { connection, .. } => live::static_rows(connection, model, ports).await,
+            Self::Recorded { bundle, .. } => bundle.static_rows(&ports.cloned().collect()),
+        }
+    }
+
+    pub(crate) async fn flows(&self, bridge: &str) -> anyhow::Result<Vec<InstalledFlow>> {
+        match self {
+            Self::Live { connection, .. } => {
+                let switch = Switch::new(&connection.ovs_run_directory);
+                Ok(switch.dump_flows(bridge, None).await?)
+            }
+            Self::Recorded { bundle, .. } => bundle.flows(bridge),
+        }
+    }
+
+    /// The host's addresses on an interface.
+    pub(crate) fn host_addresses(&self, interface: &str) -> anyhow::Result<Vec<IpAddr>> {
+        let mut addresses = match self {
+            Self::Live { .. } => kernel::addresses(),
+            Self::Recorded { bundle, .. } => bundle.host()?.addresses,
+        };
+        Ok(addresses.remove(interface).unwrap_or_default())
+    }
+
+    /// The kernel's interfaces that have no carrier.
+    pub(crate) fn without_carrier(&self) -> anyhow::Result<BTreeSet<String>> {
+        Ok(match self {
+            Self::Live { .. } => without_carrier(),
+            Self::Recorded { bundle, .. } => bundle.host()?.without_carrier,
+        })
+    }
+
+    /// Connects to the control socket of ovs-vswitchd.
+    pub(crate) async fn control(&self) -> anyhow::Result<Control<'_>> {
+        Ok(match self {
+            Self::Live { connection, .. } => Control::Live(
+                live::control(connection).await?,
+                &connection.ovs_run_directory,
+            ),
+            Self::Recorded { bundle, .. } => Control::Recorded(bundle),
+        })
+    }
+}
+
+/// The kernel's interfaces that have no carrier.
+pub(crate) fn without_carrier() -> BTreeSet<String> {
+    let all = getifaddrs().into_iter().flatten();
+    let down = all.filter(|it| !it.flags.contains(InterfaceFlags::IFF_RUNNING));
+    down.map(|it| it.interface_name).collect()
+}
+
+/// ovs-vswitchd with its run directory, or what it said when the bundle was recorded.
+#[derive(Debug)]
+pub(crate) enum Control<'a> {
+    Live(UnixCtlSession, &'a Path),
+    Recorded(&'a Bundle),
+}
+
+/// The bundle has no trace of a frame.
+#[derive(Debug, thiserror::Error)]
+#[error("the bundle has no trace of this frame")]
+pub(crate) struct NotTraced;
+
+impl Control<'_> {
+    pub(crate) async fn observe(
+        &mut self,
+        group: &BridgeGroup,
+        model: &Model,
+    ) -> anyhow::Result<Observed> {
+        match self {
+            Self::Live(session, directory) => {
+                observe(group, model.rows(), &Switch::new(*directory), session).await
+            }
+            Self::Recorded(bundle) => Ok(Observed {
+                flows: bundle.flows(&group.bridge)?,
+                ports: bundle.ports(&group.bridge)?,
+                fdb: bundle.fdb(&group.bridge)?,
+                names: PortNames::of(model.rows(), &group.bridge),
+            }),
+        }
+    }
+
+    pub(crate) async fn fdb(&mut self, bridge: &str) -> anyhow::Result<Vec<FdbEntry>> {
+        match self {
+            Self::Live(session, _) => Ok(session.fdb_show(bridge).await?),
+            Self::Recorded(bundle) => bundle.fdb(bridge),
+        }
+    }
+
+    pub(crate) async fn datapath_ports(&mut self) -> anyhow::Result<DatapathPorts> {
+        Ok(DatapathPorts::parse(&match self {
+            Self::Live(session, _) => session.call("dpif/show", &[]).await?,
+            Self::Recorded(bundle) => bundle.datapath_ports()?,
+        }))
+    }
+}
+
+impl Tracing for Control<'_> {
+    async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
+        match self {
+            Self::Live(session, _) => session.trace_text(bridge, flow).await,
+            Self::Recorded(bundle) => Ok(bundle.trace(bridge, flow)?.ok_or(NotTraced)?.to_owned()),
+        }
+    }
+}

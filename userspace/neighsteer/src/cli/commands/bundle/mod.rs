@@ -1,0 +1,118 @@
+//! `neighsteer bundle`: records the node in one archive.
+
+mod record;
+mod rows;
+mod switch;
+
+use std::{
+    fs::{self, OpenOptions},
+    io::{self, IsTerminal as _, Write as _},
+    net::IpAddr,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+
+use super::plural::count;
+use crate::cli::{
+    args::{
+        connection::{ConnectionArgs, StateArgs},
+        parse::Parsed,
+    },
+    client::live,
+    output::{Finding, Output, log},
+};
+
+/// The flags of `neighsteer bundle`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+A part that cannot be read is a warning, and manifest.json in the archive names it. The exit code is 2 if
+neither the agent nor a database answers.
+
+Examples:
+  neighsteer bundle
+  neighsteer bundle case.tar.gz --address 172.18.0.9
+  kubectl -n ovn-kubernetes exec POD -- neighsteer bundle - > case.tar.gz
+  neighsteer audit --from case.tar.gz")]
+pub(crate) struct BundleArgs {
+    /// The new file; `-` is standard output [default: neighsteer-NODE-TIME.tar.gz]
+    file: Option<PathBuf>,
+    /// Trace the frames to and from this address first, for `why --from`. Repeatable
+    #[arg(long, value_name = "IP", value_delimiter = ',')]
+    address: Vec<IpAddr>,
+    #[command(flatten)]
+    state: StateArgs,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// Writes the bundle, and warns of each part that it lacks.
+pub(crate) async fn run(
+    args: &BundleArgs,
+    parsed: &Parsed,
+    output: &mut Output<'_>,
+) -> anyhow::Result<Finding> {
+    let connection = args.connection.parse(live::TIMEOUT)?;
+    let is_piped = args.file.as_deref() == Some(Path::new("-"));
+    ensure!(
+        !is_piped || !io::stdout().is_terminal(),
+        "standard output is a terminal: redirect it to a file, and run `kubectl exec` without --tty"
+    );
+    let bundle = record::node(args, &connection, parsed).await?;
+    let (manifest, packed) = (&bundle.manifest, bundle.pack()?);
+    let mut by_reason = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+    for (part, reason) in &manifest.missing {
+        by_reason.entry(reason).or_default().push(part);
+    }
+    for (reason, parts) in by_reason {
+        let warning = format!("the bundle lacks {}: {reason}", parts.join(", "));
+        log::warn(output.format, &warning);
+    }
+    for (table, ports) in [
+        ("MAC_Binding", &manifest.bindings_left_out),
+        ("Static_MAC_Binding", &manifest.static_bindings_left_out),
+    ] {
+        if !ports.is_empty() {
+            let routers = count(ports.len(), "router");
+            let warning = format!("the bundle has no room for the {table} rows of {routers}");
+            log::warn(output.format, &warning);
+        }
+    }
+    if is_piped {
+        // `output` would escape the bytes for a terminal.
+        let mut stdout = io::stdout().lock();
+        let written = stdout.write_all(&packed).and_then(|()| stdout.flush());
+        written.context("cannot write the bundle to standard output")?;
+        return Ok(Finding::Clean);
+    }
+    let default = || format!("{}.tar.gz", bundle.folder()).into();
+    let path = args.file.clone().unwrap_or_else(default);
+    write_new(&path, &packed)?;
+    let report = serde_json::json!({
+        "node": manifest.node,
+        "file": path.to_string_lossy(),
+        "bytes": packed.len(),
+        "missing": manifest.missing,
+    });
+    output.report(&report, |output| {
+        let kib = packed.len().div_ceil(1 << 10);
+        writeln!(output, "wrote {} ({kib} KiB)", path.display())
+    })?;
+    Ok(Finding::Clean)
+}
+
+/// Only the owner can read the file: it names tenants' networks, pods and addresses.
+fn write_new(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    let failed = |error: io::Error| {
+        let path = path.display();
+        anyhow!("cannot write {path}: {error}; name a new file, or `-` for standard output")
+    };
+    let mut options = OpenOptions::new();
+    let file = options.write(true).create_new(true).mode(0o600).open(path);
+    let written = file.map_err(failed)?.write_all(bytes);
+    written.map_err(|error| {
+        drop(fs::remove_file(path));
+        failed(error)
+    })
+}

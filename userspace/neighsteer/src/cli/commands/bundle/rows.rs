@@ -1,0 +1,131 @@
+//! Records the rows of the three databases.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use tokio::time::sleep;
+
+use super::record::{Content, add, reason};
+use crate::{
+    agent::{
+        Connection,
+        db::connect::{
+            MAC_BINDING, MAC_BINDING_COLUMNS, STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS,
+        },
+        dpu::representors::{HostSide, read_and_rebuild},
+        model::Model,
+    },
+    cli::{
+        bundle::{Bundle, parts},
+        client::{live, source::Source},
+        commands::bindings,
+    },
+    gateway::Northbound,
+    ovsdb::Change,
+    rows::Database,
+};
+
+/// Of each table of bindings: about 100,000 rows. In a pod, this command shares the agent's memory limit.
+const MAX_BINDINGS_BYTES: usize = 24 << 20;
+/// How many rows one request should bring, for the same reason.
+const ROWS_PER_REQUEST: usize = 20_000;
+
+/// A table with rows for each router port.
+type Bindings = (Database, &'static str, &'static [&'static str]);
+const LEARNT: Bindings = (Database::Southbound, MAC_BINDING, &MAC_BINDING_COLUMNS);
+const STATIC: Bindings = (
+    Database::Northbound,
+    STATIC_MAC_BINDING,
+    &STATIC_MAC_BINDING_COLUMNS,
+);
+
+/// Returns the model of the databases that have answered.
+pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Model {
+    let mut model = Model::default();
+    let encode = |changes: Vec<Change>| parts::encode_rows(&changes).map_err(reason);
+    let failure =
+        |bundle: &Bundle, database| match bundle.manifest.missing.get(parts::database(database)) {
+            Some(reason) => Err(reason.clone()),
+            None => Ok(()),
+        };
+    for database in live::DATABASES {
+        // The switch's database names the chassis.
+        let changes = match failure(bundle, Database::OpenVSwitch) {
+            Ok(()) => (live::of_every_chassis(connection, &model, database).await).map_err(reason),
+            Err(reason) => Err(reason),
+        };
+        model.apply(changes.as_deref().unwrap_or_default());
+        add(bundle, parts::database(database), changes.and_then(encode));
+    }
+    let mut host = HostSide::of(&connection.host);
+    if let Err(error) = read_and_rebuild(&mut model, host.as_mut()).await {
+        tracing::warn!(%error, "cannot read the representors");
+    }
+    let northbound = failure(bundle, Database::Northbound);
+    let routing = async {
+        northbound.clone()?;
+        let request = Northbound::request();
+        let changes = live::fetch(connection, &model, Database::Northbound, request).await;
+        encode(changes.map_err(reason)?)
+    };
+    add(bundle, parts::ROUTING, routing.await);
+    let statics = async {
+        northbound.clone()?;
+        let left_out = &mut bundle.manifest.static_bindings_left_out;
+        of_routers(connection, &model, STATIC, left_out).await
+    };
+    let statics = statics.await;
+    add(bundle, parts::STATIC_BINDINGS, statics);
+    let learnt = async {
+        northbound.and(failure(bundle, Database::Southbound))?;
+        let left_out = &mut bundle.manifest.bindings_left_out;
+        of_routers(connection, &model, LEARNT, left_out).await
+    };
+    let learnt = learnt.await;
+    add(bundle, parts::BINDINGS, learnt);
+    model
+}
+
+/// Reads the `MAC_Binding` rows again if `neighsteer bindings` would: a row that differs may be in flight.
+pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model: &Model) -> Bundle {
+    let bundle = Arc::new(bundle);
+    let differs = bindings::has_differences(&Source::from(Arc::clone(&bundle))).await;
+    let mut bundle = Arc::unwrap_or_clone(bundle);
+    if differs {
+        sleep(bindings::IN_FLIGHT_TIMEOUT).await;
+        let left_out = &mut bundle.manifest.bindings_left_out;
+        let later = of_routers(connection, model, LEARNT, left_out).await;
+        add(&mut bundle, parts::LATER_BINDINGS, later);
+    }
+    bundle
+}
+
+/// The rows of the gateway routers, of the sources first. Adds the ports whose rows do not fit to `left_out`.
+async fn of_routers(
+    connection: &Connection,
+    model: &Model,
+    (database, table, columns): Bindings,
+    left_out: &mut BTreeSet<Arc<str>>,
+) -> Content {
+    let groups = model.topology().groups.iter();
+    let followers = groups.clone().flat_map(|it| &it.followers);
+    let routers = groups.map(|it| &it.source).chain(followers);
+    let ports = Vec::from_iter(routers.map(|it| &it.external_port));
+    let (mut bytes, mut rest, mut count) = (Vec::new(), &*ports, 2);
+    while let Some((next, later)) = rest.split_at_checked(count.min(rest.len()))
+        && !next.is_empty()
+    {
+        let request = live::of_ports(table, columns.iter().copied(), next.iter().copied());
+        let changes = live::fetch(connection, model, database, request).await;
+        let changes = changes.map_err(reason)?;
+        let rows = parts::encode_rows(&changes).map_err(reason)?;
+        if bytes.len() + rows.len() > MAX_BINDINGS_BYTES {
+            left_out.extend(rest.iter().copied().cloned());
+            break;
+        }
+        bytes.extend(rows);
+        // The other routers have about as many rows as these.
+        let rows_per_port = changes.len().div_ceil(next.len()).max(1);
+        (rest, count) = (later, (ROWS_PER_REQUEST / rows_per_port).clamp(1, 100));
+    }
+    Ok(bytes)
+}

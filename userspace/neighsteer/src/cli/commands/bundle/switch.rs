@@ -1,0 +1,156 @@
+//! Records what ovs-vswitchd has: flows, ports, forwarding tables, and traces of the frames that commands look at.
+
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use anyhow::{anyhow, ensure};
+
+use super::record::{add, reason};
+use crate::{
+    agent::{
+        Connection,
+        model::Model,
+        monitor::resubmits::{Tracing, measure},
+    },
+    audit::PortNames,
+    cli::{
+        bundle::{
+            Bundle,
+            parts::{self, Traces},
+        },
+        client::live,
+        commands::why,
+    },
+    openflow::{
+        Switch,
+        unixctl::{UnixCtlError, UnixCtlSession},
+    },
+};
+
+/// A trace takes the main thread of ovs-vswitchd, and has up to 1 MiB.
+const MAX_TRACING_TIME: Duration = Duration::from_secs(10);
+const MAX_TRACES_BYTES: usize = 24 << 20;
+
+/// The control socket, or why it is of no use.
+struct Control(Result<UnixCtlSession, String>);
+
+impl Control {
+    async fn call(&mut self, command: &str, arguments: &[&str]) -> Result<String, String> {
+        let session = self.0.as_mut().map_err(|reason| reason.clone())?;
+        session.call(command, arguments).await.map_err(|error| {
+            let is_usable = matches!(error, UnixCtlError::Command { .. });
+            let reason = reason(error);
+            if !is_usable {
+                self.0 = Err(reason.clone());
+            }
+            reason
+        })
+    }
+}
+
+pub(super) async fn record(
+    bundle: &mut Bundle,
+    connection: &Connection,
+    model: &Model,
+    addresses: &[IpAddr],
+) {
+    let mut control = Control(live::control(connection).await.map_err(reason));
+    let version = control.call("version", &[]).await.unwrap_or_default();
+    if let Some(version) = version.lines().next().and_then(|it| it.rsplit(' ').next()) {
+        let versions = &mut bundle.manifest.versions;
+        versions.insert("ovs-vswitchd".to_owned(), version.to_owned());
+    }
+    let ports = control.call("dpif/show", &[]).await;
+    add(bundle, parts::DATAPATH_PORTS, ports.map(String::into_bytes));
+
+    // The integration bridge has hundreds of thousands of flows, and the traces show those that matter.
+    let integration = live::id(model, "ovn-bridge").unwrap_or_else(|_| "br-int".into());
+    let bridges = model.rows().bridges.values().map(|it| &it.name);
+    let switch = Switch::new(&connection.ovs_run_directory);
+    for bridge in bridges.filter(|it| **it != integration) {
+        let fdb = control.call("fdb/show", &[bridge]).await;
+        add(bundle, &parts::fdb(bridge), fdb.map(String::into_bytes));
+        let flows = match &control.0 {
+            Ok(_) => switch.dump_flows(bridge, None).await.map_err(reason),
+            Err(reason) => Err(reason.clone()),
+        };
+        let ports = match &flows {
+            Ok(_) => switch.ports(bridge).await.map_err(reason),
+            Err(reason) => Err(reason.clone()),
+        };
+        let flows = flows.map(|it| parts::encode_flows(&it));
+        add(bundle, &parts::flows(bridge), flows);
+        let ports = ports.and_then(|it| parts::encode_ports(it).map_err(reason));
+        add(bundle, &parts::ports(bridge), ports);
+    }
+
+    if let Err(reason) = &control.0 {
+        return add(bundle, parts::TRACES, Err(reason.clone()));
+    }
+    let mut recorder = Recorder {
+        control,
+        traces: Traces::new(),
+        bytes: 0,
+        deadline: None,
+    };
+    let traced = recorder.trace_all(bundle, model, addresses).await;
+    bundle.manifest.traces_left_out = traced.err().map(reason);
+    let traces = parts::json(&recorder.traces).map_err(reason);
+    add(bundle, parts::TRACES, traces);
+}
+
+/// Traces each flow once, within the limits, and keeps the output.
+struct Recorder {
+    control: Control,
+    traces: Traces,
+    bytes: usize,
+    deadline: Option<Instant>,
+}
+
+impl Recorder {
+    async fn trace_all(
+        &mut self,
+        bundle: &Bundle,
+        model: &Model,
+        addresses: &[IpAddr],
+    ) -> anyhow::Result<()> {
+        for group in &model.topology().groups {
+            measure(group, &PortNames::of(model.rows(), &group.bridge), self).await?;
+        }
+        let record = async |bridge: &str, flow: &str| {
+            // Parsing the rows comes first, and costs ovs-vswitchd nothing.
+            (self.deadline).get_or_insert_with(|| Instant::now() + MAX_TRACING_TIME);
+            self.record(bridge, flow).await.map(drop)
+        };
+        why::record::frames(bundle, model, addresses, record).await
+    }
+
+    async fn record(&mut self, bridge: &str, flow: &str) -> anyhow::Result<&str> {
+        ensure!(
+            self.deadline.is_none_or(|it| Instant::now() < it),
+            "tracing took more than {} s",
+            MAX_TRACING_TIME.as_secs()
+        );
+        ensure!(
+            self.bytes < MAX_TRACES_BYTES,
+            "the traces have more than {} MiB",
+            MAX_TRACES_BYTES >> 20
+        );
+        let traces = self.traces.entry(bridge.to_owned()).or_default();
+        if !traces.contains_key(flow) {
+            let text = self.control.call("ofproto/trace", &[bridge, flow]).await;
+            let text = text.map_err(|reason| anyhow!(reason))?;
+            self.bytes += flow.len() + text.len();
+            traces.insert(flow.to_owned(), text);
+        }
+        Ok(traces.get(flow).map_or("", String::as_str))
+    }
+}
+
+impl Tracing for Recorder {
+    async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
+        self.record(bridge, flow).await.map(str::to_owned)
+    }
+}

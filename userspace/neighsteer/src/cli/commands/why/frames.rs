@@ -1,0 +1,113 @@
+//! The frames that are traced for a router and a neighbor.
+
+use std::net::IpAddr;
+
+use super::probe;
+use crate::{
+    audit::Fields,
+    frames::Neighbour,
+    ids::Mac,
+    openflow::{InstalledFlow, Port, unixctl::FdbEntry},
+    topology::{BridgeGroup, GatewayRouter, Prefix},
+};
+
+/// Stands in for a neighbor's MAC that is not known: a locally administered address.
+const ANY_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
+
+/// A frame, and the port that it comes in by.
+pub(super) type Frame = (Port, Fields);
+
+/// The frames between one router and one neighbor.
+pub(super) struct Frames<'a> {
+    group: &'a BridgeGroup,
+    patch: Port,
+    neighbor: IpAddr,
+    mac: Mac,
+    /// The port of the forwarding entry for the neighbor's MAC.
+    pub(super) port: Option<Port>,
+}
+
+impl<'a> Frames<'a> {
+    /// `fdb` has the entries of the routers' VLAN.
+    pub(super) fn new(
+        (group, router): (&'a BridgeGroup, &GatewayRouter),
+        (neighbor, mac): (IpAddr, Option<Mac>),
+        fdb: &[FdbEntry],
+    ) -> Self {
+        let entry = fdb.iter().find(|entry| Some(entry.mac) == mac);
+        Self {
+            group,
+            patch: Port::Number(router.ofport),
+            neighbor,
+            mac: mac.unwrap_or(ANY_MAC),
+            port: entry.and_then(|entry| entry.port),
+        }
+    }
+
+    /// A ping as the router sends it to the neighbor.
+    pub(super) fn packet(&self, source: Option<IpAddr>, destination: IpAddr) -> Frame {
+        let Self { group, mac, .. } = self;
+        let (protocol, from, to, kind) = match destination {
+            IpAddr::V4(_) => ("icmp", "nw_src", "nw_dst", "icmp_type=8"),
+            IpAddr::V6(_) => ("icmp6", "ipv6_src", "ipv6_dst", "icmpv6_type=128"),
+        };
+        let source = source.or(group.own_address(destination));
+        let source = source.map(|ip| format!(",{from}={ip}")).unwrap_or_default();
+        let vlan = group.gateway_vlan.map(|vlan| format!(",dl_vlan={vlan}"));
+        let (vlan, bridge_mac) = (vlan.unwrap_or_default(), group.bridge_mac);
+        let fields = Fields {
+            text: format!(
+                "{vlan},dl_src={bridge_mac},dl_dst={mac},{protocol}{source},{to}={destination},nw_ttl=63,{kind}"
+            ),
+            unsaid: Vec::new(),
+        };
+        (self.patch, fields)
+    }
+
+    /// The router's ARP request or neighbor solicitation.
+    pub(super) fn request(&self) -> Frame {
+        let request = probe::request(self.group, self.neighbor, self.group.gateway_vlan);
+        (self.patch, Fields::of(&request.unwrap_or_default()))
+    }
+
+    /// The neighbor's reply: the one that was received, else a usual one.
+    pub(super) fn reply(&self, received: Option<Vec<u8>>) -> anyhow::Result<Frame> {
+        let group = self.group;
+        let usual = || Neighbour::answer(group, self.neighbor, self.mac).to_frame();
+        let mut ingress = group.ingress_ports().map(|it| Port::Number(it.ofport));
+        let ingress = ingress.find(|it| Some(*it) == self.port);
+        let ingress = ingress.unwrap_or(Port::Number(group.uplink.ofport));
+        Ok((ingress, Fields::of(&received.map_or_else(usual, Ok)?)))
+    }
+}
+
+/// Whether no flow matches one of two IP destinations without the other. Packets for them then have the same trace.
+pub(super) fn are_alike(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
+    let fields = flows.iter().flat_map(|it| &it.flow.matches.other);
+    let mut fields = fields.filter_map(|it| it.split_once('='));
+    fields.all(|(name, value)| {
+        let is_destination = name.ends_with("nw_dst") || name.ends_with("ipv6_dst");
+        let is_alike = |prefix: Prefix| prefix.contains(one) == prefix.contains(other);
+        !is_destination || value.parse().is_ok_and(is_alike)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::openflow::parse_dump;
+
+    #[test]
+    fn destinations_are_alike_unless_a_flow_matches_only_one_or_has_a_mask_that_is_no_prefix() {
+        let alike = |matches: &str, one: &str, other: &str| {
+            let flows = parse_dump(&format!("{matches} actions=drop")).unwrap();
+            are_alike(&flows, one.parse().unwrap(), other.parse().unwrap())
+        };
+        assert!(alike("ip,nw_dst=10.0.0.0/8", "8.8.8.8", "9.9.9.9"));
+        assert!(alike("ip,nw_dst=10.0.0.0/8", "10.0.0.1", "10.0.0.2"));
+        assert!(alike("ip,nw_src=8.8.8.8", "8.8.8.8", "9.9.9.9"));
+        assert!(!alike("ip,nw_dst=8.8.8.8", "8.8.8.8", "9.9.9.9"));
+        assert!(!alike("ipv6,ipv6_dst=fd00::/8", "fd00::1", "2001:db8::1"));
+        assert!(!alike("ip,nw_dst=0.0.0.1/0.0.0.255", "8.8.8.8", "9.9.9.9"));
+    }
+}

@@ -1,0 +1,175 @@
+//! Chooses the frames that a bundle has traces of: those that `why` will most likely need.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
+
+use super::{
+    frames::{Frame, Frames},
+    running,
+};
+use crate::{
+    agent::{
+        api::socket::{Command, IncidentsAnswer},
+        model::Model,
+        monitor::resubmits::flow,
+    },
+    cli::bundle::{Bundle, parts},
+    gateway::{Gateway, Northbound},
+    ids::Mac,
+    incidents::Listed,
+    openflow::unixctl::FdbEntry,
+    plan::COOKIE,
+    topology::BridgeGroup,
+    why::check_route,
+};
+
+/// Addresses for documentation, which stand in for all that are behind a next hop.
+pub(super) const REMOTE: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),
+];
+/// Of the neighbors in open incidents, and of the other neighbors.
+const MAX_NEIGHBORS: usize = 32;
+
+/// Calls `trace` with a bridge and a flow for each frame, the most important first, until it fails.
+pub(crate) async fn frames(
+    bundle: &Bundle,
+    model: &Model,
+    given: &[IpAddr],
+    mut trace: impl AsyncFnMut(&str, &str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let node = Node::of(bundle)?;
+    let groups = model.topology().groups.iter();
+    let bridges = groups.map(|group| Bridge::of(bundle, model, group));
+    let bridges = bridges.collect::<anyhow::Result<Vec<_>>>()?;
+
+    let incidents = bundle.answer::<IncidentsAnswer>(Command::Incidents);
+    let incidents = incidents.unwrap_or_default().open;
+    let subjects = incidents.iter().flat_map(|it| it.issue.subject.parse());
+    let routes = model.rows().routes.values();
+    let next_hops: BTreeSet<IpAddr> = routes.flat_map(|it| it.next_hop.parse()).collect();
+    let usual = REMOTE.into_iter().chain(next_hops);
+    let usual = usual.chain(subjects.take(MAX_NEIGHBORS));
+    let mut others = Vec::from_iter(&node.listed);
+    others.sort_by_key(|it| Reverse(it.claims.first().map(|claim| claim.last_ms)));
+    // Without an agent, only the routers know neighbors.
+    let learnt = bridges.iter().flat_map(|it| it.learnt.keys());
+    let others = others.iter().map(|it| it.address);
+    let others = others.chain(learnt.map(|(_, ip)| *ip));
+
+    let mut done = BTreeSet::new();
+    let tiers: [(Vec<IpAddr>, usize); 3] = [
+        (given.to_vec(), usize::MAX),
+        (usual.collect(), usize::MAX),
+        (others.collect(), MAX_NEIGHBORS),
+    ];
+    for (addresses, max) in tiers {
+        // Unless the bridge is steered, a request is flooded to all routers, and its trace is long.
+        let mut requests = Vec::new();
+        for address in (addresses.into_iter().filter(|it| done.insert(*it))).take(max) {
+            for bridge in &bridges {
+                let name = &*bridge.group.bridge;
+                let [frames, its_requests] = bridge.frames(&node, address)?;
+                for (port, fields) in frames {
+                    trace(name, &flow(port, &fields)).await?;
+                }
+                requests.extend(its_requests.into_iter().map(|frame| (name, frame)));
+            }
+        }
+        for (name, (port, fields)) in requests {
+            trace(name, &flow(port, &fields)).await?;
+        }
+    }
+    Ok(())
+}
+
+struct Node {
+    northbound: Northbound,
+    listed: Vec<Listed>,
+}
+
+impl Node {
+    fn of(bundle: &Bundle) -> anyhow::Result<Self> {
+        Ok(Self {
+            northbound: bundle.northbound()?,
+            listed: bundle.answer(Command::Neighbours).unwrap_or_default(),
+        })
+    }
+}
+
+/// MACs by router port and address.
+type Macs = BTreeMap<(Arc<str>, IpAddr), Mac>;
+
+struct Bridge<'a> {
+    group: &'a BridgeGroup,
+    gateway: Gateway,
+    fdb: Vec<FdbEntry>,
+    has_our_flows: bool,
+    /// The routers whose rows the bundle has.
+    ports: BTreeSet<Arc<str>>,
+    statics: Macs,
+    learnt: Macs,
+}
+
+impl<'a> Bridge<'a> {
+    fn of(bundle: &Bundle, model: &Model, group: &'a BridgeGroup) -> anyhow::Result<Self> {
+        let addresses = bundle.host()?.addresses.remove(&*group.bridge);
+        let gateway = Gateway::of(group)
+            .with_nat_addresses(model.rows())
+            .with_host_addresses(addresses.unwrap_or_default());
+        let mut fdb = bundle.fdb(&group.bridge)?;
+        fdb.retain(|entry| entry.vlan == gateway.vlan());
+        let flows = bundle.flows(&group.bridge)?;
+        let ports: BTreeSet<_> =
+            (group.routers().map(|it| Arc::clone(&it.external_port))).collect();
+        let manifest = &bundle.manifest;
+        let ports = &(&ports - &manifest.bindings_left_out) - &manifest.static_bindings_left_out;
+        let statics = bundle.static_rows(&ports)?.into_iter();
+        let statics = statics.filter_map(|it| Some(((it.port, it.ip?), it.mac?)));
+        let statics = statics.collect();
+        let learnt = bundle.binding_rows(parts::BINDINGS, &ports)?.into_iter();
+        let learnt = learnt.filter_map(|it| Some(((it.port, it.ip), it.mac?)));
+        Ok(Self {
+            group,
+            gateway,
+            fdb,
+            has_our_flows: flows.iter().any(|it| it.flow.cookie == COOKIE),
+            ports,
+            statics,
+            learnt: learnt.collect(),
+        })
+    }
+
+    /// Of all routers and their pods: the replies and packets for an address, and the requests.
+    fn frames(&self, node: &Node, address: IpAddr) -> anyhow::Result<[Vec<Frame>; 2]> {
+        let (group, northbound) = (self.group, &node.northbound);
+        let (mut frames, mut requests) = (Vec::new(), Vec::new());
+        let mut seen = BTreeMap::new();
+        for router in (group.routers()).filter(|it| self.ports.contains(&it.external_port)) {
+            let pods = northbound.pods().filter(|it| it.network == router.network);
+            let senders = [&[][..]].into_iter().chain(pods.map(|it| &*it.addresses));
+            let mut paths = BTreeSet::new();
+            for pod in senders {
+                let route = check_route(northbound, (group, &self.gateway), router, pod, address);
+                let neighbors = route.neighbors.into_iter().filter(|_| !route.is_by_host);
+                paths.extend(neighbors.map(|neighbor| (neighbor, route.source)));
+            }
+            for (neighbor, source) in paths {
+                let key = (Arc::clone(&router.external_port), neighbor);
+                let bound = self.statics.get(&key).or(self.learnt.get(&key)).copied();
+                let seen = seen.entry(neighbor);
+                let seen = seen.or_insert_with(|| running::last_mac(&node.listed, group, neighbor));
+                let of_router = Frames::new((group, router), (neighbor, seen.or(bound)), &self.fdb);
+                frames.extend([of_router.reply(None)?, of_router.packet(source, address)]);
+                if bound.is_none() || self.has_our_flows {
+                    requests.push(of_router.request());
+                }
+            }
+        }
+        Ok([frames, requests])
+    }
+}
