@@ -45,6 +45,8 @@ pub struct AgentStatus {
     pub version: Word,
     /// The node's name: `--node-name`, else that of its Node object, else the host name.
     pub node: String,
+    /// The version of the ovn-northd that was last active, such as `26.03.1`; `None` if it is not known.
+    pub ovn_version: Option<String>,
     /// What kind of node this is.
     #[serde(deserialize_with = "or_default")]
     pub mode: NodeMode,
@@ -122,6 +124,9 @@ impl AgentStatus {
         };
         Self {
             node: node_name(config, parts.nodes.zip(Some(topology))),
+            ovn_version: (parts.northd_version)
+                .and_then(|it| it.trim().split('-').next())
+                .map(str::to_owned),
             paused: parts.paused,
             settled,
             steering_gate: config.gates.steering(),
@@ -179,6 +184,8 @@ impl AgentStatus {
 pub(crate) struct Parts<'a> {
     pub(crate) config: &'a AgentConfig,
     pub(crate) topology: &'a Topology,
+    /// `northd_internal_version`.
+    pub(crate) northd_version: Option<&'a str>,
     pub(crate) paused: bool,
     pub(crate) databases: &'a BTreeMap<Word, DatabaseStatus>,
     pub(crate) desired: &'a Desired,

@@ -12,6 +12,7 @@ use crate::agent::{
     },
     monitor::Known,
 };
+use crate::statics::northd_version;
 
 impl Driver {
     pub(super) fn call(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
@@ -84,6 +85,7 @@ impl Driver {
         AgentStatus::of(Parts {
             config: &self.config,
             topology: self.model.topology(),
+            northd_version: northd_version(self.model.rows()).map(|it| &**it),
             paused: self.state.paused(),
             databases: &self.statuses,
             desired: &self.desired.borrow(),
