@@ -62,6 +62,14 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     shared: &Shared,
 ) -> io::Result<bool> {
+    let cluster = shared.state().cluster.clone();
+    if let Some(cluster) = cluster {
+        let token = format!("Bearer {}", shared.state().token);
+        return match request.headers.get("authorization") == Some(&token) {
+            true => cluster.answer(request, stream).await,
+            false => say(stream, 401, &failure(401)).await,
+        };
+    }
     if request.method == "POST" && request.path == EVENTS {
         let event = serde_json::from_slice(&request.body)?;
         shared.state().events.push(event);
@@ -121,7 +129,11 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-async fn say<S: AsyncWrite + Unpin>(stream: &mut S, status: u16, body: &Value) -> io::Result<bool> {
+pub(super) async fn say<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    status: u16,
+    body: &Value,
+) -> io::Result<bool> {
     let body = body.to_string();
     head(stream, status, Some(body.len())).await?;
     stream.write_all(body.as_bytes()).await?;
@@ -262,7 +274,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Waits until the client goes.
-async fn gone<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<bool> {
+pub(super) async fn gone<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<bool> {
     let mut byte = [0];
     while stream.read(&mut byte).await? > 0 {}
     Ok(false)

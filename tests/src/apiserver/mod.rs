@@ -1,7 +1,10 @@
 //! A Kubernetes API server of the tests' own: lists and watches of two kinds over HTTPS, with real
-//! resource versions, bookmarks, 410 Gone, a token, and faults on demand.
+//! resource versions, bookmarks, 410 Gone, a token, and faults on demand. With a [`Cluster`] it
+//! also has pods, runs commands in them, and checks rights.
 
 mod answer;
+mod cluster;
+mod exec;
 mod http;
 mod objects;
 mod store;
@@ -23,6 +26,8 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
+pub use cluster::{Cluster, Right};
+pub use exec::Exec;
 use objects::Objects;
 use store::Store;
 pub use store::{NODES, UPLINK_STATES};
@@ -105,6 +110,7 @@ struct State {
     recorded: Vec<Recorded>,
     events: Vec<Value>,
     objects: Objects,
+    cluster: Option<Arc<Cluster>>,
     faults: Vec<(&'static str, Verb, Fault)>,
     /// Connections of former ones are cut.
     epoch: u64,
@@ -220,6 +226,11 @@ impl ApiServer {
     /// Forgets what has changed up to now: a client that goes on from before the last change gets 410 Gone.
     pub fn compact(&self) {
         self.change(|state| state.store.compact());
+    }
+
+    /// From now on answers every request from this cluster, and from nothing else.
+    pub fn serve_cluster(&self, cluster: Cluster) {
+        self.change(|state| state.cluster = Some(Arc::new(cluster)));
     }
 
     /// Whether the server knows a kind.

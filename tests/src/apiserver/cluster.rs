@@ -1,0 +1,183 @@
+//! A cluster as a user of `kubectl` meets it: objects of any kind in pages, labels, rights, and commands in pods.
+
+use std::{collections::BTreeMap, fmt, io, sync::Arc};
+
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    task::spawn_blocking,
+};
+
+use super::{answer::say, exec::Exec, http::Request};
+
+type Commands = dyn Fn(&str, &[&str]) -> Exec + Send + Sync;
+
+/// Objects that do not change, and what commands in their pods do.
+pub struct Cluster {
+    /// By the path of their list.
+    objects: BTreeMap<String, Vec<Value>>,
+    commands: Arc<Commands>,
+    /// The user's rights; `None` = all.
+    pub rights: Option<Vec<Right>>,
+}
+
+/// One verb on one resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Right {
+    /// `None` = in the whole cluster.
+    pub namespace: Option<String>,
+    /// Such as `list`.
+    pub verb: String,
+    /// Such as `pods/exec`.
+    pub resource: String,
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Cluster")
+    }
+}
+
+impl Cluster {
+    /// A cluster without objects. `commands` gets a pod's name and the command's words, and may block.
+    pub fn new(commands: impl Fn(&str, &[&str]) -> Exec + Send + Sync + 'static) -> Self {
+        Self {
+            objects: BTreeMap::new(),
+            commands: Arc::new(commands),
+            rights: None,
+        }
+    }
+
+    /// Adds an object to the list at this path.
+    pub fn add(&mut self, path: &str, object: Value) {
+        self.objects
+            .entry(path.to_owned())
+            .or_default()
+            .push(object);
+    }
+
+    /// Adds a node, and a running pod `agent-NODE` as the chart makes it; `change` may alter the pod.
+    pub fn add_agent(&mut self, node: &str, change: impl FnOnce(&mut Value)) {
+        let mut pod = json!({
+            "metadata": {"name": format!("agent-{node}"), "labels": {"k8s-app": "neighsteer", "mode": "full"}},
+            "spec": {"nodeName": node, "containers": [{"name": "agent", "image": "neighsteer:0.1.0"}]},
+            "status": {
+                "phase": "Running",
+                "conditions": [{"type": "Ready", "status": "True"}],
+                "containerStatuses": [{"name": "agent", "state": {"running": {}}}],
+            },
+        });
+        change(&mut pod);
+        self.add("/api/v1/namespaces/ovn-kubernetes/pods", pod);
+        let metadata = json!({"name": node, "labels": {"kubernetes.io/hostname": node}});
+        self.add(super::NODES, json!({"metadata": metadata}));
+    }
+
+    /// Whether the connection may go on.
+    pub(super) async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        request: &Request,
+        stream: &mut S,
+    ) -> io::Result<bool> {
+        let parts = Vec::from_iter(request.path.split('/').skip(1));
+        let is_core = parts.first() == Some(&"api");
+        let (namespace, parts) = match parts.get(if is_core { 2 } else { 3 }..).unwrap_or_default()
+        {
+            ["namespaces", namespace, rest @ ..] => (Some(*namespace), rest),
+            rest => (None, rest),
+        };
+        let (verbs, resource) = match parts {
+            [resource] => (&["list"][..], *resource),
+            [resource, _] => (&["get"][..], *resource),
+            ["pods", _, "exec"] => (&["get", "create"][..], "pods/exec"),
+            _ => {
+                return refuse(
+                    stream,
+                    404,
+                    "the server could not find the requested resource",
+                )
+                .await;
+            }
+        };
+        if let Some(verb) = verbs
+            .iter()
+            .find(|it| !self.allows(namespace, it, resource))
+        {
+            let scope = namespace.map(|it| format!("in the namespace \"{it}\""));
+            let message = format!(
+                "{resource} is forbidden: User \"u\" cannot {verb} resource \"{resource}\" in API group \"\" {}",
+                scope.as_deref().unwrap_or("at the cluster scope")
+            );
+            return refuse(stream, 403, &message).await;
+        }
+        let query = Vec::from_iter(form_urlencoded::parse(request.query.as_bytes()).into_owned());
+        let values = |name: &str| {
+            let pairs = query.iter().filter(|it| it.0 == name);
+            Vec::from_iter(pairs.map(|it| it.1.clone()))
+        };
+        match parts {
+            [_, pod, _] => {
+                let (commands, pod) = (Arc::clone(&self.commands), (*pod).to_owned());
+                let words = values("command");
+                let run = move || commands(&pod, &Vec::from_iter(words.iter().map(|it| &**it)));
+                spawn_blocking(run).await?.play(stream).await
+            }
+            [_, name] => {
+                let list = request.path.rsplit_once('/').unwrap_or_default().0;
+                let mut objects = self.objects.get(list).into_iter().flatten();
+                match objects.find(|it| it["metadata"]["name"] == *name) {
+                    Some(object) => say(stream, 200, object).await,
+                    None => refuse(stream, 404, &format!("{resource} \"{name}\" not found")).await,
+                }
+            }
+            _ if !is_core && !self.objects.contains_key(&request.path) => {
+                refuse(
+                    stream,
+                    404,
+                    "the server could not find the requested resource",
+                )
+                .await
+            }
+            _ => {
+                let number = |name| values(name).first().and_then(|it| it.parse().ok());
+                let (start, limit) = (number("continue").unwrap_or(0), number("limit"));
+                let selector = values("labelSelector").concat();
+                let page = self.page(&request.path, &selector, start, limit.unwrap_or(usize::MAX));
+                say(stream, 200, &page).await
+            }
+        }
+    }
+
+    fn allows(&self, namespace: Option<&str>, verb: &str, resource: &str) -> bool {
+        let fits = |it: &Right| {
+            let is_here = it.namespace.is_none() || it.namespace.as_deref() == namespace;
+            is_here && it.verb == verb && it.resource == resource
+        };
+        self.rights.as_ref().is_none_or(|it| it.iter().any(fits))
+    }
+
+    /// A selector has only `KEY=VALUE` terms.
+    fn page(&self, path: &str, selector: &str, start: usize, limit: usize) -> Value {
+        let objects = self.objects.get(path).into_iter().flatten();
+        let objects = objects.filter(|object| {
+            let mut terms = selector.split(',').filter_map(|it| it.split_once('='));
+            terms.all(|(key, value)| object["metadata"]["labels"][key] == value)
+        });
+        let mut objects = objects.skip(start);
+        let items = Vec::from_iter(objects.by_ref().take(limit));
+        let metadata = match objects.next() {
+            Some(_) => json!({"continue": (start + items.len()).to_string()}),
+            None => json!({}),
+        };
+        json!({"metadata": metadata, "items": items})
+    }
+}
+
+pub(super) async fn refuse<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    code: u16,
+    message: &str,
+) -> io::Result<bool> {
+    let status = json!({"kind": "Status", "status": "Failure", "message": message, "code": code});
+    say(stream, code, &status).await
+}

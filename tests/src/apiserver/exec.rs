@@ -1,0 +1,96 @@
+//! A command in a pod, as the API server streams it over a WebSocket (`v5.channel.k8s.io`).
+
+use std::{io, process::Output, time::Duration};
+
+use futures_util::{SinkExt as _, StreamExt as _};
+use serde_json::json;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
+    time::sleep,
+};
+use tokio_tungstenite::{
+    WebSocketStream,
+    tungstenite::protocol::{Message, Role},
+};
+
+use super::{answer::gone, cluster::refuse};
+
+/// A kubelet's messages have at most this size.
+const CHUNK: usize = 32 << 10;
+
+/// What a command does.
+#[derive(Clone, Debug)]
+pub enum Exec {
+    /// It prints to standard output and standard error, and ends with a code.
+    Ends(Vec<u8>, String, i32),
+    /// It does that after a time.
+    After(Duration, Box<Self>),
+    /// The server does not reach the kubelet, and says nothing until the client goes.
+    Hangs,
+    /// The server answers with this HTTP status and message.
+    Refused(u16, String),
+    /// It prints this, and the connection ends without an exit code.
+    BreaksOff(Vec<u8>),
+    /// It prints spaces until the client goes.
+    Endless,
+}
+
+impl From<Output> for Exec {
+    fn from(output: Output) -> Self {
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        Self::Ends(output.stdout, stderr, output.status.code().unwrap_or(137))
+    }
+}
+
+impl Exec {
+    /// Whether the connection may go on.
+    pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
+        mut self,
+        stream: &mut S,
+    ) -> io::Result<bool> {
+        while let Self::After(time, then) = self {
+            sleep(time).await;
+            self = *then;
+        }
+        match &self {
+            Self::Hangs => return gone(stream).await,
+            Self::Refused(code, message) => return refuse(stream, *code, message).await,
+            _ => {}
+        }
+        let head = "HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: Upgrade\r\n\
+                    sec-websocket-protocol: v5.channel.k8s.io\r\n\r\n";
+        stream.write_all(head.as_bytes()).await?;
+        let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
+        let mut send = async |channel: u8, bytes: &[u8]| {
+            let message = Message::binary([&[channel], bytes].concat());
+            socket.send(message).await.map_err(io::Error::other)
+        };
+        // The real server begins with an empty message.
+        send(1, &[]).await?;
+        if let Self::Ends(stdout, ..) | Self::BreaksOff(stdout) = &self {
+            for chunk in stdout.chunks(CHUNK) {
+                send(1, chunk).await?;
+            }
+        }
+        match self {
+            Self::Ends(_, stderr, code) => {
+                send(2, stderr.as_bytes()).await?;
+                let status = match code {
+                    0 => json!({"metadata": {}, "status": "Success"}),
+                    _ => json!({
+                        "status": "Failure", "reason": "NonZeroExitCode", "message": "command terminated",
+                        "details": {"causes": [{"reason": "ExitCode", "message": code.to_string()}]},
+                    }),
+                };
+                send(3, status.to_string().as_bytes()).await?;
+                // Waits for the client's close.
+                socket.next().await;
+            }
+            Self::Endless => loop {
+                send(1, &[b' '; CHUNK]).await?;
+            },
+            _ => {}
+        }
+        Ok(false)
+    }
+}

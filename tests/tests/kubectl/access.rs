@@ -1,0 +1,173 @@
+//! The kubeconfig, kubectl's flags, and rights.
+
+use std::fs;
+
+use neighsteer_tests::apiserver::{Cluster, Right};
+use serde_json::{Value, json};
+
+use crate::{
+    cluster, node, older,
+    plugin::{Ended, Plugin, binary},
+};
+
+/// The rights of the Role, and those of the ClusterRole.
+fn shipped_rights() -> [Vec<Right>; 2] {
+    let (role, cluster_role) = include_str!("../../../deploy/krew/rbac.yaml")
+        .split_once("\n---\n")
+        .unwrap();
+    [role, cluster_role].map(|text| {
+        let role: Value = serde_saphyr::from_str(text).unwrap();
+        let words = |it: &Value| serde_json::from_value::<Vec<String>>(it.clone()).unwrap();
+        let mut rights = Vec::new();
+        for rule in role["rules"].as_array().unwrap() {
+            for resource in words(&rule["resources"]) {
+                rights.extend(words(&rule["verbs"]).into_iter().map(|verb| Right {
+                    namespace: role["metadata"]["namespace"].as_str().map(str::to_owned),
+                    verb,
+                    resource: resource.clone(),
+                }));
+            }
+        }
+        rights
+    })
+}
+
+fn with_rights(rights: Option<Vec<Right>>) -> Plugin {
+    let mut cluster = cluster(100, |_, words| older(words));
+    let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
+    cluster.add("/api/v1/namespaces/shop/pods", pod);
+    cluster.rights = rights;
+    Plugin::new(cluster)
+}
+
+#[track_caller]
+fn one_line(ended: Ended, text: &str) {
+    let ended = ended.expect(2, &[text]);
+    assert!(ended.stdout.is_empty() && ended.stderr.lines().count() == 1);
+}
+
+#[test]
+fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_line() {
+    let [role, cluster_role] = shipped_rights();
+    for missing in &role {
+        let plugin = with_rights(Some(
+            role.iter().filter(|it| *it != missing).cloned().collect(),
+        ));
+        let (verb, resource) = (&missing.verb, &missing.resource);
+        let text =
+            format!("you lack the right to {verb} {resource} in the namespace ovn-kubernetes");
+        for command in [
+            "status",
+            "incidents",
+            "neighbors 172.18.0.1",
+            "check",
+            "bundle out",
+        ] {
+            one_line(plugin.run(command), &text);
+        }
+    }
+    let plugin = with_rights(Some(role.clone()));
+    for command in ["status", "incidents", "check", "bundle"] {
+        plugin
+            .run(&format!("{command} --node node-001"))
+            .expect(0, &[]);
+    }
+    let note =
+        "services were not searched: you lack the right to list services in the whole cluster";
+    plugin
+        .run("neighbors 172.18.0.1 --node node-001")
+        .expect(0, &["is at 02:42:ac:12:00:01", note]);
+    one_line(
+        plugin.run("why shop/web 172.18.0.1"),
+        "the right to get pods in the namespace shop",
+    );
+    one_line(
+        plugin.run("status --node-selector a=b"),
+        "the right to list nodes in the whole cluster",
+    );
+
+    let plugin = with_rights(Some([role, cluster_role].concat()));
+    plugin.run("why shop/web 172.18.0.1").expect(0, &[]);
+    let ended = plugin
+        .run("neighbors 172.18.0.1 --node node-001")
+        .expect(0, &[]);
+    assert!(!ended.stdout.contains("note"));
+}
+
+#[test]
+fn flags_choose_the_agents_and_the_nodes() {
+    let plugin = with_rights(None);
+    let selected =
+        "incidents -n ovn-kubernetes -l mode=full --node-selector kubernetes.io/hostname=node-099";
+    plugin.run(selected).expect(0, &["on 1 node"]);
+    for (flags, text) in [
+        (
+            "-n shop",
+            "no pod has the labels k8s-app=neighsteer in shop",
+        ),
+        (
+            "-l a=b",
+            "in ovn-kubernetes, openshift-ovn-kubernetes, default: install the chart",
+        ),
+        ("--node node-001,gone", "no agent's pod is on gone"),
+        (
+            "--node-selector a=b",
+            "no agent's pod is on a selected node with the labels a=b",
+        ),
+        ("--context gone", "it has no context gone"),
+        ("--cluster gone", "it has no cluster gone"),
+        ("--kubeconfig gone", "gone: No such file"),
+    ] {
+        one_line(plugin.run(&format!("incidents {flags}")), text);
+    }
+}
+
+#[test]
+fn credentials_that_fail_are_one_line_without_a_secret() {
+    let plugin = Plugin::new(Cluster::new(|_, _| unreachable!()));
+    let good = fs::read_to_string(plugin.server.kubeconfig()).unwrap();
+    let (start, _) = good.split_once("users:").unwrap();
+    let exec = "exec: {apiVersion: client.authentication.k8s.io/v1, command: /bin/sh, args: [-c, 'echo hunter2; exit $0'";
+    for (user, text) in [
+        (
+            "token: hunter2".to_owned(),
+            "does not accept your credentials",
+        ),
+        (
+            r#"token: "hunter2\nx""#.to_owned(),
+            "an HTTP header cannot hold",
+        ),
+        ("token: [hunter2".to_owned(), "invalid YAML"),
+        (
+            "client-certificate-data: hunter2, client-key-data: hunter2".to_owned(),
+            "cannot be",
+        ),
+        (format!("{exec}, '1']}}"), "the credential plugin failed"),
+        (format!("{exec}, '0']}}"), "no usable credentials"),
+    ] {
+        let config = format!("{start}users: [{{name: u, user: {{{user}}}}}]\n");
+        fs::write(plugin.folder.path().join("config"), config).unwrap();
+        let ended = plugin.run("status --kubeconfig config");
+        assert!(!ended.stderr.contains("hunter2"), "{ended:?}");
+        one_line(ended, text);
+    }
+    plugin.server.write_token("first\n").unwrap();
+    one_line(plugin.run("status"), "no pod has the labels");
+}
+
+#[test]
+fn kubectl_finds_the_plugin_and_hands_it_the_flags() {
+    let plugin = with_rights(None);
+    let path = std::env::var("PATH").unwrap();
+    let mut kubectl = plugin.command("kubectl");
+    kubectl.env(
+        "PATH",
+        format!("{}:{path}", binary().parent().unwrap().display()),
+    );
+    kubectl.args("neighsteer incidents --context tested --node node-001 -o json".split(' '));
+    let ended = Ended::from(kubectl.output().unwrap()).expect(0, &[]);
+    assert_eq!(
+        ended.json(),
+        json!({"open": [], "left_out": {}, "answered": 1, "unanswered": {}})
+    );
+}

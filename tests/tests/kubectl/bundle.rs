@@ -1,0 +1,103 @@
+//! `bundle` keeps whole and harmless archives, and writes nothing outside its folder.
+
+use std::{fs, io::Write as _, os::unix::fs::PermissionsExt as _, path::Path};
+
+use flate2::{Compression, write::GzEncoder};
+use neighsteer_tests::apiserver::Exec;
+use serde_json::{Value, json};
+use tar::{EntryType, Header};
+
+use crate::{cluster, fails, older, plugin::Plugin, recorded};
+
+/// An archive of one entry, which claims to have `size` bytes.
+fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
+    let mut header = Header::new_gnu();
+    // `set_path` refuses some of these paths.
+    header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
+    header.set_entry_type(kind);
+    header.set_size(size);
+    header.set_cksum();
+    let mut tar = [header.as_bytes(), content].concat();
+    tar.resize(tar.len().next_multiple_of(512) + 1_024, 0);
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(&tar).unwrap();
+    gzip.finish().unwrap()
+}
+
+fn file(path: &str) -> Vec<u8> {
+    archive(path, EntryType::Regular, 2, b"{}")
+}
+
+fn names(folder: &Path) -> Vec<String> {
+    let entries = fs::read_dir(folder).unwrap();
+    let mut names =
+        Vec::from_iter(entries.map(|it| it.unwrap().file_name().into_string().unwrap()));
+    names.sort();
+    names
+}
+
+#[test]
+fn only_whole_archives_that_stay_in_their_folder_are_saved() {
+    let mut cluster = cluster(14, |number, words| {
+        let good = file("node/status.json");
+        let bytes = match number {
+            1 => return older(words),
+            2 => file("node/../../evil"),
+            3 => file("/etc/evil"),
+            4 => archive("node/link", EntryType::Symlink, 0, b""),
+            5 => archive("././@LongLink", EntryType::GNULongName, 8, b"../evil\0"),
+            6 => archive("node/large", EntryType::Regular, 1 << 40, b""),
+            7 => good[..good.len() - 4].to_vec(),
+            8 => [good, file(r"..\hidden")].concat(),
+            9 => return Exec::BreaksOff(good),
+            10 => return Exec::Endless,
+            11 => return fails("no database answers"),
+            12 => b"not an archive".to_vec(),
+            13 => good.repeat(4_097),
+            _ => good,
+        };
+        assert_eq!(words, ["bundle", "-"]);
+        Exec::Ends(bytes, String::new(), 0)
+    });
+    cluster.add_agent("../evil", |pod| pod["metadata"]["name"] = json!("agent-0"));
+    let plugin = Plugin::new(cluster);
+    plugin.run("bundle case --request-timeout 5m").expect(
+        1,
+        &[
+            "saved 2 nodes in case",
+            "node-001: the agent is too old for `bundle`",
+            "node-002: the archive is refused: its path node/../../evil leads out of its folder",
+            "node-003: the archive is refused: its path /etc/evil leads out",
+            "node-004: the archive is refused: its entry node/link is neither a file nor a folder",
+            "node-005: the archive is refused: its path ../evil",
+            "node-006: the archive is refused: it is larger than 128 MiB when unpacked",
+            "node-007: the archive is refused",
+            r"node-008: the archive is refused: its path ..\hidden leads out",
+            "node-009: the connection ended before the command did",
+            "node-010: the answer is larger than 64 MiB",
+            "node-011: no database answers",
+            "node-012: the archive is refused",
+            "node-013: the archive is refused: it has more than 4096 entries",
+            "../evil: the node's name is not valid as a file name",
+        ],
+    );
+    let case = plugin.folder.path().join("case");
+    assert_eq!(names(plugin.folder.path()), ["case"]);
+    assert_eq!(
+        names(&case),
+        ["index.json", "node-000.tar.gz", "node-001.answers"]
+    );
+    assert_eq!(case.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    let read = |name: &str| fs::read(case.join(name)).unwrap();
+    let json = |name| serde_json::from_slice::<Value>(&read(name)).unwrap();
+    assert_eq!(read("node-000.tar.gz"), file("node/status.json"));
+    assert_eq!(json("node-001.answers/audit.json"), recorded("audit"));
+    assert_eq!(
+        json("index.json")["unanswered"]["node-011"],
+        "no database answers"
+    );
+
+    plugin
+        .run("bundle case")
+        .expect(2, &["the folder case is not empty"]);
+}

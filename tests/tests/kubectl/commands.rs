@@ -1,0 +1,229 @@
+//! What `status`, `neighbors`, `why` and `check` make of their nodes' answers.
+
+use neighsteer_tests::apiserver::{Exec, NODES};
+use serde_json::{Value, json};
+
+use crate::{
+    ONE, OTHER, cluster, fails, incident, node, now_ms, older, plugin::Plugin, prints, recorded,
+};
+
+#[test]
+fn status_has_a_line_for_each_node_and_lists_a_problem_of_several_nodes_once() {
+    let mut cluster = cluster(5, |number, words| {
+        let mut status = recorded(if number == 0 {
+            "status"
+        } else {
+            "status-steered"
+        });
+        match (number, words) {
+            (_, ["status"]) => {
+                let text = "agent 0.1.0\nproblem: database OVN_Southbound is disconnected\n\
+                            problem: no reply; pods lose packets; to do: find the host\n";
+                return Exec::Ends(text.into(), String::new(), 1);
+            }
+            (1, _) => status["ovn_version"] = json!("26.03.1"),
+            (2, _) => status["paused"] = json!(true),
+            (3.., _) => {
+                status["incidents"] = json!([incident("no-answer", "172.18.0.1", "no reply")])
+            }
+            _ => {}
+        }
+        prints(&status, (number >= 3).into())
+    });
+    cluster.add(NODES, json!({"metadata": {"name": "windows-1"}}));
+    let plugin = Plugin::new(cluster);
+    plugin.run("status").expect(1, &[
+        "NODE VERSION OVN NETWORKS STATE INCIDENTS PROBLEMS\nnode-000 0.1.0 - 11 observing 0 0\n\
+         node-001 0.1.0 26.03.1 11 steering 0 0\nnode-002 0.1.0 - 11 paused 0 0\nnode-003 0.1.0 - 11 steering 1 1\n",
+        "problems:\n node-003, node-004: database OVN_Southbound is disconnected\n\n",
+        "nodes without an agent:\n windows-1",
+    ]);
+    let wide = ["0 0 full br-ex agent-node-001 neighsteer:0.1.0"];
+    plugin
+        .run("status --node node-001 -o wide")
+        .expect(0, &wide);
+    let json = plugin.run("-o json status").json();
+    assert_eq!(json["nodes"]["node-002"]["state"], "paused");
+    let yaml: Value = serde_saphyr::from_str(&plugin.run("status -oyaml").stdout).unwrap();
+    assert_eq!(yaml, json);
+}
+
+/// An entry for 172.18.0.9 whose last frame and bindings have this MAC.
+fn neighbor(mac: &str, seconds_ago: i64) -> Value {
+    let mut it = recorded("neighbors")[0].take();
+    (it["address"], it["role"]) = (json!("172.18.0.9"), Value::Null);
+    (it["source"], it["routers"]) = (json!(mac), json!(11));
+    it["claims"][0]["mac"] = json!(mac);
+    it["claims"][0]["last_ms"] = json!(now_ms() - seconds_ago * 1_000);
+    it
+}
+
+#[test]
+fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
+    let mut cluster = cluster(5, |number, words| {
+        let entry = match number {
+            0 | 1 => neighbor(ONE, 600 * (number as i64 + 1)),
+            2 => neighbor(OTHER, 3_600),
+            // Its clock is wrong.
+            3 => neighbor(OTHER, -86_400),
+            _ => return prints(&json!([]), 0),
+        };
+        let is_wanted = entry["address"] == words[1] || entry["source"] == words[1];
+        prints(&json!(Vec::from_iter(is_wanted.then_some(entry))), 0)
+    });
+    let gateway = json!({"default": {"mac-address": ONE, "ip-addresses": ["fd00::3/64"]}});
+    let annotations = json!({"k8s.ovn.org/l3-gateway-config": gateway.to_string()});
+    cluster.add(
+        NODES,
+        json!({"metadata": {"name": "egress-1", "annotations": annotations}}),
+    );
+    cluster.add(
+        "/apis/k8s.ovn.org/v1/egressips",
+        json!({
+            "metadata": {"name": "blue"}, "spec": {"egressIPs": ["172.18.0.9"]},
+            "status": {"items": [{"egressIP": "172.18.0.9", "node": "egress-1"}]},
+        }),
+    );
+    cluster.add("/api/v1/services", json!({
+        "metadata": {"name": "web", "namespace": "shop"}, "spec": {"clusterIPs": ["None"], "externalIPs": ["172.18.0.9"]},
+        "status": {"loadBalancer": {"ingress": [{"hostname": "web.example"}, {"ip": "172.18.0.50"}]}},
+    }));
+    let plugin = Plugin::new(cluster);
+    for wanted in ["172.18.0.9", "52-54-00-00-00-0A"] {
+        plugin.run(&format!("neighbors {wanted}")).expect(1, &[
+            "172.18.0.9 on br-ex is at 52:54:00:00:00:0a (Node egress-1), last seen 10 min ago by node-000",
+            "belongs to: EgressIP blue (assigned to egress-1), Service shop/web (external IP)",
+            "same MAC: 2 of 5 nodes: node-000, node-001",
+            "other MAC: node-002, node-003: gateway routers have 52:54:00:00:00:0b",
+        ]);
+    }
+    let unknown = [
+        "172.18.0.50 is unknown on 5 nodes",
+        "belongs to: Service shop/web (load balancer)",
+    ];
+    plugin.run("neighbors 172.18.0.50").expect(0, &unknown);
+    plugin
+        .run("neighbors fd00:0::3")
+        .expect(0, &["belongs to: Node egress-1"]);
+    plugin
+        .run("neighbors web")
+        .expect(2, &["neither an IP address nor a MAC address"]);
+}
+
+#[test]
+fn why_runs_on_the_pods_node_and_tells_its_fault_from_that_of_the_segment() {
+    let mut cluster = cluster(20, |number, words| {
+        assert_eq!(words[1], if number == 7 { "shop/web" } else { "default" });
+        match (words[2], number) {
+            ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
+                prints(&recorded("why-wrong"), 1)
+            }
+            // Without NET_RAW, as that release's chart has it.
+            ("172.18.0.2", _) => {
+                let mut why = recorded("why");
+                why["steps"][1]["found"] =
+                    json!("172.18.0.2 was seen last at 02:42:ac:12:00:01; it was not asked");
+                prints(&why, 0)
+            }
+            _ => older(words),
+        }
+    });
+    for (name, spec) in [
+        ("web", json!({"nodeName": node(7)})),
+        ("pending", json!({})),
+        ("host", json!({"nodeName": node(7), "hostNetwork": true})),
+        ("far", json!({"nodeName": "windows-1"})),
+    ] {
+        cluster.add(
+            "/api/v1/namespaces/shop/pods",
+            json!({"metadata": {"name": name}, "spec": spec}),
+        );
+    }
+    let plugin = Plugin::new(cluster);
+    for (arguments, code, text) in [
+        (
+            "web 172.18.0.1",
+            1,
+            "the check passes on 5 of 5 other nodes: look at node-007, its cable and its switch port",
+        ),
+        (
+            "web 172.18.0.77",
+            1,
+            "the check also fails on 5 of 5 other nodes: the fault is not on node-007 alone",
+        ),
+        (
+            "web 172.18.0.3 --others 99",
+            1,
+            "the check also fails on 18 of 19 other nodes: look at what these have in common",
+        ),
+        (
+            "web 172.18.0.4",
+            0,
+            "from the pod shop/web on node-007 to 172.18.0.4\nok route",
+        ),
+        (
+            "web 172.18.0.2",
+            2,
+            "no check failed, but whether 172.18.0.2 is reached is unknown",
+        ),
+        ("web 172.18.0.2 --passive --others 0", 0, "unknown wire"),
+        (
+            "gone 172.18.0.1",
+            2,
+            "cannot get the pod shop/gone: pods \"gone\" not found",
+        ),
+        ("pending 172.18.0.1", 2, "is not scheduled to a node"),
+        ("host 172.18.0.1", 2, "uses the host's network"),
+        ("far 172.18.0.1", 2, "is on windows-1, which has no agent"),
+    ] {
+        plugin
+            .run(&format!("why shop/{arguments}"))
+            .expect(code, &[text]);
+    }
+}
+
+#[test]
+fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way() {
+    let audit = |lookups: u32, routers: u32| {
+        let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
+        prints(
+            &json!([{"bridge": "br-ex", "steered": false, "lookups": [frame]}]),
+            1,
+        )
+    };
+    let plugin = Plugin::new(cluster(6, move |number, words| match (number, words[0]) {
+        (1, "audit") => audit(3_480, 60),
+        (2, "audit") => audit(4_097, 70),
+        (3, "audit") => prints(&recorded("audit-steered"), 0),
+        (4, "audit") => audit(0, 0),
+        (4, "agent") => {
+            let mut run = recorded("dry-run");
+            run["bridges"][0]["standing_down"] = json!(true);
+            prints(&run, 0)
+        }
+        (5, "doctor") => {
+            let check = json!({"check": "ovn-northd", "verdict": "error", "found": "it is down", "advice": "start it"});
+            prints(&json!([check]), 1)
+        }
+        (5, _) => fails("no database"),
+        _ => older(words),
+    }));
+    plugin.run("check").expect(
+        1,
+        &[
+            "node-000 br-ex 11 639 below 59 0 0 26 0",
+            "node-001 br-ex 11 3480 near 10 0 0",
+            "node-002 br-ex 11 >4096 over 0 0 0",
+            "node-003 br-ex 11 59 steered - 0 0",
+            "node-004 br-ex 11 0 unknown - 0 1",
+            "node-005 - - - - - 3 0 - -",
+            "1 of 6 nodes over the limit of 4,096 resubmits, 1 near it",
+            "node-005: doctor: ovn-northd: it is down; to do: start it",
+            "node-005: dry run: no database",
+            "node-004: dry run: bridge br-ex: another program steers it",
+        ],
+    );
+    plugin
+        .run("check --node node-000,node-003")
+        .expect(0, &["0 of 2 nodes over"]);
+}

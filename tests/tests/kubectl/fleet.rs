@@ -1,0 +1,237 @@
+//! Many nodes, of which some fail.
+
+use std::{
+    fs,
+    io::Read as _,
+    process::Stdio,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::{Duration, Instant},
+};
+
+use neighsteer_tests::apiserver::Exec;
+use serde_json::{Value, json};
+
+use crate::{
+    cluster, fails, incident, incidents, node, older,
+    plugin::{Plugin, binary},
+    prints,
+};
+
+/// Every second agent is newer than the plugin.
+fn duplicate(number: usize) -> Value {
+    let mut it = incident("address-disputed", "172.18.0.9", "2 hosts claim 172.18.0.9");
+    if number % 2 == 1 {
+        it["runbook"] = json!("https://example.org/address-disputed");
+        it["figures"] = json!({"count": number, "unit": "changes"});
+        it["new_field"] = json!([{}]);
+    }
+    it
+}
+
+#[test]
+fn of_500_nodes_those_that_fail_are_named_and_the_answers_of_the_others_stand() {
+    let throttled = AtomicUsize::new(0);
+    let raw = |bytes: &[u8]| Exec::Ends(bytes.to_vec(), String::new(), 0);
+    let mut cluster = cluster(498, move |number, _| match number {
+        0..20 => Exec::Hangs,
+        20 => Exec::Refused(500, "error dialing backend: no route to host".into()),
+        21 => Exec::Refused(403, "admission webhook denied the request".into()),
+        22 => Exec::BreaksOff(br#"{"left_out": 0, "open": []}"#.into()),
+        23 => Exec::Endless,
+        24 => raw(b"\xff\x00\x1b[2J"),
+        25 => raw(b"{}"),
+        26 => raw(&b"[".repeat(1 << 20)),
+        27 => raw(b""),
+        28 => incidents(vec![duplicate(0); 1_001]),
+        29 => fails("no agent answers on /run/neighsteer/agent.sock"),
+        30 => Exec::Ends(Vec::new(), String::new(), 137),
+        31 if throttled.fetch_add(1, Ordering::Relaxed) < 2 => Exec::Refused(429, "later".into()),
+        32..42 => Exec::After(
+            Duration::from_secs(2),
+            incidents([duplicate(number)]).into(),
+        ),
+        42 => incidents([incident(
+            "node-address-taken",
+            "172.18.0.9",
+            "a host claims this node's 172.18.0.9",
+        )]),
+        43 => incidents([incident("old-mac", "172.18.0.9", "routers have an old MAC")]),
+        44 => incidents([
+            duplicate(44),
+            incident("no-answer", "172.18.0.1", "the next hop does not answer"),
+        ]),
+        45 => incidents([incident("new-cause", "x", "a cause of a later release")]),
+        _ => incidents([duplicate(number)]),
+    });
+    cluster.add_agent(&node(498), |pod| {
+        pod["status"]["containerStatuses"][0]["state"] =
+            json!({"waiting": {"reason": "CrashLoopBackOff"}});
+    });
+    cluster.add_agent(&node(499), |pod| {
+        pod["status"] = json!({"phase": "Pending"})
+    });
+
+    // The nodes that hang take this long, and a stall of the machine must not make others late.
+    Plugin::new(cluster).run("incidents --request-timeout 30s --timeout 10m").expect(1, &[
+        "on 466 of 467 nodes: br-ex: a host claims this node's 172.18.0.9 (node-address-taken, began ",
+        "nodes: node-031, node-032, node-033, node-034, node-035 and 461 more; the text is from node-042",
+        "reported by only 1 of 467 nodes:\non node-044: br-ex: the next hop does not answer (no-answer",
+        "on node-045: br-ex: a cause of a later release (new-cause",
+        "33 of 500 nodes did not answer:",
+        "node-018, node-019: no answer within 30s",
+        "node-020: the API server answers: error dialing backend: no route to host",
+        "node-021: the API server answers: admission webhook denied the request",
+        "node-022: the connection ended before the command did",
+        "node-023: the answer is larger than 4 MiB",
+        "node-024: the answer is invalid",
+        "node-025: the answer is invalid: missing field `open`",
+        "node-026: the answer is invalid",
+        "node-027: the answer is invalid",
+        "node-028: the answer is invalid: a list has more than 1000 entries",
+        "node-029: no agent answers on /run/neighsteer/agent.sock",
+        "node-030: the command ended with exit code 137",
+        "node-498: the agent's container is not running: CrashLoopBackOff",
+        "node-499: the agent's container is not running: Pending",
+    ]);
+}
+
+#[test]
+fn the_deadline_ends_a_command_whatever_the_nodes_do() {
+    let plugin = Plugin::new(cluster(50, |_, _| Exec::Hangs));
+    let ended = plugin.run("status --parallel 2 --request-timeout 1h --timeout 500ms");
+    let expected = "no node answered; node-000, node-001, node-002, node-003, node-004 and 45 more: no answer before the deadline";
+    assert_eq!(ended.expect(2, &[expected]).stderr.lines().count(), 1);
+}
+
+#[test]
+fn a_healthy_cluster_raises_no_alarm() {
+    let mut cluster = cluster(3, |number, words| match (number, words[0]) {
+        (3, "incidents" | "neighbors" | "audit") => fails("the host of a DPU has no database"),
+        _ => older(words),
+    });
+    cluster.add_agent(&node(3), |pod| {
+        pod["metadata"]["labels"]["mode"] = json!("dpu-host")
+    });
+    // A pod that is being replaced, and a tenant's pod with our label.
+    cluster.add_agent(&node(0), |pod| pod["status"] = json!({"phase": "Pending"}));
+    let labelled = json!({"metadata": {"name": "x", "labels": {"k8s-app": "neighsteer"}}});
+    cluster.add("/api/v1/namespaces/tenant/pods", labelled);
+    let plugin = Plugin::new(cluster);
+    plugin
+        .run("incidents")
+        .expect(0, &["no incident is open on 3 nodes"]);
+    for command in ["status", "check", "neighbors 172.18.0.1"] {
+        plugin.run(command).expect(0, &["node-000"]);
+    }
+}
+
+#[test]
+fn names_from_nodes_are_printed_as_text() {
+    const NAME: &str = "a\u{1b}]0;x\u{7}\r\n\u{9b}2J\u{202e}b";
+    /// Puts the name into every string that is not an address or a word with a meaning.
+    fn spoil(value: &mut Value) {
+        match value {
+            Value::String(text) if !text.contains(['.', ':']) || text.contains(' ') => {
+                text.push_str(NAME)
+            }
+            Value::Array(items) => items.iter_mut().for_each(spoil),
+            Value::Object(fields) => fields.values_mut().for_each(spoil),
+            _ => {}
+        }
+    }
+    let mut cluster = cluster(3, |number, words| match (number, words[0], older(words)) {
+        (1, ..) => fails(NAME),
+        (2, ..) => Exec::Refused(500, NAME.into()),
+        (_, "incidents", _) => incidents([incident(NAME, NAME, NAME)]),
+        (_, _, Exec::Ends(stdout, _, code @ 0..=1)) => {
+            let mut answer = serde_json::from_slice(&stdout).unwrap();
+            spoil(&mut answer);
+            prints(&answer, code)
+        }
+        (.., other) => other,
+    });
+    cluster.add_agent(NAME, |_| {});
+    let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
+    cluster.add("/api/v1/namespaces/shop/pods", pod);
+    let plugin = Plugin::new(cluster);
+    for command in [
+        "status",
+        "incidents",
+        "neighbors 172.18.0.1",
+        "check",
+        "why shop/web 172.18.0.1",
+    ] {
+        for format in ["wide", "json", "yaml"] {
+            let ended = plugin.run(&format!("{command} -o {format}"));
+            let all = ended.stdout + &ended.stderr;
+            assert!(all.contains(r"u{1b}]0;x"), "{command}: {all}");
+            let is_unsafe = |it: char| it != '\n' && it.is_control() || it == '\u{202e}';
+            assert!(!all.contains(is_unsafe), "{command}: {all:?}");
+        }
+    }
+}
+
+/// Runs `incidents` over nodes that take 100 ms and report 20 incidents. Prints the time, which depends on the
+/// machine's load, and returns the peak memory in kB.
+fn measure(nodes: usize) -> u64 {
+    let what = |it| {
+        format!("2 hosts claim 172.18.0.{it}, and its MAC changed 12 times in the last minute")
+    };
+    let open = (0..20).map(|it| incident("address-disputed", &format!("172.18.0.{it}"), &what(it)));
+    let answer = Exec::After(Duration::from_millis(100), incidents(open).into());
+    let plugin = Plugin::new(cluster(nodes, move |_, _| answer.clone()));
+    let mut command = plugin.command(binary());
+    command.args(["incidents", "-o", "json", "--request-timeout", "5m"]);
+    let start = Instant::now();
+    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+    // The report is longer than the pipe, so the process waits at its very end.
+    let (mut stdout, mut report) = (child.stdout.take().unwrap(), vec![0]);
+    stdout.read_exact(&mut report).unwrap();
+    let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+    let peak = status
+        .lines()
+        .find_map(|it| it.strip_prefix("VmHWM:"))
+        .unwrap();
+    let peak = peak.trim_end_matches("kB").trim().parse().unwrap();
+    let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap();
+    let ticks = stat.split(' ').skip(13).take(2);
+    let cpu = Duration::from_millis(ticks.map(|it| it.parse::<u64>().unwrap() * 10).sum());
+    stdout.read_to_end(&mut report).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+    let time = start.elapsed();
+    let report: Value = serde_json::from_slice(&report).unwrap();
+    assert_eq!(report["open"].as_array().unwrap().len(), 20);
+    assert_eq!(report["open"][19]["nodes"].as_array().unwrap().len(), nodes);
+    println!(
+        "{nodes} nodes: {time:.2?}, {cpu:.2?} of CPU, {} MB",
+        peak / 1_000
+    );
+    peak
+}
+
+#[test]
+fn memory_stays_below_100_mb_and_grows_no_faster_than_the_nodes() {
+    let [half, whole] = [250, 500].map(measure);
+    assert!(whole < 100_000 && whole < 2 * half, "{half} and {whole} kB");
+}
+
+#[test]
+fn as_many_nodes_as_allowed_are_queried_at_a_time() {
+    let (started, running) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let plugin = Plugin::new(cluster(40, move |_, _| {
+        let is_too_many = running.fetch_add(1, Ordering::SeqCst) >= 8;
+        // The first ones answer only once eight have started.
+        started.fetch_add(1, Ordering::SeqCst);
+        let end = Instant::now() + Duration::from_mins(1);
+        while started.load(Ordering::SeqCst) < 8 && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        running.fetch_sub(1, Ordering::SeqCst);
+        match is_too_many || started.load(Ordering::SeqCst) < 8 {
+            true => fails("not eight at a time"),
+            false => incidents([]),
+        }
+    }));
+    let ended = plugin.run("incidents --parallel 8 --request-timeout 2m");
+    ended.expect(0, &["no incident is open on 40 nodes"]);
+}

@@ -1,0 +1,87 @@
+//! `kubectl neighsteer` against the tests' API server. Its agents answer with what release a98ed01 printed on a lab with
+//! ten UDNs, changed as a test needs it. `lab_kubectl` has a real agent.
+
+mod access;
+mod bundle;
+mod commands;
+mod fleet;
+mod plugin;
+
+use std::time::SystemTime;
+
+use neighsteer_tests::apiserver::{Cluster, Exec};
+use serde_json::{Value, json};
+
+const ONE: &str = "52:54:00:00:00:0a";
+const OTHER: &str = "52:54:00:00:00:0b";
+
+fn recorded(name: &str) -> Value {
+    let file = format!(
+        "{}/tests/kubectl/a98ed01/{name}.json",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
+}
+
+fn prints(answer: &Value, code: i32) -> Exec {
+    Exec::Ends(format!("{answer:#}\n").into(), String::new(), code)
+}
+
+fn fails(error: &str) -> Exec {
+    Exec::Ends(
+        Vec::new(),
+        format!("error: {error}\n\nUsage: neighsteer\n"),
+        2,
+    )
+}
+
+/// A healthy observer of release a98ed01.
+fn older(words: &[&str]) -> Exec {
+    match words[0] {
+        "status" | "doctor" | "neighbors" | "why" => prints(&recorded(words[0]), 0),
+        "audit" => prints(&recorded("audit"), 1),
+        "agent" if words.contains(&"--dry-run") => prints(&recorded("dry-run"), 0),
+        "incidents" => incidents([]),
+        other => fails(&format!("unrecognized subcommand '{other}'")),
+    }
+}
+
+fn now_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
+}
+
+/// An incident with the fields of release a98ed01.
+fn incident(cause: &str, subject: &str, what: &str) -> Value {
+    json!({
+        "cause": cause, "bridge": "br-ex", "subject": subject, "what": what, "effect": "pods lose packets",
+        "advice": "find the host", "since_ms": now_ms() - 300_000, "changed_ms": null, "last_ms": now_ms(), "is_over": false,
+    })
+}
+
+fn incidents(open: impl IntoIterator<Item = Value>) -> Exec {
+    let open = Vec::from_iter(open);
+    prints(
+        &json!({"left_out": 0, "open": open}),
+        (!open.is_empty()).into(),
+    )
+}
+
+fn node(number: usize) -> String {
+    format!("node-{number:03}")
+}
+
+/// So many nodes. `agent` gets a node's number, and the words after `neighsteer`.
+fn cluster(
+    nodes: usize,
+    agent: impl Fn(usize, &[&str]) -> Exec + Send + Sync + 'static,
+) -> Cluster {
+    let mut cluster = Cluster::new(move |pod, words| {
+        assert_eq!(words[0], "neighsteer");
+        agent(
+            pod.rsplit('-').next().unwrap().parse().unwrap(),
+            &words[1..],
+        )
+    });
+    (0..nodes).for_each(|it| cluster.add_agent(&node(it), |_| {}));
+    cluster
+}

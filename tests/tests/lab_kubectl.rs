@@ -1,0 +1,98 @@
+//! `kubectl neighsteer` reads what a real agent prints. The tests' API server runs each command in a lab's node.
+
+#[path = "kubectl/plugin.rs"]
+mod plugin;
+#[path = "lab_agent/rig.rs"]
+#[expect(dead_code, reason = "the other tests with an agent use more of it")]
+mod rig;
+
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    apiserver::Cluster,
+    frames::arp_announcement,
+    lab::{FlowSet, Lab, wait_until},
+};
+use serde_json::json;
+
+use crate::{plugin::Plugin, rig::Rig};
+
+const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Two nodes, whose agent is the same.
+fn plugin(rig: &Arc<Rig>) -> Plugin {
+    let rig = Arc::clone(rig);
+    let mut cluster = Cluster::new(move |_, words| {
+        // The lab's pods have no names of Kubernetes.
+        let words = words[1..]
+            .iter()
+            .map(|&it| if it == "shop/web" { "default" } else { it });
+        let mut command = rig.lab.neighsteer(&Vec::from_iter(words)).unwrap();
+        command.envs(rig.lab.shell_environment());
+        command.env("NEIGHSTEER_BPFFS", rig.bpffs());
+        command.output().unwrap().into()
+    });
+    cluster.add_agent("node-1", |_| {});
+    cluster.add_agent("node-2", |_| {});
+    let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": "node-1"}});
+    cluster.add("/api/v1/namespaces/shop/pods", pod);
+    Plugin::new(cluster)
+}
+
+#[test]
+fn every_command_reads_the_answers_of_a_real_agent() {
+    let rig = Arc::new(Rig::build(Lab::builder().meter(false), 2, &[0]));
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let _agent = rig.agent(&["--datapath=xdp"]);
+    let plugin = plugin(&rig);
+    let expect = |before: &dyn Fn(), arguments: &str, code, texts: &[&str]| {
+        wait_until(TIMEOUT, arguments, || {
+            before();
+            let ended = plugin.run(arguments);
+            ended.fits(code, texts).map(|()| ended.expect(code, texts))
+        })
+        .unwrap()
+    };
+
+    expect(&|| {}, "check", 0, &["node-1 br-ex 3 ", " below "]);
+    let status = expect(&|| {}, "status -o json", 0, &[]).json();
+    assert_eq!(status["nodes"]["node-2"]["state"], "observing");
+    expect(
+        &|| {},
+        "why shop/web 172.18.0.1",
+        0,
+        &["node-2: ok from the network default: 172.18.0.1 answers from"],
+    );
+    expect(
+        &|| {},
+        "why shop/web 172.18.0.77",
+        1,
+        &["also fails on 1 of 1 other node"],
+    );
+
+    let dispute = || {
+        let claims = (0..30).map(|it| arp_announcement(Mac([0x52, 0, 0, 0, 0, it % 2]), SHARED));
+        let pace = Duration::from_millis(100);
+        rig.lab
+            .send_from_outside(&Vec::from_iter(claims), pace)
+            .unwrap();
+    };
+    expect(
+        &dispute,
+        "incidents",
+        1,
+        &["on 2 of 2 nodes: br-ex: ", "(address-disputed, began"],
+    );
+    let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
+    expect(&dispute, "neighbors 52:00:00:00:00:01", 1, &claimants);
+    plugin
+        .run("bundle case --request-timeout 5m")
+        .expect(0, &["saved 2 nodes"]);
+    let version = status["nodes"]["node-1"]["ovn_version"].as_str();
+    assert!(
+        version.is_some_and(|it| it.contains(".03.") || it.contains(".09.")),
+        "{status}"
+    );
+}

@@ -1,0 +1,214 @@
+//! The API server: lists of objects, and commands in pods.
+
+mod exec;
+mod kubeconfig;
+pub(crate) mod objects;
+
+use std::{error::Error as _, time::Duration};
+
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use kube::{Client, client::Body};
+use serde::{Deserialize, de::DeserializeOwned};
+use tokio::time::{sleep, timeout};
+
+pub(crate) use self::exec::{Container, Exit};
+use crate::{args::Access, text::Text};
+
+/// Objects in a page of a list.
+const PAGE: &str = "100";
+/// The most pages of a list.
+const MAX_PAGES: usize = 2_000;
+/// The longest page, in bytes.
+const MAX_PAGE: usize = 64 << 20;
+/// No more is read of a refusal.
+const MAX_REFUSAL: usize = 64 << 10;
+/// Makes the server leave out all but the metadata.
+const ONLY_METADATA: &str =
+    "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+
+/// Why a request or a command in a pod has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("you lack the right to {verb} {resource} {scope}: docs/cluster.md has the Role")]
+    Forbidden {
+        verb: Text,
+        resource: Text,
+        scope: Text,
+    },
+    #[error("the API server does not accept your credentials: log in again")]
+    Unauthorized,
+    #[error("{0}")]
+    NotFound(Text),
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error("{0}")]
+    Other(Text),
+}
+
+impl Error {
+    pub(crate) fn other(text: impl AsRef<str>) -> Self {
+        Self::Other(Text::new(text))
+    }
+
+    /// Whether every other node would fail in the same way.
+    pub(crate) const fn is_of_user(&self) -> bool {
+        matches!(self, Self::Forbidden { .. } | Self::Unauthorized)
+    }
+
+    /// Reads the server's `Status`. Only RBAC's own sentence is a missing right: an admission webhook or a kubelet may
+    /// answer 403 too.
+    fn of_refusal(status: StatusCode, body: &[u8]) -> Self {
+        #[derive(Deserialize)]
+        struct Refusal {
+            message: Text,
+        }
+
+        let message = serde_json::from_slice(body).map(|it: Refusal| it.message);
+        let message = message.unwrap_or_else(|_| Text::new(status.to_string()));
+        let missing_right = || {
+            let (_, rest) = message.split_once("\" cannot ")?;
+            let (verb, rest) = rest.split_once(" resource \"")?;
+            let (resource, rest) = rest.split_once('"')?;
+            let namespace = rest.split_once("in the namespace \"");
+            let scope = match namespace.and_then(|(_, it)| it.split_once('"')) {
+                Some((namespace, _)) => format!("in the namespace {namespace}"),
+                None => "in the whole cluster".to_owned(),
+            };
+            let [verb, resource, scope] = [verb, resource, &scope].map(Text::new);
+            Some(Self::Forbidden {
+                verb,
+                resource,
+                scope,
+            })
+        };
+        match (status, missing_right()) {
+            (StatusCode::UNAUTHORIZED, _) => Self::Unauthorized,
+            (StatusCode::FORBIDDEN, Some(error)) => error,
+            (StatusCode::NOT_FOUND, _) => Self::NotFound(message),
+            _ => Self::other(format!("the API server answers: {message}")),
+        }
+    }
+}
+
+/// A client with the user's credentials.
+pub(crate) struct Api {
+    client: Client,
+    /// The timeout of one request for objects.
+    timeout: Duration,
+}
+
+/// A list to fetch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Query<'a> {
+    pub(crate) path: &'a str,
+    pub(crate) selector: Option<&'a str>,
+    pub(crate) only_metadata: bool,
+}
+
+#[derive(Deserialize)]
+struct Page<T> {
+    metadata: PageMetadata,
+    items: Option<Vec<T>>,
+}
+
+#[derive(Deserialize)]
+struct PageMetadata {
+    #[serde(default, rename = "continue")]
+    next: String,
+}
+
+impl Api {
+    /// Reads the kubeconfig, and may run its credential plugin.
+    pub(crate) fn new(access: &Access, timeout: Duration) -> anyhow::Result<Self> {
+        let client = kubeconfig::client(access)?;
+        Ok(Self { client, timeout })
+    }
+
+    /// The namespace of the kubeconfig's context.
+    pub(crate) fn default_namespace(&self) -> &str {
+        self.client.default_namespace()
+    }
+
+    /// One object.
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        self.fetch(path, "application/json").await
+    }
+
+    /// Hands over each object of a list. Only one page is in memory at a time.
+    pub(crate) async fn list<T: DeserializeOwned>(
+        &self,
+        query: Query<'_>,
+        mut each: impl FnMut(T),
+    ) -> Result<(), Error> {
+        let accept = match query.only_metadata {
+            true => ONLY_METADATA,
+            false => "application/json",
+        };
+        let mut next = String::new();
+        for _ in 0..MAX_PAGES {
+            let parameters = form_urlencoded::Serializer::new(String::new())
+                .append_pair("limit", PAGE)
+                .extend_pairs(query.selector.map(|it| ("labelSelector", it)))
+                .extend_pairs((!next.is_empty()).then_some(("continue", &next)))
+                .finish();
+            let target = format!("{}?{parameters}", query.path);
+            let page: Page<T> = self.fetch(&target, accept).await?;
+            page.items.into_iter().flatten().for_each(&mut each);
+            next = page.metadata.next;
+            if next.is_empty() {
+                return Ok(());
+            }
+        }
+        let error = format!("the list has more than {MAX_PAGES} pages");
+        Err(Error::other(error))
+    }
+
+    async fn fetch<T: DeserializeOwned>(&self, target: &str, accept: &str) -> Result<T, Error> {
+        let fetch = async {
+            let response = self.send(target, &[("accept", accept)]).await?;
+            let body = Limited::new(response.into_body(), MAX_PAGE).collect().await;
+            let body = body.map_err(|error| format!("the API server's answer failed: {error}"));
+            let object = serde_json::from_slice(&body.map_err(Error::other)?.to_bytes());
+            object.map_err(|it| Error::other(format!("the API server's answer is invalid: {it}")))
+        };
+        let fetched = timeout(self.timeout, fetch).await;
+        fetched.unwrap_or(Err(Error::Timeout(self.timeout)))
+    }
+
+    /// Sends a GET, again while the server throttles. The caller sets the timeout.
+    async fn send(&self, target: &str, headers: &[(&str, &str)]) -> Result<Response<Body>, Error> {
+        let mut backoff = Duration::from_millis(250);
+        loop {
+            let request = headers.iter().fold(Request::get(target), |request, it| {
+                request.header(it.0, it.1)
+            });
+            let request = request.body(Body::empty());
+            let request = request.map_err(|it| Error::other(format!("invalid request: {it}")))?;
+            let response = self.client.send(request).await.map_err(|it| lost(&it))?;
+            let status = response.status();
+            if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
+                return Ok(response);
+            }
+            if status != StatusCode::TOO_MANY_REQUESTS {
+                let body = Limited::new(response.into_body(), MAX_REFUSAL).collect();
+                let body = body.await.map(|it| it.to_bytes()).unwrap_or_default();
+                return Err(Error::of_refusal(status, &body));
+            }
+            let wanted = response.headers().get("retry-after");
+            let wanted = wanted.and_then(|it| it.to_str().ok()?.parse::<u8>().ok());
+            sleep(backoff.max(Duration::from_secs(wanted.unwrap_or(0).into()))).await;
+            backoff = (backoff * 2).min(Duration::from_secs(8));
+        }
+    }
+}
+
+/// A request without a response. The innermost cause is the one that says something.
+fn lost(error: &kube::Error) -> Error {
+    let cause = kubeconfig::redacted(error).unwrap_or_else(|| {
+        let causes = std::iter::successors(error.source(), |&it| it.source());
+        let innermost = causes.last().unwrap_or(error);
+        format!("the API server does not answer: {innermost}")
+    });
+    Error::other(cause)
+}

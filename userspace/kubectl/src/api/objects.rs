@@ -1,0 +1,153 @@
+//! The fields of Kubernetes objects that the plugin reads.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::text::Text;
+
+pub(crate) const NODES: &str = "/api/v1/nodes";
+pub(crate) const SERVICES: &str = "/api/v1/services";
+pub(crate) const EGRESS_IPS: &str = "/apis/k8s.ovn.org/v1/egressips";
+
+/// An object of any kind.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Object<Spec: Default = Unread, Status: Default = Unread> {
+    pub(crate) metadata: Metadata,
+    pub(crate) spec: Spec,
+    pub(crate) status: Status,
+}
+
+pub(crate) type Pod = Object<PodSpec, PodStatus>;
+pub(crate) type Node = Object<Unread, NodeStatus>;
+pub(crate) type Service = Object<ServiceSpec, ServiceStatus>;
+pub(crate) type EgressIp = Object<EgressIpSpec, EgressIpStatus>;
+
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Unread {}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Metadata {
+    pub(crate) name: Text,
+    pub(crate) namespace: Text,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) annotations: Annotations,
+    pub(crate) deletion_timestamp: Option<String>,
+}
+
+/// OVN-Kubernetes' annotations of a Node, each of them JSON.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Annotations {
+    #[serde(rename = "k8s.ovn.org/l3-gateway-config")]
+    pub(crate) gateway: String,
+    #[serde(rename = "k8s.ovn.org/host-cidrs")]
+    pub(crate) host_cidrs: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct PodSpec {
+    pub(crate) node_name: Text,
+    pub(crate) host_network: bool,
+    pub(crate) containers: Vec<PodContainer>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct PodContainer {
+    pub(crate) name: String,
+    pub(crate) image: Text,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct PodStatus {
+    pub(crate) phase: Text,
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) container_statuses: Vec<ContainerStatus>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Condition {
+    #[serde(rename = "type")]
+    pub(crate) kind: String,
+    pub(crate) status: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ContainerStatus {
+    pub(crate) name: String,
+    /// One of `running`, `waiting` and `terminated`.
+    pub(crate) state: BTreeMap<String, ContainerState>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ContainerState {
+    pub(crate) reason: Option<Text>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeStatus {
+    pub(crate) addresses: Vec<NodeAddress>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeAddress {
+    pub(crate) address: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ServiceSpec {
+    #[serde(rename = "clusterIPs")]
+    pub(crate) cluster_ips: Vec<String>,
+    #[serde(rename = "externalIPs")]
+    pub(crate) external_ips: Vec<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct ServiceStatus {
+    pub(crate) load_balancer: LoadBalancer,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct LoadBalancer {
+    pub(crate) ingress: Vec<Ingress>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Ingress {
+    pub(crate) ip: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct EgressIpSpec {
+    #[serde(rename = "egressIPs")]
+    pub(crate) egress_ips: Vec<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct EgressIpStatus {
+    pub(crate) items: Option<Vec<Assignment>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Assignment {
+    #[serde(rename = "egressIP")]
+    pub(crate) egress_ip: String,
+    pub(crate) node: Text,
+}

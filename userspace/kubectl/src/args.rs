@@ -1,0 +1,187 @@
+//! The command line.
+
+use std::{net::IpAddr, path::PathBuf, time::Duration};
+
+use crate::{answers::Mac, merge::neighbors::Wanted, output::Format};
+
+/// Queries the neighsteer agents of all nodes, and merges their answers
+#[derive(Debug, clap::Parser)]
+#[command(
+    name = "kubectl-neighsteer",
+    bin_name = "kubectl neighsteer",
+    version,
+    after_help = "\
+Examples:
+  kubectl neighsteer check                       before a rollout
+  kubectl neighsteer incidents
+  kubectl neighsteer neighbors 172.18.0.9
+  kubectl neighsteer why shop/web-0 172.18.0.9
+  kubectl neighsteer status --node-selector topology.kubernetes.io/zone=a -o wide
+
+Exit codes: 0 nothing was found, 1 something was found or a node did not answer, 2 not done."
+)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+    /// The output format [default: text]
+    #[arg(short, long, global = true, value_name = "FORMAT")]
+    pub(crate) output: Option<Format>,
+    #[command(flatten)]
+    pub(crate) selection: Selection,
+    #[command(flatten)]
+    pub(crate) access: Access,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Show each node's version, networks, state and problems
+    Status,
+    /// Show the open incidents; what many nodes report is one incident
+    Incidents,
+    /// Show which MAC has an address, and which nodes have another MAC for it
+    #[command(alias = "neighbours")]
+    Neighbors {
+        /// An IP address, or a MAC to show its addresses
+        #[arg(value_name = "ADDRESS|MAC", value_parser = wanted)]
+        wanted: Wanted,
+    },
+    /// Say why a pod cannot reach an address, and whether other nodes reach it
+    Why(Why),
+    /// Before a rollout: show the room below the resubmit limit, and what `doctor` and a dry run find
+    Check,
+    /// Save each node's support bundle in one folder
+    Bundle {
+        /// A folder that is empty or does not exist [default: neighsteer-bundle-TIME]
+        folder: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Why {
+    /// The pod; without a namespace, that of the kubeconfig's context
+    #[arg(value_name = "NAMESPACE/POD", value_parser = pod)]
+    pub(crate) pod: String,
+    /// The address that it cannot reach
+    pub(crate) address: IpAddr,
+    /// Send no ARP request or NS on any node
+    #[arg(long)]
+    pub(crate) passive: bool,
+    /// How many other nodes check the address too
+    #[arg(long, value_name = "NODES", default_value_t = 5)]
+    pub(crate) others: usize,
+}
+
+/// Which agents are queried, and for how long.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Agents")]
+pub(crate) struct Selection {
+    /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, or that of the context]
+    #[arg(short, long, global = true, value_parser = name)]
+    pub(crate) namespace: Option<String>,
+    /// The labels of the agents' pods
+    #[arg(short = 'l', long, global = true, default_value = "k8s-app=neighsteer")]
+    pub(crate) selector: String,
+    /// Only these nodes. Repeatable
+    #[arg(long = "node", global = true, value_name = "NAME", value_delimiter = ',', value_parser = name)]
+    pub(crate) nodes: Vec<String>,
+    /// Only nodes with these labels
+    #[arg(long, global = true, value_name = "SELECTOR")]
+    pub(crate) node_selector: Option<String>,
+    /// How many nodes are queried at a time
+    #[arg(long, global = true, value_name = "NODES", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=512))]
+    pub(crate) parallel: u16,
+    /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s; why, check and bundle: 1m]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
+    pub(crate) request_timeout: Option<Duration>,
+    /// The deadline for all nodes [default: four times --request-timeout]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
+    pub(crate) timeout: Option<Duration>,
+}
+
+/// The flags of kubectl that choose a cluster and a user.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Cluster, as in kubectl")]
+pub(crate) struct Access {
+    /// The kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// The kubeconfig's context
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) context: Option<String>,
+    /// The kubeconfig's cluster
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) cluster: Option<String>,
+    /// The kubeconfig's user
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) user: Option<String>,
+    /// The user to impersonate
+    #[arg(long = "as", global = true, value_name = "USER")]
+    pub(crate) as_user: Option<String>,
+    /// A group to impersonate. Repeatable
+    #[arg(long, global = true, value_name = "GROUP", requires = "as_user")]
+    pub(crate) as_group: Vec<String>,
+}
+
+/// Whether Kubernetes accepts this name for a node, pod or namespace. Such a name is safe in a URL and as a file name.
+pub(crate) fn is_name(text: &str) -> bool {
+    let is_letter = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
+    text.len() <= 253
+        && text.starts_with(is_letter)
+        && text.ends_with(is_letter)
+        && text.chars().all(|it| is_letter(it) || ".-".contains(it))
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    let name = is_name(text).then(|| text.to_owned());
+    name.ok_or("a name in Kubernetes has lower-case letters, digits, '-' and '.'")
+}
+
+fn pod(text: &str) -> Result<String, &'static str> {
+    text.splitn(2, '/').try_for_each(|it| name(it).map(drop))?;
+    Ok(text.to_owned())
+}
+
+fn wanted(text: &str) -> Result<Wanted, &'static str> {
+    let address = text.parse().map(Wanted::Address);
+    let wanted = address.or_else(|_| text.parse::<Mac>().map(Wanted::Mac));
+    wanted.map_err(|_| "this is neither an IP address nor a MAC address")
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let digits = text.find(|it: char| !it.is_ascii_digit());
+    let (number, unit) = text.split_at(digits.unwrap_or(text.len()));
+    let unit = match unit {
+        "ms" => 1,
+        "" | "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        _ => 0,
+    };
+    match number.parse::<u64>().map(|it| it.saturating_mul(unit)) {
+        Ok(ms @ 1..=86_400_000) => Ok(Duration::from_millis(ms)),
+        _ => Err("give a duration from 1ms to 24h, such as 500ms, 20s or 2m"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_has_one_unit_and_a_limit() {
+        for (text, ms) in [("500ms", 500), ("7", 7_000), ("2m", 120_000)] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(ms)));
+        }
+        for text in ["", "0", "-1s", "s", "1d", "25h", "18446744073709551615h"] {
+            assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_pod_cannot_be_a_path_or_a_flag() {
+        assert!(pod("shop/web-0").is_ok() && pod("web-0").is_ok());
+        for text in ["", "a/", "/a", "a/b/c", "../a", "a/..", "--help", "a?b"] {
+            assert!(pod(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! `bundle`: saves each agent's archive in one folder. No archive is unpacked.
+
+use std::{
+    fs::{self, DirBuilder},
+    io::{self, BufReader},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+use tempfile::NamedTempFile;
+use tokio::task::spawn_blocking;
+
+use super::now_ms;
+use crate::{
+    api::Error,
+    args::is_name,
+    fleet::{Agent, Fleet},
+    merge::{
+        Coverage,
+        bundle::{BundleReport, Saved, inspect},
+    },
+    output,
+    text::Text,
+};
+
+/// The largest archive of a node, and the largest sum of an older agent's answers.
+const MAX_ARCHIVE_MIB: usize = 64;
+/// What is saved of an agent that has no `bundle`.
+const ANSWERS: [&[&str]; 10] = [
+    &["status"],
+    &["incidents", "--all"],
+    &["neighbors"],
+    &["events", "--recent"],
+    &["stats"],
+    &["topology"],
+    &["audit"],
+    &["bindings"],
+    &["doctor"],
+    &["config", "show"],
+];
+
+pub(super) async fn run(
+    fleet: &Fleet,
+    folder: Option<&Path>,
+) -> anyhow::Result<(BundleReport, Coverage)> {
+    let default = || PathBuf::from(format!("neighsteer-bundle-{}", now_ms() / 1_000));
+    let is_default = folder.is_none();
+    let folder = &folder.map_or_else(default, Path::to_owned);
+    let name = Text::new(folder.to_string_lossy());
+    let entries = private_folder(folder).and_then(|()| fs::read_dir(folder));
+    let mut entries = entries.with_context(|| format!("cannot create the folder {name}"))?;
+    ensure!(
+        entries.next().is_none(),
+        "the folder {name} is not empty: name another one"
+    );
+    let mut report = BundleReport {
+        folder: name,
+        nodes: Default::default(),
+    };
+    let query = async |agent: &Agent| save(fleet, agent, folder).await;
+    let merge = |agent: &Agent, saved| drop(report.nodes.insert(agent.node.clone(), saved));
+    let coverage = fleet.each(fleet.agents(), query, merge).await;
+    if is_default && report.nodes.is_empty() {
+        // The error says more than an empty folder that cannot be removed.
+        let _ = fs::remove_dir(folder);
+    }
+    let coverage = coverage?;
+    if coverage.answered > 0 {
+        let index = fs::write(folder.join("index.json"), output::json(&report, &coverage)?);
+        index.with_context(|| format!("cannot write index.json in {}", report.folder))?;
+    }
+    Ok((report, coverage))
+}
+
+/// A bundle has addresses and the names of tenants' networks.
+fn private_folder(path: &Path) -> io::Result<()> {
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(path)
+}
+
+fn unsaved(error: impl Into<io::Error>) -> Error {
+    Error::other(format!("cannot save the answer: {}", error.into()))
+}
+
+async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Error> {
+    if !is_name(&agent.node) {
+        return Err(Error::other("the node's name is not valid as a file name"));
+    }
+    // It is deleted unless the archive arrives whole and in time.
+    let mut file = NamedTempFile::new_in(folder).map_err(unsaved)?;
+    let exec = (fleet.api).exec(
+        &agent.container,
+        &["bundle", "-"],
+        &mut file,
+        MAX_ARCHIVE_MIB,
+    );
+    let exit = exec.await?;
+    if exit.code != 0 {
+        drop(file);
+        return match exit.error() {
+            Error::Other(it) if it.starts_with("unrecognized subcommand") => {
+                save_answers(fleet, agent, folder).await
+            }
+            error => Err(error),
+        };
+    }
+    let archive = BufReader::new(file.reopen().map_err(unsaved)?);
+    let inspected = spawn_blocking(|| inspect(archive)).await.map_err(unsaved)?;
+    inspected.map_err(|it| Error::other(format!("the archive is refused: {it}")))?;
+    let path = format!("{}.tar.gz", agent.node);
+    let file = file
+        .persist_noclobber(folder.join(&path))
+        .map_err(unsaved)?;
+    Ok(Saved {
+        path,
+        bytes: file.metadata().map_err(unsaved)?.len(),
+        notes: Vec::new(),
+    })
+}
+
+async fn save_answers(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Error> {
+    let older = "the agent is too old for `bundle`: the JSON of its commands is saved instead";
+    let mut saved = Saved {
+        path: format!("{}.answers", agent.node),
+        bytes: 0,
+        notes: vec![Text::new(older)],
+    };
+    let answers = tempfile::tempdir_in(folder).map_err(unsaved)?;
+    for arguments in ANSWERS {
+        let name = arguments.first().unwrap_or(&"");
+        let mut file = NamedTempFile::new_in(&answers).map_err(unsaved)?;
+        let arguments = [arguments, &["--output", "json"]].concat();
+        let room = MAX_ARCHIVE_MIB.saturating_sub(saved.bytes.div_ceil(1 << 20) as usize);
+        let exit = fleet
+            .api
+            .exec(&agent.container, &arguments, &mut file, room);
+        match exit
+            .await
+            .and_then(|it| if it.code > 1 { Err(it.error()) } else { Ok(()) })
+        {
+            Ok(()) => {
+                let file = file.persist(answers.path().join(format!("{name}.json")));
+                saved.bytes += file.map_err(unsaved)?.metadata().map_err(unsaved)?.len();
+            }
+            Err(error) => saved.notes.push(Text::new(format!("{name}: {error}"))),
+        }
+    }
+    fs::rename(answers.keep(), folder.join(&saved.path)).map_err(unsaved)?;
+    Ok(saved)
+}

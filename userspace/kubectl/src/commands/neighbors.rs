@@ -1,0 +1,92 @@
+//! `neighbors`: the agents' entries for an address, and the objects that have it.
+
+use std::collections::BTreeSet;
+
+use super::now_ms;
+use crate::{
+    answers::{List, Neighbor},
+    api::{
+        Api, Error, Query,
+        objects::{EGRESS_IPS, NODES, SERVICES},
+    },
+    fleet::{Agent, Fleet},
+    merge::{
+        Coverage,
+        neighbors::{Merger, NeighborsReport, Wanted},
+        owners::Owners,
+    },
+    text::Text,
+};
+
+/// So many addresses of a MAC are compared: each takes a command on every node.
+const MAX_ADDRESSES: usize = 4;
+
+pub(super) async fn run(
+    fleet: &Fleet,
+    wanted: Wanted,
+) -> anyhow::Result<(NeighborsReport, Coverage)> {
+    let entries = async |agent: &Agent, wanted: Wanted| {
+        let arguments = ["neighbors", &wanted.to_string()];
+        let (list, _): (List<Neighbor>, _) = fleet.json(agent, &arguments, None).await?;
+        Ok(list.0)
+    };
+    // A node that has another MAC for an address does not list it under this MAC. So the addresses come first.
+    let (mut addresses, mut first) = (BTreeSet::new(), Coverage::default());
+    match wanted {
+        Wanted::Address(address) => addresses.extend([address]),
+        Wanted::Mac(_) => {
+            let query = async |agent: &Agent| entries(agent, wanted).await;
+            let merge =
+                |_: &Agent, it: Vec<Neighbor>| addresses.extend(it.iter().map(|it| it.address));
+            first = fleet.each(fleet.observers(), query, merge).await?;
+        }
+    }
+    let mut addresses = addresses.into_iter();
+    let compared = Vec::from_iter(addresses.by_ref().take(MAX_ADDRESSES));
+    let query = async |agent: &Agent| {
+        let mut all = Vec::new();
+        for &address in &compared {
+            let entries = entries(agent, Wanted::Address(address)).await?;
+            all.extend(entries.into_iter().filter(|it| it.address == address));
+        }
+        Ok(all)
+    };
+    let mut merger = Merger::default();
+    let agents = (fleet.observers()).filter(|it| !first.unanswered.contains_key(&it.node));
+    let merge = |agent: &Agent, it| merger.add(&agent.node, it);
+    let mut coverage = fleet.each(agents, query, merge).await?;
+    coverage.unanswered.extend(first.unanswered);
+
+    let printed = compared.into_iter().map(Wanted::Address).chain([wanted]);
+    let mut owners = Owners::of(printed.chain(merger.macs().map(Wanted::Mac)));
+    let notes = find_owners(&fleet.api, &mut owners).await;
+    let mut report = merger.finish(wanted, &owners, now_ms());
+    (report.more_addresses, report.notes) = (addresses.collect(), notes);
+    Ok((report, coverage))
+}
+
+/// Searches what the user may list, and returns why the other kinds were not searched.
+async fn find_owners(api: &Api, owners: &mut Owners) -> Vec<Text> {
+    let all = |path| Query {
+        path,
+        ..Query::default()
+    };
+    let nodes = api.list(all(NODES), |it| owners.add_node(&it)).await;
+    let egress_ips = api
+        .list(all(EGRESS_IPS), |it| owners.add_egress_ip(&it))
+        .await;
+    let services = api.list(all(SERVICES), |it| owners.add_service(&it)).await;
+    let results = [
+        ("Nodes", nodes),
+        ("EgressIPs", egress_ips),
+        ("services", services),
+    ];
+    let notes = results
+        .into_iter()
+        .filter_map(|(kind, result)| match result {
+            // A cluster without this kind has no such owner.
+            Ok(()) | Err(Error::NotFound(_)) => None,
+            Err(error) => Some(Text::new(format!("{kind} were not searched: {error}"))),
+        });
+    notes.collect()
+}

@@ -1,0 +1,153 @@
+//! Finds the agents: one pod for each node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, bail, ensure};
+
+use crate::{
+    api::{
+        Api, Container, Error, Query,
+        objects::{NODES, Object, Pod},
+    },
+    args::{Selection, is_name},
+    text::{Text, names},
+};
+
+/// Where OVN-Kubernetes runs. Other namespaces are not searched: any tenant can give a pod our label.
+const NAMESPACES: [&str; 2] = ["ovn-kubernetes", "openshift-ovn-kubernetes"];
+/// The chart's name for the container.
+const CONTAINER: &str = "agent";
+
+/// The agent of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Agent {
+    pub(crate) node: Text,
+    pub(crate) container: Container,
+    pub(crate) image: Text,
+    /// The host of a DPU has no Open vSwitch, and so no neighbours or incidents.
+    pub(crate) is_dpu_host: bool,
+    pub(crate) is_ready: bool,
+    /// Why no command can run in it.
+    pub(super) obstacle: Option<Error>,
+    is_terminating: bool,
+}
+
+impl Agent {
+    fn of(pod: &Pod, namespace: &str) -> Self {
+        let (name, status) = (&pod.metadata.name, &pod.status);
+        let containers = &pod.spec.containers;
+        let container = containers.iter().find(|it| it.name == CONTAINER);
+        let container = container.or(containers.first());
+        let container_name = container.map(|it| it.name.clone()).unwrap_or_default();
+        let mut statuses = status.container_statuses.iter();
+        let state = statuses.find(|it| it.name == container_name);
+        let obstacle = match state.and_then(|it| it.state.first_key_value()) {
+            _ if !is_name(name) => Some("the agent's pod has an invalid name".to_owned()),
+            _ if pod.spec.node_name.is_empty() => Some("not scheduled to a node yet".to_owned()),
+            Some((state, _)) if state == "running" => None,
+            state => {
+                let reason = state.and_then(|(_, it)| it.reason.as_ref());
+                let reason = reason.unwrap_or(&status.phase);
+                Some(format!("the agent's container is not running: {reason}"))
+            }
+        };
+        Self {
+            node: match pod.spec.node_name.is_empty() {
+                true => Text::new(format!("pod/{name}")),
+                false => pod.spec.node_name.clone(),
+            },
+            container: Container {
+                namespace: namespace.to_owned(),
+                pod: name.to_string(),
+                name: container_name,
+            },
+            image: container.map(|it| it.image.clone()).unwrap_or_default(),
+            is_dpu_host: (pod.metadata.labels.get("mode")).is_some_and(|it| it == "dpu-host"),
+            is_ready: (status.conditions.iter())
+                .any(|it| it.kind == "Ready" && it.status == "True"),
+            obstacle: obstacle.map(Error::other),
+            is_terminating: pod.metadata.deletion_timestamp.is_some(),
+        }
+    }
+
+    /// During an update a node may have two pods; the higher rank is queried.
+    const fn rank(&self) -> [bool; 3] {
+        [self.obstacle.is_none(), !self.is_terminating, self.is_ready]
+    }
+}
+
+/// The agents of the first namespace that has any, by node.
+pub(super) async fn find(api: &Api, selection: &Selection) -> anyhow::Result<Vec<Agent>> {
+    let mut namespaces = Vec::from_iter(selection.namespace.as_deref());
+    if namespaces.is_empty() {
+        let own = Some(api.default_namespace());
+        namespaces.extend(NAMESPACES);
+        namespaces.extend(own.filter(|it| !NAMESPACES.contains(it) && is_name(it)));
+    }
+    let mut forbidden = None;
+    for namespace in &namespaces {
+        let mut agents = BTreeMap::<Text, Agent>::new();
+        let query = Query {
+            path: &format!("/api/v1/namespaces/{namespace}/pods"),
+            selector: Some(&selection.selector),
+            ..Query::default()
+        };
+        let listed = api.list(query, |pod: Pod| {
+            let agent = Agent::of(&pod, namespace);
+            if (agents.get(&agent.node)).is_none_or(|it| it.rank() < agent.rank()) {
+                agents.insert(agent.node.clone(), agent);
+            }
+        });
+        match listed.await {
+            Ok(()) if agents.is_empty() => {}
+            Ok(()) => return Ok(agents.into_values().collect()),
+            Err(error @ Error::Forbidden { .. }) => forbidden = forbidden.or(Some(error)),
+            Err(error) => return Err(error).context("cannot list the agents' pods"),
+        }
+    }
+    match forbidden {
+        Some(error) => Err(error.into()),
+        None => bail!(
+            "no pod has the labels {} in {}: install the chart, or name the agents' namespace with -n",
+            selection.selector,
+            namespaces.join(", ")
+        ),
+    }
+}
+
+/// The names of the nodes that have these labels.
+pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<Text>, Error> {
+    let query = Query {
+        path: NODES,
+        selector,
+        only_metadata: true,
+    };
+    let mut nodes = BTreeSet::new();
+    let listed = api.list(query, |it: Object| {
+        nodes.insert(it.metadata.name);
+    });
+    listed.await.map(|()| nodes)
+}
+
+/// The nodes of `--node` and `--node-selector`; `None` = all.
+pub(super) async fn selected(
+    api: &Api,
+    selection: &Selection,
+    agents: &[Agent],
+) -> anyhow::Result<Option<BTreeSet<Text>>> {
+    let named = BTreeSet::from_iter(selection.nodes.iter().map(Text::new));
+    let has_agent = |node: &Text| agents.binary_search_by(|it| it.node.cmp(node)).is_ok();
+    let missing = names(named.iter().filter(|it| !has_agent(it)), false);
+    ensure!(missing.is_empty(), "no agent's pod is on {missing}");
+    let Some(selector) = &selection.node_selector else {
+        return Ok((!named.is_empty()).then_some(named));
+    };
+    let nodes = nodes(api, Some(selector)).await;
+    let mut nodes = nodes.context("cannot apply --node-selector")?;
+    nodes.retain(|it| named.is_empty() || named.contains(it));
+    ensure!(
+        nodes.iter().any(has_agent),
+        "no agent's pod is on a selected node with the labels {selector}"
+    );
+    Ok(Some(nodes))
+}

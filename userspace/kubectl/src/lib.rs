@@ -1,0 +1,35 @@
+//! `kubectl neighsteer`: runs the agent's commands in the pods of all nodes, and merges their answers.
+//!
+//! `api` talks to the API server, `fleet` queries many agents at once, `merge` decides without any I/O, and `commands`
+//! connects them.
+
+mod answers;
+mod api;
+mod args;
+mod commands;
+mod fleet;
+mod merge;
+mod output;
+mod text;
+
+use std::process::ExitCode;
+
+use clap::Parser as _;
+
+/// Runs the command line of this process.
+#[must_use]
+pub fn run() -> ExitCode {
+    let args = args::Args::parse();
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().map_err(anyhow::Error::from);
+    let result = runtime.and_then(|runtime| {
+        let result = runtime.block_on(commands::run(&args));
+        // A name lookup that hangs must not outlast the deadline.
+        runtime.shutdown_background();
+        result
+    });
+    result.unwrap_or_else(|error| {
+        eprintln!("error: {}", text::Text::new(format!("{error:#}")));
+        ExitCode::from(2)
+    })
+}

@@ -1,0 +1,5 @@
+//! `kubectl neighsteer`.
+
+fn main() -> std::process::ExitCode {
+    neighsteer_kubectl::run()
+}

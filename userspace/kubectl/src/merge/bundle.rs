@@ -1,0 +1,94 @@
+//! `bundle`: what was saved of each node, and which archives are accepted.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Read},
+};
+
+use flate2::read::MultiGzDecoder;
+use serde::Serialize;
+
+use super::{Coverage, Report, grouped, section};
+use crate::text::{Text, count};
+
+/// The largest archive when it is unpacked. This limit and the next are those of `neighsteer --from`.
+const MAX_UNPACKED_MIB: u64 = 128;
+/// The most entries of an archive.
+const MAX_ENTRIES: usize = 4_096;
+/// The longest header that extends an entry, in bytes: `tar` would read it into memory whole.
+const MAX_EXTENSION: u64 = 4_096;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct BundleReport {
+    pub(crate) folder: Text,
+    pub(crate) nodes: BTreeMap<Text, Saved>,
+}
+
+/// What the folder has of one node.
+#[derive(Debug, Serialize)]
+pub(crate) struct Saved {
+    /// A file or a folder in it.
+    pub(crate) path: String,
+    pub(crate) bytes: u64,
+    /// What is missing.
+    pub(crate) notes: Vec<Text>,
+}
+
+impl Report for BundleReport {
+    fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
+        let megabytes = self.nodes.values().map(|it| it.bytes).sum::<u64>() as f64 / 1e6;
+        let (nodes, folder) = (count(self.nodes.len(), "node"), &self.folder);
+        let mut lines = vec![format!("saved {nodes} in {folder} ({megabytes:.1} MB)")];
+        let nodes = self.nodes.iter();
+        let notes = nodes.flat_map(|(node, it)| it.notes.iter().map(move |it| (node, it)));
+        lines.extend(section("notes:", grouped(notes, is_wide)));
+        lines
+    }
+
+    fn has_findings(&self) -> bool {
+        false
+    }
+}
+
+/// Accepts only a complete .tar.gz that any `tar` can unpack safely: plain files and folders below the current folder,
+/// of limited size. Nothing is written.
+pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
+    let refuse = |reason: String| Err(io::Error::other(reason));
+    let mut unpacked = MultiGzDecoder::new(archive).take((MAX_UNPACKED_MIB << 20) + 1);
+    let too_large = format!("it is larger than {MAX_UNPACKED_MIB} MiB when unpacked");
+    let (mut entries, mut bytes) = (0, 0_u64);
+    let mut tar = tar::Archive::new(&mut unpacked);
+    // Some programs go on after the end marker.
+    tar.set_ignore_zeros(true);
+    for entry in tar.entries()?.raw(true) {
+        let mut entry = entry?;
+        let (kind, mut path) = (entry.header().entry_type(), entry.path_bytes().into_owned());
+        if kind.is_gnu_longname() && entry.size() <= MAX_EXTENSION {
+            path.clear();
+            entry.read_to_end(&mut path)?;
+        } else if !(kind.is_file() || (kind.is_dir() && entry.size() == 0)) {
+            let path = String::from_utf8_lossy(&path);
+            return refuse(format!("its entry {path} is neither a file nor a folder"));
+        }
+        let path = String::from_utf8_lossy(&path);
+        let mut parts = path.split(['/', '\\', '\0']);
+        if path.starts_with(['/', '\\'])
+            || path.get(1..2) == Some(":")
+            || parts.any(|it| it == "..")
+        {
+            return refuse(format!("its path {path} leads out of its folder"));
+        }
+        (entries, bytes) = (entries + 1, bytes.saturating_add(entry.size()));
+        if entries > MAX_ENTRIES {
+            return refuse(format!("it has more than {MAX_ENTRIES} entries"));
+        }
+        if bytes > MAX_UNPACKED_MIB << 20 {
+            return refuse(too_large);
+        }
+    }
+    match (unpacked.limit(), entries) {
+        (0, _) => refuse(too_large),
+        (_, 0) => refuse("it is empty".to_owned()),
+        _ => Ok(()),
+    }
+}

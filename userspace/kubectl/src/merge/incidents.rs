@@ -1,0 +1,188 @@
+//! `incidents`: what many nodes report of one fault is one incident.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+};
+
+use serde::Serialize;
+
+use super::{Coverage, Report};
+use crate::{
+    answers::{Incident, Incidents},
+    text::{Text, age, count, names},
+};
+
+/// What nodes report of one duplicate address, the most specific first: its owner, the others, and those that have
+/// seen only one of the hosts.
+const DUPLICATE: [&str; 3] = ["node-address-taken", DISPUTED, OLD_MAC];
+const DISPUTED: &str = "address-disputed";
+const OLD_MAC: &str = "old-mac";
+
+/// Cause, bridge and subject.
+type Key = (Text, Option<Text>, Text);
+
+/// The incidents of the nodes so far.
+#[derive(Debug, Default)]
+pub(crate) struct Merger {
+    incidents: BTreeMap<Key, Merged>,
+    left_out: BTreeMap<Text, u64>,
+}
+
+/// One incident, in the words of one node.
+#[derive(Debug, Serialize)]
+struct Merged {
+    cause: Text,
+    bridge: Option<Text>,
+    subject: Text,
+    what: Text,
+    effect: Text,
+    advice: Text,
+    runbook: Option<Text>,
+    /// The node whose words these are.
+    reported_by: Text,
+    /// When the first node found it.
+    since_ms: i64,
+    nodes: BTreeSet<Text>,
+}
+
+impl Merged {
+    fn absorb(&mut self, mut other: Self) {
+        // An older agent has no link, and says less.
+        let rank = |it: &Self| {
+            let cause = DUPLICATE.iter().position(|cause| **cause == *it.cause);
+            (cause, it.runbook.is_none(), it.reported_by.clone())
+        };
+        if rank(&other) < rank(self) {
+            std::mem::swap(self, &mut other);
+        }
+        self.since_ms = self.since_ms.min(other.since_ms);
+        if self.nodes.len() < other.nodes.len() {
+            std::mem::swap(&mut self.nodes, &mut other.nodes);
+        }
+        self.nodes.extend(other.nodes);
+    }
+
+    fn lines(&self, scope: &str, now_ms: i64, is_wide: bool) -> Vec<String> {
+        let Self { what, cause, .. } = self;
+        let bridge = self.bridge.as_ref().map(|it| format!("{it}: "));
+        let (bridge, began) = (bridge.unwrap_or_default(), age(now_ms, self.since_ms));
+        let mut lines = vec![format!("{scope}: {bridge}{what} ({cause}, began {began})")];
+        if self.nodes.len() > 1 {
+            let (nodes, node) = (names(&self.nodes, is_wide), &self.reported_by);
+            lines.push(format!("  nodes:  {nodes}; the text is from {node}"));
+        }
+        lines.push(format!("  effect: {}", self.effect));
+        lines.push(format!("  to do:  {}", self.advice));
+        lines.extend(self.runbook.iter().map(|it| format!("  see:    {it}")));
+        lines
+    }
+}
+
+/// What is the same on all nodes that report one fault.
+fn key(incident: &Incident) -> Key {
+    let network = incident.figures.as_ref().and_then(|it| it.networks.first());
+    let (cause, subject) = match (&*incident.cause, network) {
+        ("node-address-taken", _) => (Text::new(DISPUTED), &incident.subject),
+        // The subject is a router's port, whose name has that of the node in it.
+        ("scan", Some(network)) => (incident.cause.clone(), network),
+        _ => (incident.cause.clone(), &incident.subject),
+    };
+    (cause, incident.bridge.clone(), subject.clone())
+}
+
+impl Merger {
+    pub(crate) fn add(&mut self, node: &Text, answer: Incidents) {
+        if answer.left_out > 0 {
+            self.left_out.insert(node.clone(), answer.left_out);
+        }
+        for it in answer.open.0 {
+            let key = key(&it);
+            let merged = Merged {
+                cause: it.cause,
+                bridge: it.bridge,
+                subject: it.subject,
+                what: it.what,
+                effect: it.effect,
+                advice: it.advice,
+                runbook: it.runbook.filter(|it| !it.is_empty()),
+                reported_by: node.clone(),
+                since_ms: it.since_ms,
+                nodes: BTreeSet::from([node.clone()]),
+            };
+            self.insert(key, merged);
+        }
+    }
+
+    fn insert(&mut self, key: Key, merged: Merged) {
+        match self.incidents.entry(key) {
+            Entry::Occupied(mut entry) => entry.get_mut().absorb(merged),
+            Entry::Vacant(entry) => drop(entry.insert(merged)),
+        }
+    }
+
+    pub(crate) fn finish(mut self, now_ms: i64) -> IncidentsReport {
+        // An old MAC is part of a duplicate address only if some node reports one.
+        let duplicates = self.incidents.keys().filter(|it| *it.0 == *DISPUTED);
+        for key in Vec::from_iter(duplicates.cloned()) {
+            let old_mac = (Text::new(OLD_MAC), key.1.clone(), key.2.clone());
+            if let Some(merged) = self.incidents.remove(&old_mac) {
+                self.insert(key, merged);
+            }
+        }
+        let mut open = Vec::from_iter(self.incidents.into_values());
+        open.sort_by_key(|it| (Reverse(it.nodes.len()), it.nodes.first().cloned()));
+        IncidentsReport {
+            open,
+            left_out: self.left_out,
+            now_ms,
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct IncidentsReport {
+    /// That of the most nodes first.
+    open: Vec<Merged>,
+    /// By node: how many incidents it had no room for.
+    left_out: BTreeMap<Text, u64>,
+    #[serde(skip)]
+    now_ms: i64,
+}
+
+impl Report for IncidentsReport {
+    fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
+        let all = count(coverage.answered, "node");
+        let (shared, single): (Vec<_>, Vec<_>) =
+            self.open.iter().partition(|it| it.nodes.len() > 1);
+        let mut lines = Vec::new();
+        for it in shared {
+            let scope = format!("on {} of {all}", it.nodes.len());
+            lines.extend(it.lines(&scope, self.now_ms, is_wide));
+        }
+        // With one node there is nothing to compare.
+        let has_others = coverage.answered > 1;
+        if has_others && !single.is_empty() {
+            lines.extend((!lines.is_empty()).then(String::new));
+            lines.push(format!("reported by only 1 of {all}:"));
+        }
+        for it in single {
+            let scope = format!("on {}", it.reported_by);
+            lines.extend(it.lines(&scope, self.now_ms, is_wide));
+        }
+        if self.open.is_empty() {
+            lines.push(format!("no incident is open on {all}"));
+        }
+        if !self.left_out.is_empty() {
+            let nodes = names(self.left_out.keys(), is_wide);
+            lines.push(format!(
+                "\nthere are more incidents than an agent tracks on {nodes}"
+            ));
+        }
+        lines
+    }
+
+    fn has_findings(&self) -> bool {
+        !self.open.is_empty()
+    }
+}

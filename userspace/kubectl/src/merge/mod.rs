@@ -1,0 +1,109 @@
+//! From the answers of many nodes to one report. Pure: answers and the time go in, lines and JSON come out.
+//!
+//! No report depends on the order in which the nodes answer.
+
+pub(crate) mod bundle;
+pub(crate) mod check;
+pub(crate) mod incidents;
+pub(crate) mod neighbors;
+pub(crate) mod owners;
+pub(crate) mod status;
+#[cfg(test)]
+mod tests;
+pub(crate) mod why;
+
+use std::collections::BTreeMap;
+
+use comfy_table::{Table, presets::NOTHING};
+use serde::Serialize;
+
+use crate::text::{Text, count, names};
+
+/// What a command prints.
+pub(crate) trait Report: Serialize {
+    /// The text, without the nodes that did not answer.
+    fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String>;
+
+    /// Whether something is wrong on the nodes that answered.
+    fn has_findings(&self) -> bool;
+
+    fn exit_code(&self, coverage: &Coverage) -> u8 {
+        (self.has_findings() || !coverage.unanswered.is_empty()).into()
+    }
+}
+
+/// Which nodes a report is about.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Coverage {
+    pub(crate) answered: usize,
+    /// The reason, by node.
+    pub(crate) unanswered: BTreeMap<Text, Text>,
+}
+
+impl Coverage {
+    /// Names every node that did not answer.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let all = count(self.answered + self.unanswered.len(), "node");
+        let heading = format!("{} of {all} did not answer:", self.unanswered.len());
+        section(&heading, grouped(self.unanswered.iter(), true))
+    }
+
+    /// One line that says why no node answered; `None` if one did.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let mut reasons = grouped(self.unanswered.iter(), false);
+        match reasons.next() {
+            _ if self.answered > 0 => None,
+            Some(reason) => Some(format!("no node answered; {reason}")),
+            None => Some("the selected nodes are hosts of DPUs: select their DPUs".to_owned()),
+        }
+    }
+}
+
+/// A line for each distinct text, with the nodes that have it. The text of the most nodes comes first.
+fn grouped<'a>(
+    texts: impl Iterator<Item = (&'a Text, &'a Text)>,
+    is_wide: bool,
+) -> impl Iterator<Item = String> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (node, text) in texts {
+        groups.entry(text).or_default().push(node);
+    }
+    let mut groups = Vec::from_iter(groups);
+    groups.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
+    let groups = groups.into_iter();
+    groups.map(move |(text, nodes)| format!("{}: {text}", names(nodes, is_wide)))
+}
+
+/// Lines under a heading, after an empty line; nothing without lines.
+fn section(heading: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
+    let mut section = vec![String::new(), heading.to_owned()];
+    section.extend(lines.map(|it| format!("  {it}")));
+    if section.len() == 2 {
+        section.clear();
+    }
+    section
+}
+
+/// The nodes that have no agent, if that is known.
+fn without_agent(nodes: Option<&[Text]>, is_wide: bool) -> Vec<String> {
+    let nodes = nodes.filter(|it| !it.is_empty());
+    let nodes = nodes.map(|it| names(it, is_wide));
+    section("nodes without an agent:", nodes.into_iter())
+}
+
+/// A table as kubectl prints it, with the first `columns` of each row.
+fn table(header: &[&str], columns: usize, rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
+    let mut table = Table::new();
+    table.load_style(NOTHING);
+    table.add_row(header.iter().take(columns));
+    table.add_rows(rows.map(|row| Vec::from_iter(row.into_iter().take(columns))));
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 3));
+    }
+    table.lines().map(|it| it.trim_end().to_owned()).collect()
+}
+
+/// A cell that may be unknown.
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |it| it.to_string())
+}

@@ -1,0 +1,278 @@
+//! `neighbors`: which MAC has an address, and which nodes have another one for it.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    net::IpAddr,
+};
+
+use serde::Serialize;
+
+use super::{
+    Coverage, Report, grouped,
+    owners::{Owner, Owners},
+};
+use crate::{
+    answers::{Mac, Neighbor},
+    text::{Text, age, count, names},
+};
+
+/// A frame from further in the future comes from a wrong clock, and decides nothing.
+const MAX_SKEW_MS: i64 = 60_000;
+
+/// What the user is looking for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Wanted {
+    Address(IpAddr),
+    Mac(Mac),
+}
+
+impl fmt::Display for Wanted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(it) => it.fmt(f),
+            Self::Mac(it) => it.fmt(f),
+        }
+    }
+}
+
+/// Address, bridge and VLAN.
+type Place = (IpAddr, Text, u16);
+
+/// The neighbours of the nodes so far.
+#[derive(Debug, Default)]
+pub(crate) struct Merger(BTreeMap<Place, BTreeMap<Text, Neighbor>>);
+
+impl Merger {
+    pub(crate) fn add(&mut self, node: &Text, neighbors: Vec<Neighbor>) {
+        for it in neighbors {
+            let views = self.0.entry((it.address, it.bridge.clone(), it.vlan));
+            views.or_default().insert(node.clone(), it);
+        }
+    }
+
+    /// The MACs that may be printed.
+    pub(crate) fn macs(&self) -> impl Iterator<Item = Mac> {
+        let views = self.0.values().flat_map(BTreeMap::values);
+        views.flat_map(|it| it.claims.iter().map(|it| it.mac).chain(it.source))
+    }
+
+    pub(crate) fn finish(self, wanted: Wanted, owners: &Owners, now_ms: i64) -> NeighborsReport {
+        let places = self.0.into_iter();
+        let neighbors = places.map(|(place, views)| Merged::new(place, &views, owners, now_ms));
+        NeighborsReport {
+            wanted,
+            belongs_to: owners.get(wanted),
+            neighbors: neighbors.collect(),
+            more_addresses: Vec::new(),
+            notes: Vec::new(),
+            now_ms,
+        }
+    }
+}
+
+/// One address, as all nodes know it.
+#[derive(Debug, Serialize)]
+struct Merged {
+    address: IpAddr,
+    bridge: Text,
+    vlan: u16,
+    /// That of the latest frame on any node; without a frame, that of most bindings.
+    mac: Option<Mac>,
+    last_seen_ms: Option<i64>,
+    last_seen_by: Option<Text>,
+    is_next_hop: bool,
+    belongs_to: Vec<Owner>,
+    mac_belongs_to: Vec<Owner>,
+    /// The hosts that claim it in turn, if a node reports a dispute.
+    claimed_by: Vec<Claimant>,
+    /// The nodes that have this MAC for it, and no other.
+    agreeing: Vec<Text>,
+    differing: BTreeMap<Text, Difference>,
+}
+
+#[derive(Debug, Serialize)]
+struct Claimant {
+    mac: Mac,
+    belongs_to: Vec<Owner>,
+}
+
+#[derive(Debug, Serialize)]
+struct Difference {
+    what: Text,
+    /// Whether pods send to the other MAC. An old frame or an unused entry of the kernel harms nobody.
+    affects_routers: bool,
+}
+
+impl Difference {
+    fn of(view: &Neighbor, mac: Mac) -> Option<Self> {
+        let other = |it: Option<Mac>| it.filter(|it| *it != mac);
+        let seen = view.claims.first().map(|it| it.mac);
+        let routers = |mac| format!("gateway routers have {mac}");
+        let of_routers = match (other(view.source), other(seen)) {
+            (Some(source), _) => Some(routers(source)),
+            (None, Some(seen)) if view.routers > 0 => Some(routers(seen)),
+            // `others` counts against the last frame, so with another one they may have the right MAC.
+            (None, None) if view.others > 0 => Some("gateway routers have another MAC".to_owned()),
+            (None, _) => None,
+        };
+        let affects_routers = of_routers.is_some();
+        let parts = [
+            of_routers,
+            other(view.host).map(|it| format!("the host's kernel has {it}")),
+            other(seen).map(|it| format!("the last frame came from {it}")),
+        ];
+        let what = Vec::from_iter(parts.into_iter().flatten()).join("; ");
+        (!what.is_empty()).then(|| Self {
+            what: Text::new(what),
+            affects_routers,
+        })
+    }
+}
+
+impl Merged {
+    fn new(place: Place, views: &BTreeMap<Text, Neighbor>, owners: &Owners, now_ms: i64) -> Self {
+        let (address, bridge, vlan) = place;
+        let claims = views.iter();
+        let claims = claims.filter_map(|(node, it)| Some((node, it.claims.first()?)));
+        let latest = claims
+            .clone()
+            .filter(|(_, it)| it.last_ms <= now_ms.saturating_add(MAX_SKEW_MS))
+            .min_by_key(|(_, it)| Reverse(it.last_ms));
+        let most_common = || {
+            let mut votes = BTreeMap::<Mac, usize>::new();
+            let bound = views.values().filter_map(|it| it.source.or(it.host));
+            for mac in bound.chain(claims.map(|(_, it)| it.mac)) {
+                *votes.entry(mac).or_default() += 1;
+            }
+            votes.into_iter().max_by_key(|it| it.1).map(|it| it.0)
+        };
+        let mac = latest.map(|(_, it)| it.mac).or_else(most_common);
+
+        let (mut agreeing, mut differing) = (Vec::new(), BTreeMap::new());
+        for (node, view) in views {
+            let has_mac = !view.claims.is_empty() || view.source.or(view.host).is_some();
+            match mac.and_then(|mac| Difference::of(view, mac)) {
+                Some(difference) => drop(differing.insert(node.clone(), difference)),
+                None if has_mac => agreeing.push(node.clone()),
+                None => {}
+            }
+        }
+        let disputes = views.values().filter(|it| it.is_disputed);
+        let claimants = disputes.flat_map(|it| it.claims.iter().map(|it| it.mac));
+        let claimants = BTreeSet::from_iter(claimants).into_iter();
+        let owners_of = |mac| owners.get(Wanted::Mac(mac));
+        Self {
+            address,
+            bridge,
+            vlan,
+            mac,
+            last_seen_ms: latest.map(|(_, it)| it.last_ms),
+            last_seen_by: latest.map(|(node, _)| node.clone()),
+            is_next_hop: (views.values()).any(|it| it.role.as_deref() == Some("next-hop")),
+            belongs_to: owners.get(Wanted::Address(address)),
+            mac_belongs_to: mac.map(owners_of).unwrap_or_default(),
+            claimed_by: Vec::from_iter(claimants.map(|mac| Claimant {
+                mac,
+                belongs_to: owners_of(mac),
+            })),
+            agreeing,
+            differing,
+        }
+    }
+
+    fn lines(&self, answered: usize, now_ms: i64, is_wide: bool) -> Vec<String> {
+        let named = |mac: Mac, owners: &[Owner]| match owners {
+            [] => mac.to_string(),
+            owners => format!("{mac} ({})", names(owners, is_wide)),
+        };
+        let place = match self.vlan {
+            0 => format!("{} on {}", self.address, self.bridge),
+            vlan => format!("{} on {}, VLAN {vlan},", self.address, self.bridge),
+        };
+        let mac = self.mac.map(|it| named(it, &self.mac_belongs_to));
+        let mut lines = vec![
+            match (mac, self.last_seen_ms.zip(self.last_seen_by.as_ref())) {
+                (Some(mac), Some((ms, node))) => {
+                    format!(
+                        "{place} is at {mac}, last seen {} by {node}",
+                        age(now_ms, ms)
+                    )
+                }
+                (Some(mac), None) => format!("{place} is at {mac} according to most nodes"),
+                (None, _) => format!("{place} has no known MAC"),
+            },
+        ];
+        let mut add = |label: &str, text: String| lines.push(format!("  {label:<12}{text}"));
+        if self.is_next_hop {
+            add("role:", "a next hop of the gateway routers".to_owned());
+        }
+        if !self.belongs_to.is_empty() {
+            add("belongs to:", names(&self.belongs_to, is_wide));
+        }
+        if !self.claimed_by.is_empty() {
+            let claimants = self.claimed_by.iter();
+            let claimants = claimants.map(|it| named(it.mac, &it.belongs_to));
+            add(
+                "duplicate:",
+                format!("claimed by {}", names(claimants, is_wide)),
+            );
+        }
+        if !self.agreeing.is_empty() {
+            let (number, nodes) = (self.agreeing.len(), names(&self.agreeing, is_wide));
+            let all = count(answered, "node");
+            add("same MAC:", format!("{number} of {all}: {nodes}"));
+        }
+        let differences = self.differing.iter().map(|(node, it)| (node, &it.what));
+        grouped(differences, is_wide).for_each(|it| add("other MAC:", it));
+        lines
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct NeighborsReport {
+    wanted: Wanted,
+    belongs_to: Vec<Owner>,
+    neighbors: Vec<Merged>,
+    /// Addresses of the MAC that were not compared.
+    pub(crate) more_addresses: Vec<IpAddr>,
+    /// Which kinds of objects could not be searched, and why.
+    pub(crate) notes: Vec<Text>,
+    #[serde(skip)]
+    now_ms: i64,
+}
+
+impl Report for NeighborsReport {
+    fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
+        let neighbors = self.neighbors.iter();
+        let mut lines = Vec::from_iter(
+            neighbors.flat_map(|it| it.lines(coverage.answered, self.now_ms, is_wide)),
+        );
+        if lines.is_empty() {
+            let all = count(coverage.answered, "node");
+            lines.push(format!("{} is unknown on {all}", self.wanted));
+            if !self.belongs_to.is_empty() {
+                lines.push(format!(
+                    "  belongs to: {}",
+                    names(&self.belongs_to, is_wide)
+                ));
+            }
+        }
+        if !self.more_addresses.is_empty() {
+            let (mac, more) = (self.wanted, names(&self.more_addresses, is_wide));
+            lines.push(format!(
+                "{mac} also has {more}: give an address to compare it"
+            ));
+        }
+        lines.extend(self.notes.iter().map(|it| format!("note: {it}")));
+        lines
+    }
+
+    fn has_findings(&self) -> bool {
+        self.neighbors.iter().any(|it| {
+            !it.claimed_by.is_empty() || it.differing.values().any(|it| it.affects_routers)
+        })
+    }
+}

@@ -1,0 +1,81 @@
+//! Rules of merging that no single answer shows.
+
+use serde_json::{Value, from_value, json, to_value};
+
+use super::{Report as _, incidents, neighbors, owners::Owners};
+use crate::text::Text;
+
+fn incident(cause: &str, bridge: &str, subject: &str) -> Value {
+    json!({
+        "cause": cause, "bridge": bridge, "subject": subject, "what": cause, "effect": "", "advice": "",
+        "since_ms": subject.len(), "figures": {"networks": ["shop/blue"]},
+    })
+}
+
+/// The merged incidents of nodes that have one each.
+fn merged<'a>(nodes: impl Iterator<Item = (usize, &'a Value)>) -> Value {
+    let mut merger = incidents::Merger::default();
+    for (node, it) in nodes {
+        let answer = from_value(json!({"open": [it], "left_out": 0})).unwrap();
+        merger.add(&Text::new(node.to_string()), answer);
+    }
+    to_value(merger.finish(0)).unwrap()["open"].take()
+}
+
+#[test]
+fn one_fault_is_one_incident_in_any_order_of_the_answers() {
+    let nodes = [
+        incident("old-mac", "br-ex", "10.0.0.9"),
+        incident("address-disputed", "br-ex", "10.0.0.9"),
+        incident("node-address-taken", "br-ex", "10.0.0.9"),
+        incident("scan", "br-ex", "rtoe-GR_blue_3"),
+        incident("scan", "br-ex", "rtoe-GR_blue_four"),
+        // Another segment, and an old MAC without a duplicate.
+        incident("address-disputed", "br-ex1", "10.0.0.9"),
+        incident("old-mac", "br-ex", "10.0.0.1"),
+    ];
+    let open = merged(nodes.iter().enumerate());
+    assert_eq!(open, merged(nodes.iter().enumerate().rev()));
+    let groups = open.as_array().unwrap().iter();
+    assert_eq!(
+        Value::from_iter(groups.map(|it| json!([it["cause"], it["nodes"]]))),
+        json!([
+            ["node-address-taken", ["0", "1", "2"]],
+            ["scan", ["3", "4"]],
+            ["address-disputed", ["5"]],
+            ["old-mac", ["6"]],
+        ])
+    );
+}
+
+#[test]
+fn another_mac_is_a_finding_only_if_a_gateway_router_has_it() {
+    let (new, old) = ("52:00:00:00:00:01", "52:00:00:00:00:02");
+    let view = |seen: &str, last_ms: i64| {
+        json!({
+            "bridge": "br-ex", "vlan": 0, "address": "10.0.0.9", "claims": [{"mac": seen, "last_ms": last_ms}],
+            "is_disputed": false, "routers": 0, "others": 0,
+        })
+    };
+    for (seen, field, value, is_finding) in [
+        (old, "routers", json!(0), false),
+        (new, "host", json!(old), false),
+        (old, "others", json!(3), false),
+        (old, "routers", json!(3), true),
+        (new, "others", json!(3), true),
+        (new, "source", json!(old), true),
+    ] {
+        let mut other = view(seen, 1);
+        other[field] = value;
+        let mut merger = neighbors::Merger::default();
+        for (node, view) in [("a", other), ("b", view(new, 2))] {
+            merger.add(&Text::new(node), vec![from_value(view).unwrap()]);
+        }
+        let wanted = neighbors::Wanted::Address([10, 0, 0, 9].into());
+        let report = merger.finish(wanted, &Owners::default(), 2);
+        assert_eq!(report.has_findings(), is_finding, "{seen}, {field}");
+        let report = to_value(report).unwrap();
+        assert_eq!(report["neighbors"][0]["mac"], new);
+        assert_eq!(report["neighbors"][0]["agreeing"], json!(["b"]));
+    }
+}
