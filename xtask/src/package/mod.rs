@@ -1,14 +1,16 @@
-//! `package`: the agent as a Debian package, as an RPM and as an image, with a list of what is in them.
+//! `package`: the agent as a Debian package, as an RPM and as an image, with a list of what is in them; and the
+//! plugin of kubectl.
 
 mod contents;
 mod host_files;
 mod image;
 mod install;
+mod plugin;
 mod rpm;
 mod sbom;
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, ExitCode},
 };
 
@@ -31,6 +33,12 @@ pub(crate) struct Args {
     /// The Debian package to upgrade from [default: this build under an older version]
     #[arg(long, value_name = "FILE", requires = "install")]
     former: Option<PathBuf>,
+    /// Only the plugin of kubectl
+    #[arg(long, conflicts_with_all = ["arm64", "install"])]
+    plugin: bool,
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin. It needs that target's C compiler. Repeatable
+    #[arg(long, value_name = "TARGET")]
+    plugin_target: Vec<String>,
 }
 
 /// The agent for one architecture.
@@ -49,6 +57,12 @@ struct Agent {
 /// # Errors
 /// If something cannot be built or written, or when the agent does not start in its own image.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
+    for file in plugin::write(workspace, &args.profile, &args.plugin_target)? {
+        announce(&file)?;
+    }
+    if args.plugin {
+        return Ok(ExitCode::SUCCESS);
+    }
     let own = build(workspace, &args.profile, args.install.is_some())?;
     let agent = match args.arm64 {
         true => Agent {
@@ -89,8 +103,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     step.done();
     let made = [&*package, &rpm, &image];
     for file in made {
-        let size = std::fs::metadata(file).context("it is gone already")?.len();
-        println!("{} ({:.1} MB)", file.display(), size as f64 / 1e6);
+        announce(file)?;
     }
     if let Some(release) = args.install {
         let lab = own.with_file_name("neighsteer-lab");
@@ -98,6 +111,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         install::run(workspace, release, &root, made, former, &lab)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn announce(file: &Path) -> anyhow::Result<()> {
+    let size = std::fs::metadata(file).context("it is gone already")?.len();
+    println!("{} ({:.1} MB)", file.display(), size as f64 / 1e6);
+    Ok(())
 }
 
 /// Builds the agent for this machine, which also writes its manual.

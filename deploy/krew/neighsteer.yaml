@@ -1,0 +1,18 @@
+# `cargo xtask package` fills in the version, and adds a platform for each archive that it has built.
+apiVersion: krew.googlecontainertools.github.com/v1alpha2
+kind: Plugin
+metadata:
+  name: neighsteer
+spec:
+  version: v@VERSION@
+  homepage: https://github.com/neighsteer/neighsteer
+  shortDescription: Diagnose ARP and NDP on OVN-Kubernetes nodes
+  description: |
+    Queries the neighsteer agents of all nodes and merges their answers:
+    status, incidents such as a duplicate address, why a pod cannot reach
+    an address, the room below Open vSwitch's resubmit limit, and support
+    bundles.
+  caveats: |
+    The cluster needs the neighsteer agents. You need the rights to list
+    their pods and to exec into them.
+  platforms:

@@ -1,0 +1,164 @@
+//! The plugin of kubectl: an archive for each platform, and a krew manifest that lists exactly these.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::Context as _;
+
+use crate::{exec, files, workspace::Workspace};
+
+const PROGRAM: &str = "kubectl-neighsteer";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// A system and an architecture, as krew calls them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Platform {
+    os: &'static str,
+    arch: &'static str,
+}
+
+impl Platform {
+    fn of(target: &str) -> anyhow::Result<Self> {
+        let has = |word: &str| target.split('-').any(|it| it == word);
+        let os = ["linux", "darwin", "windows"]
+            .into_iter()
+            .find(|it| has(it));
+        let arches = [("x86_64", "amd64"), ("aarch64", "arm64")];
+        let arch = arches.into_iter().find(|it| has(it.0)).map(|it| it.1);
+        let platform = os.zip(arch).map(|(os, arch)| Self { os, arch });
+        platform.with_context(|| {
+            format!(
+                "{target} is not a Rust target for Linux, macOS or Windows on x86_64 or aarch64"
+            )
+        })
+    }
+
+    fn program(self) -> String {
+        let suffix = if self.os == "windows" { ".exe" } else { "" };
+        format!("{PROGRAM}{suffix}")
+    }
+
+    fn archive(self) -> String {
+        format!("{PROGRAM}_{VERSION}_{}_{}.tar.gz", self.os, self.arch)
+    }
+
+    /// Its entry in the manifest.
+    fn entry(self, sha256: &str) -> String {
+        let (Self { os, arch }, archive, program) = (self, self.archive(), self.program());
+        format!(
+            "    - selector:
+        matchLabels: {{ os: {os}, arch: {arch} }}
+      uri: https://github.com/neighsteer/neighsteer/releases/download/v{VERSION}/{archive}
+      sha256: \"{sha256}\"
+      bin: {program}
+"
+        )
+    }
+}
+
+/// Builds the plugin for this machine and for these Rust targets. Returns the archives, and then the manifest.
+pub(super) fn write(
+    workspace: &Workspace,
+    profile: &str,
+    targets: &[String],
+) -> anyhow::Result<Vec<PathBuf>> {
+    let host = format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS);
+    let mut platforms = vec![(Platform::of(&host.replace("macos", "darwin"))?, None)];
+    for target in targets {
+        // krew takes one archive for a platform: a static build replaces this machine's.
+        let platform = Platform::of(target)?;
+        platforms.retain(|it| it.0 != platform);
+        platforms.push((platform, Some(&**target)));
+    }
+    let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
+    let (_, template) = (template.split_once('\n')).context("the krew manifest is empty")?;
+    let mut manifest = template.replace("@VERSION@", VERSION);
+    let (folder, mut made) = (workspace.target.join("package"), Vec::new());
+    for (platform, target) in platforms {
+        let program = build(workspace, profile, target)?.join(platform.program());
+        // This machine's `strip` knows only its own programs.
+        let content = folder.join("plugin");
+        files::remove(&content)?;
+        match target {
+            None => files::copy_stripped("strip", &program, &content.join(PROGRAM))?,
+            Some(_) => files::copy(&program, &content.join(platform.program()))?,
+        }
+        if target.is_none() {
+            exec::stdout(Command::new(content.join(PROGRAM)).arg("--version"))?;
+        }
+        files::copy(&workspace.root.join("LICENSE"), &content.join("LICENSE"))?;
+        let archive = folder.join(platform.archive());
+        pack(&content, &platform.program(), &archive)?;
+        manifest += &platform.entry(&files::sha256(&archive)?);
+        made.push(archive);
+    }
+    // krew wants the file to have the plugin's name.
+    let file = folder.join("neighsteer.yaml");
+    files::write(&file, manifest)?;
+    made.push(file);
+    Ok(made)
+}
+
+/// Returns the folder that has the program.
+fn build(workspace: &Workspace, profile: &str, target: Option<&str>) -> anyhow::Result<PathBuf> {
+    let mut cargo = workspace.cargo();
+    cargo.args(["build", "--locked", "--profile", profile]);
+    match (profile, target) {
+        // As for the tests: with other features, every crate would be built twice.
+        ("dev", None) => cargo.args(["--workspace", "--all-targets"]),
+        (_, None) => cargo.arg("--package=neighsteer-kubectl"),
+        (_, Some(target)) => {
+            cargo.env("CARGO_PROFILE_RELEASE_STRIP", "true");
+            cargo.args(["--package=neighsteer-kubectl", "--target", target])
+        }
+    };
+    let machine = target.unwrap_or("this machine");
+    exec::step(format!("building the plugin for {machine}"), &mut cargo)?;
+    let folder = if profile == "dev" { "debug" } else { profile };
+    Ok(workspace.target.join(target.unwrap_or("")).join(folder))
+}
+
+fn pack(content: &Path, program: &str, archive: &Path) -> anyhow::Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args([
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "--mtime=@0",
+        "-czf",
+    ]);
+    tar.arg(archive).arg("-C").arg(content);
+    exec::stdout(tar.args([program, "LICENSE"])).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_manifest_has_an_entry_with_the_program_of_each_platform() {
+        let targets = ["aarch64-apple-darwin", "x86_64-pc-windows-gnu"];
+        let entries = targets.map(|it| Platform::of(it).unwrap().entry("0123"));
+        let text =
+            include_str!("../../../deploy/krew/neighsteer.yaml").to_owned() + &entries.concat();
+        let manifest: Value = serde_saphyr::from_str(&text).unwrap();
+        let [mac, windows] = [0, 1].map(|it| &manifest["spec"]["platforms"][it]);
+        assert_eq!(
+            mac["selector"]["matchLabels"],
+            json!({"os": "darwin", "arch": "arm64"})
+        );
+        assert_eq!(mac["sha256"], "0123");
+        assert_eq!(windows["bin"], "kubectl-neighsteer.exe");
+        assert!(
+            windows["uri"]
+                .as_str()
+                .unwrap()
+                .ends_with("_windows_amd64.tar.gz")
+        );
+        assert!(Platform::of("wasm32-wasip1").is_err());
+    }
+}
