@@ -90,6 +90,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     plugin
         .run("bundle case --request-timeout 5m")
         .expect(0, &["saved 2 nodes"]);
+    assert!(plugin.folder.path().join("case/node-1.tar.gz").is_file());
     let version = status["nodes"]["node-1"]["ovn_version"].as_str();
     assert!(
         version.is_some_and(|it| it.contains(".03.") || it.contains(".09.")),
