@@ -18,6 +18,7 @@ const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const PROGRAM: &str = "usr/bin/neighsteer";
+const ENTRYPOINT: &str = "/usr/bin/neighsteer";
 const NSSWITCH: &str = "etc/nsswitch.conf";
 /// Every node pulls the image.
 const MAX_IMAGE_BYTES: u64 = 25_000_000;
@@ -31,14 +32,10 @@ pub(super) fn write(
     crates: &[Value],
 ) -> anyhow::Result<()> {
     files::remove(folder)?;
-    let (root, layout) = (folder.join("root"), folder.join("layout"));
+    let root = folder.join("root");
     files::make_folder(&root.join("usr/bin"))?;
     files::copy(&package.join(PROGRAM), &root.join(PROGRAM))?;
-    let libraries = libraries(agent)?;
-    for library in &libraries {
-        files::copy_stripped(agent.strip, &library.from, &root.join(&library.to))?;
-    }
-    files::write(&root.join(NSSWITCH), "hosts: files dns\n")?;
+    let libraries = add_libraries(agent, &root)?;
     files::make_folder(&root.join("usr/share/doc"))?;
     files::copy_folder(&package.join(DOCS), &root.join(DOCS))?;
     let components = [crates, &host_files::components(&libraries)?].concat();
@@ -48,6 +45,39 @@ pub(super) fn write(
         starts(&root)?;
     }
 
+    let name = format!("neighsteer:{}", env!("CARGO_PKG_VERSION"));
+    archive(folder, &name, agent.architecture, &[ENTRYPOINT], to)?;
+    let size = fs::metadata(to)?.len();
+    ensure!(
+        size <= MAX_IMAGE_BYTES,
+        "the image has {size} bytes, and may have {MAX_IMAGE_BYTES}"
+    );
+    Ok(())
+}
+
+/// Writes an image of any build of the agent for this machine, without documentation and SBOM.
+pub(crate) fn write_bare(
+    binary: &Path,
+    name: &str,
+    folder: &Path,
+    to: &Path,
+) -> anyhow::Result<()> {
+    let (agent, root) = (Agent::own(binary.to_owned()), folder.join("root"));
+    files::remove(folder)?;
+    files::copy_stripped(agent.strip, binary, &root.join(PROGRAM))?;
+    add_libraries(&agent, &root)?;
+    archive(folder, name, agent.architecture, &[ENTRYPOINT], to)
+}
+
+/// Makes an image of the files in `folder/root`.
+pub(crate) fn archive(
+    folder: &Path,
+    name: &str,
+    architecture: &str,
+    entrypoint: &[&str],
+    to: &Path,
+) -> anyhow::Result<()> {
+    let (root, layout) = (folder.join("root"), folder.join("layout"));
     let blobs = layout.join("blobs/sha256");
     files::make_folder(&blobs)?;
     let tar = folder.join("layer.tar");
@@ -56,9 +86,9 @@ pub(super) fn write(
     exec::stdout(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
     let layer = blob(&blobs, LAYER, &fs::read(folder.join("layer.tar.gz"))?)?;
     let config = json!({
-        "architecture": agent.architecture,
+        "architecture": architecture,
         "os": "linux",
-        "config": { "Entrypoint": ["/usr/bin/neighsteer"], "Env": ["PATH=/usr/bin"] },
+        "config": { "Entrypoint": entrypoint, "Env": ["PATH=/usr/bin"] },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{unpacked}")] },
     });
     let config = blob(&blobs, CONFIG, config.to_string().as_bytes())?;
@@ -66,7 +96,6 @@ pub(super) fn write(
         "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer],
     });
     let mut manifest = blob(&blobs, MANIFEST, manifest.to_string().as_bytes())?;
-    let name = format!("neighsteer:{}", env!("CARGO_PKG_VERSION"));
     let annotations = json!({
         "org.opencontainers.image.ref.name": name,
         "io.containerd.image.name": format!("docker.io/library/{name}"),
@@ -78,13 +107,17 @@ pub(super) fn write(
     files::write(&layout.join("index.json"), index.to_string())?;
     let version = r#"{"imageLayoutVersion":"1.0.0"}"#;
     files::write(&layout.join("oci-layout"), version)?;
-    pack(&layout, to)?;
-    let size = fs::metadata(to)?.len();
-    ensure!(
-        size <= MAX_IMAGE_BYTES,
-        "the image has {size} bytes, and may have {MAX_IMAGE_BYTES}"
-    );
-    Ok(())
+    pack(&layout, to)
+}
+
+/// Copies what the agent needs to start and to resolve names.
+fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
+    let libraries = libraries(agent)?;
+    for library in &libraries {
+        files::copy_stripped(agent.strip, &library.from, &root.join(&library.to))?;
+    }
+    files::write(&root.join(NSSWITCH), "hosts: files dns\n")?;
+    Ok(libraries)
 }
 
 /// What the image takes from the build host.

@@ -3,7 +3,7 @@
 
 mod contents;
 mod host_files;
-mod image;
+pub(crate) mod image;
 mod install;
 mod plugin;
 mod rpm;
@@ -52,6 +52,18 @@ struct Agent {
     strip: &'static str,
 }
 
+impl Agent {
+    /// A build for this machine.
+    fn own(binary: PathBuf) -> Self {
+        Self {
+            architecture: "amd64",
+            binary,
+            libraries: "/lib/x86_64-linux-gnu".into(),
+            strip: "strip",
+        }
+    }
+}
+
 /// Runs the verb.
 ///
 /// # Errors
@@ -73,12 +85,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             libraries: "/usr/aarch64-linux-gnu/lib".into(),
             strip: "aarch64-linux-gnu-strip",
         },
-        false => Agent {
-            architecture: "amd64",
-            binary: own.clone(),
-            libraries: "/lib/x86_64-linux-gnu".into(),
-            strip: "strip",
-        },
+        false => Agent::own(own.clone()),
     };
     let folder = workspace.target.join("package");
     let step = progress::step("packing it");
