@@ -18,6 +18,7 @@ pub mod gaps;
 pub mod generate;
 pub mod installed;
 pub mod kernel;
+pub mod kubernetes;
 pub mod lab;
 pub mod mirroring;
 pub mod monitoring;

@@ -6,6 +6,7 @@ mod arm64;
 mod bench;
 mod build_ebpf;
 mod chart;
+mod cluster;
 mod compiler;
 mod exec;
 mod files;
@@ -65,6 +66,9 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
+    /// Run a real Kubernetes cluster of lab nodes on this machine, and test the rollout on it
+    #[command(subcommand)]
+    Cluster(cluster::Verb),
     /// Run every test, tier by tier, and sum up
     Test(test::Args),
     /// Run the tests of the kernel in virtual machines with other kernels
@@ -103,6 +107,7 @@ fn run(verb: Verb) -> anyhow::Result<ExitCode> {
             lab::run(&workspace, &[vec!["demo".into()], arguments].concat())
         }
         Verb::Twins { arguments } => twins::run(&workspace, &arguments),
+        Verb::Cluster(verb) => cluster::run(&workspace, &verb),
         Verb::Test(args) => test::run(&workspace, &args),
         Verb::Vm(args) => vm::run(&workspace, &args),
         Verb::Lint(args) => lint::run(&workspace, &args),

@@ -37,6 +37,9 @@ enum Verb {
     /// Play histories on labs with and without the agent, and compare them
     #[command(override_usage = "cargo xtask twins [OPTIONS]")]
     Twins(neighsteer_tests::twins::Options),
+    /// Run a Kubernetes cluster of lab nodes, with what `cargo xtask cluster` has prepared
+    #[command(hide = true)]
+    Cluster(neighsteer_tests::kubernetes::Options),
     /// Keep two healthy labs busy, one observed and one steered, and report each alarm
     Soak(Soak),
     /// Install the packages of a Debian's root in it, beside a lab
@@ -131,6 +134,7 @@ fn main() -> ExitCode {
         Verb::Shell(shell) => open_shell(&shell),
         Verb::Demo(demo) => show(&demo),
         Verb::Twins(options) => Ok(options.run()),
+        Verb::Cluster(options) => Ok(options.run()),
         Verb::Soak(soak) => Ok(keep_busy(&soak)),
         Verb::Installed { root } => {
             installed::run(&root, &mut Progress::new()).map(|()| ExitCode::SUCCESS)

@@ -5,6 +5,7 @@ pub(crate) mod fresh;
 pub(crate) mod helm;
 mod kept;
 pub(crate) mod kernels;
+pub(crate) mod kubernetes;
 pub(crate) mod packages;
 mod toolchain;
 pub(crate) mod tools;

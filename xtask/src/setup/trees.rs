@@ -1,7 +1,7 @@
 //! The programs that the lab, the tests and the virtual machines run, in trees below the target folder:
 //! what the machine has installed is neither used nor changed.
 
-use std::process::Command;
+use std::{path::PathBuf, process::Command};
 
 use anyhow::Context as _;
 
@@ -142,6 +142,22 @@ pub(crate) const ARM64: Tree = Tree {
     programs: &["qemu-aarch64"],
 };
 
+/// What runs the pods of `cargo xtask cluster`. Of the oldest supported Debian: runc and the shim start themselves again
+/// by `/proc/self/exe`, so they run without wrappers, on the machine's C library.
+pub(crate) const CONTAINERS: Tree = Tree {
+    name: "containers",
+    what: "containerd, runc and a static busybox",
+    suite: "bookworm",
+    packages: &["busybox-static", "containerd", "runc"],
+    programs: &[
+        "busybox",
+        "containerd",
+        "containerd-shim-runc-v2",
+        "ctr",
+        "runc",
+    ],
+};
+
 /// All of them.
 pub(super) const ALL: [Tree; 7] = [LAB, NEWER, NEWEST, OTHERS, BROWSER, MACHINES, ARM64];
 
@@ -187,6 +203,14 @@ impl Tree {
                 }
                 wrappers::write(tree, self.programs)
             })
+    }
+
+    /// One of its programs, without the wrapper.
+    pub(crate) fn unwrapped(&self, workspace: &Workspace, name: &str) -> anyhow::Result<PathBuf> {
+        let tree = self.kept(workspace).folder;
+        let mut places = wrappers::FOLDERS.iter().map(|it| tree.join(it).join(name));
+        let found = places.find(|it| it.is_file());
+        found.with_context(|| format!("{} has no {name}", tree.display()))
     }
 
     /// Its description, if it is missing.

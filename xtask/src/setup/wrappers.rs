@@ -10,7 +10,7 @@ use crate::files;
 const WRAPPERS: &str = "wrappers";
 /// Where a tree's programs are. Nothing of a tree is configured, so that what Debian's alternatives
 /// would link is looked for where it lies.
-const FOLDERS: [&str; 5] = [
+pub(super) const FOLDERS: [&str; 5] = [
     "bin",
     "sbin",
     "usr/bin",

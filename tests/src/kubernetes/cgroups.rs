@@ -1,0 +1,119 @@
+//! A machine's own cgroups, in which its kubelet may do what it wants.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::lab::wait_until_clean;
+
+const ROOT: &str = "/sys/fs/cgroup";
+/// Without one of these, a kubelet does not start.
+const CONTROLLERS: [&str; 4] = ["cpu", "cpuset", "memory", "pids"];
+/// How long the kernel may take to empty a cgroup whose processes were killed.
+const EMPTY: Duration = Duration::from_secs(60);
+
+/// Where the cgroups of this name go: one for each hierarchy.
+pub(super) fn paths(name: &str) -> Result<Vec<PathBuf>> {
+    let own = fs::read_to_string("/proc/self/cgroup").context("cannot read /proc/self/cgroup")?;
+    // Only cgroup v2 has this file. To enable a controller there would change the machine.
+    if let Ok(enabled) = fs::read_to_string(Path::new(ROOT).join("cgroup.subtree_control")) {
+        ensure_controllers(&enabled)?;
+    }
+    Ok(parents(&own).iter().map(|it| it.join(name)).collect())
+}
+
+fn ensure_controllers(enabled: &str) -> Result<()> {
+    let is_missing = |wanted: &&str| !enabled.split_whitespace().any(|it| it == *wanted);
+    let missing: Vec<_> = CONTROLLERS.into_iter().filter(is_missing).collect();
+    ensure!(
+        missing.is_empty(),
+        "a kubelet needs more cgroup controllers: echo +{} >{ROOT}/cgroup.subtree_control",
+        missing.join(" +")
+    );
+    Ok(())
+}
+
+/// With cgroup v1 those of this process, so that its limits hold. With v2 the root: no other cgroup can have both
+/// processes and children with controllers.
+fn parents(own: &str) -> Vec<PathBuf> {
+    let v1 = own.lines().filter_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let folder = controllers.trim_start_matches("name=");
+        (!folder.is_empty()).then(|| {
+            Path::new(ROOT)
+                .join(folder)
+                .join(path.trim_start_matches('/'))
+        })
+    });
+    let v1: Vec<_> = v1.collect();
+    if v1.is_empty() { vec![ROOT.into()] } else { v1 }
+}
+
+pub(super) fn create(cgroup: &Path) -> Result<()> {
+    let create = || {
+        fs::create_dir(cgroup)?;
+        // A cpuset of v1 starts empty, and takes no process then.
+        if cgroup.join("cpuset.effective_cpus").exists() {
+            for file in ["cpuset.cpus", "cpuset.mems"] {
+                fs::write(cgroup.join(file), fs::read(cgroup.with_file_name(file))?)?;
+            }
+        }
+        io::Result::Ok(())
+    };
+    create().with_context(|| format!("cannot create the cgroup {}", cgroup.display()))
+}
+
+/// Removes a cgroup with all below it, if it exists.
+pub(super) fn remove(cgroup: &Path) -> Result<()> {
+    let what = format_args!("the cgroup {} to be empty", cgroup.display());
+    Ok(wait_until_clean(EMPTY, what, || {
+        match remove_tree(cgroup) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !cgroup.exists() => Ok(()),
+            removed => removed,
+        }
+    })?)
+}
+
+/// The files of a cgroup cannot be removed, and need not be.
+fn remove_tree(cgroup: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(cgroup)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            remove_tree(&entry.path())?;
+        }
+    }
+    fs::remove_dir(cgroup)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_cgroup_v1_a_machine_stays_below_this_process_in_each_hierarchy() {
+        let own = "9:name=systemd:/\n4:memory:/jobs/a:b\n2:cpu,cpuacct:/\n0::/\n";
+        let wanted = ["systemd", "memory/jobs/a:b", "cpu,cpuacct"];
+        assert_eq!(parents(own), wanted.map(|it| Path::new(ROOT).join(it)));
+    }
+
+    #[test]
+    fn missing_controllers_are_named_with_the_command_that_enables_them() {
+        ensure_controllers("cpuset cpu io memory pids\n").unwrap();
+        let error = ensure_controllers("cpuset memory\n")
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("echo +cpu +pids >"), "{error}");
+    }
+
+    #[test]
+    fn with_cgroup_v2_a_machine_is_below_the_root() {
+        assert_eq!(
+            parents("0::/user.slice/session-1.scope\n"),
+            [Path::new(ROOT)]
+        );
+    }
+}

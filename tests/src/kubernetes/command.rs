@@ -1,0 +1,125 @@
+//! The command line that `cargo xtask cluster` hands over to.
+
+use std::{
+    ffi::OsString,
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Result, anyhow};
+use clap::{Args, Subcommand};
+
+use super::{Cluster, host::Host, record::Record, scenario, user::User};
+use crate::{demo::Progress, lab::OvnVersion};
+
+/// Arguments of `neighsteer-lab cluster`.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// The folder with `bin`, `images` and, for `test`, `former`
+    folder: PathBuf,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Up(Shape),
+    Test {
+        #[command(flatten)]
+        shape: Shape,
+        #[arg(long)]
+        keep: bool,
+    },
+    Shell {
+        #[arg(last = true)]
+        command: Vec<OsString>,
+    },
+    Down,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Shape {
+    #[arg(long)]
+    pub(super) nodes: u8,
+    #[arg(long)]
+    pub(super) udns: u16,
+    #[arg(long)]
+    pub(super) ovn: OvnVersion,
+}
+
+impl Options {
+    /// Does what they say, and prints an error.
+    #[must_use]
+    pub fn run(&self) -> ExitCode {
+        let folder = &self.folder;
+        let result = match &self.verb {
+            Verb::Up(shape) => up(folder, shape),
+            Verb::Test { shape, keep } => test(folder, shape, *keep),
+            Verb::Shell { command } => shell(folder, command),
+            Verb::Down => Record::remove(folder).map(|()| eprintln!("the cluster is down")),
+        };
+        match result {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                eprintln!("error: {error:#}");
+                ExitCode::FAILURE
+            }
+        }
+    }
+}
+
+/// Starts a cluster, or leaves nothing of it.
+fn start(folder: &Path, shape: &Shape, progress: &mut Progress) -> Result<Cluster> {
+    Record::ensure_none(folder)?;
+    Cluster::start(folder, shape, progress).inspect_err(|_| {
+        if let Err(error) = Record::remove(folder) {
+            eprintln!("warning: {error:#}");
+        }
+    })
+}
+
+fn up(folder: &Path, shape: &Shape) -> Result<()> {
+    let mut progress = Progress::new();
+    progress.begin(Cluster::STEPS);
+    let cluster = start(folder, shape, &mut progress)?;
+    progress.end();
+    leave_up(cluster)
+}
+
+fn leave_up(cluster: Cluster) -> Result<()> {
+    for node in &cluster.nodes {
+        let (address, lab) = (node.addresses.ipv4, &node.lab.state().id);
+        println!("{}  {address}  lab {lab}", node.name);
+    }
+    cluster.detach()?;
+    eprintln!(
+        "the cluster is up; `cargo xtask cluster shell` has kubectl and helm, and `cargo xtask cluster down` ends it"
+    );
+    Ok(())
+}
+
+fn test(folder: &Path, shape: &Shape, keep: bool) -> Result<()> {
+    let before = Host::read();
+    let mut progress = Progress::new();
+    progress.begin(Cluster::STEPS + scenario::steps());
+    let cluster = start(folder, shape, &mut progress)?;
+    let result = scenario::play(&cluster, folder, keep, &mut progress);
+    if keep {
+        return leave_up(cluster).and(result);
+    }
+    drop(cluster);
+    Record::remove(folder)?;
+    before.ensure_unchanged()?;
+    println!("ok      this machine has the same kernel settings and folders as before");
+    result
+}
+
+/// Returns only with an error.
+fn shell(folder: &Path, words: &[OsString]) -> Result<()> {
+    let user = User::new(folder, Record::read(folder)?.control()?);
+    let default = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
+    let (program, arguments) = words.split_first().unwrap_or((&default, &[]));
+    let error = user.command(program).args(arguments).exec();
+    Err(anyhow!(error).context("cannot run nsenter"))
+}

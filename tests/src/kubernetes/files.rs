@@ -1,0 +1,88 @@
+//! The credentials and settings of a cluster. Its machines have them in `/run/cluster`.
+
+use std::{
+    fmt::Write as _,
+    fs::{self, OpenOptions},
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::Path,
+};
+
+use anyhow::{Context as _, Result};
+use serde_json::json;
+
+use super::{network::API_SERVER, node::Node};
+use crate::certificates::{Authority, Key, Validity};
+
+const CNI: &str = include_str!("cni.sh");
+
+/// Writes them anew, and removes the logs and the home folder of the last cluster.
+pub(super) fn write(folder: &Path, nodes: &[Node]) -> Result<()> {
+    for name in ["cni", "home", "logs"] {
+        let below = folder.join(name);
+        let _ = fs::remove_dir_all(&below);
+        fs::create_dir(&below).with_context(|| format!("cannot create {}", below.display()))?;
+    }
+    let write = |name: &str, mode: u32, text: &str| {
+        let (file, mut options) = (folder.join(name), OpenOptions::new());
+        options.create(true).write(true).truncate(true).mode(mode);
+        let written = options
+            .open(&file)
+            .and_then(|mut it| it.write_all(text.as_bytes()));
+        written.with_context(|| format!("cannot write {}", file.display()))
+    };
+
+    let authority = Authority::new("lab")?;
+    let names = format!("IP:{API_SERVER}");
+    let server = authority.issue(
+        "server",
+        "kubernetes",
+        Some(&names),
+        Key::RsaPkcs1,
+        Validity::Valid,
+    )?;
+    write(
+        "authority.pem",
+        0o644,
+        &fs::read_to_string(authority.certificate())?,
+    )?;
+    write(
+        "server.pem",
+        0o644,
+        &fs::read_to_string(&server.certificate)?,
+    )?;
+    write(
+        "server.key",
+        0o600,
+        &fs::read_to_string(&server.private_key)?,
+    )?;
+    let token = uuid::Uuid::new_v4();
+    write(
+        "tokens.csv",
+        0o600,
+        &format!("{token},admin,admin,system:masters\n"),
+    )?;
+    let kubeconfig = json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "lab",
+        "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "admin"}}],
+        "clusters": [{"name": "lab", "cluster": {
+            "server": format!("https://{API_SERVER}"), "certificate-authority": "authority.pem",
+        }}],
+        "users": [{"name": "admin", "user": {"token": token.to_string()}}],
+    });
+    write("kubeconfig", 0o600, &format!("{kubeconfig:#}\n"))?;
+
+    let mut hosts = "127.0.0.1 localhost control\n".to_owned();
+    for node in nodes {
+        writeln!(hosts, "{} {}", node.management, node.name)?;
+    }
+    write("hosts", 0o644, &hosts)?;
+    write("containerd.toml", 0o644, include_str!("containerd.toml"))?;
+    write("kubelet.yaml", 0o644, include_str!("kubelet.yaml"))?;
+    let network = json!({"cniVersion": "0.3.1", "name": "lab", "type": "lab"});
+    write("cni/lab.conf", 0o644, &network.to_string())?;
+    write("cni/lab", 0o755, CNI)?;
+    write("cni/loopback", 0o755, CNI)
+}

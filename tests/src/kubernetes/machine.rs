@@ -1,0 +1,59 @@
+//! The machines of a cluster: process trees with namespaces and cgroups of their own.
+
+use anyhow::Result;
+
+use super::{cgroups, node::Node, record::Record};
+use crate::lab::{Lab, Namespace};
+
+/// Joins the cgroups before `--`, and runs the rest with them as its root. The first `unshare` stays outside: with cgroup v2,
+/// a process in that root would keep the kubelet from using controllers.
+const ENTER_CGROUPS: &str =
+    r#"until [ "$1" = -- ]; do echo 0 >"$1/cgroup.procs"; shift; done; exec unshare --cgroup "$@""#;
+const MACHINE: &str = include_str!("machine.sh");
+const CONTROL: &str = include_str!("control.sh");
+const NODE: &str = include_str!("node.sh");
+
+/// Starts etcd and the control plane. They end with `lab`.
+pub(super) fn start_control(lab: &Lab, network: &Namespace, record: &mut Record) -> Result<()> {
+    start("control", lab, network, CONTROL, record).map(drop)
+}
+
+/// Starts containerd and the kubelet, and returns a process that has the node's mounts.
+pub(super) fn start_node(node: &Node, record: &mut Record) -> Result<u32> {
+    let script = format!("address={}\n{NODE}", node.addresses.ipv4);
+    start(
+        &node.name,
+        &node.lab,
+        node.lab.node_netns(),
+        &script,
+        record,
+    )
+}
+
+fn start(
+    name: &str,
+    lab: &Lab,
+    network: &Namespace,
+    script: &str,
+    record: &mut Record,
+) -> Result<u32> {
+    let groups = cgroups::paths(&format!("neighsteer-{}-{name}", lab.state().id))?;
+    record.add_cgroups(&groups)?;
+    groups.iter().try_for_each(|it| cgroups::create(it))?;
+    let mut command = network.command("unshare");
+    command.args([
+        "--mount",
+        "--uts",
+        "--ipc",
+        "--pid",
+        "--fork",
+        "--kill-child",
+    ]);
+    command
+        .args(["sh", "-euc", ENTER_CGROUPS, "sh"])
+        .args(groups);
+    command.args(["--", "sh", "-euc", MACHINE, "sh", name]);
+    command.arg(&record.folder).arg(lab.directory()).arg(script);
+    let log = record.folder.join(format!("logs/{name}.log"));
+    Ok(lab.spawn(command, &log)?)
+}

@@ -1,0 +1,100 @@
+//! One node: a lab in place of ovnkube-node, and its Node object.
+
+use std::{collections::BTreeSet, fs, net::Ipv4Addr, path::PathBuf, process::Command};
+
+use anyhow::{Context as _, Result};
+use serde_json::{Value, json};
+
+use super::{TENANT, command::Shape, record::Record, user::User};
+use crate::lab::{Addresses, BRIDGE, Daemon, Lab, node_manifest, run};
+
+pub(super) struct Node {
+    pub(super) name: String,
+    pub(super) lab: Lab,
+    pub(super) addresses: Addresses,
+    /// Where the API server reaches its kubelet.
+    pub(super) management: Ipv4Addr,
+    /// A process that has its mounts, once the machine runs.
+    pub(super) machine: u32,
+}
+
+impl Node {
+    /// Starts the lab of the node with this number, from 1 to 9.
+    pub(super) fn start(number: u8, shape: &Shape, record: &mut Record) -> Result<Self> {
+        let builder = Lab::builder().udns(shape.udns).version(shape.ovn);
+        let lab = builder.pods([0, TENANT.0]).start()?;
+        record.add_lab(&lab)?;
+        let addresses = Addresses::ending_in(10 + number);
+        lab.readdress(&addresses)?;
+        lab.use_usual_socket_names()?;
+        Ok(Self {
+            name: format!("node{number}"),
+            lab,
+            addresses,
+            management: Ipv4Addr::new(192, 0, 2, 10 + number),
+            machine: 0,
+        })
+    }
+
+    /// Waits for its kubelet, and writes the annotations that ovnkube-node would.
+    pub(super) fn join(&self, user: &User) -> Result<()> {
+        let (name, Addresses { mac, ipv4, ipv6 }) = (&self.name, self.addresses);
+        user.until(&format!("kubectl wait --for condition=Ready node/{name}"))?;
+        let manifest = node_manifest(name, &self.lab.chassis(), mac, ipv4, ipv6);
+        let patch = json!({"metadata": manifest["metadata"]});
+        user.run(&format!("kubectl patch node {name} --patch '{patch}'"))
+            .map(drop)
+    }
+
+    /// Where a file of the node is seen from outside.
+    fn file(&self, path: &str) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root", self.machine)).join(path)
+    }
+
+    /// All that an agent could leave on it, a line for each thing.
+    pub(super) fn inventory(&self) -> Result<BTreeSet<String>> {
+        let lab = &self.lab;
+        let mut lines = BTreeSet::from_iter(lab.flows(BRIDGE)?);
+        lines.extend(
+            lab.no_flood_ports()?
+                .iter()
+                .map(|it| format!("no-flood {it}")),
+        );
+        let fdb = lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])?;
+        lines.extend(
+            fdb.lines()
+                .filter(|it| it.contains("static"))
+                .map(str::to_owned),
+        );
+        let meters = lab.ofctl_on(BRIDGE, &["-O", "OpenFlow13", "dump-meters"], &[])?;
+        lines.extend(
+            meters
+                .lines()
+                .filter(|it| it.contains("meter="))
+                .map(str::to_owned),
+        );
+        lines.extend(lab.static_bindings()?.iter().map(|it| format!("{it:?}")));
+        for direction in ["ingress", "egress"] {
+            let mut tc = lab.node_netns().command("tc");
+            let filters = run(tc.args(["filter", "show", "dev", &lab.uplink(), direction]))?;
+            lines.extend(filters.lines().map(str::to_owned));
+        }
+        let mut find = Command::new("find");
+        find.arg(self.file("sys/fs/bpf"));
+        let pins = run(find.args(["-mindepth", "1", "-printf", "pin %P\\n"]));
+        lines.extend(
+            pins.context("cannot list the pins")?
+                .lines()
+                .map(str::to_owned),
+        );
+        // The state file outlives `cleanup`, but may list nothing that is still to be taken back.
+        let state = fs::read(self.file("run/neighsteer/state.json"));
+        if let Ok(state) = state {
+            let state: Value = serde_json::from_slice(&state).context("state.json is not JSON")?;
+            if state["bridges"] != json!({}) || state["static_ports"] != json!([]) {
+                lines.insert(format!("state {state}"));
+            }
+        }
+        Ok(lines)
+    }
+}

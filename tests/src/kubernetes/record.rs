@@ -1,0 +1,95 @@
+//! What a cluster has made on this machine, written down first so that `down` also works after `kill -9`.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use serde::{Deserialize, Serialize};
+
+use super::cgroups;
+use crate::lab::{Lab, Namespace, remove_labs};
+
+/// xtask takes this file to mean that a cluster is up.
+const FILE: &str = "cluster.json";
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Record {
+    #[serde(skip)]
+    pub(super) folder: PathBuf,
+    labs: Vec<String>,
+    cgroups: Vec<PathBuf>,
+    /// The network namespace of the control plane.
+    control: Option<String>,
+}
+
+impl Record {
+    pub(super) fn ensure_none(folder: &Path) -> Result<()> {
+        let is_up = folder.join(FILE).exists();
+        ensure!(
+            !is_up,
+            "a cluster is up; `cargo xtask cluster down` ends it"
+        );
+        Ok(())
+    }
+
+    pub(super) fn create(folder: &Path) -> Result<Self> {
+        let folder = folder.to_owned();
+        let record = Self {
+            folder,
+            ..Self::default()
+        };
+        record.write().map(|()| record)
+    }
+
+    pub(super) fn read(folder: &Path) -> Result<Self> {
+        let file = folder.join(FILE);
+        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(&file)?)?);
+        let record = read().with_context(|| format!("cannot read {}", file.display()))?;
+        let folder = folder.to_owned();
+        Ok(Self { folder, ..record })
+    }
+
+    fn write(&self) -> Result<()> {
+        let (new, file) = (self.folder.join("cluster.new"), self.folder.join(FILE));
+        let written = fs::write(&new, serde_json::to_vec_pretty(self)?);
+        written
+            .and_then(|()| fs::rename(&new, &file))
+            .with_context(|| format!("cannot write {}", file.display()))
+    }
+
+    pub(super) fn add_lab(&mut self, lab: &Lab) -> Result<()> {
+        self.labs.push(lab.state().id.clone());
+        self.write()
+    }
+
+    pub(super) fn add_cgroups(&mut self, cgroups: &[PathBuf]) -> Result<()> {
+        self.cgroups.extend_from_slice(cgroups);
+        self.write()
+    }
+
+    pub(super) fn set_control(&mut self, namespace: &Namespace) -> Result<()> {
+        self.control = Some(namespace.name().to_owned());
+        self.write()
+    }
+
+    pub(super) fn control(&self) -> Result<Namespace> {
+        let namespace = self.control.as_deref().map(Namespace::named);
+        namespace.filter(|it| it.path().exists()).context(
+            "the cluster is still starting, or its labs are gone; `cargo xtask cluster down` removes the rest",
+        )
+    }
+
+    /// Ends the recorded labs, and removes the cgroups and then the record.
+    pub(super) fn remove(folder: &Path) -> Result<()> {
+        let record = Self::read(folder)?;
+        remove_labs(|lab| record.labs.contains(&lab.id))?;
+        record
+            .cgroups
+            .iter()
+            .try_for_each(|it| cgroups::remove(it))?;
+        let file = folder.join(FILE);
+        fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))
+    }
+}

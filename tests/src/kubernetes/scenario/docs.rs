@@ -1,0 +1,53 @@
+//! The commands of the docs, word for word. A test fails if a page no longer has one.
+
+pub(super) const INSTALL: &str =
+    "helm install neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes";
+pub(super) const STEER_ONE: &str = "helm upgrade … --values deploy/helm/neighsteer/values-steer.yaml \
+                                    --set neighsteer-node.updateStrategy=OnDelete";
+pub(super) const STEER_ALL: &str =
+    "helm upgrade … --set neighsteer-node.updateStrategy=RollingUpdate";
+pub(super) const OBSERVE: &str =
+    "helm upgrade … --set global.neighsteer.settings.disable-udn-arp-ndp-flood=false";
+pub(super) const UPGRADE: &str = "helm upgrade … --set global.neighsteer.image.tag=TAG";
+pub(super) const ROLL_BACK: &str = "helm rollback neighsteer --namespace ovn-kubernetes";
+pub(super) const WAIT: &str =
+    "kubectl --namespace ovn-kubernetes rollout status daemonset --selector k8s-app=neighsteer";
+pub(super) const REMOVE: [&str; 3] = [
+    "helm upgrade … --set global.neighsteer.remove=true --set neighsteer-node.updateStrategy=RollingUpdate",
+    WAIT,
+    "helm uninstall neighsteer --namespace ovn-kubernetes",
+];
+pub(super) const GRANT: [&str; 3] = [
+    "kubectl apply -f deploy/krew/rbac.yaml",
+    "kubectl -n ovn-kubernetes create rolebinding neighsteer-user --role neighsteer-user --user USER",
+    "kubectl create clusterrolebinding neighsteer-user --clusterrole neighsteer-user --user USER",
+];
+/// What `…` stands for.
+const RELEASE: &str = "neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values";
+
+/// A command as it is typed.
+pub(super) fn typed(command: &str) -> String {
+    // `rollout status` would wait for ever.
+    let timeout = if command == WAIT { " --timeout 6m" } else { "" };
+    command
+        .replace('…', RELEASE)
+        .replace("TAG", env!("CARGO_PKG_VERSION"))
+        + timeout
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_docs_give_every_command_that_the_test_runs() {
+        assert!(include_str!("../../../../README.md").contains(INSTALL));
+        let rollout = include_str!("../../../../docs/rollout.md");
+        let commands = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK, RELEASE];
+        for command in commands.iter().chain(&REMOVE) {
+            assert!(rollout.contains(command), "docs/rollout.md lacks {command}");
+        }
+        let cluster = include_str!("../../../../docs/cluster.md");
+        assert!(GRANT.iter().all(|command| cluster.contains(command)));
+    }
+}

@@ -1,0 +1,147 @@
+//! Faults of the segment and of one node, and what the plugin says of them.
+
+use std::{net::Ipv4Addr, time::Duration};
+
+use anyhow::{Result, bail, ensure};
+use neighsteer::ids::Mac;
+use serde_json::{Value, json};
+
+use super::{Scene, agents::first_pings_arrive};
+use crate::{
+    frames::arp_announcement,
+    kubernetes::{
+        POD, TENANT,
+        network::{HOST_INTERFACE, without_cable},
+        until,
+        user::Ran,
+    },
+    lab::{GATEWAY_IPV4, GATEWAY_MAC},
+};
+
+/// The address that two hosts have.
+pub(super) const DUPLICATE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
+const HOSTS: [(&str, Mac); 2] = [
+    ("host1", Mac([0x52, 0x54, 0, 0, 0, 0x0a])),
+    ("host2", Mac([0x52, 0x54, 0, 0, 0, 0x0b])),
+];
+
+pub(super) fn why(scene: &Scene) -> Result<()> {
+    let (first, last) = (scene.cluster.first()?, scene.cluster.last()?);
+    let from = format!("{}/{} on {}, network tenant-1", POD.0, POD.1, last.name);
+    let texts = [&from, &GATEWAY_MAC.to_string(), &first.name];
+    let why = why_gateway(scene)?.ending_with(0)?;
+    why.printing(&texts.map(String::as_str)).map(drop)
+}
+
+pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
+    let nodes = &scene.cluster.nodes;
+    let names = json!(Vec::from_iter(nodes.iter().map(|it| &it.name)));
+    with_duplicate(scene, "dup", |announce| {
+        until("one incident on all nodes", || {
+            announce()?;
+            let incident = only_incident(scene)?;
+            let is_right = incident["cause"] == "address-disputed"
+                && incident["subject"] == DUPLICATE.to_string()
+                && incident["nodes"] == names;
+            ensure!(is_right, "{incident}");
+            let all = format!("on {0} of {0} nodes", nodes.len());
+            scene.plugin("incidents")?.printing(&[&all])?;
+            let neighbors = scene.plugin(&format!("neighbors {DUPLICATE}"))?;
+            let [a, b] = HOSTS.map(|(_, mac)| mac.to_string());
+            neighbors.ending_with(1)?.printing(&[&a, &b]).map(drop)
+        })
+    })
+}
+
+/// Runs `meanwhile` with two hosts that have one address, and a function that makes them announce it in turn. Then waits until
+/// no incident is open.
+pub(super) fn with_duplicate(
+    scene: &Scene,
+    prefix: &str,
+    meanwhile: impl FnOnce(&dyn Fn() -> Result<()>) -> Result<()>,
+) -> Result<()> {
+    let (lab, switches) = (&scene.cluster.first()?.lab, &scene.cluster.switches);
+    let mut hosts = Vec::new();
+    for (name, mac) in HOSTS {
+        let host = switches.add_host(lab, &format!("{prefix}-{name}"), mac, DUPLICATE)?;
+        hosts.push((host, [arp_announcement(mac, DUPLICATE)]));
+    }
+    let result = meanwhile(&|| {
+        for (host, frames) in hosts.iter().chain(&hosts) {
+            lab.send(host, HOST_INTERFACE, frames, Duration::ZERO)?;
+        }
+        Ok(())
+    });
+    for (host, _) in hosts {
+        host.ip(&format!("link del {HOST_INTERFACE}\n"))?;
+    }
+    result.and(until_healthy(scene))
+}
+
+pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
+    let (node, others) = (scene.cluster.last()?, scene.cluster.nodes.len() - 1);
+    first_pings_arrive(node)?;
+    without_cable(&scene.cluster.switches.segment, &node.name, || {
+        // The routers still have their rows, so only the unanswered pings show it.
+        until("an incident of that node alone", || {
+            for each in scene.cluster.nodes.iter().chain([node; 3]) {
+                each.lab
+                    .ping(TENANT, GATEWAY_IPV4.into(), Duration::from_secs(1))?;
+            }
+            let open = open_incidents(scene)?;
+            let is_its_own = |it: &Value| it["nodes"] == json!([node.name]);
+            ensure!(open.iter().all(is_its_own), "{open:?}");
+            let texts = ["reported by only 1 of", &format!("on {}:", node.name)];
+            scene.plugin("incidents")?.printing(&texts).map(drop)
+        })?;
+        let passes = format!("passes on {others} of {others} other");
+        let advice = format!("look at {}", node.name);
+        let why = why_gateway(scene)?.ending_with(1)?;
+        why.printing(&["has no carrier", &passes, &advice])
+            .map(drop)
+    })?;
+    until("the gateway to answer again", || first_pings_arrive(node))?;
+    until_healthy(scene)
+}
+
+pub(super) fn unreachable_node(scene: &Scene) -> Result<()> {
+    let (first, last) = (scene.cluster.first()?, scene.cluster.last()?);
+    without_cable(&scene.cluster.switches.control, &first.name, || {
+        let status = scene
+            .plugin("status --output json")?
+            .ending_with(1)?
+            .json()?;
+        let unanswered = status["unanswered"].as_object().into_iter().flatten();
+        let is_right = unanswered.map(|(name, _)| name).eq([&first.name])
+            && status["nodes"][&last.name].is_object();
+        ensure!(is_right, "{status}");
+        Ok(())
+    })?;
+    until_healthy(scene)
+}
+
+fn why_gateway(scene: &Scene) -> Result<Ran> {
+    scene.plugin(&format!("why {}/{} {GATEWAY_IPV4}", POD.0, POD.1))
+}
+
+fn open_incidents(scene: &Scene) -> Result<Vec<Value>> {
+    let mut report = scene
+        .plugin("incidents --output json")?
+        .ending_with(1)?
+        .json()?;
+    Ok(serde_json::from_value(report["open"].take())?)
+}
+
+fn only_incident(scene: &Scene) -> Result<Value> {
+    match <[Value; 1]>::try_from(open_incidents(scene)?) {
+        Ok([incident]) => Ok(incident),
+        Err(open) => bail!("not one incident: {open:?}"),
+    }
+}
+
+fn until_healthy(scene: &Scene) -> Result<()> {
+    until("the cluster to be healthy again", || {
+        scene.plugin("incidents")?.ending_with(0)?;
+        scene.plugin("status")?.ending_with(0).map(drop)
+    })
+}

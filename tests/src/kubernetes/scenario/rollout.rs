@@ -1,0 +1,165 @@
+//! The steps of docs/rollout.md.
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{
+    Scene,
+    agents::{KUBECTL, first_pings_arrive},
+    docs,
+};
+use crate::{
+    kubernetes::{POD, TENANT, until},
+    lab::{GATEWAY_IPV4, GATEWAY_MAC, run},
+};
+
+const IMAGE: &str = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
+const FORMER_IMAGE: &str = "neighsteer:former";
+
+pub(super) fn install(scene: &Scene) -> Result<()> {
+    scene.follow_docs(docs::INSTALL)?;
+    scene.expect_agents(false, IMAGE)?;
+    ensure_bridges_are_as_before(scene)
+}
+
+pub(super) fn check(scene: &Scene) -> Result<()> {
+    expect_fleet(scene, 0)?;
+    let names: Vec<_> = scene.cluster.nodes.iter().map(|it| &*it.name).collect();
+    scene.plugin("check")?.ending_with(0)?.printing(&names)?;
+    ensure_bridges_are_as_before(scene)
+}
+
+pub(super) fn steer_one(scene: &Scene) -> Result<()> {
+    let first = scene.cluster.first()?;
+    scene.follow_docs(docs::STEER_ONE)?;
+    let delete = format!(
+        "{KUBECTL} delete pod --field-selector spec.nodeName={}",
+        first.name
+    );
+    scene.cluster.user.run(&delete)?;
+    for node in &scene.cluster.nodes {
+        scene.expect_agent(node, node.name == first.name)?;
+    }
+    for command in ["audit", "bindings"] {
+        until(&format!("`{command}` to find nothing"), || {
+            scene.on_node(first, command)?.ending_with(0)
+        })?;
+    }
+    expect_fleet(scene, 1)
+}
+
+pub(super) fn steer_all(scene: &Scene) -> Result<()> {
+    scene.follow_docs(docs::STEER_ALL)?;
+    scene.expect_agents(true, IMAGE)?;
+    expect_fleet(scene, scene.cluster.nodes.len())
+}
+
+pub(super) fn go_back(scene: &Scene) -> Result<()> {
+    scene.follow_docs(docs::OBSERVE)?;
+    scene.expect_agents(false, IMAGE)?;
+    ensure_bridges_are_as_before(scene)
+}
+
+pub(super) fn remove(scene: &Scene) -> Result<()> {
+    docs::REMOVE
+        .iter()
+        .try_for_each(|it| scene.follow_docs(it))?;
+    let kinds = "pods,daemonsets,controllerrevisions,configmaps,secrets,serviceaccounts,\
+                 roles,rolebindings,clusterroles,clusterrolebindings";
+    until("the chart's objects to go", || {
+        let names = scene.cluster.user.run(&format!(
+            "kubectl get {kinds} --all-namespaces --output name"
+        ))?;
+        let left: Vec<_> = names
+            .lines()
+            .filter(|it| it.contains("neighsteer"))
+            .collect();
+        ensure!(left.is_empty(), "{}", left.join(", "));
+        Ok(())
+    })?;
+    ensure_as_before(scene, |_| true)?;
+    scene.cluster.nodes.iter().try_for_each(first_pings_arrive)
+}
+
+pub(super) fn install_former(scene: &Scene) -> Result<()> {
+    let mut helm = scene.cluster.user.command("sh");
+    let line = format!(
+        "{} --values deploy/helm/neighsteer/values-steer.yaml --set global.neighsteer.image.tag=former",
+        docs::INSTALL
+    );
+    helm.args(["-c", &line])
+        .current_dir(scene.folder.join("former"));
+    run(&mut helm).context("cannot install the former chart")?;
+    scene.expect_agents(true, FORMER_IMAGE)?;
+    scene
+        .plugin("check")?
+        .ending_with(0)?
+        .printing(&["steered"])?;
+    let gateway = scene.plugin(&format!("neighbors {GATEWAY_IPV4}"))?;
+    gateway
+        .ending_with(0)?
+        .printing(&[&GATEWAY_MAC.to_string()])?;
+    // That chart grants no NET_RAW for a probe.
+    let why = format!("why {}/{} {GATEWAY_IPV4} --passive", POD.0, POD.1);
+    scene
+        .plugin(&why)?
+        .ending_with(0)?
+        .printing(&[&TENANT.gateway_router()])?;
+    let bundle = scene.plugin("bundle ~/former-case")?;
+    bundle.ending_with(0)?.printing(&["too old"])?;
+    expect_fleet(scene, scene.cluster.nodes.len())
+}
+
+pub(super) fn upgrade(scene: &Scene) -> Result<()> {
+    scene.follow_docs(docs::UPGRADE)?;
+    scene.expect_agents(true, IMAGE)?;
+    expect_fleet(scene, scene.cluster.nodes.len())
+}
+
+pub(super) fn roll_back(scene: &Scene) -> Result<()> {
+    scene.follow_docs(docs::ROLL_BACK)?;
+    scene.expect_agents(true, FORMER_IMAGE)
+}
+
+pub(super) fn upgrade_and_remove(scene: &Scene) -> Result<()> {
+    upgrade(scene)?;
+    remove(scene)
+}
+
+/// The plugin has a line for each node, finds no problem, and says that this many nodes steer.
+fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
+    until("the plugin to report a healthy cluster", || {
+        let status = scene.plugin("status")?.ending_with(0)?.stdout;
+        for (nth, node) in scene.cluster.nodes.iter().enumerate() {
+            let mode = if nth < steering {
+                "steering"
+            } else {
+                "observing"
+            };
+            let mut lines = status.lines();
+            let has_line = lines.any(|it| it.starts_with(&node.name) && it.contains(mode));
+            ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
+        }
+        scene.plugin("incidents")?.ending_with(0).map(drop)
+    })
+}
+
+/// An observer has its program and its state, and nothing else.
+fn ensure_bridges_are_as_before(scene: &Scene) -> Result<()> {
+    ensure_as_before(scene, |line| {
+        !["pin ", "state ", "filter "]
+            .iter()
+            .any(|it| line.starts_with(it))
+    })
+}
+
+fn ensure_as_before(scene: &Scene, counts: impl Fn(&str) -> bool) -> Result<()> {
+    for (node, before) in scene.cluster.nodes.iter().zip(&scene.before) {
+        let now = node.inventory()?;
+        let added = now.difference(before).filter(|it| counts(it));
+        let added = added.map(|it| format!("\n+ {it}"));
+        let lost = before.difference(&now).map(|it| format!("\n- {it}"));
+        let changes: String = added.chain(lost).collect();
+        ensure!(changes.is_empty(), "{} has changed:{changes}", node.name);
+    }
+    Ok(())
+}

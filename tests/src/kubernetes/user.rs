@@ -1,0 +1,136 @@
+//! The administrator's shell: it reaches only this cluster, and has none of the caller's settings for kubectl or Helm.
+
+use std::{
+    env,
+    ffi::OsStr,
+    fs::File,
+    io::Write as _,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+
+use super::until;
+use crate::lab::Namespace;
+
+/// Every command and what it printed, in the cluster's folder.
+pub(super) const TRANSCRIPT: &str = "logs/commands.log";
+
+pub(super) struct User {
+    folder: PathBuf,
+    network: Namespace,
+}
+
+/// What a command did.
+pub(super) struct Ran {
+    line: String,
+    pub(super) code: Option<i32>,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
+}
+
+impl User {
+    pub(super) fn new(folder: &Path, network: Namespace) -> Self {
+        let folder = folder.to_owned();
+        Self { folder, network }
+    }
+
+    /// Where its files go.
+    pub(super) fn home(&self) -> PathBuf {
+        self.folder.join("home")
+    }
+
+    pub(super) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut path = self.folder.join("bin").into_os_string();
+        path.push(":");
+        path.push(env::var_os("PATH").unwrap_or_default());
+        let mut command = self.network.command(program);
+        command
+            .env_clear()
+            .env("PATH", path)
+            .env("HOME", self.home());
+        command.envs(env::vars_os().filter(|(name, _)| name == "TERM" || name == "LANG"));
+        command.env("KUBECONFIG", self.folder.join("kubeconfig"));
+        command
+    }
+
+    /// Runs a line of shell, whatever its exit code.
+    pub(super) fn attempt(&self, line: &str) -> Result<Ran> {
+        let output = self
+            .command("sh")
+            .args(["-ec", line])
+            .stdin(Stdio::null())
+            .output();
+        let output = output.with_context(|| format!("cannot run `{line}`"))?;
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+        let file = self.folder.join(TRANSCRIPT);
+        let log = File::options().create(true).append(true).open(&file);
+        log.and_then(|mut it| writeln!(it, "$ {line}\n{stdout}{stderr}({})\n", output.status))
+            .with_context(|| format!("cannot write {}", file.display()))?;
+        let (line, code) = (line.to_owned(), output.status.code());
+        Ok(Ran {
+            line,
+            code,
+            stdout,
+            stderr,
+        })
+    }
+
+    /// Runs a line that must end with 0, and returns its output.
+    pub(super) fn run(&self, line: &str) -> Result<String> {
+        Ok(self.attempt(line)?.ending_with(0)?.stdout)
+    }
+
+    /// Repeats a line until it ends with 0.
+    pub(super) fn until(&self, line: &str) -> Result<String> {
+        until(&format!("`{line}`"), || self.run(line))
+    }
+}
+
+impl Ran {
+    pub(super) fn ending_with(self, wanted: i32) -> Result<Self> {
+        let Self {
+            line,
+            code,
+            stdout,
+            stderr,
+        } = &self;
+        let code = code.map_or("a signal".to_owned(), |it| it.to_string());
+        ensure!(
+            self.code == Some(wanted),
+            "`{line}` ended with {code}, not {wanted}:\n{stdout}{stderr}"
+        );
+        Ok(self)
+    }
+
+    /// It has printed each of these texts.
+    pub(super) fn printing(self, texts: &[&str]) -> Result<Self> {
+        let Self {
+            line,
+            stdout,
+            stderr,
+            ..
+        } = &self;
+        for text in texts {
+            ensure!(
+                stdout.contains(text) || stderr.contains(text),
+                "`{line}` did not print {text:?}:\n{stdout}{stderr}"
+            );
+        }
+        Ok(self)
+    }
+
+    pub(super) fn json(&self) -> Result<Value> {
+        let Self {
+            line,
+            stdout,
+            stderr,
+            ..
+        } = self;
+        serde_json::from_str(stdout)
+            .with_context(|| format!("`{line}` printed no JSON:\n{stdout}{stderr}"))
+    }
+}

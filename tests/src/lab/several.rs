@@ -1,0 +1,162 @@
+//! What makes a lab one node of several: addresses of its own, a place on a shared segment, and a real node's socket names.
+
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    os::unix::fs::symlink,
+    path::Path,
+    process::Command,
+};
+
+use neighsteer::ids::Mac;
+use serde_json::{Value, json};
+
+use super::{
+    Lab,
+    daemon::{Daemon, Process},
+    database::map,
+    error::{LabError, Result},
+    flows::{FlowSet, render},
+    namespace::Namespace,
+    network::{BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE, NODE_IPV4, NODE_IPV6, Network},
+};
+
+/// The northbound columns that have the node's addresses.
+const COLUMNS: [(&str, &str); 5] = [
+    ("Logical_Router", "external_ids"),
+    ("Logical_Router_Port", "mac"),
+    ("Logical_Router_Port", "networks"),
+    ("Logical_Switch_Port", "addresses"),
+    ("NAT", "external_ip"),
+];
+
+/// What a node's bridge, host and gateway routers share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Addresses {
+    pub(crate) mac: Mac,
+    pub(crate) ipv4: Ipv4Addr,
+    pub(crate) ipv6: Ipv6Addr,
+}
+
+impl Addresses {
+    /// Those that end in this number.
+    pub(crate) fn ending_in(last: u8) -> Self {
+        let ([a, b, c, d, e, _], [w, x, y, _]) = (BRIDGE_MAC.0, NODE_IPV4.octets());
+        Self {
+            mac: Mac([a, b, c, d, e, last]),
+            ipv4: Ipv4Addr::new(w, x, y, last),
+            ipv6: Ipv6Addr::from_bits(NODE_IPV6.to_bits() & !0xff | u128::from(last)),
+        }
+    }
+
+    /// A text with these in place of the addresses that every lab starts with.
+    fn put_into(&self, text: &str) -> String {
+        text.replace(&BRIDGE_MAC.to_string(), &self.mac.to_string())
+            .replace(&NODE_IPV4.to_string(), &self.ipv4.to_string())
+            .replace(&NODE_IPV6.to_string(), &self.ipv6.to_string())
+    }
+}
+
+impl Lab {
+    /// Gives the node other addresses. Methods that add networks or flows later still use the first ones.
+    pub(crate) fn readdress(&self, to: &Addresses) -> Result<()> {
+        self.with_database(Daemon::Northbound, |northbound| {
+            let mut updates = Vec::new();
+            for (table, column) in COLUMNS {
+                for row in northbound.select(table, json!([]), &["_uuid", column])? {
+                    let text = to.put_into(&row[column].to_string());
+                    let value: Value = serde_json::from_str(&text).map_err(|_| {
+                        let what = "a northbound row";
+                        LabError::Unexpected { what, text }
+                    })?;
+                    updates.push(json!({"op": "update", "table": table,
+                        "where": [["_uuid", "==", row["_uuid"]]], "row": {column: value}}));
+                }
+            }
+            northbound.transact(updates)
+        })?;
+        let Addresses { mac, ipv4, ipv6 } = to;
+        self.remove_static_fdb_entry()?;
+        let hwaddr = format!("other_config:hwaddr=\"{mac}\"");
+        self.vsctl(["set", "bridge", BRIDGE, &hwaddr])?;
+        // Down and up, so that the link-local address follows the MAC.
+        self.node.ip(&format!(
+            "link set {uplink} address {mac}\n\
+             link set {BRIDGE} down\n\
+             addr flush dev {BRIDGE}\n\
+             link set {BRIDGE} up\n\
+             addr add {ipv4}/16 dev {BRIDGE}\n\
+             addr add {ipv6}/64 dev {BRIDGE} nodad\n",
+            uplink = self.uplink()
+        ))?;
+        self.masquerade_host(self.networks())?;
+        let entry = ["fdb/add", BRIDGE, BRIDGE, "0", &mac.to_string()];
+        self.appctl(Daemon::Vswitchd, &entry)?;
+        self.manage_flows(&to.put_into(&render(FlowSet::Legacy, &self.bridge_ports()?)))?;
+        self.sync()
+    }
+
+    /// Takes the uplink's other end from the external host, and makes it a port of a Linux bridge.
+    pub(crate) fn plug_into(&self, switch: &Namespace, bridge: &str, port: &str) -> Result<()> {
+        let name = switch.name();
+        self.external.ip(&format!(
+            "link set {EXTERNAL_INTERFACE} netns {name} name {port}\n"
+        ))?;
+        switch.ip(&format!("link set {port} master {bridge} up\n"))
+    }
+
+    /// Lets a program that has the lab's directory as `/var/run/ovn` find the databases without flags.
+    pub(crate) fn use_usual_socket_names(&self) -> Result<()> {
+        for (socket, usual) in [("nb.sock", "ovnnb_db.sock"), ("sb.sock", "ovnsb_db.sock")] {
+            let link = self.directory().join(usual);
+            symlink(socket, &link).map_err(LabError::io("make", link.display()))?;
+        }
+        // ovn-controller has no such mount. It prefers the key that ends in its chassis' name.
+        let (chassis, remote) = (self.chassis(), self.southbound_remote());
+        let own = format!("external_ids:ovn-remote-{chassis}={remote}");
+        let usual = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
+        self.vsctl(["set", "open", ".", &own, usual]).map(drop)
+    }
+
+    /// Names a UDN's pod as OVN-Kubernetes does for the Pod object `namespace/name`.
+    pub(crate) fn name_pod(&self, network: Network, namespace: &str, name: &str) -> Result<()> {
+        let port = format!("{}{namespace}_{name}", network.prefix());
+        let ids = map([
+            ("k8s.ovn.org/network", network.name()),
+            ("namespace", namespace.to_owned()),
+            ("pod", "true".to_owned()),
+        ]);
+        self.with_database(Daemon::Northbound, |northbound| {
+            northbound.transact(vec![json!({"op": "update", "table": "Logical_Switch_Port",
+                "where": [["name", "==", network.pod_port()]], "row": {"name": port, "external_ids": ids}})])
+        })?;
+        let interface = format!("pod{}", network.0);
+        let id = format!("external_ids:iface-id={port}");
+        self.vsctl(["set", "interface", &interface, &id])?;
+        self.sync()
+    }
+
+    /// Makes a network namespace that is removed with the lab.
+    pub(crate) fn add_namespace(&self, role: &str) -> Result<Namespace> {
+        let namespace = self.directory.namespace(role);
+        namespace.create().map(|()| namespace)
+    }
+
+    /// Starts a process that is killed with the lab, and returns its PID.
+    pub(crate) fn spawn(&self, command: Command, log: &Path) -> Result<u32> {
+        Process::spawn(command, self.directory(), log).map(|process| process.pid())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flow_gets_all_three_addresses_of_another_node_and_keeps_the_gateways() {
+        let flow = "dl_dst=02:42:ac:12:00:03,172.18.0.3/16,fd00:18::3,172.18.0.1";
+        assert_eq!(
+            Addresses::ending_in(11).put_into(flow),
+            "dl_dst=02:42:ac:12:00:0b,172.18.0.11/16,fd00:18::b,172.18.0.1"
+        );
+    }
+}

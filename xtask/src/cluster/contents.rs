@@ -1,0 +1,87 @@
+//! The programs and images in a cluster's folder.
+
+use std::{
+    os::unix::fs::symlink,
+    path::{self, Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+
+use super::Shape;
+use crate::{
+    files,
+    package::image,
+    progress,
+    setup::{helm, kubernetes, trees::CONTAINERS},
+    workspace::Workspace,
+};
+
+/// Links all that the machines and the user run into `bin`.
+pub(super) fn write_programs(
+    workspace: &Workspace,
+    shape: &Shape,
+    folder: &Path,
+) -> anyhow::Result<()> {
+    for given in shape.agent.iter().chain(&shape.plugin) {
+        ensure!(given.is_file(), "{} is not a file", given.display());
+    }
+    let mut programs = kubernetes::ensure(workspace)?;
+    programs.push(helm::ensure(workspace)?);
+    CONTAINERS.ensure(workspace)?;
+    for name in ["containerd", "containerd-shim-runc-v2", "ctr", "runc"] {
+        programs.push(CONTAINERS.unwrapped(workspace, name)?);
+    }
+    let ours = [
+        ("neighsteer", &shape.agent),
+        ("kubectl-neighsteer", &shape.plugin),
+    ];
+    let ours = ours.map(|(name, given)| (name.to_owned(), or_built(workspace, given, name)));
+    let bin = folder.join("bin");
+    files::remove(&bin)?;
+    files::make_folder(&bin)?;
+    for (name, program) in programs
+        .into_iter()
+        .map(|it| (files::name(&it), it))
+        .chain(ours)
+    {
+        let linked = path::absolute(&program).and_then(|it| symlink(it, bin.join(name)));
+        linked
+            .with_context(|| format!("cannot link {} into {}", program.display(), bin.display()))?;
+    }
+    Ok(())
+}
+
+/// Writes the agent's image, and the one of pod sandboxes, into `images`.
+pub(super) fn write_images(
+    workspace: &Workspace,
+    shape: &Shape,
+    folder: &Path,
+) -> anyhow::Result<()> {
+    let step = progress::step("making the images");
+    let (images, scratch) = (folder.join("images"), folder.join("image"));
+    files::remove(&images)?;
+    files::make_folder(&images)?;
+    let agent = or_built(workspace, &shape.agent, "neighsteer");
+    let name = format!("neighsteer:{}", env!("CARGO_PKG_VERSION"));
+    image::write_bare(&agent, &name, &scratch, &images.join("agent.tar"))?;
+    files::remove(&scratch)?;
+    files::make_folder(&scratch.join("root"))?;
+    let busybox = CONTAINERS.unwrapped(workspace, "busybox")?;
+    files::copy(&busybox, &scratch.join("root/busybox"))?;
+    let pause = ["/busybox", "sleep", "inf"];
+    image::archive(
+        &scratch,
+        "pause:lab",
+        "amd64",
+        &pause,
+        &images.join("pause.tar"),
+    )?;
+    files::remove(&scratch)?;
+    step.done();
+    Ok(())
+}
+
+fn or_built(workspace: &Workspace, given: &Option<PathBuf>, name: &str) -> PathBuf {
+    let built = || workspace.target.join("debug").join(name);
+    given.clone().unwrap_or_else(built)
+}

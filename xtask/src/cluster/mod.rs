@@ -1,0 +1,120 @@
+//! `cluster`: fetch and build what a Kubernetes cluster of lab nodes runs, and hand over to the lab's own binary.
+
+mod contents;
+mod former;
+
+use std::{
+    ffi::OsString,
+    os::unix::process::CommandExt as _,
+    path::PathBuf,
+    process::{Command, ExitCode},
+};
+
+use anyhow::{anyhow, ensure};
+
+use crate::{build_ebpf, exec, lab, setup::trees, workspace::Workspace};
+
+/// The file in which the lab's binary records a cluster that is up.
+const RECORD: &str = "cluster.json";
+
+/// What `cluster` can do.
+#[derive(clap::Subcommand)]
+pub(crate) enum Verb {
+    /// Bring up a cluster that stays until `down`. Its nodes have the image; the chart is not installed
+    Up(Shape),
+    /// Bring up a cluster, run the commands of docs/rollout.md and docs/cluster.md on it, and take it down
+    Test {
+        #[command(flatten)]
+        shape: Shape,
+        /// The agent of the release to upgrade from [default: it is built from git]
+        #[arg(long, value_name = "FILE")]
+        former: Option<PathBuf>,
+        /// Stop at the first step that fails, and leave the cluster up
+        #[arg(long)]
+        keep: bool,
+    },
+    /// Open a shell in which kubectl, kubectl neighsteer and helm reach the cluster
+    Shell {
+        /// A command to run instead of a shell
+        #[arg(last = true)]
+        command: Vec<OsString>,
+    },
+    /// End the cluster, and remove its namespaces and cgroups
+    Down,
+}
+
+/// What a cluster is made of.
+#[derive(clap::Args)]
+pub(crate) struct Shape {
+    /// Nodes on the segment
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=9))]
+    nodes: u8,
+    /// Primary UDNs of each node
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    udns: u16,
+    /// The release of OVN, as for `lab up`
+    #[arg(long, value_name = "RELEASE", env = lab::VERSION_VARIABLE, default_value = "newest")]
+    ovn: String,
+    /// The agent for the image [default: a debug build]
+    #[arg(long, value_name = "FILE", env = "NEIGHSTEER_BIN")]
+    agent: Option<PathBuf>,
+    /// The plugin of kubectl [default: a debug build]
+    #[arg(long, value_name = "FILE")]
+    plugin: Option<PathBuf>,
+}
+
+/// Runs the verb; returns only with an error, or if there is nothing to do.
+pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode> {
+    let folder = workspace.target.join("cluster");
+    let is_up = folder.join(RECORD).exists();
+    let mut command = Command::new(workspace.target.join("debug").join(lab::LAB));
+    command.arg("cluster").arg(&folder);
+    match verb {
+        Verb::Up(shape) | Verb::Test { shape, .. } => {
+            ensure!(
+                !is_up,
+                "a cluster is up; `cargo xtask cluster down` ends it"
+            );
+            contents::write_programs(workspace, shape, &folder)?;
+            build(workspace, shape)?;
+            contents::write_images(workspace, shape, &folder)?;
+            if let Verb::Test { former, keep, .. } = verb {
+                former::write(workspace, former.as_deref(), &folder)?;
+                command.arg("test").args(keep.then_some("--keep"));
+                command.current_dir(&workspace.root);
+            } else {
+                command.arg("up");
+            }
+            command.arg(format!("--nodes={}", shape.nodes));
+            command.arg(format!("--udns={}", shape.udns));
+            command.arg(format!("--ovn={}", shape.ovn));
+        }
+        Verb::Shell { command: words } => {
+            ensure!(
+                is_up,
+                "no cluster is up; `cargo xtask cluster up` starts one"
+            );
+            command.args(["shell", "--"]).args(words);
+        }
+        Verb::Down if is_up => {
+            command.arg("down");
+        }
+        Verb::Down => {
+            eprintln!("no cluster is up");
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
+    // In this process's place: the terminal's signals are for the cluster, which cleans up after itself.
+    Err(anyhow!(command.exec()).context(format!("cannot run {}", exec::shown(&command))))
+}
+
+fn build(workspace: &Workspace, shape: &Shape) -> anyhow::Result<()> {
+    trees::LAB.ensure(workspace)?;
+    trees::ensure_ovn(workspace, &shape.ovn)?;
+    build_ebpf::ensure(workspace)?;
+    let mut cargo = workspace.cargo();
+    cargo.args(["build", "--locked", "--workspace", "--bin", lab::LAB]);
+    cargo.args(shape.agent.is_none().then_some("--bin=neighsteer"));
+    cargo.args(shape.plugin.is_none().then_some("--bin=kubectl-neighsteer"));
+    exec::step("building neighsteer, its plugin and its lab", &mut cargo)
+}

@@ -1,0 +1,68 @@
+//! etcd and Kubernetes: builds of conda-forge, since Debian has no API server and no kubelet.
+
+use std::{path::PathBuf, process::Command};
+
+use anyhow::ensure;
+
+use super::{kept::Kept, tools};
+use crate::{exec, workspace::Workspace};
+
+const VERSION: &str = "1.34";
+const PROGRAMS: [&str; 6] = [
+    "etcd",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+    "kubectl",
+    "kubelet",
+];
+
+/// The paths of all programs, installed by micromamba if they are missing. Without micromamba, those in `PATH`.
+pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
+    let (folder, _lock) = tools::folder(workspace, &format!("kubernetes-{VERSION}"))?;
+    let mut packages = vec!["etcd".to_owned()];
+    packages.extend(["client", "node", "server"].map(|it| format!("kubernetes-{it}={VERSION}")));
+    let recipe = packages.join(" ");
+    let kept = Kept { folder, recipe };
+    if !kept.is_there() {
+        let Some(micromamba) = exec::find_program("micromamba") else {
+            return of_the_machine(exec::find_program);
+        };
+        kept.ensure(workspace, "etcd and Kubernetes", |folder, step| {
+            let mut create = Command::new(micromamba);
+            create.args(["create", "--yes", "--prefix"]);
+            create.arg(folder.join("prefix"));
+            create.args(["--override-channels", "--channel", "conda-forge"]);
+            exec::watched(create.args(&packages), step)
+        })?;
+    }
+    let programs = PROGRAMS.map(|name| kept.folder.join("prefix/bin").join(name));
+    Ok(programs.into())
+}
+
+fn of_the_machine(find: impl Fn(&str) -> Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
+    let missing: Vec<_> = PROGRAMS
+        .into_iter()
+        .filter(|it| find(it).is_none())
+        .collect();
+    ensure!(
+        missing.is_empty(),
+        "missing: {}; install micromamba, or etcd and Kubernetes {VERSION}, in PATH",
+        missing.join(", ")
+    );
+    Ok(PROGRAMS.into_iter().filter_map(find).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_line_names_the_programs_that_are_missing() {
+        let find = |name: &str| name.starts_with("kube-").then(|| PathBuf::from(name));
+        assert_eq!(
+            of_the_machine(find).unwrap_err().to_string(),
+            "missing: etcd, kubectl, kubelet; install micromamba, or etcd and Kubernetes 1.34, in PATH"
+        );
+    }
+}
