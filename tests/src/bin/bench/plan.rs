@@ -46,9 +46,9 @@ impl Plan {
             ovn,
             networks: vec![5, 60, 200, 500],
             gateway: vec![5, 60, 500],
-            ping_sizes: vec![5, 500],
-            // With more, OVN 26.03 would send about 800 probes a second at this speedup.
-            rows: vec![60, 200],
+            ping_sizes: vec![500],
+            // With 500, OVN 26.03 would send about 800 probes a second at this speedup.
+            rows: vec![60],
             nodes: Vec::from_iter(
                 nodes
                     .iter()
