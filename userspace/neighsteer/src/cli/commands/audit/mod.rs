@@ -75,13 +75,14 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     };
     output.report(&audits, |output| {
         print(&audits, output)?;
-        match is_expected {
-            true => writeln!(
-                output,
-                "\nthe agent only observes, and no frame exceeds the limit: the fan-out is no fault yet"
-            ),
-            false => Ok(()),
+        if !is_expected {
+            return Ok(());
         }
+        writeln!(output)?;
+        writeln!(
+            output,
+            "the agent only observes, and no frame exceeds the limit: the fan-out is no fault yet"
+        )
     })?;
     Ok(Finding::if_any(has_findings(&audits) && !is_expected))
 }
