@@ -10,6 +10,7 @@ use crate::{
     cli::client::source::Source,
     ids::Mac,
     incidents::{Cause, Diagnosis, Listed},
+    redirect::Redirect,
     topology::{BridgeGroup, GatewayRouter},
     why::{Agent, Check, Part},
 };
@@ -32,14 +33,16 @@ pub(super) async fn redirects(
     group: &BridgeGroup,
     neighbors: &[IpAddr],
 ) -> Vec<Check> {
-    let status = source.agent::<AgentStatus>(Command::Status).await;
-    let here = status
-        .ok()
-        .and_then(|mut it| it.redirects.remove(&*group.bridge));
-    let active = here.into_iter().flat_map(|it| it.active);
+    let active = active_redirects(source, group).await.into_iter();
     let active = active.filter(|it| neighbors.contains(&it.ip));
     let note = |it| format!("neighsteer redirects until all routers have the new MAC: {it}");
     active.map(|it| Part::Binding.note(note(it))).collect()
+}
+
+async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect> {
+    let status = source.agent::<AgentStatus>(Command::Status).await.ok();
+    let here = status.and_then(|mut it| it.redirects.remove(&*group.bridge));
+    here.map(|it| it.active).unwrap_or_default()
 }
 
 /// The MAC that last claimed a neighbor's address.
@@ -48,6 +51,11 @@ pub(super) async fn last_seen(
     group: &BridgeGroup,
     neighbor: IpAddr,
 ) -> Option<Mac> {
+    // The list is up to two seconds old, and a redirect begins with the announcement.
+    let mut active = active_redirects(source, group).await.into_iter();
+    if let Some(redirect) = active.find(|it| it.ip == neighbor) {
+        return Some(redirect.to);
+    }
     let listed = source.agent::<Vec<Listed>>(Command::Neighbours).await;
     last_mac(&listed.ok()?, group, neighbor)
 }
