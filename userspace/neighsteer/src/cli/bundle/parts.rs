@@ -45,7 +45,8 @@ pub(crate) const DATAPATH_PORTS: &str = "switch/dpif.txt";
 pub(crate) const TRACES: &str = "switch/traces.json";
 
 /// Keys of maps such as `external_ids` whose values are not recorded.
-const SECRET_WORDS: [&str; 7] = [
+const SECRET_WORDS: [&str; 8] = [
+    "auth",
     "psk",
     "secret",
     "token",
@@ -204,5 +205,31 @@ fn without_secrets(value: &Datum) -> Datum {
 fn is_secret(key: &str, value: &str) -> bool {
     // OVN's `requested-tnl-key` is a number in a tunnel's header.
     let key = key.to_ascii_lowercase().replace("tnl-key", "");
-    SECRET_WORDS.iter().any(|word| key.contains(word)) || value.contains("PRIVATE KEY-----")
+    // The keys of JSON in a value count too.
+    let lower = value.to_ascii_lowercase();
+    let inner = lower.split("\":").zip(lower.split("\":").skip(1));
+    let inner = inner.filter_map(|(before, _)| before.rsplit('"').next());
+    let mut hosts = value
+        .split("://")
+        .skip(1)
+        .filter_map(|it| it.split('/').next());
+    let mut keys = inner.chain([key.as_str()]);
+    keys.any(|key| SECRET_WORDS.iter().any(|word| key.contains(word)))
+        || hosts.any(|host| host.contains('@'))
+        || value.contains("PRIVATE KEY-----")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_secret;
+
+    #[test]
+    fn a_secret_inside_a_value_is_found_and_a_name_is_none() {
+        assert!(is_secret("proxy", "http://user:x@proxy.example:3128/"));
+        assert!(is_secret("config", r#"{"a": 1, "Token": "x"}"#));
+        assert!(is_secret("auth", "x"));
+        assert!(!is_secret("k8s.ovn.org/network", "secret-auth"));
+        assert!(!is_secret("config", r#"{"name": "token"}"#));
+        assert!(!is_secret("page", "https://example.org/@me"));
+    }
 }
