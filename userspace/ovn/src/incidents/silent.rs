@@ -97,13 +97,18 @@ impl Inspection<'_> {
         self.gateway.next_hops().find(has_mac)
     }
 
-    /// Whether ARP or NDP has shown the neighbour at that MAC after the first attempt.
+    /// Whether ARP or NDP has shown the neighbour at that MAC after the first attempt, and after the last request.
     fn has_sent_since(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
         let mut claims = self
             .neighbour(neighbor)
             .into_iter()
             .flat_map(|it| &it.claims);
-        claims.any(|it| it.mac == attempts.mac && it.last > attempts.first)
+        let request = self.requests.and_then(|it| it.last_request(neighbor));
+        // The reply to a newer request may be on its way.
+        let request = request.filter(|at| self.now.at.since(*at) >= RETRY_MS);
+        claims.any(|it| {
+            it.mac == attempts.mac && it.last > attempts.first && Some(it.last) >= request
+        })
     }
 
     fn silent_host(

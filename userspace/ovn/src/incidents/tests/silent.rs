@@ -63,6 +63,15 @@ fn a_host_that_replies_to_arp_and_filters_the_rest_is_no_incident() {
 }
 
 #[test]
+fn a_last_frame_hides_a_dead_host_only_until_the_next_probe() {
+    let mut segment = Segment::with_resolved(HOST);
+    segment.request(ip(HOST), 1);
+    let earlier = |it: &mut Attempts| it.first = Millis(it.first.0 - 2 * PERIOD);
+    let open = segment.attempt(HOST, earlier);
+    assert_eq!(open, [(Cause::SilentHost, HOST.to_owned())]);
+}
+
+#[test]
 fn a_few_lost_packets_are_no_incident() {
     let few = |it: &mut Attempts| it.count = 2;
     assert_eq!(Segment::with_resolved(HOST).attempt(HOST, few), []);
