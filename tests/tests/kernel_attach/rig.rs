@@ -218,6 +218,8 @@ pub fn pin_names(mode: Mode) -> Vec<&'static str> {
         "checks",
         "neighbours",
         "requests",
+        "attempts",
+        "silent",
         "events",
         "program",
     ];

@@ -82,7 +82,8 @@ fn healthy(mode: Mode) {
     kill(pid, Signal::SIGCONT).unwrap();
     (4..8).for_each(|number| wait_for_reading(&rig, number));
     let (report, _) = ask(&rig, &["incidents", "--all"]);
-    assert_eq!(report, json!({"open": [], "over": [], "left_out": 0}));
+    let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(report, none);
 }
 
 #[test]

@@ -155,7 +155,8 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
     })
     .unwrap();
     let (report, _) = ask(&rig, &["incidents", "--all"]);
-    assert_eq!(report, json!({"open": [], "over": [], "left_out": 0}));
+    let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(report, none);
 }
 
 #[test]
@@ -181,7 +182,8 @@ fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
     })
     .unwrap();
     let (report, _) = ask(&rig, &["incidents", "--all"]);
-    assert_eq!(report, json!({"open": [], "over": [], "left_out": 0}));
+    let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(report, none);
     // The masquerade next hop, which never answers, is not on the way.
     assert_eq!(wrong(&rig, &["tenant-1", "192.0.2.1"]), None);
 }

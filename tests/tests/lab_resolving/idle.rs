@@ -85,7 +85,8 @@ fn with_default_settings_the_node_sends_no_more_requests_than_without_the_agent(
     ];
     let incidents = with.lab.neighsteer(&incidents).unwrap().output().unwrap();
     let incidents: Value = serde_json::from_slice(&incidents.stdout).unwrap();
-    assert_eq!(incidents, json!({"open": [], "over": [], "left_out": 0}));
+    let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(incidents, none);
 }
 
 #[test]
