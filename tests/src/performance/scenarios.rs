@@ -145,7 +145,8 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Gateway failover",
         text: "Every router has the gateway's row. The last UDN's pod sends a datagram through the gateway about every \
                millisecond, and the gateway announces a new MAC by gratuitous ARP. The time runs until the pod's packets on the \
-               wire have the new MAC and keep it.\n\n\
+               wire have the new MAC and keep it. A table «until the last router has the flow» is of a run before this method \
+               and before the redirect.\n\n\
                The baseline is the reference mirror, which has rows alone, as OVN-Kubernetes' own gate does: the pod follows \
                when ovn-controller has taken its router's row. The agent also redirects the packets on the bridge until then. \
                Past the resubmit limit, legacy does not bring the announcement to the pod's router. The variants take turns, with \
