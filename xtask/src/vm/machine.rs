@@ -25,8 +25,8 @@ const ACCELERATOR: &str = "tcg,thread=single";
 const PROCESSOR: &str = "max,-erms,-fsrm,-la57";
 /// MiB.
 pub(super) const MEMORY: usize = 2048;
-/// How long all of its tests may take, seconds.
-const TOTAL: &str = "1800";
+/// How long all of its tests may take, seconds. It gives way to the labs, so on two cores it may wait for all of them.
+const TOTAL: &str = "3000";
 /// How much of the log is shown when it failed.
 const TAIL_LINES: usize = 40;
 /// A kernel that has found a fault of its own ends at once. On a busy machine the first ticks of the
