@@ -16,7 +16,7 @@ use crate::certificates::{Authority, Key, Validity};
 
 const CNI: &str = include_str!("cni.sh");
 
-/// Writes them anew, and removes the logs and the home folder of the last cluster.
+/// Rewrites them, and removes the logs and the home folder of the last cluster.
 pub(super) fn write(folder: &Path, nodes: &[Node]) -> Result<()> {
     for name in ["cni", "home", "logs"] {
         let below = folder.join(name);

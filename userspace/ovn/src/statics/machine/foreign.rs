@@ -28,7 +28,7 @@ pub struct InTheWay {
 }
 
 impl StaticBindings {
-    /// Whether a gateway router has a static binding for an address, whoever wrote it.
+    /// Whether a gateway router has a static binding for an address, ours or another program's.
     #[must_use]
     pub fn has_row(&self, ip: IpAddr) -> bool {
         !self.table.rows_for(ip).is_empty()
