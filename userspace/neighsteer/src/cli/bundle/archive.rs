@@ -10,6 +10,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use tar::{Archive, Builder, EntryType, Header};
 
+use super::MANIFEST;
 use crate::plain_file;
 
 pub(super) const MAX_PACKED_BYTES: u64 = 64 << 20;
@@ -17,6 +18,8 @@ pub(super) const MAX_UNPACKED_BYTES: u64 = 128 << 20;
 pub(super) const MAX_ENTRIES: usize = 4_096;
 const MAX_PATH_BYTES: usize = 1_024;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// Its place in the first header, and its text.
+const TAR_MAGIC: (usize, &[u8]) = (257, b"ustar");
 
 /// By path below the archive's folder.
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
@@ -50,11 +53,22 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
         ensure!(input.limit() > 0, too_large());
         return Ok(bytes);
     }
+    ensure!(
+        !path.is_dir(),
+        "it is a folder; give the .tar.gz file, or pack the folder with `tar czf`"
+    );
     ensure!(path.metadata()?.len() <= MAX_PACKED_BYTES, too_large());
     Ok(plain_file::read(path, MAX_PACKED_BYTES)?)
 }
 
 pub(super) fn unpack(packed: &[u8]) -> anyhow::Result<Files> {
+    // Some browsers gunzip what they download.
+    let (place, magic) = TAR_MAGIC;
+    if !packed.starts_with(&GZIP_MAGIC)
+        && packed.get(place..).is_some_and(|it| it.starts_with(magic))
+    {
+        return below_folder(entries(packed)?);
+    }
     ensure!(
         packed.starts_with(&GZIP_MAGIC),
         "it is no gzip file; give the .tar.gz file that `neighsteer bundle` wrote"
@@ -67,7 +81,7 @@ pub(super) fn unpack(packed: &[u8]) -> anyhow::Result<Files> {
         Ok(files)
     });
     ensure!(stream.limit() > 0, too_large_unpacked());
-    files
+    below_folder(files?)
 }
 
 fn entries(stream: impl io::Read) -> anyhow::Result<Files> {
@@ -84,7 +98,7 @@ fn entries(stream: impl io::Read) -> anyhow::Result<Files> {
             path.as_os_str().len() <= MAX_PATH_BYTES,
             "it has a path of more than {MAX_PATH_BYTES} bytes"
         );
-        let name = below_folder(&path)?;
+        let name = relative(&path)?;
         match entry.header().entry_type() {
             EntryType::Regular => {}
             EntryType::Directory => continue,
@@ -93,17 +107,34 @@ fn entries(stream: impl io::Read) -> anyhow::Result<Files> {
         room = (room.checked_sub(entry.size())).with_context(too_large_unpacked)?;
         let mut bytes = Vec::new();
         entry.read_to_end(&mut bytes).map_err(damaged)?;
-        ensure!(
-            files.insert(name, bytes).is_none(),
-            "it has a second entry like {}; give the bundle of one node",
-            path.display()
-        );
+        insert(&mut files, name, bytes)?;
     }
     Ok(files)
 }
 
-/// The path without its first folder.
-fn below_folder(path: &Path) -> anyhow::Result<String> {
+fn insert(files: &mut Files, name: String, bytes: Vec<u8>) -> anyhow::Result<()> {
+    ensure!(
+        !files.contains_key(&name),
+        "it has a second entry like {name}; give the bundle of one node"
+    );
+    files.insert(name, bytes);
+    Ok(())
+}
+
+/// Takes the first folder off each path, unless the archive was packed from inside that folder.
+fn below_folder(files: Files) -> anyhow::Result<Files> {
+    if files.contains_key(MANIFEST) {
+        return Ok(files);
+    }
+    let mut below = Files::new();
+    for (path, bytes) in files {
+        let name = path.split_once('/').map_or(&*path, |(_, name)| name);
+        insert(&mut below, name.to_owned(), bytes)?;
+    }
+    Ok(below)
+}
+
+fn relative(path: &Path) -> anyhow::Result<String> {
     let mut names = Vec::new();
     for component in path.components() {
         match component {
@@ -111,9 +142,6 @@ fn below_folder(path: &Path) -> anyhow::Result<String> {
             Component::CurDir => {}
             _ => bail!("its entry {} leads out of its folder", path.display()),
         }
-    }
-    if names.len() > 1 {
-        names.remove(0);
     }
     Ok(names.join("/"))
 }

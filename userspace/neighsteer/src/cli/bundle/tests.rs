@@ -1,4 +1,4 @@
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 
 use flate2::{Compression, write::GzEncoder};
 use serde_json::{Value, json};
@@ -110,6 +110,27 @@ fn parts_and_fields_that_a_later_release_adds_are_no_error() {
     let manifest = r#"{"format":1,"node":"a","new":[],"parts":{"new.bin":1}}"#;
     let read = Bundle::unpack(&packed(&[("new.bin", "x"), (MANIFEST, manifest)])).unwrap();
     assert_eq!(read.manifest.node, "a");
+}
+
+#[test]
+fn a_bundle_is_read_after_gunzip_or_packed_from_inside_its_folder_and_a_folder_is_named_as_one() {
+    let manifest = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
+    let files = [(MANIFEST, manifest.as_bytes()), (parts::STATUS, b"7")];
+    let inside = archive::pack(".", 0, files).unwrap();
+    let (usual, mut plain) = (archive::pack("folder", 0, files).unwrap(), Vec::new());
+    flate2::read::GzDecoder::new(&*usual)
+        .read_to_end(&mut plain)
+        .unwrap();
+    for archive in [inside, plain] {
+        let read = Bundle::unpack(&archive).unwrap();
+        assert_eq!(read.answer::<u8>(Command::Status).unwrap(), 7);
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let error = chain(&*Bundle::open(folder.path()).unwrap_err());
+    assert!(
+        error.contains("it is a folder; give the .tar.gz file"),
+        "{error}"
+    );
 }
 
 #[test]
