@@ -45,10 +45,10 @@ impl Plan {
             quick,
             ovn,
             networks: vec![5, 60, 200, 500],
-            gateway: vec![5, 60, 500],
-            ping_sizes: vec![500],
+            gateway: vec![5, 60, 200, 500],
+            ping_sizes: vec![5, 60, 500],
             // With 500, OVN 26.03 would send about 800 probes a second at this speedup.
-            rows: vec![60],
+            rows: vec![60, 200],
             nodes: Vec::from_iter(
                 nodes
                     .iter()
