@@ -134,6 +134,7 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
         }),
         before: bindings,
         after: bindings,
+        redirected: [].into(),
         port,
         egress: Egress {
             request_ports: ports.clone(),

@@ -1,6 +1,10 @@
 //! The checks of one neighbor: wire, binding, forwarding entry, flows, and the path of its replies.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use super::{Check, Outcome, Part, joined};
 use crate::{
@@ -30,6 +34,8 @@ pub struct Evidence<'a> {
     pub before: [Option<Mac>; 2],
     /// The same after it.
     pub after: [Option<Mac>; 2],
+    /// The new MAC for each old one, if a redirect takes the router's packets.
+    pub redirected: BTreeMap<Mac, Mac>,
     /// The port of the bridge's forwarding entry for the neighbor's MAC.
     pub port: Option<Arc<str>>,
     /// The trace of the router's packets.
@@ -279,6 +285,11 @@ impl Evidence<'_> {
         let Some(on_wire) = self.wire.mac(self.gateway).filter(|it| *it != mac) else {
             return Part::Binding.ok(format!("{router} has {mac} for {ip} ({table})"));
         };
+        if self.redirected.get(&mac) == Some(&on_wire) {
+            return Part::Binding.ok(format!(
+                "{router} still has {mac} for {ip} ({table}), and a redirect takes its packets to {on_wire}"
+            ));
+        }
         let delete =
             "delete the row in the southbound database, and the router resolves the address again";
         let advice = match (row, self.agent) {

@@ -32,6 +32,7 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
         static_binding: None,
         before: [None, Some(A)],
         after: [None, Some(A)],
+        redirected: [].into(),
         port: Some(Arc::clone(uplink)),
         egress: Egress {
             ports: vec![Arc::clone(uplink)],
@@ -127,5 +128,16 @@ fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
                 "{check:?}"
             );
         }
+    }
+}
+
+#[test]
+fn a_stale_row_is_wrong_unless_a_redirect_takes_its_packets_to_the_right_mac() {
+    for (redirected, expected) in [((B, A), Outcome::Ok), ((A, B), Outcome::Wrong)] {
+        let checks = checks(|it| {
+            (it.before, it.after) = ([Some(B); 2], [Some(B); 2]);
+            it.redirected = [redirected].into();
+        });
+        assert_eq!(verdict(&checks), expected, "{checks:?}");
     }
 }

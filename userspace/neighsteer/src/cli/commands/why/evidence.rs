@@ -70,6 +70,7 @@ impl<'a> Examiner<'a> {
         let (group, gateway, router) = (self.group, self.gateway, self.router);
         // The reply to the probe corrects a stale row, so the rows are read first.
         let before = self.bindings(neighbor).await?;
+        let redirected = running::redirected(self.source, group, neighbor, self.args.address).await;
         let static_binding = self.static_binding(neighbor).await?;
         let (wire, reply) = self.wire(neighbor).await?;
         let mac = wire
@@ -91,6 +92,7 @@ impl<'a> Examiner<'a> {
             static_binding,
             before,
             after: before,
+            redirected,
             port: frames
                 .port
                 .map(|port| port_name(group, &tracer.names.name(port))),

@@ -1,6 +1,6 @@
 //! What the running agent knows. Without one, nothing is known.
 
-use std::{cmp::Reverse, net::IpAddr};
+use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use crate::{
     agent::api::{
@@ -37,6 +37,24 @@ pub(super) async fn redirects(
     let active = active.filter(|it| neighbors.contains(&it.ip));
     let note = |it| format!("neighsteer redirects until all routers have the new MAC: {it}");
     active.map(|it| Part::Binding.note(note(it))).collect()
+}
+
+/// The new MAC for each old one, in packets for an address that routers send to a neighbor.
+pub(super) async fn redirected(
+    source: &Source,
+    group: &BridgeGroup,
+    neighbor: IpAddr,
+    address: IpAddr,
+) -> BTreeMap<Mac, Mac> {
+    let mut active = active_redirects(source, group).await.into_iter();
+    let Some(Redirect {
+        from, to, routed, ..
+    }) = active.find(|it| it.ip == neighbor)
+    else {
+        return BTreeMap::new();
+    };
+    let olds = if address == neighbor { from } else { routed };
+    olds.into_iter().map(|old| (old, to)).collect()
 }
 
 async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect> {
