@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use neighsteer::{agent::api::metrics::Samples, ids::Mac};
 use neighsteer_tests::{
     lab::{
-        BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4,
-        Network, OvnVersion, wait_until,
+        BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, MEMBERS,
+        NODE_IPV4, Network, OvnVersion, wait_until,
     },
     redirects::{Failovers, REMOTE, flows},
 };
@@ -127,6 +127,63 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
     wire.expect(&[], POD, &expected).unwrap();
 }
 
+pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_old_mac(
+    version: OvnVersion,
+) {
+    let rig = rig(version);
+    let before = at(&[GATEWAYS[0], OTHER], GATEWAY_MAC);
+    let wire = Failovers::start(&rig.lab, None, &before).unwrap();
+    let router = POD.gateway_router();
+    let nbctl = |arguments: String| {
+        let status = rig
+            .lab
+            .tool("ovn-nbctl")
+            .args(arguments.split(' '))
+            .status();
+        assert!(status.unwrap().success(), "{arguments}");
+    };
+    nbctl(format!(
+        "--wait=hv lr-route-add {router} {} {OTHER}",
+        REMOTE[0]
+    ));
+    let _agent = rig.steering_agent_with(&STEER);
+    wire.expect(&[], POD, &[(REMOTE[0], GATEWAY_MAC)]).unwrap();
+    wire.stop_controller().unwrap();
+
+    // ovn-controller keeps the route, so only the agent's view of it changes below.
+    let moved = [(GATEWAYS[0], A)];
+    let expect = |remote| {
+        wire.expect(&moved, POD, &[moved[0], (REMOTE[0], remote), moved[0]])
+            .unwrap()
+    };
+    expect(GATEWAY_MAC);
+    nbctl(format!("lr-route-del {router} {}", REMOTE[0]));
+    expect(A);
+    nbctl(format!(
+        "lr-policy-add {router} 10 ip4.dst=={} reroute {OTHER}",
+        REMOTE[0]
+    ));
+    expect(GATEWAY_MAC);
+    nbctl(format!("lr-policy-del {router} 10"));
+    expect(A);
+}
+
+pub fn a_gateway_is_redirected_behind_a_bond_also_after_a_member_has_failed(version: OvnVersion) {
+    let rig = rig(version);
+    rig.lab
+        .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
+        .unwrap();
+    let wire = Failovers::start(&rig.lab, None, &at(&GATEWAYS, GATEWAY_MAC)).unwrap();
+    let _agent = rig.steering_agent_with(&STEER);
+    wire.expect(&[], POD, &at(&REMOTE, GATEWAY_MAC)).unwrap();
+    wire.stop_controller().unwrap();
+    wire.expect(&at(&GATEWAYS, A), POD, &at(&REMOTE, A))
+        .unwrap();
+    rig.lab.set_carrier(MEMBERS[0], false).unwrap();
+    wire.expect(&at(&GATEWAYS, B), POD, &at(&REMOTE, B))
+        .unwrap();
+}
+
 pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vlan(
     version: OvnVersion,
 ) {
@@ -179,12 +236,10 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
     let event = format!("on br-ex redirect-start: {text}");
     wait_for_text(&rig, &["events", "--recent"], &event, announce);
     let (router, address) = (POD.gateway_router(), HOSTS[0].to_string());
-    wait_for_text(
-        &rig,
-        &["why", &router, &address, "--passive"],
-        &text,
-        announce,
-    );
+    let why = ["why", &router, &address, "--passive"];
+    wait_for_text(&rig, &why, &text, announce);
+    let stale = format!("still has {A} for {address} (MAC_Binding), and a redirect takes");
+    wait_for_text(&rig, &why, &stale, announce);
     wait_until(TIMEOUT, "two redirects in the metrics", || {
         announce();
         let metrics = Samples::of_agent(&serde_json::from_value(rig.status())?).text()?;

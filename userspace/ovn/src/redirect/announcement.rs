@@ -1,13 +1,22 @@
 //! The frames that may start a redirect: only those that OVN certainly learns from.
 
+use std::net::IpAddr;
+
 use crate::{
     gateway::{Form, Gateway, Received},
+    ids::Mac,
     topology::BridgeGroup,
 };
 
+/// From the EtherType on: that, the IPv6 header and the ICMPv6 header.
+const NS_TARGET: usize = 2 + 40 + 8;
+
 /// A well-formed ARP or NDP frame from outside that names its sender's MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Announcement(pub(super) Received);
+pub struct Announcement {
+    frame: Received,
+    target: Option<IpAddr>,
+}
 
 impl Announcement {
     /// Reads a frame. `None` if OVN would drop it, or might read another MAC from it.
@@ -22,12 +31,30 @@ impl Announcement {
             [0x86, 0xdd, packet @ ..] => is_plain_ndp(packet),
             _ => false,
         };
-        (is_plain && !received.source.is_multicast()).then_some(Self(received))
+        let target = match received.form {
+            Form::Request(target) => Some(target.into()),
+            Form::Solicitation => Some((*packet.get(NS_TARGET..)?.first_chunk::<16>()?).into()),
+            _ => None,
+        };
+        (is_plain && !received.source.is_multicast()).then_some(Self {
+            frame: received,
+            target,
+        })
+    }
+
+    /// The address and the MAC that it names.
+    pub(crate) const fn sender(&self) -> (IpAddr, Mac) {
+        (self.frame.address, self.frame.mac)
+    }
+
+    /// The other address that it requests, if it is an ARP request or NS.
+    pub(crate) const fn target(&self) -> Option<IpAddr> {
+        self.target
     }
 
     /// Whether it updates the binding of a router of this group.
-    pub(super) fn is_accepted(&self, group: &BridgeGroup, gateway: &Gateway) -> bool {
-        let frame = &self.0;
+    pub(crate) fn is_accepted(&self, group: &BridgeGroup, gateway: &Gateway) -> bool {
+        let frame = &self.frame;
         let is_request = matches!(frame.form, Form::Request(_) | Form::GratuitousRequest);
         let mut networks = group.on_link.networks();
         // A next hop may be outside the port's networks, and OVN ignores ARP requests from there.

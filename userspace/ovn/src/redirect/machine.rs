@@ -6,7 +6,7 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Announcement, End, Event, Redirect, Status};
+use super::{Announcement, End, Event, Redirect, Routing, Status};
 use crate::{gateway::Gateway, ids::Mac, time::Millis, topology::BridgeGroup};
 
 /// Redirects of one bridge.
@@ -129,6 +129,7 @@ impl Redirects {
     pub fn update(
         &mut self,
         group: &BridgeGroup,
+        routing: &Routing,
         announcements: &[Announcement],
         rows: impl Fn(IpAddr) -> Bindings,
         now: Millis,
@@ -146,13 +147,13 @@ impl Redirects {
             events.extend(end.map(|end| ended(active, end)));
             end.is_none()
         });
-        self.next_hops
-            .retain(|ip, _| group.on_link.is_next_hop(*ip));
+        let is_next_hop = |ip| group.on_link.is_next_hop(ip) || routing.next_hops().contains(&ip);
+        self.next_hops.retain(|ip, _| is_next_hop(*ip));
         let mut started = BTreeSet::new();
         let accepted = announcements.iter();
-        for Announcement(frame) in accepted.filter(|it| it.is_accepted(group, &gateway)) {
-            let (ip, mac) = (frame.address, frame.mac);
-            if group.on_link.is_next_hop(ip) {
+        for announcement in accepted.filter(|it| it.is_accepted(group, &gateway)) {
+            let (ip, mac) = announcement.sender();
+            if is_next_hop(ip) {
                 self.next_hops.insert(ip, (mac, now));
             }
             match self.announce(group, ip, mac, &rows, now) {
@@ -164,7 +165,7 @@ impl Redirects {
                 }
             }
         }
-        self.route(&gateway, &rows, now);
+        self.route(group, &gateway, routing, &rows, now);
         let started = started.iter().filter_map(|ip| self.active.get(ip));
         events.extend(started.map(|active| Event {
             redirect: active.redirect.clone(),
@@ -248,8 +249,17 @@ impl Redirects {
 
     /// A routed packet does not name its next hop. So it is redirected only if all next hops that routers may have at
     /// its MAC are redirected from there to the same new one.
-    fn route(&mut self, gateway: &Gateway, rows: impl Fn(IpAddr) -> Bindings, now: Millis) {
-        let hops: BTreeSet<IpAddr> = gateway.next_hops().collect();
+    fn route(
+        &mut self,
+        group: &BridgeGroup,
+        gateway: &Gateway,
+        routing: &Routing,
+        rows: impl Fn(IpAddr) -> Bindings,
+        now: Millis,
+    ) {
+        let others = routing.next_hops().iter().copied();
+        let others = others.filter(|hop| gateway.role(*hop).is_neighbor());
+        let hops: BTreeSet<IpAddr> = gateway.next_hops().chain(others).collect();
         let is_needed = hops.iter().any(|hop| self.active.contains_key(hop));
         let known = hops.iter().filter(|_| is_needed).map(|hop| {
             let mut rows = rows(*hop);
@@ -271,7 +281,9 @@ impl Redirects {
                     None => !may_have_any && !macs.contains(old),
                 })
             };
-            let olds = redirect.from.iter().filter(|_| hops.contains(ip));
+            let is_routed =
+                hops.contains(ip) && !routing.has_untraceable_route(group, ip.is_ipv4());
+            let olds = redirect.from.iter().filter(|_| is_routed);
             redirect.routed = olds.filter(is_unambiguous).copied().collect();
         }
     }

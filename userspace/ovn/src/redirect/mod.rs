@@ -4,6 +4,7 @@
 //!
 //! * [`Announcement`]: a frame that OVN learns from.
 //! * [`Redirects`]: which addresses of a bridge are redirected, and until when.
+//! * [`Routing`]: where else routers send packets for off-link addresses.
 //! * [`flows()`]: their flows.
 
 mod announcement;
@@ -12,6 +13,7 @@ mod machine;
 #[cfg(test)]
 mod proptests;
 mod report;
+mod routing;
 #[cfg(test)]
 mod tests;
 
@@ -20,4 +22,5 @@ pub use self::{
     flows::{COOKIE, RENEW_MS, TABLE, flows},
     machine::{Bindings, Redirects},
     report::{End, Event, Redirect, Status},
+    routing::Routing,
 };

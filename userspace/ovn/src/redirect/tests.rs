@@ -29,7 +29,7 @@ const A: Mac = mac(1);
 const B: Mac = mac(2);
 const C: Mac = mac(3);
 
-static GROUP: LazyLock<BridgeGroup> = LazyLock::new(|| {
+pub(super) static GROUP: LazyLock<BridgeGroup> = LazyLock::new(|| {
     let networks = ["172.18.0.3/16", "fd00:172:18::3/64"].map(|it| it.parse().unwrap());
     let hops = [
         GATEWAY,
@@ -66,6 +66,7 @@ pub(super) struct Node {
     pub(super) rows: BTreeMap<IpAddr, [Option<Mac>; 2]>,
     statics: BTreeSet<IpAddr>,
     pub(super) redirects: Redirects,
+    pub(super) routing: Routing,
     now: Millis,
     ends: Vec<End>,
 }
@@ -92,7 +93,9 @@ impl Node {
                 is_static: self.statics.contains(&ip),
             }
         };
-        let events = self.redirects.update(&GROUP, announcements, rows, self.now);
+        let events = self
+            .redirects
+            .update(&GROUP, &self.routing, announcements, rows, self.now);
         self.ends.extend(events.iter().filter_map(|it| it.end));
     }
 

@@ -22,7 +22,7 @@ use crate::{
     },
     ids::Mac,
     openflow::{RewriteFlow, RewriteTable, Switch, SwitchError},
-    redirect::{self, Announcement, Bindings, Event, Redirects, Status},
+    redirect::{self, Announcement, Bindings, Event, Redirects, Routing, Status},
     topology::BridgeGroup,
 };
 
@@ -59,6 +59,7 @@ struct Bridge {
 pub(crate) struct Redirector {
     switch: Switch,
     clock: Clock,
+    pub(crate) routing: Routing,
     bridges: BTreeMap<Arc<str>, Bridge>,
     tasks: JoinSet<()>,
     sender: mpsc::Sender<(Arc<str>, Report)>,
@@ -69,11 +70,12 @@ pub(crate) struct Redirector {
 
 impl Redirector {
     /// No bridges yet.
-    pub(crate) fn new(switch: &Switch, clock: Clock) -> Self {
+    pub(crate) fn new(switch: &Switch, clock: Clock, routing: Routing) -> Self {
         let (sender, reports) = mpsc::channel(16);
         Self {
             switch: switch.clone(),
             clock,
+            routing,
             bridges: BTreeMap::new(),
             tasks: JoinSet::new(),
             sender,
@@ -108,6 +110,11 @@ impl Redirector {
         }
     }
 
+    /// Whether any bridge can get redirects.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.bridges.values().any(|it| it.writer.is_some())
+    }
+
     /// Takes a bridge's announcements, if any, and its present rows.
     pub(crate) fn update(
         &mut self,
@@ -122,7 +129,13 @@ impl Redirector {
         else {
             return;
         };
-        let events = redirects.update(group, announcements, rows, self.clock.now().at);
+        let events = redirects.update(
+            group,
+            &self.routing,
+            announcements,
+            rows,
+            self.clock.now().at,
+        );
         self.events.extend(of(&group.bridge, events));
         let flows = redirect::flows(group, &redirects.active());
         if *writer.borrow() != flows {

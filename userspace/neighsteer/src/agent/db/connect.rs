@@ -17,6 +17,7 @@ use crate::{
         self, Batch, Change, Client, Event, Monitor, MonitorCondition, MonitorRequest, Options,
         Remote, SessionError, TableRequest, TlsFiles,
     },
+    redirect::Routing,
     rows::{self, Database, StringMap},
 };
 pub use crate::{
@@ -222,8 +223,8 @@ impl Databases {
     /// Connects to all three, waits for those that come late, and returns the first snapshots, in the order
     /// of the fields.
     ///
-    /// They have no rows of `MAC_Binding`, `Static_MAC_Binding` and `Datapath_Binding`: the agent learns only
-    /// from the snapshots which of these it needs.
+    /// They have no rows of `MAC_Binding`, `Static_MAC_Binding`, `Datapath_Binding` and `Logical_Router_Policy`: the agent
+    /// learns only from the snapshots which of these it needs.
     ///
     /// # Errors
     /// If one of them does not answer, or this node is not an OVN chassis.
@@ -277,7 +278,7 @@ impl Databases {
 
         let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
         let (database, at) = (Database::Northbound, connection.northbound.clone());
-        let tables = request(database, &chassis).table(no_rows(statics));
+        let tables = Routing::monitored(request(database, &chassis)).table(no_rows(statics));
         let mut northbound = Followed::start(database, at, tables, tls, writes_static_rows);
 
         let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);

@@ -18,8 +18,22 @@ impl Driver {
         self.update_redirects(None);
     }
 
+    /// Monitors the gateway routers' other routes and their policies, from the first steered bridge on.
+    fn cover_routing(&mut self) {
+        if !self.redirector.is_serving() {
+            return;
+        }
+        let client = &self.databases.northbound.client;
+        for (table, condition) in self.redirector.routing.update(self.model.rows()) {
+            if let Err(error) = client.set_condition(table, condition) {
+                tracing::error!(%error, "cannot monitor {table}");
+            }
+        }
+    }
+
     /// Brings the redirects up to date with the rows, and with the announcements on a bridge.
     pub(super) fn update_redirects(&mut self, announced: Option<(&str, &[Announcement])>) {
+        self.cover_routing();
         for group in &self.model.topology().groups {
             let mirror = self.mirrors.as_ref();
             let mirror = mirror.and_then(|it| it.of_bridge(&group.bridge));

@@ -31,6 +31,7 @@ use crate::{
         steering::{Statuses, Steering, reconcile::refuse_managed},
     },
     openflow::Switch,
+    redirect::Routing,
     sources,
 };
 
@@ -72,8 +73,10 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
             Databases::connect(&config.connection, minds_static_rows).await?;
         let mut model = Model::default();
         model.incumbents = state.sources();
+        let mut routing = Routing::default();
         for batch in batches {
             model.apply(&batch.changes);
+            routing.apply(&batch.changes);
         }
         representors::read_and_rebuild(&mut model, host.as_mut()).await?;
         if let Err(error) = model.check_bridges() {
@@ -85,10 +88,10 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         let mut attachments = Attachments::new(&config);
         attachments.want(model.topology());
         attachments.attach_first().await;
-        anyhow::Ok((databases, model, attachments, links, inherited))
+        anyhow::Ok((databases, model, routing, attachments, links, inherited))
     };
     // Probes and signals are answered meanwhile.
-    let (databases, model, attachments, links, inherited) = tokio::select! {
+    let (databases, model, routing, attachments, links, inherited) = tokio::select! {
         started = start => started?,
         () = &mut shutdown => return Ok(()),
         error = control.reject_while_starting() => return Err(error),
@@ -96,7 +99,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
 
     let clock = Clock::start();
     let packet_ins = PacketIns::new(&switch);
-    let redirector = Redirector::new(&switch, clock.clone());
+    let redirector = Redirector::new(&switch, clock.clone(), routing);
     let duties = duties_of(&model, &config, &state, &Statuses::new());
     let wanted = desired_of(&model, &duties);
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));

@@ -1,0 +1,298 @@
+//! The routes and reroute policies of the gateway routers, as far as the groups do not know them.
+//!
+//! A group has the next hops of the routes that name a port. A redirect must also know where else routers send packets
+//! for off-link addresses, or it would take those along.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    net::IpAddr,
+    sync::Arc,
+};
+
+use crate::{
+    ovsdb::{Change, Clause, MonitorCondition, MonitorRequest, Row, TableRequest, Uuid},
+    rows::{Rows, StaticRoute, Table},
+    topology::BridgeGroup,
+};
+
+const POLICY: &str = "Logical_Router_Policy";
+
+/// A router's references to its routes and policies.
+#[derive(Debug)]
+struct References {
+    routes: Vec<Uuid>,
+    policies: Vec<Uuid>,
+}
+
+/// Where the gateway routers of this chassis send packets, beside the next hops of their groups.
+#[derive(Debug, Default)]
+pub struct Routing {
+    routers: BTreeMap<Uuid, References>,
+    /// The next hops of each policy.
+    policies: BTreeMap<Uuid, Vec<IpAddr>>,
+    has_changed: bool,
+    /// What the monitor covers, by table.
+    conditions: BTreeMap<&'static str, MonitorCondition>,
+    next_hops: BTreeSet<IpAddr>,
+    /// Whether it is for IPv4, and the port, of each route that has no next hop in its own family.
+    untraceable: BTreeSet<(bool, Option<Arc<str>>)>,
+}
+
+impl Routing {
+    /// Adds the columns and the table that are needed to a request for the northbound database.
+    #[must_use]
+    pub fn monitored(mut request: MonitorRequest) -> MonitorRequest {
+        for table in &mut request.tables {
+            if &*table.table == Table::LogicalRouter.name() {
+                *table =
+                    (table.clone().optional_column("static_routes")).optional_column("policies");
+            }
+        }
+        let policies = TableRequest::new(POLICY, ["action", "nexthop"]).optional_column("nexthops");
+        request.table(policies.filter(MonitorCondition::AnyOf(Vec::new())))
+    }
+
+    /// Takes changes of the northbound database.
+    pub fn apply(&mut self, changes: &[Change]) {
+        let read = [Table::LogicalRouterPort.name(), Table::StaticRoute.name()];
+        for change in changes {
+            let (table, row) = (&*change.table, change.new.as_ref());
+            if table == Table::LogicalRouter.name() {
+                put(&mut self.routers, change.uuid, row.map(references));
+            } else if table == POLICY {
+                put(&mut self.policies, change.uuid, row.map(reroutes));
+            } else if !read.contains(&table) {
+                continue;
+            }
+            self.has_changed = true;
+        }
+    }
+
+    /// Takes the rows after those changes. Returns the monitor conditions that must change, by table.
+    pub fn update(&mut self, rows: &Rows) -> Vec<(&'static str, MonitorCondition)> {
+        if !mem::take(&mut self.has_changed) {
+            return Vec::new();
+        }
+        let without_port = rows.routes.values().filter(|it| it.output_port.is_none());
+        let next_hops = without_port.filter_map(|it| it.next_hop.parse().ok());
+        let rerouted = self.policies.values().flatten().copied();
+        self.next_hops = next_hops.chain(rerouted).collect();
+        let untraceable = rows.routes.values().filter(|it| is_untraceable(it));
+        let untraceable = untraceable.map(|it| (is_ipv4(&it.prefix), it.output_port.clone()));
+        self.untraceable = untraceable.collect();
+
+        let policies = self.routers.values().flat_map(|it| &it.policies);
+        let wanted = [
+            (Table::StaticRoute.name(), self.route_clauses(rows)),
+            (POLICY, policies.map(is_row).collect()),
+        ];
+        let wanted = wanted.map(|(table, clauses)| (table, MonitorCondition::AnyOf(clauses)));
+        let is_new = |(table, it): &(&'static str, MonitorCondition)| {
+            self.conditions.insert(table, it.clone()).as_ref() != Some(it)
+        };
+        wanted.into_iter().filter(is_new).collect()
+    }
+
+    /// Other routers of a zone have routes for every node and network, so these name the rows. All clauses are `==`:
+    /// only then does ovsdb-server look a row up, instead of trying each clause on it.
+    fn route_clauses(&self, rows: &Rows) -> Vec<Clause> {
+        let ports = rows.routers.values().flat_map(|it| &it.ports);
+        let ports = ports.filter_map(|it| rows.router_ports.get(it));
+        let ports: BTreeSet<&str> = ports.map(|it| &*it.name).collect();
+        let is_covered = |uuid: &Uuid| {
+            let port = rows.routes.get(uuid).map(|it| it.output_port.as_deref());
+            port.flatten().is_some_and(|it| ports.contains(it))
+        };
+        let routes = self.routers.values().flat_map(|it| &it.routes);
+        let by_port = ports.iter().map(|it| Clause::equal("output_port", *it));
+        let by_row = routes.filter(|it| !is_covered(it)).map(is_row);
+        by_port.chain(by_row).collect()
+    }
+
+    /// The next hops of routes without a port and of reroute policies, on whichever network they are.
+    pub(super) const fn next_hops(&self) -> &BTreeSet<IpAddr> {
+        &self.next_hops
+    }
+
+    /// Whether a router of the group may send off-link packets of this family to a MAC that no next hop of the family has.
+    pub(super) fn has_untraceable_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
+        let is_external = |port: &Arc<str>| group.routers().any(|it| it.external_port == *port);
+        let mut routes = self.untraceable.iter();
+        routes.any(|(family, port)| *family == is_ipv4 && port.as_ref().is_none_or(is_external))
+    }
+}
+
+/// Without a next hop a router resolves each destination, and IPv4 can be routed through an IPv6 address.
+fn is_untraceable(route: &StaticRoute) -> bool {
+    match &*route.next_hop {
+        "discard" => false,
+        "" => true,
+        next_hop => is_ipv4(next_hop) != is_ipv4(&route.prefix),
+    }
+}
+
+fn is_ipv4(address: &str) -> bool {
+    !address.contains(':')
+}
+
+fn is_row(uuid: &Uuid) -> Clause {
+    Clause::equal("_uuid", *uuid)
+}
+
+fn references(router: &Row) -> References {
+    References {
+        routes: router.uuids("static_routes").unwrap_or_default(),
+        policies: router.uuids("policies").unwrap_or_default(),
+    }
+}
+
+fn reroutes(policy: &Row) -> Vec<IpAddr> {
+    if policy.string("action").as_deref() != Ok("reroute") {
+        return Vec::new();
+    }
+    let next_hops = policy.strings("nexthops").unwrap_or_default().into_iter();
+    let next_hops = next_hops.chain(policy.optional_string("nexthop").ok().flatten());
+    next_hops.filter_map(|it| it.parse().ok()).collect()
+}
+
+fn put<T>(rows: &mut BTreeMap<Uuid, T>, uuid: Uuid, row: Option<T>) {
+    match row {
+        Some(row) => rows.insert(uuid, row),
+        None => rows.remove(&uuid),
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        fixtures::{map, references, text, texts, uuid},
+        ovsdb::Datum,
+        redirect::tests::{GATEWAY, GROUP, HOST, Node, REMOTE, mac},
+    };
+
+    /// A node whose gateway and one more host are at one MAC, and its northbound rows.
+    struct Northbound(Node, Rows);
+
+    impl Northbound {
+        fn new() -> Self {
+            let node = Node::with(&[(GATEWAY, mac(1)), (HOST, mac(1))]);
+            Self(node, Rows::default())
+        }
+
+        /// Inserts a row, or deletes it if there are no columns. Returns the conditions that change, as JSON.
+        fn set(&mut self, table: &str, id: u128, columns: &[(&str, Datum)]) -> Vec<String> {
+            let names = columns.iter().map(|(name, _)| Arc::from(*name)).collect();
+            let values = columns.iter().map(|(_, value)| value.clone()).collect();
+            let change = Change {
+                table: table.into(),
+                uuid: uuid(id),
+                old: None,
+                new: Row::new(names, values).ok().filter(|_| !columns.is_empty()),
+            };
+            if let Some(table) = Table::ALL.into_iter().find(|it| it.name() == table) {
+                self.1.apply(table, change.uuid, change.new.as_ref());
+            }
+            self.0.routing.apply(&[change]);
+            let conditions = self.0.routing.update(&self.1).into_iter();
+            Vec::from_iter(conditions.map(|(_, it)| serde_json::to_string(&it).unwrap()))
+        }
+
+        fn route(&mut self, id: u128, prefix: &str, next_hop: &str, port: &[&str]) -> Vec<String> {
+            let columns = [
+                ("ip_prefix", text(prefix)),
+                ("nexthop", text(next_hop)),
+                ("output_port", texts(port)),
+                ("policy", texts(&[])),
+            ];
+            self.set(Table::StaticRoute.name(), id, &columns)
+        }
+
+        fn policy(&mut self, action: &str, column: &str, next_hop: &str) {
+            let columns = [("action", text(action)), (column, texts(&[next_hop]))];
+            self.set(POLICY, 9, &columns);
+        }
+
+        /// Moves the gateway, and returns whether packets for off-link addresses follow.
+        fn is_routed(&mut self) -> bool {
+            self.0.announce(GATEWAY, mac(2));
+            assert_eq!(self.0.send(GATEWAY, mac(1)), mac(2));
+            self.0.send(REMOTE, mac(1)) == mac(2)
+        }
+    }
+
+    #[test]
+    fn routed_packets_stay_if_a_route_may_lead_to_another_address_at_the_old_mac() {
+        let external = &[&*GROUP.followers[0].external_port][..];
+        for (prefix, next_hop, port, is_routed) in [
+            ("192.0.2.0/24", HOST, &[][..], false),
+            ("192.0.2.0/24", "", external, false),
+            ("192.0.2.0/24", "fe80::7", external, false),
+            ("192.0.2.0/24", GATEWAY, &[], true),
+            ("192.0.2.0/24", "172.18.0.77", &[], true),
+            ("192.0.2.0/24", "discard", &[], true),
+            ("192.0.2.0/24", "", &["rtoj-GR_node"], true),
+            ("2001:db8::/32", "", external, true),
+            ("10.244.0.0/16", "100.64.0.1", &[], true),
+            // It has a static binding, which is not on the wire.
+            ("10.96.0.0/16", "169.254.0.4", &[], true),
+        ] {
+            let mut northbound = Northbound::new();
+            northbound.route(1, prefix, next_hop, port);
+            assert_eq!(northbound.is_routed(), is_routed, "{prefix} {next_hop}");
+        }
+    }
+
+    #[test]
+    fn a_reroute_policy_counts_while_it_exists() {
+        for column in ["nexthop", "nexthops"] {
+            let mut northbound = Northbound::new();
+            northbound.policy("allow", column, HOST);
+            assert!(northbound.is_routed());
+            northbound.policy("reroute", column, HOST);
+            assert!(!northbound.is_routed());
+            northbound.set(POLICY, 9, &[]);
+            assert!(northbound.is_routed());
+        }
+    }
+
+    #[test]
+    fn a_next_hop_of_a_policy_that_moves_takes_along_what_is_routed() {
+        let mut northbound = Northbound(Node::with(&[(HOST, mac(1))]), Rows::default());
+        northbound.policy("reroute", "nexthops", HOST);
+        northbound.0.announce(HOST, mac(2));
+        assert_eq!(northbound.0.send(REMOTE, mac(1)), mac(2));
+    }
+
+    #[test]
+    fn only_routes_without_a_port_are_monitored_by_row_and_no_condition_is_sent_twice() {
+        let mut northbound = Northbound::new();
+        let port = [
+            ("name", text("rtoe")),
+            ("mac", text("")),
+            ("networks", texts(&[])),
+        ];
+        northbound.set(Table::LogicalRouterPort.name(), 1, &port);
+        northbound.route(2, "0.0.0.0/0", GATEWAY, &["rtoe"]);
+        let router = [
+            ("name", text("GR_node")),
+            ("ports", references(&[uuid(1)])),
+            ("options", map(&[])),
+            ("external_ids", map(&[])),
+            ("static_routes", references(&[uuid(2), uuid(3)])),
+            ("policies", references(&[uuid(4)])),
+        ];
+        let by_row = |id| format!(r#"["_uuid","==",["uuid","{}"]]"#, uuid(id));
+        assert_eq!(
+            northbound.set(Table::LogicalRouter.name(), 5, &router),
+            [
+                format!(r#"[["output_port","==","rtoe"],{}]"#, by_row(3)),
+                format!("[{}]", by_row(4))
+            ]
+        );
+        assert_eq!(northbound.route(3, "192.0.2.0/24", HOST, &[]), [""; 0]);
+        let deleted = northbound.set(Table::LogicalRouter.name(), 5, &[]);
+        assert_eq!(deleted, ["[false]"; 2]);
+    }
+}
