@@ -9,8 +9,8 @@ use neighsteer::{ids::Mac, plan::MAX_SERVICE_ADDRESSES};
 use neighsteer_tests::{
     frames::{Arp, arp_announcement, hex, neighbor_solicitation, unicast_solicitation, who_has},
     lab::{
-        BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, Trace,
-        wait_until,
+        BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
+        Trace, UPLINK_PATCH, wait_until,
     },
 };
 use serde_json::{Value, json};
@@ -319,6 +319,57 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
         })
         .unwrap();
     }
+}
+
+#[test]
+fn a_host_whose_first_frame_from_a_new_mac_is_a_request_for_a_service_is_followed() {
+    const OLD: &str = "02:aa:00:00:00:01";
+    const NEW: Mac = Mac([0x02, 0xaa, 0, 0, 0, 2]);
+    let rig = bare_rig(2);
+    let lab = &rig.lab;
+    let ipv4 = Ipv4Addr::new(172, 18, 0, 77);
+    let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x77);
+    let cases = [
+        (IpAddr::V4(ipv4), who_has(NEW, ipv4, IPV4)),
+        (IpAddr::V6(ipv6), neighbor_solicitation(NEW, ipv6, IPV6)),
+    ];
+    ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
+    for (host, _) in &cases {
+        for network in lab.networks() {
+            lab.insert_mac_binding(network, &host.to_string(), OLD, now_ms())
+                .unwrap();
+        }
+    }
+    let _agent = watching_agent(&rig);
+    wait_for(&rig, 2, 3);
+    for (host, request) in cases {
+        wait_until(TIMEOUT, "every row to have the new MAC", || {
+            let rows = lab.mac_bindings(host).unwrap();
+            if rows.len() == 3 && rows.iter().all(|row| row.mac == NEW.to_string()) {
+                return Ok(());
+            }
+            lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
+                .unwrap();
+            Err(format!("{rows:?}"))
+        })
+        .unwrap();
+    }
+}
+
+#[test]
+fn behind_a_patch_port_to_a_bond_no_router_gets_the_request_and_the_host_answers() {
+    let rig = bare_rig(2);
+    let lab = &rig.lab;
+    lab.bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
+        .unwrap();
+    ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
+    let _agent = watching_agent(&rig);
+    wait_for(&rig, 2, 3);
+    for request in requests() {
+        let trace = lab.trace(UPLINK_PATCH, &request).unwrap();
+        assert_eq!((trace.priority(), trace.entered), (Some(111), 0));
+    }
+    host_answers(lab, &requests()[..2]);
 }
 
 #[test]

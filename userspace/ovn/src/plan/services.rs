@@ -55,6 +55,8 @@ pub struct ServiceFlows {
     pub addresses: usize,
     /// How many more addresses get none, because of [`MAX_SERVICE_ADDRESSES`].
     pub over_max: usize,
+    /// Those of the addresses whose requests do not reach the source: the services of its own network.
+    pub bypassed: BTreeSet<IpAddr>,
 }
 
 impl ServiceFlows {
@@ -103,12 +105,16 @@ impl BridgePlan {
         }
         let addresses = by_address.len().min(MAX_SERVICE_ADDRESSES);
         let chosen = by_address.values().take(addresses);
+        let bypassed = chosen
+            .clone()
+            .filter(|it| !it.ports.contains(&scope.source.into()));
         let mut flows: Vec<Flow> = chosen.flat_map(|it| it.flows(scope.source)).collect();
         flows.sort_by_cached_key(Flow::key);
         ServiceFlows {
             flows,
             addresses,
             over_max: by_address.len() - addresses,
+            bypassed: bypassed.map(|it| it.address).collect(),
         }
     }
 }
@@ -213,7 +219,7 @@ struct Bypass {
 }
 
 impl Bypass {
-    /// Both flows send a packet-in, by which the agent corrects the followers' rows of the sender.
+    /// Both flows send a packet-in, by which the agent corrects the routers' rows of the sender.
     ///
     /// A gratuitous request moves the address to another MAC, so the source must get it even if the bypass leaves the
     /// source out: the mirror would keep the followers at the source's old MAC. The source needs the VLAN tag.

@@ -12,6 +12,6 @@ mod recipients;
 #[cfg(test)]
 mod tests;
 
-pub use offers::{corrections, missed_claims, resolved, serve_requests};
+pub use offers::{corrections, missed_claims, resolved, serve_requests, source_corrections};
 pub use packet_ins::{Claims, Inbox, NeighborRequest, Offer, PacketOut, RequestsByPort};
 pub use recipients::{Frame, Relay};

@@ -1,6 +1,9 @@
 //! Joins packet-ins with the mirror's rows: replies made from the source's row, and announcements that correct a follower.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use super::{
     packet_ins::{Claims, NeighborRequest, Offer, RequestsByPort},
@@ -8,8 +11,10 @@ use super::{
 };
 use crate::{
     frames::Neighbour,
+    gateway::Gateway,
     ids::Mac,
     mirror::Mirror,
+    redirect::Announcement,
     scans::Scanners,
     time::{Millis, Now},
     topology::BridgeGroup,
@@ -65,6 +70,34 @@ pub fn corrections(
             .filter(|it| wrong.contains(&it.external_port));
         (!wrong.is_empty()).then(|| Offer::Forward(routers.map(|it| it.ofport).collect(), frame))
     })
+}
+
+/// Replies that correct the source's rows after requests for `bypassed`, the service addresses whose requests it does not
+/// get. Without steering the followers would have learnt from these, and now they have what the source has.
+#[must_use]
+pub fn source_corrections(
+    group: &BridgeGroup,
+    mirror: &Mirror,
+    bypassed: &BTreeSet<IpAddr>,
+    announcements: &[Announcement],
+) -> Vec<Offer> {
+    if bypassed.is_empty() {
+        return Vec::new();
+    }
+    let gateway = Gateway::of(group);
+    let accepted = announcements.iter();
+    let accepted = accepted.filter(|it| it.is_accepted(group, &gateway));
+    let last: BTreeMap<_, _> = accepted.map(|it| (it.sender().0, it)).collect();
+    let missed = last.into_values();
+    let missed = missed.filter(|it| it.target().is_some_and(|it| bypassed.contains(&it)));
+    let offers = missed.map(Announcement::sender).filter_map(|(ip, mac)| {
+        mirror.bindings(ip).source.filter(|old| *old != mac)?;
+        Some(Offer::Forward(
+            vec![group.source.ofport],
+            reply(group, ip, mac)?,
+        ))
+    });
+    offers.collect()
 }
 
 /// Stands in for announcements that made no packet-in: those of a broadcast storm, and those from before the agent's

@@ -48,7 +48,7 @@ pub enum Offer {
     Known(IpAddr, Frame),
     /// A reply made from a row that the source has just learnt, for followers that have missed the real one.
     Resolved(IpAddr, Frame),
-    /// A frame from outside that corrects the rows of these followers.
+    /// A frame that corrects the rows of these routers.
     Forward(Vec<OfPort>, Frame),
 }
 

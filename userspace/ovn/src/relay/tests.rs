@@ -11,6 +11,7 @@ use crate::{
     mirror::{BindingRow, GroupMembers, Mirror, Settings},
     openflow::{FrameCopy, PACKET_IN_RATE, Port},
     ovsdb::Uuid,
+    redirect::Announcement,
     scans::Scanners,
     time::{Millis, Now},
     topology::{BridgeGroup, GatewayRouter},
@@ -220,4 +221,36 @@ fn the_last_counted_mac_is_a_claim_only_if_it_is_newer_than_the_followers_rows()
     };
     assert_eq!(claims(500), [(ip(9), (NEW, reply(&group, NEW)))].into());
     assert_eq!(claims(1_500), Claims::new());
+}
+
+#[test]
+fn a_request_that_bypasses_the_source_corrects_its_row_unless_a_later_frame_has_reached_it() {
+    let group = group();
+    let (service, other) = (ip(50), ip(51));
+    let request = |mac, to| {
+        let request = Neighbour {
+            message: Message::ArpRequest,
+            to,
+            ..Neighbour::answer(&group, ip(9), mac)
+        };
+        Announcement::parse(&request.to_frame().unwrap()).unwrap()
+    };
+    let offers = |rows: &[_], requests: &[_]| {
+        source_corrections(&group, &mirror(&group, rows), &[service].into(), requests)
+    };
+    let stale = [(&group.source, OLD)];
+    assert_eq!(
+        offers(&stale, &[request(NEW, service)]),
+        [Offer::Forward(
+            vec![group.source.ofport],
+            reply(&group, NEW)
+        )]
+    );
+    assert_eq!(offers(&stale, &[request(OLD, service)]), []);
+    assert_eq!(offers(&stale, &[request(NEW, other)]), []);
+    assert_eq!(
+        offers(&stale, &[request(NEW, service), request(OLD, other)]),
+        []
+    );
+    assert_eq!(offers(&[], &[request(NEW, service)]), []);
 }

@@ -3,6 +3,7 @@
 use super::Driver;
 use crate::{
     agent::bindings::packet_ins::PacketInEvent,
+    redirect::Announcement,
     relay::{self, Claims, RequestsByPort},
 };
 
@@ -19,6 +20,7 @@ impl Driver {
                     }
                 }
                 self.forward_claims(&bridge, claims);
+                self.correct_source(&bridge, &announcements);
             }
         }
     }
@@ -45,6 +47,17 @@ impl Driver {
         if let Some((mirror, group)) = mirror.zip(self.model.topology().group(bridge)) {
             self.packet_ins
                 .offer(bridge, relay::corrections(group, mirror, claims));
+        }
+    }
+
+    fn correct_source(&self, bridge: &str, announcements: &[Announcement]) {
+        let mirror = self.mirrors.as_ref().and_then(|it| it.of_bridge(bridge));
+        if let Some((mirror, group)) = mirror.zip(self.model.topology().group(bridge))
+            && let Some(steering) = self.steering.borrow().get(bridge)
+        {
+            let offers =
+                relay::source_corrections(group, mirror, &steering.bypassed, announcements);
+            self.packet_ins.offer(bridge, offers);
         }
     }
 

@@ -1,5 +1,7 @@
 //! The steering status of a bridge. Each change is logged once.
 
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -33,6 +35,9 @@ pub struct BridgeSteering {
     pub service_addresses: usize,
     /// Service addresses beyond the max: their requests reach every gateway router.
     pub service_addresses_over_max: usize,
+    /// Service addresses whose requests reach no gateway router.
+    #[serde(skip)]
+    pub bypassed: Arc<BTreeSet<IpAddr>>,
     /// Ports whose no-flood flag is wanted.
     pub no_flood_ports: usize,
     /// Passes since the start.
@@ -84,6 +89,7 @@ impl BridgeSteering {
                     // Ours was taken off.
                     (self.flows, self.no_flood_ports) = (0, 0);
                     (self.service_addresses, self.service_addresses_over_max) = (0, 0);
+                    self.bypassed = Arc::default();
                 }
                 if self.waits_for_manager {
                     self.standing_down = false;
@@ -147,6 +153,7 @@ impl BridgeSteering {
         }
         self.service_addresses = services.addresses;
         self.service_addresses_over_max = services.over_max;
+        self.bypassed = Arc::new(services.bypassed.clone());
         self.flows = plan.map_or(0, |plan| plan.flows.len() + services.flows.len());
         self.no_flood_ports = plan.map_or(0, |plan| plan.no_flood.len());
         if self.done.as_ref() != Some(desired) {
