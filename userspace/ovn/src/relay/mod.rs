@@ -6,12 +6,14 @@
 //! A bridge's [`Inbox`] relays a reply by itself, since a packet waits for it. What needs the mirror's rows is decided
 //! a moment later, and comes back to the inbox as an [`Offer`].
 
+mod bypass;
 mod offers;
 mod packet_ins;
 mod recipients;
 #[cfg(test)]
 mod tests;
 
-pub use offers::{corrections, missed_claims, resolved, serve_requests, source_corrections};
+pub use bypass::SourceCorrections;
+pub use offers::{corrections, missed_claims, resolved, serve_requests};
 pub use packet_ins::{Claims, Inbox, NeighborRequest, Offer, PacketOut, RequestsByPort};
 pub use recipients::{Frame, Relay};

@@ -1,9 +1,6 @@
 //! Joins packet-ins with the mirror's rows: replies made from the source's row, and announcements that correct a follower.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
     packet_ins::{Claims, NeighborRequest, Offer, RequestsByPort},
@@ -11,10 +8,8 @@ use super::{
 };
 use crate::{
     frames::Neighbour,
-    gateway::Gateway,
     ids::Mac,
     mirror::Mirror,
-    redirect::Announcement,
     scans::Scanners,
     time::{Millis, Now},
     topology::BridgeGroup,
@@ -72,34 +67,6 @@ pub fn corrections(
     })
 }
 
-/// Replies that correct the source's rows after requests for `bypassed`, the service addresses whose requests it does not
-/// get. Without steering the followers would have learnt from these, and now they have what the source has.
-#[must_use]
-pub fn source_corrections(
-    group: &BridgeGroup,
-    mirror: &Mirror,
-    bypassed: &BTreeSet<IpAddr>,
-    announcements: &[Announcement],
-) -> Vec<Offer> {
-    if bypassed.is_empty() {
-        return Vec::new();
-    }
-    let gateway = Gateway::of(group);
-    let accepted = announcements.iter();
-    let accepted = accepted.filter(|it| it.is_accepted(group, &gateway));
-    let last: BTreeMap<_, _> = accepted.map(|it| (it.sender().0, it)).collect();
-    let missed = last.into_values();
-    let missed = missed.filter(|it| it.target().is_some_and(|it| bypassed.contains(&it)));
-    let offers = missed.map(Announcement::sender).filter_map(|(ip, mac)| {
-        mirror.bindings(ip).source.filter(|old| *old != mac)?;
-        Some(Offer::Forward(
-            vec![group.source.ofport],
-            reply(group, ip, mac)?,
-        ))
-    });
-    offers.collect()
-}
-
 /// Stands in for announcements that made no packet-in: those of a broadcast storm, and those from before the agent's
 /// start. `counted` gives the MACs that the eBPF program has seen for an address, each with its last time.
 pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
@@ -118,7 +85,7 @@ pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
 }
 
 /// The reply that a neighbour with this MAC sends.
-fn reply(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Frame> {
+pub(super) fn reply(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Frame> {
     Neighbour::answer(group, ip, mac)
         .to_frame()
         .ok()

@@ -224,7 +224,7 @@ fn the_last_counted_mac_is_a_claim_only_if_it_is_newer_than_the_followers_rows()
 }
 
 #[test]
-fn a_request_that_bypasses_the_source_corrects_its_row_unless_a_later_frame_has_reached_it() {
+fn a_request_that_bypasses_the_source_corrects_its_row_and_a_later_frame_goes_before_it() {
     let group = group();
     let (service, other) = (ip(50), ip(51));
     let request = |mac, to| {
@@ -236,7 +236,12 @@ fn a_request_that_bypasses_the_source_corrects_its_row_unless_a_later_frame_has_
         Announcement::parse(&request.to_frame().unwrap()).unwrap()
     };
     let offers = |rows: &[_], requests: &[_]| {
-        source_corrections(&group, &mirror(&group, rows), &[service].into(), requests)
+        SourceCorrections::default().offers(
+            (&group, &mirror(&group, rows)),
+            &[service].into(),
+            requests,
+            NOW.at,
+        )
     };
     let stale = [(&group.source, OLD)];
     assert_eq!(
@@ -253,4 +258,24 @@ fn a_request_that_bypasses_the_source_corrects_its_row_unless_a_later_frame_has_
         []
     );
     assert_eq!(offers(&[], &[request(NEW, service)]), []);
+
+    let mut corrections = SourceCorrections::default();
+    let expected = |mac| Offer::Forward(vec![group.source.ofport], reply(&group, mac));
+    let (before, after) = (
+        mirror(&group, &stale),
+        mirror(&group, &[(&group.source, NEW)]),
+    );
+    for (mac, target, is_sent) in [
+        (NEW, service, true),
+        (NEW, service, false),
+        (OLD, other, true),
+    ] {
+        let frames = [request(mac, target)];
+        let offers = corrections.offers((&group, &before), &[service].into(), &frames, Millis(0));
+        assert_eq!(offers, Vec::from_iter(is_sent.then(|| expected(mac))));
+    }
+    let mut settle = |ms| corrections.settle(|_| Some((&group, &after)), Millis(ms));
+    assert_eq!(settle(100), []);
+    assert_eq!(settle(1_000), [(Arc::clone(&group.bridge), expected(OLD))]);
+    assert_eq!(settle(2_000), []);
 }

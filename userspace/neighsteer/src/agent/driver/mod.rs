@@ -43,6 +43,7 @@ use crate::{
     agent::{model::Desired, tasks::if_any},
     datapath::netlink::LinkWatch,
     ovsdb::Uuid,
+    relay::SourceCorrections,
     sources::Reporter,
     stand_down::Duties,
 };
@@ -69,6 +70,7 @@ struct Driver {
     reporter: Option<Reporter>,
     packet_ins: PacketIns,
     redirector: Redirector,
+    source_corrections: SourceCorrections,
     scans: Scans,
     attachments: Attachments,
     desired: watch::Sender<Arc<Desired>>,
@@ -132,6 +134,7 @@ impl Driver {
                     due?;
                     self.scans.tick(|ip| self.mirrors.as_ref().is_some_and(|it| it.source_knows(ip)));
                     self.scans.resolve_next_hops(self.model.topology());
+                    self.settle_source_corrections();
                 }
                 call = self.control.next() => call?.answer(|command| self.call(command)),
                 Ok(()) = self.steering.changed() => if self.duties != self.duties() {

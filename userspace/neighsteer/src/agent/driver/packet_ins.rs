@@ -50,14 +50,25 @@ impl Driver {
         }
     }
 
-    fn correct_source(&self, bridge: &str, announcements: &[Announcement]) {
-        let mirror = self.mirrors.as_ref().and_then(|it| it.of_bridge(bridge));
-        if let Some((mirror, group)) = mirror.zip(self.model.topology().group(bridge))
+    fn correct_source(&mut self, bridge: &str, announcements: &[Announcement]) {
+        if let Some(mirrors) = &self.mirrors
+            && let Some(routers) =
+                (self.model.topology().group(bridge)).zip(mirrors.of_bridge(bridge))
             && let Some(steering) = self.steering.borrow().get(bridge)
         {
-            let offers =
-                relay::source_corrections(group, mirror, &steering.bypassed, announcements);
+            let (bypassed, now) = (&steering.bypassed, mirrors.now().at);
+            let offers = (self.source_corrections).offers(routers, bypassed, announcements, now);
             self.packet_ins.offer(bridge, offers);
+        }
+    }
+
+    /// Corrects a source once more if frames with different MACs have left it with the wrong one.
+    pub(super) fn settle_source_corrections(&mut self) {
+        let Some(mirrors) = &self.mirrors else { return };
+        let topology = self.model.topology();
+        let routers = |bridge: &str| topology.group(bridge).zip(mirrors.of_bridge(bridge));
+        for (bridge, offer) in self.source_corrections.settle(routers, mirrors.now().at) {
+            self.packet_ins.offer(&bridge, [offer]);
         }
     }
 

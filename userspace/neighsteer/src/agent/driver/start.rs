@@ -32,6 +32,7 @@ use crate::{
     },
     openflow::Switch,
     redirect::Routing,
+    relay::SourceCorrections,
     sources,
 };
 
@@ -150,6 +151,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         reporter,
         packet_ins,
         redirector,
+        source_corrections: SourceCorrections::default(),
         attachments,
         desired,
         steering,

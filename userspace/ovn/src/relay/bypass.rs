@@ -1,0 +1,104 @@
+//! Corrects the source's rows after requests that no router gets: those for a service of the source's own network.
+//!
+//! Without steering the followers would have learnt from such a request, and now they have what the source has.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{offers::reply, packet_ins::Offer};
+use crate::{
+    gateway::Gateway, ids::Mac, mirror::Mirror, redirect::Announcement, time::Millis,
+    topology::BridgeGroup,
+};
+
+/// For how long a correction may overtake a later frame of the same address, ms.
+const IN_FLIGHT_MS: u64 = 500;
+/// Addresses whose corrections are in flight.
+const MAX_CORRECTIONS: usize = 256;
+
+#[derive(Debug)]
+struct Correction {
+    /// Of the address's last frame.
+    mac: Mac,
+    at: Millis,
+    /// Whether a later frame had another MAC. OVN ignores a frame whose MAC its flows have, also if it is about to
+    /// replace them, so the order of frames does not decide then.
+    is_contested: bool,
+}
+
+/// The last corrections, by bridge and address.
+#[derive(Debug, Default)]
+pub struct SourceCorrections(BTreeMap<(Arc<str>, IpAddr), Correction>);
+
+impl SourceCorrections {
+    /// Takes frames from outside in their order, and returns replies for the source. It gets no requests for `bypassed`.
+    pub fn offers(
+        &mut self,
+        (group, mirror): (&BridgeGroup, &Mirror),
+        bypassed: &BTreeSet<IpAddr>,
+        announcements: &[Announcement],
+        now: Millis,
+    ) -> Vec<Offer> {
+        if bypassed.is_empty() {
+            return Vec::new();
+        }
+        let gateway = Gateway::of(group);
+        let accepted = announcements.iter();
+        let accepted = accepted.filter(|it| it.is_accepted(group, &gateway));
+        let last: BTreeMap<_, _> = accepted.map(|it| (it.sender().0, it)).collect();
+        let offers = last.into_values().filter_map(|frame| {
+            let (ip, mac) = frame.sender();
+            let key = (Arc::clone(&group.bridge), ip);
+            let former = self.0.get(&key).map(|it| it.mac);
+            let is_needed = match former {
+                Some(former) => former != mac,
+                None => {
+                    self.0.len() < MAX_CORRECTIONS
+                        && frame.target().is_some_and(|it| bypassed.contains(&it))
+                        && is_wrong(mirror, ip, mac)
+                }
+            };
+            is_needed.then(|| {
+                let is_contested = former.is_some();
+                self.0.insert(
+                    key,
+                    Correction {
+                        mac,
+                        at: now,
+                        is_contested,
+                    },
+                );
+                offer(group, ip, mac)
+            })?
+        });
+        offers.collect()
+    }
+
+    /// Forgets the corrections that have arrived. Returns a reply, with its bridge, for each contested one after which the
+    /// source lacks the last MAC. Call it about once a second.
+    pub fn settle<'a>(
+        &mut self,
+        routers: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,
+        now: Millis,
+    ) -> Vec<(Arc<str>, Offer)> {
+        let arrived = (self.0).extract_if(.., |_, it| now.since(it.at) >= IN_FLIGHT_MS);
+        let offers = arrived.filter_map(|((bridge, ip), last)| {
+            let (group, mirror) = routers(&bridge)?;
+            let is_needed = last.is_contested && is_wrong(mirror, ip, last.mac);
+            Some((bridge, is_needed.then(|| offer(group, ip, last.mac))??))
+        });
+        offers.collect()
+    }
+}
+
+fn is_wrong(mirror: &Mirror, ip: IpAddr, mac: Mac) -> bool {
+    mirror.bindings(ip).source.is_some_and(|it| it != mac)
+}
+
+fn offer(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Offer> {
+    let frame = reply(group, ip, mac)?;
+    Some(Offer::Forward(vec![group.source.ofport], frame))
+}
