@@ -10,6 +10,7 @@ use std::{
 
 use super::Redirect;
 use crate::{
+    ids::Mac,
     openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
     plan::host_port,
     topology::{BridgeGroup, Prefix},
@@ -82,6 +83,21 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
         flows.extend(never(group).map(|it| flow(NEVER_PRIORITY, &it, None, Rewrite::Keep)));
     }
     flows
+}
+
+impl Redirect {
+    /// The old MACs that its flows rewrite in packets for an address, if routers send those to its neighbour.
+    #[must_use]
+    pub fn rewritten(&self, group: &BridgeGroup, address: IpAddr) -> BTreeSet<Mac> {
+        let is_exempt = not_routed(group, self.ip).any(|it| it.contains(address));
+        if address == self.ip {
+            self.from.clone()
+        } else if is_exempt || address.is_ipv4() != self.ip.is_ipv4() {
+            BTreeSet::new()
+        } else {
+            self.routed.clone()
+        }
+    }
 }
 
 /// The destinations in the family of a next hop that routers do not send through it.

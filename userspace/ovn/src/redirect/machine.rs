@@ -147,7 +147,7 @@ impl Redirects {
             events.extend(end.map(|end| ended(active, end)));
             end.is_none()
         });
-        let is_next_hop = |ip| group.on_link.is_next_hop(ip) || routing.next_hops().contains(&ip);
+        let is_next_hop = |ip| group.on_link.is_next_hop(ip) || routing.is_next_hop(ip);
         self.next_hops.retain(|ip, _| is_next_hop(*ip));
         let mut started = BTreeSet::new();
         let accepted = announcements.iter();
@@ -257,11 +257,12 @@ impl Redirects {
         rows: impl Fn(IpAddr) -> Bindings,
         now: Millis,
     ) {
-        let others = routing.next_hops().iter().copied();
-        let others = others.filter(|hop| gateway.role(*hop).is_neighbor());
-        let hops: BTreeSet<IpAddr> = gateway.next_hops().chain(others).collect();
-        let is_needed = hops.iter().any(|hop| self.active.contains_key(hop));
-        let known = hops.iter().filter(|_| is_needed).map(|hop| {
+        let others = routing.next_hops();
+        let others = others.filter(|(hop, _)| gateway.role(*hop).is_neighbor());
+        let usual = gateway.next_hops().map(|hop| (hop, hop.is_ipv4()));
+        let hops: BTreeSet<_> = usual.chain(others).collect();
+        let is_needed = hops.iter().any(|(hop, _)| self.active.contains_key(hop));
+        let known = hops.iter().filter(|_| is_needed).map(|(hop, is_ipv4)| {
             let mut rows = rows(*hop);
             let last = self.next_hops.get(hop);
             let last = last.filter(|(_, at)| now.since(*at) < WINDOW_MS);
@@ -269,20 +270,20 @@ impl Redirects {
             let redirect = self.active.get(hop).map(|it| it.redirect.clone());
             let moves = self.moves.get(hop).map_or(0, |it| it.count(now));
             let may_have_any = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
-            (*hop, rows.macs, redirect, may_have_any)
+            (*is_ipv4, rows.macs, redirect, may_have_any)
         });
         let known: Vec<_> = known.collect();
         for (ip, Active { redirect, .. }) in &mut self.active {
             let is_unambiguous = |old: &&Mac| {
-                let mut family = known.iter().filter(|it| it.0.is_ipv4() == ip.is_ipv4());
+                let mut family = known.iter().filter(|it| it.0 == ip.is_ipv4());
                 family.all(|(_, macs, other, may_have_any)| match other {
                     Some(other) if other.from.contains(old) => other.to == redirect.to,
                     Some(other) => other.to != **old,
                     None => !may_have_any && !macs.contains(old),
                 })
             };
-            let is_routed =
-                hops.contains(ip) && !routing.has_untraceable_route(group, ip.is_ipv4());
+            let is_routed = hops.contains(&(*ip, ip.is_ipv4()))
+                && !routing.has_untraceable_route(group, ip.is_ipv4());
             let olds = redirect.from.iter().filter(|_| is_routed);
             redirect.routed = olds.filter(is_unambiguous).copied().collect();
         }

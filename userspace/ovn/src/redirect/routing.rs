@@ -12,7 +12,7 @@ use std::{
 
 use crate::{
     ovsdb::{Change, Clause, MonitorCondition, MonitorRequest, Row, TableRequest, Uuid},
-    rows::{Rows, StaticRoute, Table},
+    rows::{Rows, Table},
     topology::BridgeGroup,
 };
 
@@ -25,17 +25,27 @@ struct References {
     policies: Vec<Uuid>,
 }
 
-/// Where the gateway routers of this chassis send packets, beside the next hops of their groups.
+/// A next hop, and whether the packets that it gets are IPv4: OVN can route them through an address of the other family.
+pub(super) type NextHop = (IpAddr, bool);
+
+/// A policy that reroutes, or one without next hops.
+#[derive(Debug, Default)]
+struct Policy {
+    next_hops: Vec<NextHop>,
+    /// Then a next hop may be any address, and the mirror does not have its rows.
+    has_port: bool,
+}
+
+/// Where the gateway routers of this chassis send packets for off-link addresses.
 #[derive(Debug, Default)]
 pub struct Routing {
     routers: BTreeMap<Uuid, References>,
-    /// The next hops of each policy.
-    policies: BTreeMap<Uuid, Vec<IpAddr>>,
+    policies: BTreeMap<Uuid, Policy>,
     has_changed: bool,
     /// What the monitor covers, by table.
     conditions: BTreeMap<&'static str, MonitorCondition>,
-    next_hops: BTreeSet<IpAddr>,
-    /// Whether it is for IPv4, and the port, of each route that has no next hop in its own family.
+    next_hops: BTreeSet<NextHop>,
+    /// Whether it is for IPv4, and the port, of each route or policy whose next hops are not known.
     untraceable: BTreeSet<(bool, Option<Arc<str>>)>,
 }
 
@@ -49,7 +59,10 @@ impl Routing {
                     (table.clone().optional_column("static_routes")).optional_column("policies");
             }
         }
-        let policies = TableRequest::new(POLICY, ["action", "nexthop"]).optional_column("nexthops");
+        let policies = TableRequest::new(POLICY, ["action", "match", "nexthop"]);
+        let policies = policies
+            .optional_column("nexthops")
+            .optional_column("output_port");
         request.table(policies.filter(MonitorCondition::AnyOf(Vec::new())))
     }
 
@@ -61,7 +74,7 @@ impl Routing {
             if table == Table::LogicalRouter.name() {
                 put(&mut self.routers, change.uuid, row.map(references));
             } else if table == POLICY {
-                put(&mut self.policies, change.uuid, row.map(reroutes));
+                put(&mut self.policies, change.uuid, row.map(policy));
             } else if !read.contains(&table) {
                 continue;
             }
@@ -74,13 +87,23 @@ impl Routing {
         if !mem::take(&mut self.has_changed) {
             return Vec::new();
         }
-        let without_port = rows.routes.values().filter(|it| it.output_port.is_none());
-        let next_hops = without_port.filter_map(|it| it.next_hop.parse().ok());
-        let rerouted = self.policies.values().flatten().copied();
-        self.next_hops = next_hops.chain(rerouted).collect();
-        let untraceable = rows.routes.values().filter(|it| is_untraceable(it));
-        let untraceable = untraceable.map(|it| (is_ipv4(&it.prefix), it.output_port.clone()));
-        self.untraceable = untraceable.collect();
+        (self.next_hops, self.untraceable) = Default::default();
+        for route in rows.routes.values() {
+            let is_ipv4 = !route.prefix.contains(':');
+            if let Ok(next_hop) = route.next_hop.parse() {
+                self.next_hops.insert((next_hop, is_ipv4));
+            } else if route.next_hop.is_empty() {
+                // The router resolves each destination.
+                self.untraceable
+                    .insert((is_ipv4, route.output_port.clone()));
+            }
+        }
+        for policy in self.policies.values() {
+            self.next_hops.extend(&policy.next_hops);
+            let with_port = policy.next_hops.iter().filter(|_| policy.has_port);
+            self.untraceable
+                .extend(with_port.map(|(_, is_ipv4)| (*is_ipv4, None)));
+        }
 
         let policies = self.routers.values().flat_map(|it| &it.policies);
         let wanted = [
@@ -110,30 +133,24 @@ impl Routing {
         by_port.chain(by_row).collect()
     }
 
-    /// The next hops of routes without a port and of reroute policies, on whichever network they are.
-    pub(super) const fn next_hops(&self) -> &BTreeSet<IpAddr> {
-        &self.next_hops
+    /// The next hops of all routes and reroute policies, on whichever network they are.
+    pub(super) fn next_hops(&self) -> impl Iterator<Item = NextHop> {
+        self.next_hops.iter().copied()
     }
 
-    /// Whether a router of the group may send off-link packets of this family to a MAC that no next hop of the family has.
+    pub(super) fn is_next_hop(&self, ip: IpAddr) -> bool {
+        self.next_hops
+            .range((ip, false)..=(ip, true))
+            .next()
+            .is_some()
+    }
+
+    /// Whether a router of the group may send off-link packets of this family to a MAC that no known next hop has.
     pub(super) fn has_untraceable_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
         let is_external = |port: &Arc<str>| group.routers().any(|it| it.external_port == *port);
         let mut routes = self.untraceable.iter();
         routes.any(|(family, port)| *family == is_ipv4 && port.as_ref().is_none_or(is_external))
     }
-}
-
-/// Without a next hop a router resolves each destination, and IPv4 can be routed through an IPv6 address.
-fn is_untraceable(route: &StaticRoute) -> bool {
-    match &*route.next_hop {
-        "discard" => false,
-        "" => true,
-        next_hop => is_ipv4(next_hop) != is_ipv4(&route.prefix),
-    }
-}
-
-fn is_ipv4(address: &str) -> bool {
-    !address.contains(':')
 }
 
 fn is_row(uuid: &Uuid) -> Clause {
@@ -147,13 +164,25 @@ fn references(router: &Row) -> References {
     }
 }
 
-fn reroutes(policy: &Row) -> Vec<IpAddr> {
-    if policy.string("action").as_deref() != Ok("reroute") {
-        return Vec::new();
+fn policy(row: &Row) -> Policy {
+    if row.string("action").as_deref() != Ok("reroute") {
+        return Policy::default();
     }
-    let next_hops = policy.strings("nexthops").unwrap_or_default().into_iter();
-    let next_hops = next_hops.chain(policy.optional_string("nexthop").ok().flatten());
-    next_hops.filter_map(|it| it.parse().ok()).collect()
+    let matches = row.string("match").unwrap_or_default();
+    let may_match = |is_ipv4: &bool| match is_ipv4 {
+        true => matches.contains("ip4") || !matches.contains("ip6"),
+        false => matches.contains("ip6") || !matches.contains("ip4"),
+    };
+    let next_hops = row.strings("nexthops").unwrap_or_default().into_iter();
+    let next_hops = next_hops.chain(row.optional_string("nexthop").ok().flatten());
+    let next_hops = next_hops.filter_map(|it| it.parse().ok());
+    let next_hops = next_hops.flat_map(|it| [(it, true), (it, false)]);
+    Policy {
+        next_hops: next_hops
+            .filter(|(_, is_ipv4)| may_match(is_ipv4))
+            .collect(),
+        has_port: row.uuids("output_port").is_ok_and(|it| !it.is_empty()),
+    }
 }
 
 fn put<T>(rows: &mut BTreeMap<Uuid, T>, uuid: Uuid, row: Option<T>) {
@@ -169,7 +198,7 @@ mod tests {
     use crate::{
         fixtures::{map, references, text, texts, uuid},
         ovsdb::Datum,
-        redirect::tests::{GATEWAY, GROUP, HOST, Node, REMOTE, mac},
+        redirect::tests::{GATEWAY, GROUP, HOST, HOST6, Node, REMOTE, mac},
     };
 
     /// A node whose gateway and one more host are at one MAC, and its northbound rows.
@@ -177,7 +206,7 @@ mod tests {
 
     impl Northbound {
         fn new() -> Self {
-            let node = Node::with(&[(GATEWAY, mac(1)), (HOST, mac(1))]);
+            let node = Node::with(&[(GATEWAY, mac(1)), (HOST, mac(1)), (HOST6, mac(1))]);
             Self(node, Rows::default())
         }
 
@@ -228,7 +257,8 @@ mod tests {
         for (prefix, next_hop, port, is_routed) in [
             ("192.0.2.0/24", HOST, &[][..], false),
             ("192.0.2.0/24", "", external, false),
-            ("192.0.2.0/24", "fe80::7", external, false),
+            ("192.0.2.0/24", HOST6, external, false),
+            ("2001:db8::/32", HOST6, external, true),
             ("192.0.2.0/24", GATEWAY, &[], true),
             ("192.0.2.0/24", "172.18.0.77", &[], true),
             ("192.0.2.0/24", "discard", &[], true),
@@ -254,6 +284,27 @@ mod tests {
             assert!(!northbound.is_routed());
             northbound.set(POLICY, 9, &[]);
             assert!(northbound.is_routed());
+        }
+    }
+
+    #[test]
+    fn a_policy_counts_for_the_families_that_it_may_match_and_with_a_port_for_any_next_hop() {
+        for (matches, next_hop, port, is_routed) in [
+            ("ip4.dst == 192.0.2.1", HOST6, &[][..], false),
+            ("pkt.mark == 1", HOST6, &[], false),
+            ("ip6.dst == 2001:db8::1", HOST6, &[], true),
+            ("ip4.dst == 192.0.2.1", "203.0.113.1", &[], true),
+            ("ip4.dst == 192.0.2.1", "203.0.113.1", &[uuid(1)], false),
+        ] {
+            let columns = [
+                ("action", text("reroute")),
+                ("match", text(matches)),
+                ("nexthops", texts(&[next_hop])),
+                ("output_port", references(port)),
+            ];
+            let mut northbound = Northbound::new();
+            northbound.set(POLICY, 9, &columns);
+            assert_eq!(northbound.is_routed(), is_routed, "{matches} {next_hop}");
         }
     }
 

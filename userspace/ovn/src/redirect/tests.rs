@@ -22,7 +22,7 @@ pub(super) const HOST: &str = "172.18.0.9";
 pub(super) const OTHER_HOST: &str = "172.18.0.10";
 pub(super) const REMOTE: &str = "198.51.100.7";
 const GATEWAY6: &str = "fe80::1";
-const HOST6: &str = "fd00:172:18::9";
+pub(super) const HOST6: &str = "fd00:172:18::9";
 /// A next hop outside the port's networks.
 const FAR_GATEWAY: &str = "10.0.0.1";
 const A: Mac = mac(1);
@@ -195,6 +195,17 @@ fn a_next_hop_takes_along_what_is_routed_in_its_family_and_nothing_on_link() {
     node.announce(GATEWAY6, B);
     assert_eq!([GATEWAY6, "2001:db8::7"].map(|it| node.send(it, A)), [B; 2]);
     assert_eq!([HOST6, "fe80::2"].map(|it| node.send(it, A)), [A; 2]);
+}
+
+#[test]
+fn a_redirect_names_the_packets_that_its_flows_rewrite() {
+    let mut node = Node::with(&[(GATEWAY, A)]);
+    node.announce(GATEWAY, B);
+    let [redirect] = node.redirects.active().try_into().unwrap();
+    for address in [GATEWAY, REMOTE, HOST, FAR_GATEWAY, "2001:db8::7"] {
+        let is_named = redirect.rewritten(&GROUP, ip(address)).contains(&A);
+        assert_eq!(is_named, node.send(address, A) == B, "{address}");
+    }
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub(super) async fn redirects(
 ) -> Vec<Check> {
     let active = active_redirects(source, group).await.into_iter();
     let active = active.filter(|it| neighbors.contains(&it.ip));
-    let note = |it| format!("neighsteer redirects until all routers have the new MAC: {it}");
+    let note = |it| format!("neighsteer redirects until no router uses an old MAC: {it}");
     active.map(|it| Part::Binding.note(note(it))).collect()
 }
 
@@ -47,14 +47,11 @@ pub(super) async fn redirected(
     address: IpAddr,
 ) -> BTreeMap<Mac, Mac> {
     let mut active = active_redirects(source, group).await.into_iter();
-    let Some(Redirect {
-        from, to, routed, ..
-    }) = active.find(|it| it.ip == neighbor)
-    else {
+    let Some(redirect) = active.find(|it| it.ip == neighbor) else {
         return BTreeMap::new();
     };
-    let olds = if address == neighbor { from } else { routed };
-    olds.into_iter().map(|old| (old, to)).collect()
+    let olds = redirect.rewritten(group, address).into_iter();
+    olds.map(|old| (old, redirect.to)).collect()
 }
 
 async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect> {
