@@ -131,7 +131,8 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &["bpf"],
         title: "Cost of the eBPF programs",
         text: "Every frame on the uplink passes an eBPF program. It is compared with an empty program, and with one in C that \
-               does the same work; the fastest round counts. For throughput, one core sends and receives through a veth pair, \
+               classifies and counts alike; the fastest round counts. Only neighsteer's tc program also looks up the sender of \
+               each IP packet, for the incident `silent-host`. For throughput, one core sends and receives through a veth pair, \
                with the program at the receiving end. No agent runs.",
         charts: &[
             bars("program-tc", "tc program, time per frame", "frame"),
@@ -145,8 +146,7 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Gateway failover",
         text: "Every router has the gateway's row. The last UDN's pod sends a datagram through the gateway about every \
                millisecond, and the gateway announces a new MAC by gratuitous ARP. The time runs until the pod's packets on the \
-               wire have the new MAC and keep it. A table «until the last router has the flow» is of a run before this method \
-               and before the redirect.\n\n\
+               wire have the new MAC and keep it.\n\n\
                The baseline is the reference mirror, which has rows alone, as OVN-Kubernetes' own gate does: the pod follows \
                when ovn-controller has taken its router's row. The agent also redirects the packets on the bridge until then. \
                Past the resubmit limit, legacy does not bring the announcement to the pod's router. The variants take turns, with \
