@@ -59,7 +59,8 @@ impl Plan {
             neighbours: &[10],
             speedup: 10,
             window: Duration::from_secs(30),
-            step_timeout: Duration::from_mins(10),
+            // `pings` takes more than ten at 500 UDNs on 2 cores.
+            step_timeout: Duration::from_mins(20),
             run_timeout: Duration::from_hours(10),
         };
         let run_timeout = full.run_timeout;
