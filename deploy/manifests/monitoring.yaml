@@ -746,6 +746,41 @@ data:
               "legendFormat": "{{instance}} GB"
             }
           ]
+        },
+        {
+          "id": 20,
+          "type": "timeseries",
+          "title": "Redirects after failovers",
+          "description": "A skipped one leaves the routers to follow by their rows.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 7,
+            "w": 12,
+            "x": 0,
+            "y": 50
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "short",
+              "min": 0
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "increase(neighsteer_redirects_started_total{instance=~\"$instance\"}[5m])",
+              "legendFormat": "{{instance}} {{bridge}} started"
+            },
+            {
+              "refId": "B",
+              "expr": "increase(neighsteer_redirects_skipped_total{instance=~\"$instance\"}[5m])",
+              "legendFormat": "{{instance}} {{bridge}} skipped"
+            }
+          ]
         }
       ]
     }
