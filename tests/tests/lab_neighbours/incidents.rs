@@ -40,7 +40,8 @@ fn two_hosts_with_one_address_disturb_who_talks_to_them_alone() {
 #[test]
 fn routers_that_keep_an_old_mac_are_named_and_why_says_so_of_them_alone() {
     let rig = Rig::start(2, &[0, 1]);
-    let _agent = rig.steering_agent();
+    // A redirect would deliver the followers' packets for a minute.
+    let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect"]);
     arping(&rig, ONE, SHARED, 1).wait();
     rig.wait_for_bindings(SHARED.into(), &[0, 1, 2]);
     // Another agent has the lock, and does nothing.
