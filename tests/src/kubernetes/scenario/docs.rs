@@ -44,22 +44,22 @@ mod tests {
 
     #[test]
     fn the_docs_give_every_command_that_the_test_runs() {
-        assert!(include_str!("../../../../README.md").contains(INSTALL));
+        let has_all = |name: &str, page: &str, commands: &[&str]| {
+            for command in commands {
+                let command = command.replace('…', RELEASE);
+                assert!(page.contains(&command), "{name} lacks {command}");
+            }
+        };
+        let install = include_str!("../../../../docs/install.md");
+        has_all("Install", install, &[INSTALL, WAIT]);
         let rollout = include_str!("../../../../docs/rollout.md");
-        let commands = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK, RELEASE];
-        for command in commands.iter().chain(&REMOVE) {
-            assert!(rollout.contains(command), "docs/rollout.md lacks {command}");
-        }
+        let steps = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK];
+        has_all("Roll out", rollout, &[&steps[..], &REMOVE].concat());
         let chart = include_str!("../../../../deploy/helm/neighsteer/README.md");
-        for command in [INSTALL, UPGRADE, ROLL_BACK].iter().chain(&REMOVE) {
-            let command = command.replace('…', RELEASE);
-            assert!(
-                chart.contains(&command),
-                "the chart's README lacks {command}"
-            );
-        }
-        let cluster = include_str!("../../../../docs/cluster.md");
-        let mut grants = GRANT.iter().chain(&GRANT_VIEWER);
-        assert!(grants.all(|command| cluster.contains(command)));
+        let steps = [&[INSTALL, UPGRADE, ROLL_BACK][..], &REMOVE].concat();
+        has_all("the chart's README", chart, &steps);
+        let plugin = include_str!("../../../../docs/reference/plugin.md");
+        let grants = [&GRANT[..], &GRANT_VIEWER].concat();
+        has_all("the plugin's page", plugin, &grants);
     }
 }

@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn the_manifests_that_the_documentation_shows_say_everything() {
-        let example = include_str!("../../../../docs/node-manifests.yaml");
+        let example = include_str!("../../../../docs/reference/node-manifests.yaml");
         let manifest = parse(example.as_bytes()).unwrap();
         let [(name, node)] = &manifest.nodes[..] else {
             panic!("{:?}", manifest.nodes);

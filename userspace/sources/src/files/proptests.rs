@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::parse::parse;
 
-const EXAMPLE: &str = include_str!("../../../../docs/node-manifests.yaml");
+const EXAMPLE: &str = include_str!("../../../../docs/reference/node-manifests.yaml");
 
 proptest! {
     #[test]
