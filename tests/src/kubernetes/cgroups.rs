@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::lab::wait_until_clean;
 
 const ROOT: &str = "/sys/fs/cgroup";
-/// Without one of these, a kubelet does not start.
+/// The controllers that a kubelet needs to start.
 const CONTROLLERS: [&str; 4] = ["cpu", "cpuset", "memory", "pids"];
 /// How long the kernel may take to empty a cgroup whose processes were killed.
 const EMPTY: Duration = Duration::from_secs(60);
@@ -23,11 +23,14 @@ pub(super) fn paths(name: &str) -> Result<Vec<PathBuf>> {
     if let Ok(enabled) = fs::read_to_string(Path::new(ROOT).join("cgroup.subtree_control")) {
         ensure_controllers(&enabled)?;
     }
-    Ok(parents(&own).iter().map(|it| it.join(name)).collect())
+    Ok(parents(&own)
+        .iter()
+        .map(|parent| parent.join(name))
+        .collect())
 }
 
 fn ensure_controllers(enabled: &str) -> Result<()> {
-    let is_missing = |wanted: &&str| !enabled.split_whitespace().any(|it| it == *wanted);
+    let is_missing = |wanted: &&str| !enabled.split_whitespace().any(|name| name == *wanted);
     let missing: Vec<_> = CONTROLLERS.into_iter().filter(is_missing).collect();
     ensure!(
         missing.is_empty(),
@@ -37,8 +40,8 @@ fn ensure_controllers(enabled: &str) -> Result<()> {
     Ok(())
 }
 
-/// With cgroup v1 those of this process, so that its limits hold. With v2 the root: no other cgroup can have both
-/// processes and children with controllers.
+/// The cgroups below which a machine's are made. With cgroup v1 they are this process's cgroups, so that its limits hold. With
+/// v2 the parent is the root: no other cgroup can have both processes and children with controllers.
 fn parents(own: &str) -> Vec<PathBuf> {
     let v1 = own.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
@@ -78,7 +81,7 @@ pub(super) fn remove(cgroup: &Path) -> Result<()> {
     })?)
 }
 
-/// The files of a cgroup cannot be removed, and need not be.
+/// Removes the folders of a cgroup. Its files cannot be removed, and need not be.
 fn remove_tree(cgroup: &Path) -> io::Result<()> {
     for entry in fs::read_dir(cgroup)? {
         let entry = entry?;
@@ -97,7 +100,7 @@ mod tests {
     fn with_cgroup_v1_a_machine_stays_below_this_process_in_each_hierarchy() {
         let own = "9:name=systemd:/\n4:memory:/jobs/a:b\n2:cpu,cpuacct:/\n0::/\n";
         let wanted = ["systemd", "memory/jobs/a:b", "cpu,cpuacct"];
-        assert_eq!(parents(own), wanted.map(|it| Path::new(ROOT).join(it)));
+        assert_eq!(parents(own), wanted.map(|path| Path::new(ROOT).join(path)));
     }
 
     #[test]

@@ -10,8 +10,8 @@ use std::{
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 
-use super::{Cluster, host::Host, record::Record, scenario, user::User};
-use crate::{demo::Progress, lab::OvnVersion};
+use super::{cluster::Cluster, host::Host, record::Record, scenario, shape::Shape, user::User};
+use crate::demo::Progress;
 
 /// Arguments of `neighsteer-lab cluster`.
 #[derive(Debug, Args)]
@@ -38,18 +38,8 @@ enum Verb {
     Down,
 }
 
-#[derive(Debug, Args)]
-pub(super) struct Shape {
-    #[arg(long)]
-    pub(super) nodes: u8,
-    #[arg(long)]
-    pub(super) udns: u16,
-    #[arg(long)]
-    pub(super) ovn: OvnVersion,
-}
-
 impl Options {
-    /// Does what they say, and prints an error.
+    /// Runs the verb, and prints its error if it fails.
     #[must_use]
     pub fn run(&self) -> ExitCode {
         let folder = &self.folder;
@@ -69,7 +59,7 @@ impl Options {
     }
 }
 
-/// Starts a cluster, or leaves nothing of it.
+/// Starts a cluster, and removes all of it if the start fails.
 fn start(folder: &Path, shape: &Shape, progress: &mut Progress) -> Result<Cluster> {
     Record::ensure_none(folder)?;
     Cluster::start(folder, shape, progress).inspect_err(|_| {
@@ -115,7 +105,7 @@ fn test(folder: &Path, shape: &Shape, keep: bool) -> Result<()> {
     result
 }
 
-/// Returns only with an error.
+/// Replaces this process with a shell or command that reaches the cluster. Returns only with an error.
 fn shell(folder: &Path, words: &[OsString]) -> Result<()> {
     let user = User::new(folder, Record::read(folder)?.control()?);
     let default = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());

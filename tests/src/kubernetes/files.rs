@@ -16,7 +16,7 @@ use crate::certificates::{Authority, Key, Validity};
 
 const CNI: &str = include_str!("cni.sh");
 
-/// Rewrites them, and removes the logs and the home folder of the last cluster.
+/// Writes the credentials and settings, and removes the logs and the home folder of the last cluster.
 pub(super) fn write(folder: &Path, nodes: &[Node]) -> Result<()> {
     for name in ["cni", "home", "logs"] {
         let below = folder.join(name);
@@ -28,7 +28,7 @@ pub(super) fn write(folder: &Path, nodes: &[Node]) -> Result<()> {
         options.create(true).write(true).truncate(true).mode(mode);
         let written = options
             .open(&file)
-            .and_then(|mut it| it.write_all(text.as_bytes()));
+            .and_then(|mut opened| opened.write_all(text.as_bytes()));
         written.with_context(|| format!("cannot write {}", file.display()))
     };
 

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Result, ensure};
 
-/// Below `/proc/sys`. `machine.sh` puts plain files in their place.
+/// The sysctls that a kubelet sets, below `/proc/sys`. `machine.sh` puts plain files in their place.
 const SETTINGS: [&str; 6] = [
     "vm/overcommit_memory",
     "vm/panic_on_oom",
@@ -26,7 +26,7 @@ const FOLDERS: [&str; 10] = [
     "/var/log/pods",
 ];
 
-/// A line for each setting and folder.
+/// The state of this machine: a line for each sysctl and folder.
 pub(super) struct Host(Vec<String>);
 
 impl Host {
@@ -35,9 +35,12 @@ impl Host {
             let value = fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default();
             format!("{name} is {}", value.trim())
         });
-        let folders = FOLDERS.map(|folder| match Path::new(folder).exists() {
-            true => format!("{folder} exists"),
-            false => format!("{folder} does not exist"),
+        let folders = FOLDERS.map(|folder| {
+            if Path::new(folder).exists() {
+                format!("{folder} exists")
+            } else {
+                format!("{folder} does not exist")
+            }
         });
         Self(settings.chain(folders).collect())
     }
@@ -64,7 +67,7 @@ mod tests {
         assert!(
             SETTINGS
                 .iter()
-                .all(|it| script.contains(&format!(" {it}=")))
+                .all(|setting| script.contains(&format!(" {setting}=")))
         );
     }
 }

@@ -39,7 +39,7 @@ fn start(
 ) -> Result<u32> {
     let groups = cgroups::paths(&format!("neighsteer-{}-{name}", lab.state().id))?;
     record.add_cgroups(&groups)?;
-    groups.iter().try_for_each(|it| cgroups::create(it))?;
+    groups.iter().try_for_each(|group| cgroups::create(group))?;
     let mut command = network.command("unshare");
     command.args([
         "--mount",

@@ -20,14 +20,14 @@ pub(super) const HOST_INTERFACE: &str = "eth0";
 
 /// The namespaces that have the switches.
 pub(super) struct Switches {
-    /// It is also the gateway.
+    /// The namespace of the uplinks' switch, which is also the gateway.
     pub(super) segment: Namespace,
-    /// The control plane and the user's commands run here.
+    /// The namespace in which the control plane and the user's commands run.
     pub(super) control: Namespace,
 }
 
 impl Switches {
-    /// Makes both, which end with `owner`, and connects the nodes.
+    /// Makes both switches, which end with `owner`, and connects the nodes.
     pub(super) fn connect(owner: &Lab, nodes: &[Node]) -> Result<Self> {
         let segment = owner.add_namespace("segment")?;
         segment.sysctl("net/ipv6/conf/default/disable_ipv6", "1")?;
@@ -68,7 +68,7 @@ impl Switches {
         Ok(Self { segment, control })
     }
 
-    /// Puts a host with this address on the segment. It ends with `owner`.
+    /// Puts a host with this address on the segment. The host ends with `owner`.
     pub(super) fn add_host(
         &self,
         owner: &Lab,

@@ -5,16 +5,20 @@ use std::{collections::BTreeSet, fs, net::Ipv4Addr, path::PathBuf, process::Comm
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::{TENANT, command::Shape, record::Record, user::User};
+use super::{
+    record::Record,
+    shape::{Shape, TENANT},
+    user::User,
+};
 use crate::lab::{Addresses, BRIDGE, Daemon, Lab, node_manifest, run};
 
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) lab: Lab,
     pub(super) addresses: Addresses,
-    /// Where the API server reaches its kubelet.
+    /// The address at which the API server reaches the node's kubelet.
     pub(super) management: Ipv4Addr,
-    /// A process that has its mounts, once the machine runs.
+    /// The PID of a process that has the node's mounts, once the machine runs.
     pub(super) machine: u32,
 }
 
@@ -36,7 +40,7 @@ impl Node {
         })
     }
 
-    /// Waits for its kubelet, and writes the annotations that ovnkube-node would.
+    /// Waits for the node's kubelet, and writes the annotations that ovnkube-node would.
     pub(super) fn join(&self, user: &User) -> Result<()> {
         let (name, Addresses { mac, ipv4, ipv6 }) = (&self.name, self.addresses);
         user.until(&format!("kubectl wait --for condition=Ready node/{name}"))?;
@@ -46,34 +50,34 @@ impl Node {
             .map(drop)
     }
 
-    /// Where a file of the node is seen from outside.
+    /// The path of one of the node's files, as seen from outside the node.
     fn file(&self, path: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root", self.machine)).join(path)
     }
 
-    /// All that an agent could leave on it, a line for each thing.
+    /// All that an agent could leave on the node, a line for each thing.
     pub(super) fn inventory(&self) -> Result<BTreeSet<String>> {
         let lab = &self.lab;
         let mut lines = BTreeSet::from_iter(lab.flows(BRIDGE)?);
         lines.extend(
             lab.no_flood_ports()?
                 .iter()
-                .map(|it| format!("no-flood {it}")),
+                .map(|port| format!("no-flood {port}")),
         );
         let fdb = lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])?;
         lines.extend(
             fdb.lines()
-                .filter(|it| it.contains("static"))
+                .filter(|entry| entry.contains("static"))
                 .map(str::to_owned),
         );
         let meters = lab.ofctl_on(BRIDGE, &["-O", "OpenFlow13", "dump-meters"], &[])?;
         lines.extend(
             meters
                 .lines()
-                .filter(|it| it.contains("meter="))
+                .filter(|line| line.contains("meter="))
                 .map(str::to_owned),
         );
-        lines.extend(lab.static_bindings()?.iter().map(|it| format!("{it:?}")));
+        lines.extend(lab.static_bindings()?.iter().map(|row| format!("{row:?}")));
         for direction in ["ingress", "egress"] {
             let mut tc = lab.node_netns().command("tc");
             let filters = run(tc.args(["filter", "show", "dev", &lab.uplink(), direction]))?;

@@ -76,7 +76,7 @@ impl Record {
 
     pub(super) fn control(&self) -> Result<Namespace> {
         let namespace = self.control.as_deref().map(Namespace::named);
-        namespace.filter(|it| it.path().exists()).context(
+        namespace.filter(|namespace| namespace.path().exists()).context(
             "the cluster is still starting, or its labs are gone; `cargo xtask cluster down` removes the rest",
         )
     }
@@ -88,7 +88,7 @@ impl Record {
         record
             .cgroups
             .iter()
-            .try_for_each(|it| cgroups::remove(it))?;
+            .try_for_each(|group| cgroups::remove(group))?;
         let file = folder.join(FILE);
         fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))
     }

@@ -12,10 +12,10 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use super::until;
+use super::wait::until;
 use crate::lab::Namespace;
 
-/// Every command and what it printed, in the cluster's folder.
+/// The log of every command and its output, relative to the cluster's folder.
 pub(super) const TRANSCRIPT: &str = "logs/commands.log";
 
 pub(super) struct User {
@@ -23,7 +23,7 @@ pub(super) struct User {
     network: Namespace,
 }
 
-/// What a command did.
+/// The exit code and output of a command.
 pub(super) struct Ran {
     line: String,
     pub(super) code: Option<i32>,
@@ -37,7 +37,7 @@ impl User {
         Self { folder, network }
     }
 
-    /// Where its files go.
+    /// The user's home folder.
     pub(super) fn home(&self) -> PathBuf {
         self.folder.join("home")
     }
@@ -68,7 +68,7 @@ impl User {
         let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
         let file = self.folder.join(TRANSCRIPT);
         let log = File::options().create(true).append(true).open(&file);
-        log.and_then(|mut it| writeln!(it, "$ {line}\n{stdout}{stderr}({})\n", output.status))
+        log.and_then(|mut log| writeln!(log, "$ {line}\n{stdout}{stderr}({})\n", output.status))
             .with_context(|| format!("cannot write {}", file.display()))?;
         let (line, code) = (line.to_owned(), output.status.code());
         Ok(Ran {
@@ -98,7 +98,7 @@ impl Ran {
             stdout,
             stderr,
         } = &self;
-        let code = code.map_or("a signal".to_owned(), |it| it.to_string());
+        let code = code.map_or("a signal".to_owned(), |code| code.to_string());
         ensure!(
             self.code == Some(wanted),
             "`{line}` ended with {code}, not {wanted}:\n{stdout}{stderr}"
@@ -106,7 +106,7 @@ impl Ran {
         Ok(self)
     }
 
-    /// It has printed each of these texts.
+    /// Fails unless the command has printed each of these texts.
     pub(super) fn printing(self, texts: &[&str]) -> Result<Self> {
         let Self {
             line,

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::files;
 
-/// Keys that an umbrella chart has at its top. It has all others under `neighsteer`.
+/// Keys that an umbrella chart has at its top. All other keys are under `neighsteer`.
 const SHARED_KEYS: [&str; 2] = ["global", "tags"];
 
 /// An umbrella chart, made in `folder`, renders the same objects as the chart alone.
@@ -32,7 +32,7 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::R
     files::write(&umbrella.join("values.yaml"), own.to_string())?;
 
     let defaults = ("values.yaml", vec![Values::File(chart.join("values.yaml"))]);
-    let profiles = profiles::all(chart).map(|it| (it.name, it.values));
+    let profiles = profiles::all(chart).map(|profile| (profile.name, profile.values));
     for (name, values) in profiles.into_iter().chain([defaults]) {
         let nested = values.iter().map(nested).collect::<Result<Vec<_>, _>>()?;
         ensure!(
@@ -62,7 +62,7 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::R
     Ok(())
 }
 
-/// The same values as the user of an umbrella chart writes them.
+/// Nests values as the user of an umbrella chart writes them.
 fn nested(values: &Values) -> anyhow::Result<Values> {
     let mut own = match values {
         Values::File(file) => serde_saphyr::from_str(&files::read(file)?)?,
@@ -93,7 +93,9 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     ];
     let one_gate =
         json!({ "neighsteer-node": { "settings": { "disable-udn-arp-ndp-flood": true } } });
-    let cases = against_the_schema.map(|it| (it, "schema")).into_iter();
+    let cases = against_the_schema
+        .map(|values| (values, "schema"))
+        .into_iter();
     let gate_off = json!({ "settings": { "disable-udn-arp-ndp-flood": false } });
     let named = [
         (one_gate, "needs enable-network-segmentation"),

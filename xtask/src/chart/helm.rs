@@ -22,12 +22,12 @@ pub(crate) enum Values {
 pub(crate) struct Helm(PathBuf);
 
 impl Helm {
-    /// Fetches it if it is missing.
+    /// Fetches Helm if it is missing.
     pub(crate) fn new(workspace: &Workspace) -> anyhow::Result<Self> {
         setup::helm::ensure(workspace).map(Self)
     }
 
-    /// Fails on errors and warnings.
+    /// Runs `helm lint`, and fails on errors and warnings.
     pub(crate) fn lint(&self, chart: &Path) -> anyhow::Result<()> {
         let mut lint = Command::new(&self.0);
         exec::inherit(lint.args(["lint", "--strict", "--quiet"]).arg(chart))
@@ -71,7 +71,9 @@ impl Helm {
 /// Helm's output without the templates' paths, which differ in a subchart.
 fn manifest(output: &str, suffix: &str) -> String {
     let documents = output.split("---\n# Source: ");
-    let mut objects: Vec<_> = documents.filter_map(|it| it.split_once('\n')).collect();
+    let mut objects: Vec<_> = documents
+        .filter_map(|document| document.split_once('\n'))
+        .collect();
     objects.retain(|(path, text)| path.ends_with(suffix) && !text.trim().is_empty());
     objects.sort_by_key(|(path, _)| *path);
     let texts: Vec<_> = objects.iter().map(|(_, text)| text.trim()).collect();

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use super::Shape;
+use super::shape::Shape;
 use crate::{
     files,
     package::image,
@@ -41,17 +41,18 @@ pub(super) fn write_programs(
     files::make_folder(&bin)?;
     for (name, program) in programs
         .into_iter()
-        .map(|it| (files::name(&it), it))
+        .map(|program| (files::name(&program), program))
         .chain(ours)
     {
-        let linked = path::absolute(&program).and_then(|it| symlink(it, bin.join(name)));
+        let linked =
+            path::absolute(&program).and_then(|absolute| symlink(absolute, bin.join(name)));
         linked
             .with_context(|| format!("cannot link {} into {}", program.display(), bin.display()))?;
     }
     Ok(())
 }
 
-/// Writes the agent's image, the same as `neighsteer:next` to upgrade to, and the one of pod sandboxes, into `images`.
+/// Writes three images into `images`: the agent, the agent again as `neighsteer:next` to upgrade to, and the pod sandbox.
 pub(super) fn write_images(
     workspace: &Workspace,
     shape: &Shape,

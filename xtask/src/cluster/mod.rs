@@ -2,6 +2,7 @@
 
 mod contents;
 mod former;
+mod shape;
 
 use std::{
     ffi::OsString,
@@ -12,6 +13,7 @@ use std::{
 
 use anyhow::{anyhow, ensure};
 
+use self::shape::Shape;
 use crate::{build_ebpf, exec, lab, setup::trees, workspace::Workspace};
 
 /// The file in which the lab's binary records a cluster that is up.
@@ -22,14 +24,14 @@ const RECORD: &str = "cluster.json";
 pub(crate) enum Verb {
     /// Bring up a cluster that stays until `down`. Its nodes have the image; the chart is not installed
     Up(Shape),
-    /// Bring up a cluster, run the commands of docs/rollout.md and docs/cluster.md on it, and take it down
+    /// Bring up a cluster, run the manual's commands on it, and take it down
     Test {
         #[command(flatten)]
         shape: Shape,
         /// The agent of a98ed01, to upgrade from [default: it is built from git]
         #[arg(long, value_name = "FILE")]
         former: Option<PathBuf>,
-        /// The same of 5ecc4e67
+        /// The agent of 5ecc4e67, to upgrade from [default: it is built from git]
         #[arg(long, value_name = "FILE")]
         last: Option<PathBuf>,
         /// Stop at the first step that fails, and leave the cluster up
@@ -44,26 +46,6 @@ pub(crate) enum Verb {
     },
     /// End the cluster, and remove its namespaces and cgroups
     Down,
-}
-
-/// What a cluster is made of.
-#[derive(clap::Args)]
-pub(crate) struct Shape {
-    /// Nodes on the segment
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=9))]
-    nodes: u8,
-    /// Primary UDNs of each node
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    udns: u16,
-    /// The release of OVN, as for `lab up`
-    #[arg(long, value_name = "RELEASE", env = lab::VERSION_VARIABLE, default_value = "newest")]
-    ovn: String,
-    /// The agent for the image [default: a debug build]
-    #[arg(long, value_name = "FILE", env = "NEIGHSTEER_BIN")]
-    agent: Option<PathBuf>,
-    /// The plugin of kubectl [default: a debug build]
-    #[arg(long, value_name = "FILE")]
-    plugin: Option<PathBuf>,
 }
 
 /// Runs the verb; returns only with an error, or if there is nothing to do.

@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 use anyhow::Context as _;
 
-use super::{Agent, sbom};
+use super::{agent::Agent, sbom};
 use crate::{exec, files, workspace::Workspace};
 
 /// The folder of the documentation.
@@ -75,7 +75,7 @@ fn manual(own: &Path, root: &Path) -> anyhow::Result<()> {
         files::rename(&pages.join(shell), &root.join(place))?;
     }
     for page in files::list(&pages) {
-        if page.extension().is_some_and(|it| it == "1") {
+        if page.extension().is_some_and(|extension| extension == "1") {
             exec::stdout(Command::new("gzip").args(["-9", "-n"]).arg(&page))?;
         } else {
             std::fs::remove_file(&page).with_context(|| page.display().to_string())?;
@@ -84,7 +84,7 @@ fn manual(own: &Path, root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The oldest C library that has all that the agent calls: it names versions such as `GLIBC_2.34`.
+/// The oldest glibc that has all that the agent calls, such as `2.34`. The binary names each version that it needs.
 pub(super) fn libc(binary: &Path) -> anyhow::Result<String> {
     const VERSION: &[u8] = b"GLIBC_2.";
     let bytes = std::fs::read(binary).with_context(|| binary.display().to_string())?;

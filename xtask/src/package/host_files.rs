@@ -27,7 +27,7 @@ pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
     let release = files::read(Path::new("/etc/os-release"))?;
     let field = |name| {
         let value = release.lines().find_map(|line| line.strip_prefix(name));
-        value.map(|it| it.trim_matches('"'))
+        value.map(|value| value.trim_matches('"'))
     };
     let vendor = field("ID=").context("/etc/os-release has no ID")?;
     // Debian's testing and sid have no number.
@@ -64,10 +64,12 @@ pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
 fn owner(file: &Path) -> anyhow::Result<String> {
     let real = fs::canonicalize(file).with_context(|| format!("cannot find {}", file.display()))?;
     // Debian 12 lists under /lib what is in /usr/lib.
-    let unmerged = real.strip_prefix("/usr").map(|it| Path::new("/").join(it));
+    let unmerged = real
+        .strip_prefix("/usr")
+        .map(|path| Path::new("/").join(path));
     let search = |path: PathBuf| {
         let found = exec::stdout(Command::new("dpkg-query").arg("--search").arg(path)).ok()?;
-        let line = found.lines().find(|it| !it.contains("diversion "))?;
+        let line = found.lines().find(|line| !line.contains("diversion "))?;
         Some(line.split_once(": ")?.0.to_owned())
     };
     let owner = [real].into_iter().chain(unmerged).find_map(search);

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::{
-    Agent,
+    agent::Agent,
     contents::DOCS,
     host_files::{self, HostFile},
     sbom,
@@ -120,7 +120,7 @@ fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
     Ok(libraries)
 }
 
-/// What the image takes from the build host.
+/// The libraries that the image takes from the build host.
 fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
     let libraries = needed(&agent.binary)?.into_iter().map(|name| {
         // The loader's path is in the program itself.
@@ -152,7 +152,7 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The libraries of a program, and the one that loads them.
+/// The libraries of a program, and its dynamic loader.
 fn needed(binary: &Path) -> anyhow::Result<Vec<String>> {
     let read = exec::stdout(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
     let names = read.lines().filter_map(|line| {
@@ -169,7 +169,7 @@ fn needed(binary: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Runs the agent where there is nothing but the image.
+/// Runs the agent in a root that has only the files of the image.
 fn starts(root: &Path) -> anyhow::Result<()> {
     let mut enter = Command::new("unshare");
     enter
@@ -181,7 +181,7 @@ fn starts(root: &Path) -> anyhow::Result<()> {
         .context("the agent does not start in its image")
 }
 
-/// The same bytes for the same files.
+/// Packs a folder into a tar file. Equal files give equal bytes.
 fn pack(folder: &Path, to: &Path) -> anyhow::Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--mtime=@0"]);
@@ -190,7 +190,7 @@ fn pack(folder: &Path, to: &Path) -> anyhow::Result<()> {
     exec::stdout(&mut tar).map(drop)
 }
 
-/// Puts content under its digest, and describes it.
+/// Stores content under its digest, and returns its OCI descriptor.
 fn blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
     let file = blobs.join("next");
     files::write(&file, content)?;

@@ -1,6 +1,7 @@
 //! `package`: the agent as a Debian package, as an RPM and as an image, with a list of what is in them; and the
 //! plugin of kubectl.
 
+mod agent;
 mod contents;
 mod host_files;
 pub(crate) mod image;
@@ -16,6 +17,7 @@ use std::{
 
 use anyhow::Context as _;
 
+use self::agent::Agent;
 use crate::{exec, files, progress, setup::fresh::Release, workspace::Workspace};
 
 /// Arguments of `package`.
@@ -39,29 +41,6 @@ pub(crate) struct Args {
     /// Build the plugin for this Rust target too, such as aarch64-apple-darwin. It needs that target's C compiler. Repeatable
     #[arg(long, value_name = "TARGET")]
     plugin_target: Vec<String>,
-}
-
-/// The agent for one architecture.
-struct Agent {
-    /// As Debian and images call it.
-    architecture: &'static str,
-    binary: PathBuf,
-    /// Where the shared libraries are that it was linked with.
-    libraries: PathBuf,
-    /// The `strip` that knows its programs.
-    strip: &'static str,
-}
-
-impl Agent {
-    /// A build for this machine.
-    fn own(binary: PathBuf) -> Self {
-        Self {
-            architecture: "amd64",
-            binary,
-            libraries: "/lib/x86_64-linux-gnu".into(),
-            strip: "strip",
-        }
-    }
 }
 
 /// Runs the verb.

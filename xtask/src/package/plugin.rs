@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use crate::{exec, files, workspace::Workspace};
 
 const PROGRAM: &str = "kubectl-neighsteer";
-/// kubectl runs it when Tab is pressed.
+/// The program that kubectl runs when Tab is pressed.
 const COMPLETER: &str = "kubectl_complete-neighsteer";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -23,12 +23,15 @@ struct Platform {
 
 impl Platform {
     fn of(target: &str) -> anyhow::Result<Self> {
-        let has = |word: &str| target.split('-').any(|it| it == word);
+        let has = |word: &str| target.split('-').any(|part| part == word);
         let os = ["linux", "darwin", "windows"]
             .into_iter()
-            .find(|it| has(it));
+            .find(|os| has(os));
         let arches = [("x86_64", "amd64"), ("aarch64", "arm64")];
-        let arch = arches.into_iter().find(|it| has(it.0)).map(|it| it.1);
+        let arch = arches
+            .into_iter()
+            .find(|(rust, _)| has(rust))
+            .map(|(_, krew)| krew);
         let platform = os.zip(arch).map(|(os, arch)| Self { os, arch });
         platform.with_context(|| {
             format!(
@@ -37,7 +40,7 @@ impl Platform {
         })
     }
 
-    /// The plugin, and its completer.
+    /// The file names of the plugin and of its completer.
     fn programs(self) -> [String; 2] {
         let suffix = if self.os == "windows" { ".exe" } else { "" };
         [PROGRAM, COMPLETER].map(|name| format!("{name}{suffix}"))
@@ -47,7 +50,7 @@ impl Platform {
         format!("{PROGRAM}_{VERSION}_{}_{}.tar.gz", self.os, self.arch)
     }
 
-    /// Its entry in the manifest.
+    /// The platform's entry in the krew manifest.
     fn entry(self, sha256: &str) -> String {
         let (Self { os, arch }, archive, [program, _]) = (self, self.archive(), self.programs());
         format!(
@@ -72,7 +75,7 @@ pub(super) fn write(
     for target in targets {
         // krew takes one archive for a platform: a static build replaces this machine's.
         let platform = Platform::of(target)?;
-        platforms.retain(|it| it.0 != platform);
+        platforms.retain(|(other, _)| *other != platform);
         platforms.push((platform, Some(&**target)));
     }
     let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
@@ -107,7 +110,7 @@ pub(super) fn write(
     Ok(made)
 }
 
-/// Returns the folder that has the program.
+/// Builds the plugin, and returns the folder that has it.
 fn build(workspace: &Workspace, profile: &str, target: Option<&str>) -> anyhow::Result<PathBuf> {
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--profile", profile]);
@@ -148,11 +151,11 @@ mod tests {
     #[test]
     fn the_manifest_has_an_entry_with_the_program_of_each_platform() {
         let targets = ["aarch64-apple-darwin", "x86_64-pc-windows-gnu"];
-        let entries = targets.map(|it| Platform::of(it).unwrap().entry("0123"));
+        let entries = targets.map(|target| Platform::of(target).unwrap().entry("0123"));
         let text =
             include_str!("../../../deploy/krew/neighsteer.yaml").to_owned() + &entries.concat();
         let manifest: Value = serde_saphyr::from_str(&text).unwrap();
-        let [mac, windows] = [0, 1].map(|it| &manifest["spec"]["platforms"][it]);
+        let [mac, windows] = [0, 1].map(|nth| &manifest["spec"]["platforms"][nth]);
         assert_eq!(
             mac["selector"]["matchLabels"],
             json!({"os": "darwin", "arch": "arm64"})

@@ -7,10 +7,10 @@ use std::{
 
 use anyhow::ensure;
 
-use super::{Agent, contents};
+use super::{agent::Agent, contents};
 use crate::{exec, files, setup::trees, workspace::Workspace};
 
-/// Writes the package, and installs it into an empty root. Returns where it is. `content` is the Debian package, unpacked.
+/// Writes the package, and installs it into an empty root. Returns the package's path. `content` is the Debian package, unpacked.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
@@ -59,7 +59,7 @@ pub(super) fn write(
     Ok(package)
 }
 
-/// Installs a package where there is nothing, and removes it again.
+/// Installs a package into an empty root, and removes it again.
 fn installs(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result<()> {
     files::make_folder(root)?;
     let run = |arguments: &[&str]| {

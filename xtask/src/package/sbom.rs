@@ -9,7 +9,7 @@ use crate::{
     workspace::{self, Package, Workspace},
 };
 
-/// Where the packages and the image have it.
+/// The path of the SBOM in the packages and in the image.
 pub(super) const PATH: &str = "usr/share/doc/neighsteer/sbom.cdx.json";
 
 /// A component for every crate that is linked into the agent.
@@ -25,10 +25,9 @@ pub(super) fn crates(workspace: &Workspace) -> anyhow::Result<Vec<Value>> {
         })
         .collect();
     let metadata = workspace::metadata(&workspace.manifest(""), &["--locked"])?;
-    let components = metadata
-        .packages
-        .iter()
-        .filter(|it| it.source.is_some() && linked.contains(&(&*it.name, &*it.version)));
+    let components = metadata.packages.iter().filter(|package| {
+        package.source.is_some() && linked.contains(&(&*package.name, &*package.version))
+    });
     Ok(components
         .map(|Package { name, version, license, .. }| {
             json!({
@@ -36,7 +35,7 @@ pub(super) fn crates(workspace: &Workspace) -> anyhow::Result<Vec<Value>> {
                 "name": name,
                 "version": version,
                 "purl": format!("pkg:cargo/{name}@{version}"),
-                "licenses": license.iter().map(|it| json!({ "expression": it })).collect::<Vec<_>>(),
+                "licenses": license.iter().map(|text| json!({ "expression": text })).collect::<Vec<_>>(),
             })
         })
         .collect())

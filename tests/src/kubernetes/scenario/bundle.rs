@@ -4,11 +4,11 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::{
-    Scene,
     faults::{DUPLICATE, with_duplicate},
+    scene::Scene,
 };
 use crate::{
-    kubernetes::{POD, node::Node, until, user::Ran},
+    kubernetes::{node::Node, shape::POD, user::Ran, wait::until},
     lab::GATEWAY_IPV4,
 };
 
@@ -20,7 +20,7 @@ const ELSEWHERE: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
     cat <&4 >case.tar.gz
     chmod 755 neighsteer case.tar.gz
     exec setpriv --reuid 65534 --regid 65534 --clear-groups env -i ./neighsteer "$@" --from case.tar.gz"#;
-/// What changes from one second to the next, also in texts of an incident.
+/// The JSON fields that change from one second to the next, an incident's text among them.
 const MOVING: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
 
 pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
@@ -67,10 +67,11 @@ fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
 fn comparable(answer: Value) -> Value {
     match answer {
         Value::Object(fields) => {
-            let is_wire = fields.get("part").is_some_and(|it| it == "wire");
+            let is_wire = fields.get("part").is_some_and(|part| part == "wire");
             let differs = |name: &str| MOVING.contains(&name) || (is_wire && name == "advice");
             let kept = fields.into_iter().filter(|(name, _)| !differs(name));
-            kept.map(|(name, it)| (name, comparable(it))).collect()
+            kept.map(|(name, value)| (name, comparable(value)))
+                .collect()
         }
         Value::Array(values) => values.into_iter().map(comparable).collect(),
         Value::String(text) => text

@@ -6,14 +6,14 @@ use anyhow::{Result, bail, ensure};
 use neighsteer::ids::Mac;
 use serde_json::{Value, json};
 
-use super::{Scene, agents::first_pings_arrive};
+use super::scene::{Scene, first_pings_arrive};
 use crate::{
     frames::arp_announcement,
     kubernetes::{
-        POD, TENANT,
         network::{HOST_INTERFACE, without_cable},
-        until,
+        shape::{POD, TENANT},
         user::Ran,
+        wait::until,
     },
     lab::{GATEWAY_IPV4, GATEWAY_MAC},
 };
@@ -35,7 +35,7 @@ pub(super) fn why(scene: &Scene) -> Result<()> {
 
 pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
     let nodes = &scene.cluster.nodes;
-    let names = json!(Vec::from_iter(nodes.iter().map(|it| &it.name)));
+    let names = json!(Vec::from_iter(nodes.iter().map(|node| &node.name)));
     with_duplicate(scene, "dup", |announce| {
         until("one incident on all nodes", || {
             announce()?;
@@ -89,7 +89,7 @@ pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
                     .ping(TENANT, GATEWAY_IPV4.into(), Duration::from_secs(1))?;
             }
             let open = open_incidents(scene)?;
-            let is_its_own = |it: &Value| it["nodes"] == json!([node.name]);
+            let is_its_own = |incident: &Value| incident["nodes"] == json!([node.name]);
             ensure!(open.iter().all(is_its_own), "{open:?}");
             let texts = ["reported by only 1 of", &format!("on {}:", node.name)];
             scene.plugin("incidents")?.printing(&texts).map(drop)

@@ -1,27 +1,20 @@
 //! `cluster test`: what an administrator does with neighsteer, from its installation to its removal.
 
-mod agents;
 mod bundle;
 mod docs;
 mod faults;
 mod rights;
 mod rollout;
+mod scene;
 mod upgrades;
 
-use std::{collections::BTreeSet, path::Path};
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::{Cluster, node::Node, user::TRANSCRIPT};
+use self::scene::Scene;
+use super::{cluster::Cluster, node::Node, user::TRANSCRIPT};
 use crate::{demo::Progress, lab::check_interrupted};
-
-/// What every step gets.
-struct Scene<'a> {
-    cluster: &'a Cluster,
-    folder: &'a Path,
-    /// Each node's inventory before the first step.
-    before: Vec<BTreeSet<String>>,
-}
 
 /// What a step's failure means for the next ones.
 #[derive(PartialEq)]
@@ -111,7 +104,7 @@ const STEPS: [Step; 20] = [
     ),
 ];
 
-/// The steps that [`play`] announces.
+/// The number of steps that [`play`] announces.
 pub(super) fn steps() -> u64 {
     STEPS.len() as u64
 }

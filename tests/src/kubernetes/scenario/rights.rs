@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 
-use super::{Scene, docs};
+use super::{docs, scene::Scene};
 use crate::{
-    kubernetes::{POD, until},
+    kubernetes::{shape::POD, wait::until},
     lab::GATEWAY_IPV4,
 };
 

@@ -3,12 +3,14 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    Scene,
-    agents::{KUBECTL, first_pings_arrive},
     docs,
+    scene::{KUBECTL, Scene, first_pings_arrive},
 };
 use crate::{
-    kubernetes::{POD, TENANT, until},
+    kubernetes::{
+        shape::{POD, TENANT},
+        wait::until,
+    },
     lab::{GATEWAY_IPV4, GATEWAY_MAC, run},
 };
 
@@ -23,7 +25,7 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
 
 pub(super) fn check(scene: &Scene) -> Result<()> {
     expect_fleet(scene, 0)?;
-    let names: Vec<_> = scene.cluster.nodes.iter().map(|it| &*it.name).collect();
+    let names: Vec<_> = scene.cluster.nodes.iter().map(|node| &*node.name).collect();
     scene.plugin("check")?.ending_with(0)?.printing(&names)?;
     ensure_bridges_are_as_before(scene)
 }
@@ -62,7 +64,7 @@ pub(super) fn go_back(scene: &Scene) -> Result<()> {
 pub(super) fn remove(scene: &Scene) -> Result<()> {
     docs::REMOVE
         .iter()
-        .try_for_each(|it| scene.follow_docs(it))?;
+        .try_for_each(|command| scene.follow_docs(command))?;
     let kinds = "pods,daemonsets,controllerrevisions,configmaps,secrets,serviceaccounts,\
                  roles,rolebindings,clusterroles,clusterrolebindings";
     until("the chart's objects to go", || {
@@ -71,7 +73,7 @@ pub(super) fn remove(scene: &Scene) -> Result<()> {
         ))?;
         let left: Vec<_> = names
             .lines()
-            .filter(|it| it.contains("neighsteer"))
+            .filter(|name| name.contains("neighsteer"))
             .collect();
         ensure!(left.is_empty(), "{}", left.join(", "));
         Ok(())
@@ -80,7 +82,7 @@ pub(super) fn remove(scene: &Scene) -> Result<()> {
     scene.cluster.nodes.iter().try_for_each(first_pings_arrive)
 }
 
-/// Installs the chart of an earlier release, steering. `name` is that of its folder, and its image's tag.
+/// Installs the chart of an earlier release, steering. `name` is the release's folder, and its image's tag.
 pub(super) fn install_release(scene: &Scene, name: &str) -> Result<()> {
     let mut helm = scene.cluster.user.command("sh");
     let line = format!(
@@ -143,28 +145,28 @@ fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
                 "observing"
             };
             let mut lines = status.lines();
-            let has_line = lines.any(|it| it.starts_with(&node.name) && it.contains(mode));
+            let has_line = lines.any(|line| line.starts_with(&node.name) && line.contains(mode));
             ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
         }
         scene.plugin("incidents")?.ending_with(0).map(drop)
     })
 }
 
-/// An observer has its program and its state, and nothing else.
+/// Fails if a node has changed by more than an observer's program and state file.
 fn ensure_bridges_are_as_before(scene: &Scene) -> Result<()> {
     ensure_as_before(scene, |line| {
         !["pin ", "state ", "filter "]
             .iter()
-            .any(|it| line.starts_with(it))
+            .any(|kind| line.starts_with(kind))
     })
 }
 
 fn ensure_as_before(scene: &Scene, counts: impl Fn(&str) -> bool) -> Result<()> {
     for (node, before) in scene.cluster.nodes.iter().zip(&scene.before) {
         let now = node.inventory()?;
-        let added = now.difference(before).filter(|it| counts(it));
-        let added = added.map(|it| format!("\n+ {it}"));
-        let lost = before.difference(&now).map(|it| format!("\n- {it}"));
+        let added = now.difference(before).filter(|line| counts(line));
+        let added = added.map(|line| format!("\n+ {line}"));
+        let lost = before.difference(&now).map(|line| format!("\n- {line}"));
         let changes: String = added.chain(lost).collect();
         ensure!(changes.is_empty(), "{} has changed:{changes}", node.name);
     }

@@ -6,13 +6,12 @@ use anyhow::{Result, anyhow, ensure};
 use serde_json::Value;
 
 use super::{
-    Scene,
-    agents::KUBECTL,
     docs,
     rollout::{self, IMAGE},
+    scene::{KUBECTL, Scene},
 };
 use crate::{
-    kubernetes::{TENANT, until},
+    kubernetes::{shape::TENANT, wait::until},
     new_neighbours::NewNeighbours,
 };
 

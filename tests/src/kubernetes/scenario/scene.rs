@@ -1,18 +1,26 @@
 //! What the agents do, found out without the plugin: by `kubectl exec`, and on the nodes' bridges.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use neighsteer::plan::COOKIE;
 use serde_json::Value;
 
-use super::{Scene, docs};
+use super::docs;
 use crate::{
-    kubernetes::{TENANT, node::Node, until, user::Ran},
+    kubernetes::{cluster::Cluster, node::Node, shape::TENANT, user::Ran, wait::until},
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Network},
 };
 
 pub(super) const KUBECTL: &str = "kubectl --namespace ovn-kubernetes";
+
+/// What every step gets.
+pub(super) struct Scene<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) folder: &'a Path,
+    /// Each node's inventory before the first step.
+    pub(super) before: Vec<BTreeSet<String>>,
+}
 
 impl Scene<'_> {
     /// Runs a command of the docs.
@@ -50,7 +58,7 @@ impl Scene<'_> {
             .attempt(&format!("{KUBECTL} exec {pod} -- neighsteer {arguments}"))
     }
 
-    /// Waits until a node's agent is healthy, knows all nodes, and steers or not. It may not have been restarted, and the pods
+    /// Waits until a node's agent is healthy, knows all nodes, and steers or not. The agent may not have been restarted, and the pods
     /// must reach the gateway.
     pub(super) fn expect_agent(&self, node: &Node, steers: bool) -> Result<()> {
         let name = &node.name;
@@ -66,7 +74,11 @@ impl Scene<'_> {
                 && status["nodes"]["source"]["nodes"]["known"] == self.cluster.nodes.len();
             ensure!(is_right, "{status}");
             let ours = format!("cookie={COOKIE}");
-            let has_flows = node.lab.flows(BRIDGE)?.iter().any(|it| it.contains(&ours));
+            let has_flows = node
+                .lab
+                .flows(BRIDGE)?
+                .iter()
+                .any(|flow| flow.contains(&ours));
             ensure!(
                 has_flows == steers,
                 "the flows of {BRIDGE} do not fit its status"
@@ -82,7 +94,7 @@ impl Scene<'_> {
         first_pings_arrive(node)
     }
 
-    /// The same for all nodes, once the rollout is over.
+    /// Waits for the rollout. Then each node must pass [`Self::expect_agent`], and run this image.
     pub(super) fn expect_agents(&self, steer: bool, image: &str) -> Result<()> {
         self.follow_docs(docs::WAIT)?;
         for node in &self.cluster.nodes {
@@ -94,7 +106,7 @@ impl Scene<'_> {
     }
 }
 
-/// Without any row, the first echo request of each pod gets its reply.
+/// Deletes a node's MAC bindings. The first echo request of each pod must then get its reply.
 pub(super) fn first_pings_arrive(node: &Node) -> Result<()> {
     node.lab.clear_mac_bindings()?;
     node.lab.sync_datapath()?;

@@ -1,0 +1,99 @@
+//! Starts the machines of a cluster, and creates its first objects.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+
+use super::{
+    files, machine,
+    network::Switches,
+    node::Node,
+    record::Record,
+    shape::{POD, Shape, TENANT},
+    user::User,
+};
+use crate::demo::Progress;
+
+/// A running cluster. Its processes end when it is dropped; [`Record::remove`] removes the rest.
+pub(super) struct Cluster {
+    pub(super) nodes: Vec<Node>,
+    pub(super) switches: Switches,
+    pub(super) user: User,
+}
+
+impl Cluster {
+    /// The number of steps that [`Cluster::start`] announces.
+    pub(super) const STEPS: u64 = 3;
+
+    /// Starts a cluster, and returns once all nodes are ready. The [`Record`] lists all that was made, also after an error.
+    pub(super) fn start(folder: &Path, shape: &Shape, progress: &mut Progress) -> Result<Self> {
+        let mut record = Record::create(folder)?;
+        progress.step(format_args!("starting {} lab nodes", shape.nodes));
+        let mut nodes = Vec::new();
+        for number in 1..=shape.nodes {
+            nodes.push(Node::start(number, shape, &mut record)?);
+        }
+        let (first, last) = nodes.first().zip(nodes.last()).context("no node")?;
+        last.lab.name_pod(TENANT, POD.0, POD.1)?;
+        let switches = Switches::connect(&first.lab, &nodes)?;
+        record.set_control(&switches.control)?;
+        files::write(folder, &nodes)?;
+
+        progress.step("starting the control plane");
+        machine::start_control(&first.lab, &switches.control, &mut record)?;
+        let user = User::new(folder, switches.control.clone());
+        let logs = folder.join("logs");
+        let see = || format!("the logs are in {}", logs.display());
+        user.until("kubectl get serviceaccount default")
+            .with_context(see)?;
+
+        progress.step("starting containerd and the kubelets");
+        for node in &mut nodes {
+            node.machine = machine::start_node(node, &mut record)?;
+        }
+        for node in &nodes {
+            node.join(&user).with_context(see)?;
+        }
+        let cluster = Self {
+            nodes,
+            switches,
+            user,
+        };
+        cluster.create_objects().with_context(see)?;
+        Ok(cluster)
+    }
+
+    /// Creates the namespaces and the tenant's pod, which a cluster has before neighsteer is installed.
+    fn create_objects(&self) -> Result<()> {
+        let ((namespace, pod), user) = (POD, &self.user);
+        user.run("kubectl create namespace ovn-kubernetes")?;
+        user.run(&format!("kubectl create namespace {namespace}"))?;
+        user.until(&format!(
+            "kubectl -n {namespace} get serviceaccount default"
+        ))?;
+        let node = &self.last()?.name;
+        user.run(&format!(
+            r#"kubectl -n {namespace} run {pod} --image pause:lab --overrides '{{"spec":{{"nodeName":"{node}"}}}}'"#
+        ))?;
+        user.until(&format!(
+            "kubectl -n {namespace} wait --for condition=Ready pod/{pod}"
+        ))
+        .map(drop)
+    }
+
+    pub(super) fn first(&self) -> Result<&Node> {
+        self.nodes.first().context("the cluster has no node")
+    }
+
+    pub(super) fn last(&self) -> Result<&Node> {
+        self.nodes.last().context("the cluster has no node")
+    }
+
+    /// Leaves the cluster running when this process ends.
+    pub(super) fn detach(self) -> Result<()> {
+        for node in self.nodes {
+            node.lab.detach()?;
+        }
+        Ok(())
+    }
+}
