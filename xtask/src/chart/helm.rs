@@ -43,20 +43,8 @@ impl Helm {
         values: &[Values],
         suffix: &str,
     ) -> anyhow::Result<String> {
-        Ok(manifest(&self.run(&["template"], chart, values)?, suffix))
-    }
-
-    /// What `helm install` would print last.
-    pub(crate) fn notes(&self, chart: &Path, values: &[Values]) -> anyhow::Result<String> {
-        let output = self.run(&["install", "--dry-run=client"], chart, values)?;
-        let (_, notes) = output.split_once("\nNOTES:\n").unwrap_or_default();
-        Ok(notes.to_owned())
-    }
-
-    fn run(&self, verb: &[&str], chart: &Path, values: &[Values]) -> anyhow::Result<String> {
         let mut helm = Command::new(&self.0);
-        helm.args(verb)
-            .args(["--namespace=ovn-kubernetes", "neighsteer"]);
+        helm.args(["template", "--namespace=ovn-kubernetes", "neighsteer"]);
         helm.arg(chart);
         for values in values {
             match values {
@@ -64,7 +52,7 @@ impl Helm {
                 Values::Json(object) => helm.arg("--set-json").arg(object.to_string()),
             };
         }
-        exec::stdout(&mut helm)
+        Ok(manifest(&exec::stdout(&mut helm)?, suffix))
     }
 }
 

@@ -61,8 +61,9 @@ fn render(workspace: &Workspace, to: &Path) -> anyhow::Result<()> {
         let manifest = helm.template(&chart, &profile.values, profile.template)?;
         files::write(&to.join(format!("{}.yaml", profile.name)), manifest)?;
     }
-    checks::as_subchart(&helm, &chart, &workspace.target.join("chart"))?;
+    let scratch = workspace.target.join("chart");
+    checks::as_subchart(&helm, &chart, &scratch)?;
     checks::bad_values(&helm, &chart)?;
     checks::other_values(&helm, &chart)?;
-    usual::check(&helm, &chart)
+    usual::check(&helm, &chart, &scratch)
 }

@@ -10,14 +10,18 @@ use crate::files;
 
 const CONTAINER: &str = "/spec/template/spec/containers/0";
 
-/// Runs all checks of this file.
-pub(super) fn check(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
+/// A template that renders the notes. `helm template` leaves them out, and `helm install --dry-run` may contact the
+/// caller's cluster.
+const NOTES: &str = r#"notes: {{ include (print .Template.BasePath "/NOTES.txt") . | toJson }}"#;
+
+/// Runs all checks of this file. `scratch` is a folder for a copy of the chart.
+pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result<()> {
     let chart = Chart { helm, path: chart };
     chart.values_reach_the_pod()?;
     chart.own_values_of_a_kind_go_first()?;
     chart.steer_is_the_one_switch()?;
     chart.an_upgrade_surges()?;
-    chart.notes_have_the_next_command()
+    chart.notes_have_the_next_command(&scratch.join("with-notes"))
 }
 
 struct Chart<'a> {
@@ -190,7 +194,10 @@ impl Chart<'_> {
         Ok(())
     }
 
-    fn notes_have_the_next_command(&self) -> anyhow::Result<()> {
+    fn notes_have_the_next_command(&self, copy: &Path) -> anyhow::Result<()> {
+        files::remove(copy)?;
+        files::copy_folder(self.path, copy)?;
+        files::write(&copy.join("templates/notes.yaml"), NOTES)?;
         let readme = files::read(&self.path.join("README.md"))?;
         let steer = "helm upgrade neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values --set steer=true";
         ensure!(readme.contains(steer), "the README lacks `{steer}`");
@@ -211,9 +218,8 @@ impl Chart<'_> {
                 "global.image.tga",
             ),
         ] {
-            let notes = self
-                .helm
-                .notes(self.path, &[Values::Json(values.clone())])?;
+            let given = [Values::Json(values.clone())];
+            let notes = self.helm.template(copy, &given, "/notes.yaml")?;
             ensure!(
                 notes.contains(text),
                 "with {values}, the notes lack `{text}`"
