@@ -78,7 +78,7 @@ enum Verb {
     Lint(lint::Args),
     /// Run the benchmark scenarios, and print tables or write a page with charts
     Bench(bench::Args),
-    /// Render the Helm chart into deploy/manifests
+    /// Give the Helm chart the workspace's version, and render it into deploy/manifests
     Chart(chart::Args),
     /// Make a Debian package, an RPM and an image of the agent
     Package(package::Args),

@@ -4,6 +4,7 @@ mod checks;
 pub(crate) mod helm;
 mod profiles;
 mod usual;
+mod version;
 
 use std::{path::Path, process::ExitCode};
 
@@ -12,10 +13,13 @@ use anyhow::ensure;
 use self::helm::Helm;
 use crate::{files, workspace::Workspace};
 
+/// The chart's folder in the clone.
+pub(crate) const PATH: &str = "deploy/helm/neighsteer";
+
 /// Arguments of `chart`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Write nothing: say whether the manifests are those of the chart
+    /// Write nothing: say whether the chart has the workspace's version, and the manifests are those of the chart
     #[arg(long)]
     check: bool,
 }
@@ -25,18 +29,21 @@ pub(crate) struct Args {
 /// # Errors
 /// If the chart has a fault, or with `--check` when a manifest differs.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    match args.check {
-        true => check(workspace)?,
-        false => render(workspace, &workspace.root.join("deploy/manifests"))?,
+    if args.check {
+        check(workspace)?;
+    } else {
+        version::write(&workspace.root.join(PATH))?;
+        render(workspace, &workspace.root.join("deploy/manifests"))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Lints the chart, and compares what it renders with the manifests.
+/// Lints the chart, checks its version, and compares what it renders with the manifests.
 ///
 /// # Errors
 /// If the chart has a fault, or a manifest differs.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
+    version::check(&workspace.root.join(PATH))?;
     let rendered = workspace.target.join("chart/manifests");
     files::remove(&rendered)?;
     files::make_folder(&rendered)?;
@@ -55,7 +62,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
 /// Checks the chart, and writes the manifest of each profile into a folder.
 fn render(workspace: &Workspace, to: &Path) -> anyhow::Result<()> {
     let helm = Helm::new(workspace)?;
-    let chart = workspace.root.join("deploy/helm/neighsteer");
+    let chart = workspace.root.join(PATH);
     helm.lint(&chart)?;
     for profile in profiles::all(&chart) {
         let manifest = helm.template(&chart, &profile.values, profile.template)?;

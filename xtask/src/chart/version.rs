@@ -1,0 +1,69 @@
+//! Keeps the chart's version that of the workspace.
+
+use std::path::Path;
+
+use anyhow::ensure;
+
+use crate::files;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The files of the chart that name its version.
+const FILES: [&str; 3] = ["Chart.yaml", "charts/agent/Chart.yaml", "README.md"];
+/// The texts after which a number is our version: fields of `Chart.yaml`, the image's name, and the names of files.
+const PREFIXES: [&str; 5] = [
+    " version: ",
+    "\nversion: ",
+    "appVersion: \"",
+    "neighsteer:",
+    "neighsteer_",
+];
+
+/// Writes the workspace's version into the chart's files.
+pub(super) fn write(chart: &Path) -> anyhow::Result<()> {
+    for file in FILES.map(|name| chart.join(name)) {
+        files::write(&file, with_version(&files::read(&file)?, VERSION))?;
+    }
+    Ok(())
+}
+
+/// Fails if a file of the chart names another version than the workspace's.
+pub(super) fn check(chart: &Path) -> anyhow::Result<()> {
+    for name in FILES {
+        let text = files::read(&chart.join(name))?;
+        ensure!(
+            text == with_version(&text, VERSION),
+            "the chart's {name} names another version than {VERSION}: run `cargo xtask chart`, and commit what it writes"
+        );
+    }
+    Ok(())
+}
+
+fn with_version(text: &str, version: &str) -> String {
+    let is_in_version = |letter: char| letter.is_ascii_alphanumeric() || ".-+".contains(letter);
+    PREFIXES.iter().fold(text.to_owned(), |text, prefix| {
+        let parts = text.split(prefix).enumerate().map(|(nth, part)| {
+            if nth > 0 && part.starts_with(|first: char| first.is_ascii_digit()) {
+                version.to_owned() + part.trim_start_matches(is_in_version)
+            } else {
+                part.to_owned()
+            }
+        });
+        Vec::from_iter(parts).join(prefix)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn our_versions_are_replaced_and_other_numbers_stay() {
+        let text = |version| {
+            format!(
+                "apiVersion: v2\nversion: {version}\nappVersion: \"{version}\"\n    version: {version}\n\
+                 neighsteer_{version}_amd64.oci.tar neighsteer:{version} neighsteer:TAG since 0.1.0"
+            )
+        };
+        assert_eq!(with_version(&text("0.1.0-rc.1"), "1.2.3"), text("1.2.3"));
+    }
+}
