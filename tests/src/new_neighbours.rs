@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::lab::{GATEWAY_IPV4, Lab, Network, Result, TCP_RETRY};
+use crate::lab::{EXTERNAL_INTERFACE, GATEWAY_IPV4, Lab, Namespace, Network, Result, TCP_RETRY};
 
 /// The pause between two connections. OVN's meter passes 25 packet-ins a second, and a new neighbour takes three.
 const PAUSE: Duration = Duration::from_millis(150);
@@ -20,6 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct NewNeighbours<'a> {
     lab: &'a Lab,
     network: Network,
+    /// The namespace and the interface of the host that gets the neighbours' addresses.
+    host: (&'a Namespace, &'a str),
     connections: AtomicU16,
 }
 
@@ -33,8 +35,15 @@ impl<'a> NewNeighbours<'a> {
         Ok(Self {
             lab,
             network,
+            host: (lab.external_netns(), EXTERNAL_INTERFACE),
             connections: AtomicU16::new(0),
         })
+    }
+
+    /// Gives the neighbours' addresses to another host than the lab's external one.
+    pub(crate) fn on_host(self, namespace: &'a Namespace, interface: &'a str) -> Self {
+        let host = (namespace, interface);
+        Self { host, ..self }
     }
 
     /// How many connections have ended.
@@ -49,13 +58,13 @@ impl<'a> NewNeighbours<'a> {
     /// # Errors
     /// If the lab fails.
     pub fn connect_until(&self, stop: &Receiver<()>) -> Result<Vec<(Ipv4Addr, Option<Duration>)>> {
+        let (namespace, interface) = self.host;
         let mut late = Vec::new();
         while stop.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
             let [high, low] = self.connections().to_be_bytes();
             let host = Ipv4Addr::new(172, 18, 128 | high, low);
-            self.lab.add_external_host(host.into())?;
+            namespace.ip(&format!("addr add {host}/16 dev {interface}\n"))?;
             let times = (self.lab).connect_together(&[self.network], 1, host.into(), TIMEOUT)?;
-            self.lab.remove_external_host(host.into())?;
             let time = times.first().copied().flatten();
             if time.is_none_or(|time| time >= TCP_RETRY) {
                 late.push((host, time));

@@ -2,7 +2,10 @@
 
 use anyhow::{Result, ensure};
 
-use super::{docs, scene::Scene};
+use super::{
+    docs,
+    scene::{KUBECTL, Scene},
+};
 use crate::{
     kubernetes::{shape::POD, wait::until},
     lab::GATEWAY_IPV4,
@@ -59,6 +62,10 @@ fn viewer(scene: &Scene, why: &str) -> Result<()> {
             .ending_with(2)?
             .printing(&["pods/exec"])?;
     }
+    let pod = scene.pod_name(scene.cluster.first()?)?;
+    let exec = format!("{KUBECTL} --as VIEWER exec {pod} -- neighsteer status");
+    let refused = scene.cluster.user.attempt(&exec)?.ending_with(1)?;
+    refused.printing(&["pods/exec"])?;
     let delete =
         "kubectl -n ovn-kubernetes delete rolebinding,clusterrolebinding neighsteer-viewer";
     scene.cluster.user.run(delete).map(drop)

@@ -47,12 +47,15 @@ impl Scene<'_> {
         }
     }
 
+    pub(super) fn pod_name(&self, node: &Node) -> Result<String> {
+        let pod = self.pod(node)?;
+        let name = pod["metadata"]["name"].as_str();
+        name.map(str::to_owned).context("a pod has no name")
+    }
+
     /// Runs `neighsteer` in the pod of a node's agent.
     pub(super) fn on_node(&self, node: &Node, arguments: &str) -> Result<Ran> {
-        let pod = self.pod(node)?;
-        let pod = pod["metadata"]["name"]
-            .as_str()
-            .context("a pod has no name")?;
+        let pod = self.pod_name(node)?;
         self.cluster
             .user
             .attempt(&format!("{KUBECTL} exec {pod} -- neighsteer {arguments}"))

@@ -1,8 +1,9 @@
 //! Upgrades in which the new pod starts beside the old one.
 
-use std::{sync::mpsc, thread};
+use std::{net::Ipv4Addr, sync::mpsc, thread};
 
 use anyhow::{Result, anyhow, ensure};
+use neighsteer::ids::Mac;
 use serde_json::Value;
 
 use super::{
@@ -11,15 +12,20 @@ use super::{
     scene::{KUBECTL, Scene},
 };
 use crate::{
-    kubernetes::{shape::TENANT, wait::until},
+    kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::until},
     new_neighbours::NewNeighbours,
 };
 
 /// The image of 5ecc4e67, the last release whose agent cannot wait for another.
 const LAST_IMAGE: &str = "neighsteer:last";
+/// The MAC of the host that gets one new address after another.
+const HOST_MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 0x0c]);
+const HOST_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 60);
 
 pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
-    let neighbours = NewNeighbours::prepare(&scene.cluster.last()?.lab, TENANT)?;
+    let (lab, switches) = (&scene.cluster.last()?.lab, &scene.cluster.switches);
+    let host = switches.add_host(lab, "neighbours", HOST_MAC, HOST_IPV4)?;
+    let neighbours = NewNeighbours::prepare(lab, TENANT)?.on_host(&host, HOST_INTERFACE);
     let late = thread::scope(|scope| {
         let (stop, stopped) = mpsc::channel();
         let neighbours = &neighbours;
