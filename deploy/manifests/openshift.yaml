@@ -14,10 +14,10 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # The new pod starts beside the old one. Its agent checks that it could work, and waits for the node's lock.
+      # The new pod starts beside the old one. Its agent checks that it could work, and takes over.
       maxSurge: 5%
       maxUnavailable: 0
-  # The old agent answers the new pod's probes too. A new agent that fails or hangs has ended within this time.
+  # The old agent stands by for this time. If the new one ends meanwhile, the old one stays and the rollout stops.
   minReadySeconds: 40
   template:
     metadata:

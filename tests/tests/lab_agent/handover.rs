@@ -36,6 +36,38 @@ fn has_lock(rig: &Rig, agent: &AgentProcess) -> bool {
     neighsteer::agent::lock::holder_in(&rig.lab.state_directory()) == Some(agent.pid())
 }
 
+fn wait_for_lock(rig: &Rig, agent: &AgentProcess) {
+    let holds = || has_lock(rig, agent).then_some(()).ok_or("another holder");
+    wait_until(TIMEOUT, "the node's lock", holds).unwrap();
+}
+
+#[test]
+fn the_old_agent_takes_the_node_back_each_time_that_a_new_one_crashes() {
+    let rig = Rig::start(1, &[]);
+    let old = rig.steering_agent_with(&FLAGS);
+    for _ in 0..2 {
+        let new = waiting_agent(&rig, &FLAGS);
+        wait_for_lock(&rig, &new);
+        wait_for_answer_at(&rig, HTTP, "/status", "200");
+        drop(new);
+        wait_for_lock(&rig, &old);
+        wait_for_answer_at(&rig, HTTP, "/status", "200");
+    }
+    steers_and_mirrors(&rig, "172.18.7.7");
+}
+
+#[test]
+fn an_agent_in_standby_answers_its_own_probes_if_the_new_one_has_another_port() {
+    let rig = Rig::start(1, &[]);
+    let mut old = rig.steering_agent_with(&FLAGS);
+    let other = "127.0.0.1:9479";
+    let new = waiting_agent(&rig, &["--steer", "--wait-for-lock", "--http", other]);
+    wait_for_answer_at(&rig, other, "/status", "200");
+    wait_for_answer_at(&rig, HTTP, "/readyz", "200");
+    assert!(old.terminate(TIMEOUT).unwrap().success());
+    assert!(has_lock(&rig, &new));
+}
+
 #[test]
 fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry() {
     let rig = Rig::start(2, &[1]);
@@ -58,8 +90,8 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
         let connecting = scope.spawn(move || neighbours.connect_until(&stopped));
         for _ in 0..3 {
             let new = waiting_agent(&rig, &FLAGS);
+            wait_for_lock(&rig, &new);
             some_more_connections();
-            assert!(has_lock(&rig, &old));
             wait_for_answer_at(&rig, HTTP, "/status", "200");
 
             assert!(old.terminate(TIMEOUT).unwrap().success());
@@ -113,7 +145,8 @@ fn a_new_agent_that_could_not_work_ends_and_leaves_the_old_one_running() {
 #[test]
 fn a_waiting_agent_with_another_port_answers_its_own_probes_and_ends_at_sigterm() {
     let rig = Rig::start(1, &[]);
-    let old = rig.steering_agent_with(&FLAGS);
+    // Like the agent of 0.1.0, one without `--wait-for-lock` does not hand over.
+    let old = rig.steering_agent_with(&["--http", HTTP]);
     let other = "127.0.0.1:9479";
     let flags = ["--steer", "--wait-for-lock", "--http", other];
     let mut new = waiting_agent(&rig, &flags);

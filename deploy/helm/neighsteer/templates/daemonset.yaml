@@ -35,7 +35,7 @@ spec:
     {{- if eq $kind.updateStrategy "RollingUpdate" }}
     rollingUpdate:
       {{- if $surge }}
-      # The new pod starts beside the old one. Its agent checks that it could work, and waits for the node's lock.
+      # The new pod starts beside the old one. Its agent checks that it could work, and takes over.
       maxSurge: {{ $surge }}
       maxUnavailable: 0
       {{- else }}
@@ -43,7 +43,7 @@ spec:
       {{- end }}
     {{- end }}
   {{- if $surge }}
-  # The old agent answers the new pod's probes too. A new agent that fails or hangs has ended within this time.
+  # The old agent stands by for this time. If the new one ends meanwhile, the old one stays and the rollout stops.
   minReadySeconds: 40
   {{- end }}
   template:

@@ -25,7 +25,7 @@ enum Then {
 
 type Step = (&'static str, fn(&Scene) -> Result<()>, Then);
 
-const STEPS: [Step; 20] = [
+const STEPS: [Step; 21] = [
     (
         "the chart is installed, and the agents observe",
         rollout::install,
@@ -72,6 +72,11 @@ const STEPS: [Step; 20] = [
     (
         "a failing agent leaves them running",
         upgrades::to_a_failing_agent,
+        Then::Stop,
+    ),
+    (
+        "they come back if a new agent ends after it has taken over",
+        upgrades::to_an_agent_that_ends_after_taking_over,
         Then::Stop,
     ),
     (

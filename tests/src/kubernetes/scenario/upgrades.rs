@@ -56,16 +56,38 @@ pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
 pub(super) fn to_a_missing_tag(scene: &Scene) -> Result<()> {
     // The kubelets ask no registry for it.
     let upgrade = docs::UPGRADE.replace("TAG", "missing") + " --set image.pullPolicy=Never";
-    old_agents_stay(scene, &upgrade, "ErrImageNeverPull")
+    old_agents_stay(scene, &upgrade, &pod_in(scene, "ErrImageNeverPull"))
 }
 
 pub(super) fn to_a_failing_agent(scene: &Scene) -> Result<()> {
     let upgrade = "helm upgrade … --set global.neighsteer.settings.ovn-nb=unix:/nowhere";
-    old_agents_stay(scene, upgrade, "CrashLoopBackOff")
+    old_agents_stay(scene, upgrade, &pod_in(scene, "CrashLoopBackOff"))
 }
 
-/// Upgrades, waits until a new pod is stuck for this reason, and rolls back. The same agents must have run all the time.
-fn old_agents_stay(scene: &Scene, upgrade: &str, reason: &str) -> Result<()> {
+pub(super) fn to_an_agent_that_ends_after_taking_over(scene: &Scene) -> Result<()> {
+    // The kubelet kills each new agent 15 to 20 s after its start.
+    let upgrade = "helm upgrade … --set livenessProbe.httpGet.path=/nowhere --set livenessProbe.failureThreshold=4";
+    old_agents_stay(scene, upgrade, &|| {
+        let logs = format!("{KUBECTL} logs --selector k8s-app=neighsteer --tail -1");
+        let logs = scene.cluster.user.attempt(&logs)?;
+        logs.printing(&["taking the node back"]).map(drop)
+    })
+}
+
+/// A check that passes once `kubectl get pods` shows this status.
+fn pod_in(scene: &Scene, status: &str) -> impl Fn() -> Result<()> {
+    move || {
+        let listed = scene.cluster.user.attempt(&format!("{KUBECTL} get pods"))?;
+        listed.ending_with(0)?.printing(&[status]).map(drop)
+    }
+}
+
+/// Upgrades, waits until `has_failed` passes, and rolls back. The old pods must have run all the time.
+fn old_agents_stay(
+    scene: &Scene,
+    upgrade: &str,
+    has_failed: &dyn Fn() -> Result<()>,
+) -> Result<()> {
     let pods = || -> Result<Vec<Value>> {
         let pods = scene.cluster.nodes.iter().map(|node| scene.pod(node));
         pods.map(|pod| Ok(pod?["metadata"]["uid"].clone()))
@@ -73,10 +95,7 @@ fn old_agents_stay(scene: &Scene, upgrade: &str, reason: &str) -> Result<()> {
     };
     let before = pods()?;
     scene.follow_docs(upgrade)?;
-    until(&format!("a pod in {reason}"), || {
-        let listed = scene.cluster.user.attempt(&format!("{KUBECTL} get pods"))?;
-        listed.ending_with(0)?.printing(&[reason])
-    })?;
+    until("a new pod to fail", has_failed)?;
     // Longer than `minReadySeconds`, after which a pod that seemed ready would have replaced the old one.
     let rollout = format!("{KUBECTL} rollout status daemonset neighsteer --timeout 60s");
     scene.cluster.user.attempt(&rollout)?.ending_with(1)?;

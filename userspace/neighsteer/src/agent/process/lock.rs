@@ -141,7 +141,8 @@ fn take(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
     }
 }
 
-fn open(directory: &Path, path: &Path) -> io::Result<File> {
+/// Opens a lock file that only this user can open, and makes the file and its directory if they are missing.
+pub(crate) fn open(directory: &Path, path: &Path) -> io::Result<File> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700).create(directory)?;
     let file = OpenOptions::new()

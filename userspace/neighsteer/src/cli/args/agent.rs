@@ -101,8 +101,8 @@ pub struct AgentSettings {
         value_parser = seconds(1..=3600)
     )]
     startup_timeout: u64,
-    /// If another agent runs on this node, check that this one could take its place, and start when it ends. If a
-    /// check fails, the exit code is 2
+    /// If another agent runs on this node, check that this one could take its place, and take over. An agent with this
+    /// flag hands over, and comes back if the new one ends; any other must end first. If a check fails, the exit code is 2
     #[arg(long, env = "NEIGHSTEER_WAIT_FOR_LOCK", switch())]
     pub(crate) wait_for_lock: bool,
     /// Give a router that scans a meter of its own for ARP requests, so that other networks can still resolve new

@@ -1,9 +1,18 @@
-//! `--wait-for-lock`: an agent that starts beside another one checks that it could work, and waits for the node's lock.
+//! `--wait-for-lock`: an agent that starts beside another one checks that it could work, and requests the node's lock.
 //!
-//! Until then the running agent answers the probes of both pods, since they share the host's ports. So a new agent that
-//! cannot work must have ended before the chart's `minReadySeconds` are over: Kubernetes then keeps the old pod.
+//! The running agent releases the lock and stands by. If the new agent ends, the old one takes the lock back. An agent
+//! without this flag ignores the request, so the new one waits until that agent ends.
+//!
+//! Both pods share the host's ports, and the agent with the lock answers the probes of both. Kubernetes keeps the old pod, and
+//! stops the rollout, as long as the new pod ends before the chart's `minReadySeconds` are over. Once the old pod is gone,
+//! a failure of the new one no longer stops a DaemonSet with `maxSurge`. That is why the new agent takes over so early.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    env,
+    fs::{File, TryLockError},
+    future::pending,
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use tokio::{
@@ -21,7 +30,7 @@ use crate::{
             status::AgentStatus,
         },
         process::{
-            lock::{LockError, NodeLock},
+            lock::{self, LockError, NodeLock},
             systemd::Heartbeat,
         },
     },
@@ -32,38 +41,117 @@ use crate::{
 const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
 /// How often the lock is tried. The node has no agent for up to this time.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a running agent looks for a request.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an agent in standby leaves its HTTP port free, so that the new agent gets the port if both have the same.
+const PORT_GRACE: Duration = Duration::from_secs(5);
+/// The file in the state directory that a new agent locks to request the node's lock.
+const REQUEST_FILE: &str = "handover.lock";
+/// The variable that marks a process that has restarted after a request. Variables with `NEIGHSTEER_` are settings.
+pub(super) const STANDBY_VARIABLE: &str = "_NEIGHSTEER_STANDBY";
 
-/// Returns once no other agent runs on the node. It writes nothing.
-///
-/// # Errors
-/// If another agent runs, and this one could not take its place.
-pub(super) async fn wait_for_lock(config: &AgentConfig) -> anyhow::Result<()> {
-    if !is_locked(config) {
-        return Ok(());
+/// One agent's side of a handover.
+pub(super) struct Handover {
+    config: AgentConfig,
+    /// The open [`REQUEST_FILE`]. Without this file, the agent makes no request and sees none.
+    requests: Option<File>,
+}
+
+impl Handover {
+    pub(super) fn new(config: &AgentConfig) -> Self {
+        let directory = &config.state_directory;
+        // The start reports a directory that is full or read-only.
+        let requests = lock::open(directory, &directory.join(REQUEST_FILE)).ok();
+        let config = config.clone();
+        Self { config, requests }
     }
-    tracing::info!("another agent runs on this node: checking that this one could take its place");
-    let mut released = pin!(async {
-        let mut heartbeat = Heartbeat::new();
-        while is_locked(config) {
-            heartbeat.feed();
-            sleep(LOCK_INTERVAL).await;
+
+    /// Returns once no other agent has the node's lock.
+    ///
+    /// # Errors
+    /// If another agent runs, and this one could not take its place.
+    pub(super) async fn wait_for_lock(&self) -> anyhow::Result<()> {
+        if env::var_os(STANDBY_VARIABLE).is_some() {
+            self.stand_by().await;
+            return Ok(());
         }
-    });
-    tokio::select! {
-        () = &mut released => return Ok(()),
-        checked = timeout(CHECK_TIMEOUT, check(config)) => checked
-            .context("the checks have taken too long")
-            .flatten()
-            .context("this agent could not take the place of the running one, which stays")?,
+        let config = &self.config;
+        if !is_locked(config) {
+            return Ok(());
+        }
+        tracing::info!(
+            "another agent runs on this node: checking that this one could take its place"
+        );
+        tokio::select! {
+            () = wait_while(|| is_locked(config)) => return Ok(()),
+            checked = timeout(CHECK_TIMEOUT, check(config)) => checked
+                .context("the checks have taken too long")
+                .flatten()
+                .context("this agent could not take the place of the running one, which stays")?,
+        }
+        tracing::info!(
+            "the checks have passed: waiting for the running agent to hand over or to end"
+        );
+        let released = wait_while(|| {
+            // A request that collides with another agent's look at the file is repeated.
+            drop(self.requests.as_ref().map(File::try_lock));
+            is_locked(config)
+        });
+        tokio::select! {
+            () = released => Ok(()),
+            never = probes::answer_if_free(config.http) => match never {},
+        }
     }
-    tracing::info!("the checks have passed: waiting for the running agent to end");
-    tokio::select! {
-        () = released => Ok(()),
-        never = probes::answer_if_free(config.http) => match never {},
+
+    /// Returns once a new agent requests the node's lock. Poll this future while the agent starts and runs: it also
+    /// withdraws this agent's own request.
+    pub(super) async fn requested(&self) {
+        let Some(requests) = &self.requests else {
+            return pending().await;
+        };
+        // By now this agent has the node's lock, so an agent in standby no longer needs the request to stay away.
+        sleep(REQUEST_INTERVAL).await;
+        drop(requests.unlock());
+        while !self.is_requested() {
+            sleep(REQUEST_INTERVAL).await;
+        }
+        tracing::info!("a new agent has passed its checks: handing over");
+    }
+
+    /// Whether another agent holds the request. The shared lock of this look is no request.
+    fn is_requested(&self) -> bool {
+        self.requests.as_ref().is_some_and(|requests| {
+            let looked = requests.try_lock_shared();
+            drop(requests.unlock());
+            matches!(looked, Err(TryLockError::WouldBlock))
+        })
+    }
+
+    /// Returns once the agent that has taken over has ended.
+    async fn stand_by(&self) {
+        tracing::info!("standing by until the new agent ends");
+        let answering = async {
+            sleep(PORT_GRACE).await;
+            probes::answer_if_free(self.config.http).await
+        };
+        tokio::select! {
+            () = wait_while(|| self.is_requested() || is_locked(&self.config)) => {}
+            never = answering => match never {},
+        }
+        tracing::warn!("the new agent has ended: taking the node back");
     }
 }
 
-/// Any other error of the lock is left to the start, which reports it or waits.
+/// Waits while a condition holds, and feeds the watchdogs meanwhile.
+async fn wait_while(condition: impl Fn() -> bool) {
+    let mut heartbeat = Heartbeat::new();
+    while condition() {
+        heartbeat.feed();
+        sleep(LOCK_INTERVAL).await;
+    }
+}
+
+/// Whether an agent holds the node's lock. Any other error of the lock is left to the start, which reports it or waits.
 fn is_locked(config: &AgentConfig) -> bool {
     let has_switch = config.connection.host.mode != NodeMode::DpuHost;
     let switch = has_switch.then_some(&*config.connection.ovs_run_directory);

@@ -17,7 +17,10 @@ use clap::FromArgMatches as _;
 use nix::sys::signal::{SigSet, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{dry_run, handover};
+use super::{
+    dry_run,
+    handover::{Handover, STANDBY_VARIABLE},
+};
 use crate::{
     agent::{self, AgentConfig, process::watchdog},
     cli::{
@@ -64,19 +67,34 @@ pub(super) async fn run(
         }
     };
     watchdog::start().context("cannot start the watchdog's thread")?;
+    let stands_by = Cell::new(false);
     let running = async {
-        let mut stop = pin!(stop);
-        if waits_for_lock {
-            tokio::select! {
-                waited = handover::wait_for_lock(&config) => waited?,
-                () = &mut stop => return Ok(()),
-            }
+        if !waits_for_lock {
+            return agent::run(config, stop).await;
         }
+        let (handover, mut stop) = (Handover::new(&config), pin!(stop));
+        tokio::select! {
+            waited = handover.wait_for_lock() => waited?,
+            () = &mut stop => return Ok(()),
+        }
+        let stop = async {
+            tokio::select! {
+                () = stop => {}
+                () = handover.requested() => stands_by.set(true),
+            }
+        };
         agent::run(config, stop).await
     };
     watchdog::task("running the main loop", running).await?;
-    if restarts.get() {
-        restart(&mut this_command(), &is_ending).context("cannot restart")?;
+    if restarts.get() || stands_by.get() {
+        // A standby needs a new process too: no thread of this one may go on writing.
+        let mut command = this_command();
+        if stands_by.get() {
+            command.env(STANDBY_VARIABLE, "true");
+        } else {
+            command.env_remove(STANDBY_VARIABLE);
+        }
+        restart(&mut command, &is_ending).context("cannot restart")?;
     }
     Ok(())
 }
