@@ -15,11 +15,18 @@ mod text;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 
 /// Runs the command line of this process.
 #[must_use]
 pub fn run() -> ExitCode {
+    run_of(None)
+}
+
+/// [`run`], for a program that knows the commit that it was built from.
+#[doc(hidden)]
+#[must_use]
+pub fn run_of(commit: Option<&str>) -> ExitCode {
     let words = std::env::args_os().skip(1);
     let words = Vec::from_iter(words.map(|word| word.to_string_lossy().into_owned()));
     let command = async {
@@ -28,7 +35,7 @@ pub fn run() -> ExitCode {
                 complete::run(words).await;
                 Ok(ExitCode::SUCCESS)
             }
-            _ => commands::run(&args::Args::parse()).await,
+            _ => commands::run(&parse(commit)).await,
         }
     };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -43,4 +50,12 @@ pub fn run() -> ExitCode {
         eprintln!("error: {}", text::Text::new(format!("{error:#}")));
         ExitCode::from(2)
     })
+}
+
+/// Parses the command line of this process. Exits after `--help`, `--version` or an error.
+fn parse(commit: Option<&str>) -> args::Args {
+    let commit = commit.map_or_else(String::new, |commit| format!(" (commit {commit})"));
+    let version = format!("{}{commit}", env!("CARGO_PKG_VERSION"));
+    let matches = args::Args::command().version(version).get_matches();
+    args::Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }

@@ -1,5 +1,5 @@
 //! `kubectl neighsteer`.
 
 fn main() -> std::process::ExitCode {
-    neighsteer_kubectl::run()
+    neighsteer_kubectl::run_of(neighsteer_commit::commit!())
 }

@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    neighsteer::cli::main()
+    neighsteer::cli::main_of(neighsteer_commit::commit!())
 }

@@ -161,7 +161,7 @@ enum Command {
     Config(commands::config::ConfigArgs),
     /// Remove neighsteer's flows, flags, entries, programs and pins
     Cleanup(commands::cleanup::CleanupArgs),
-    /// Print the version
+    /// Print the version and the commit
     Version,
     /// Write man pages and shell completions
     #[command(hide = true)]
@@ -174,7 +174,14 @@ enum Command {
 /// Runs the command line and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let parsed = args::parse::parse(Cli::command());
+    main_of(None)
+}
+
+/// [`main`], for a program that knows the commit that it was built from.
+#[doc(hidden)]
+#[must_use]
+pub fn main_of(commit: Option<&str>) -> ExitCode {
+    let parsed = args::parse::parse(Cli::command().version(commands::version::short(commit)));
     let parsed = parsed.and_then(|it| Ok((Cli::from_arg_matches(&it.matches)?, it)));
     let (cli, parsed) = match parsed {
         Ok(parsed) => parsed,
@@ -194,7 +201,7 @@ pub fn main() -> ExitCode {
             format: cli.output,
             writer: &mut stdout,
         };
-        let finding = run(&cli, &parsed, &mut output)?;
+        let finding = run(&cli, &parsed, commit, &mut output)?;
         output.writer.flush()?;
         Ok(finding)
     });
@@ -212,7 +219,12 @@ fn failed(error: &anyhow::Error) -> ExitCode {
     ExitCode::from(2)
 }
 
-fn run(cli: &Cli, parsed: &Parsed, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+fn run(
+    cli: &Cli,
+    parsed: &Parsed,
+    commit: Option<&str>,
+    output: &mut Output<'_>,
+) -> anyhow::Result<Finding> {
     match &cli.command {
         Command::Agent(args) => block_on(commands::agent::run(args, &Cli::command(), output)),
         Command::Status(args) => block_on(commands::status::run(args, output)),
@@ -238,7 +250,7 @@ fn run(cli: &Cli, parsed: &Parsed, output: &mut Output<'_>) -> anyhow::Result<Fi
         Command::Config(args) => {
             commands::config::show(args, parsed, output).map(|()| Finding::Clean)
         }
-        Command::Version => version(output),
+        Command::Version => commands::version::run(commit, output),
         Command::Manual(args) => {
             commands::manual::write(args, &Cli::command()).map(|()| Finding::Clean)
         }
@@ -260,16 +272,6 @@ fn block_on(command: impl Future<Output = anyhow::Result<Finding>>) -> anyhow::R
     let result = runtime.block_on(command);
     runtime.shutdown_timeout(SHUTDOWN);
     result
-}
-
-fn version(output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let version = env!("CARGO_PKG_VERSION");
-    let abi = neighsteer_common::abi::VERSION;
-    let report = serde_json::json!({ "version": version, "map_abi": abi });
-    output.report(&report, |output| {
-        writeln!(output, "neighsteer {version} (map ABI {abi})")
-    })?;
-    Ok(Finding::Clean)
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub(crate) mod status;
 pub(crate) mod top;
 pub(crate) mod topology;
 pub(crate) mod trace;
+pub(crate) mod version;
 pub(crate) mod why;
 
 pub(crate) use crate::plural;

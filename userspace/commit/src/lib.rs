@@ -1,0 +1,67 @@
+//! The commit that a program is built from.
+//!
+//! A build script would make cargo rebuild a package's library after each commit. With a macro, cargo rebuilds only the
+//! `main.rs` that calls it.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use proc_macro::TokenStream;
+
+/// The commit's hash if `git archive` has made this source tree; otherwise a placeholder.
+const ARCHIVED: &str = include_str!("../archived");
+/// How many hex digits of the hash are shown.
+const DIGITS: usize = 12;
+
+/// Expands to the short hash of the commit, as an `Option<&'static str>`. It is `None` if the source is neither a clone nor
+/// made by `git archive`. Uncommitted changes do not show. Only for packages directly in `userspace/`.
+#[doc(hidden)]
+#[proc_macro]
+pub fn commit(_: TokenStream) -> TokenStream {
+    let package = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
+    let root = package.join("../..");
+    let head = git(&root, &["rev-parse", "HEAD"]).unwrap_or_default();
+    let hash = short(ARCHIVED).or(short(&head));
+    // Cargo watches included files. The program does not contain them.
+    let watched =
+        files_of_head(&root).map(|file| format!("const _: &[u8] = include_bytes!({file:?});"));
+    let code = format!("{{ {} {hash:?} }}", String::from_iter(watched));
+    code.parse().unwrap_or_default()
+}
+
+fn short(hash: &str) -> Option<&str> {
+    let short = hash.get(..DIGITS)?;
+    short
+        .bytes()
+        .all(|digit| digit.is_ascii_hexdigit())
+        .then_some(short)
+}
+
+/// The files of git that change when another commit is checked out or made.
+fn files_of_head(root: &Path) -> impl Iterator<Item = String> {
+    let branch = git(root, &["symbolic-ref", "HEAD"]);
+    // A packed branch has no file, but the reflog still grows.
+    let names = ["HEAD", "logs/HEAD"]
+        .map(str::to_owned)
+        .into_iter()
+        .chain(branch);
+    let files = names.filter_map(|name| git(root, &["rev-parse", "--git-path", &name]));
+    let files = files
+        .map(|file| root.join(file))
+        .filter(|file| file.is_file());
+    files.filter_map(|file| file.into_os_string().into_string().ok())
+}
+
+/// The output of a git command, if `root` is the top of a clone. Unpacked sources may be inside another project's clone.
+fn git(root: &Path, arguments: &[&str]) -> Option<String> {
+    if !root.join(".git").exists() {
+        return None;
+    }
+    let mut git = Command::new("git");
+    let output = git.current_dir(root).args(arguments).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().to_owned())
+}
