@@ -33,7 +33,7 @@ const PACKAGES: [&str; 3] = [
 pub(crate) struct Args {
     /// Build for use, and not for tests
     #[arg(long)]
-    release: bool,
+    pub(crate) release: bool,
 }
 
 /// Runs the verb.

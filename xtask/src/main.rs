@@ -15,6 +15,7 @@ mod lab;
 mod lint;
 mod package;
 mod progress;
+mod release;
 mod setup;
 mod test;
 mod twins;
@@ -82,6 +83,8 @@ enum Verb {
     Chart(chart::Args),
     /// Make a Debian package, an RPM and an image of the agent
     Package(package::Args),
+    /// Make all files of a release: packages, image, chart, plugin, krew manifest and checksums
+    Release(release::Args),
     /// Look for inputs at which a parser panics, with cargo-fuzz and a nightly compiler
     Fuzz(fuzz::Args),
 }
@@ -112,6 +115,7 @@ fn run(verb: Verb) -> anyhow::Result<ExitCode> {
         Verb::Bench(args) => bench::run(&workspace, &args),
         Verb::Chart(args) => chart::run(&workspace, &args),
         Verb::Package(args) => package::run(&workspace, &args),
+        Verb::Release(args) => release::run(&workspace, &args),
         Verb::Fuzz(args) => fuzz::run(&workspace, &args),
     }
 }

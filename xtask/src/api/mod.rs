@@ -74,7 +74,7 @@ fn is_compatible(program: &Path, name: &str, former: &Path, now: &Path) -> anyho
     for export in &lost {
         eprintln!("gone: {export}");
     }
-    // The version stays 0.1.0. A minor release may add and deprecate, and nothing else.
+    // Below 1.0, SemVer would let a new minor version break anything. Ours may only add and deprecate.
     let mut compare = Command::new(program);
     compare.args(["semver-checks", "--release-type=minor"]);
     compare.arg("--baseline-rustdoc").arg(former);

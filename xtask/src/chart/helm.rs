@@ -33,6 +33,13 @@ impl Helm {
         exec::inherit(lint.args(["lint", "--strict", "--quiet"]).arg(chart))
     }
 
+    /// Writes the chart as `NAME-VERSION.tgz` into a folder.
+    pub(crate) fn package(&self, chart: &Path, folder: &Path) -> anyhow::Result<()> {
+        let mut package = Command::new(&self.0);
+        package.arg("package").arg(chart).arg("--destination");
+        exec::stdout(package.arg(folder)).map(drop)
+    }
+
     /// The objects of the templates whose paths end with `suffix`, in the order of these paths.
     ///
     /// # Errors

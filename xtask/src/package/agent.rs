@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
+use crate::workspace::Workspace;
+
 /// The agent for one architecture.
-pub(super) struct Agent {
+pub(crate) struct Agent {
     /// The architecture, by its name in Debian and in images.
     pub(super) architecture: &'static str,
     pub(super) binary: PathBuf,
@@ -14,8 +16,19 @@ pub(super) struct Agent {
 }
 
 impl Agent {
+    /// The build that `cargo xtask arm64 --release` makes.
+    pub(crate) fn arm64(workspace: &Workspace) -> Self {
+        let built = "arm64/aarch64-unknown-linux-gnu/release/neighsteer";
+        Self {
+            architecture: "arm64",
+            binary: workspace.target.join(built),
+            libraries: "/usr/aarch64-linux-gnu/lib".into(),
+            strip: "aarch64-linux-gnu-strip",
+        }
+    }
+
     /// A build for this machine.
-    pub(super) fn own(binary: PathBuf) -> Self {
+    pub(crate) fn own(binary: PathBuf) -> Self {
         Self {
             architecture: "amd64",
             binary,

@@ -38,11 +38,7 @@ pub(super) fn write(
 
     write(sbom::PATH, sbom)?;
     // Messages and alerts cite these pages, and they link to each other.
-    for page in files::list(&workspace.root.join("docs")) {
-        if page.extension().is_some_and(|it| it == "md") {
-            files::copy(&page, &root.join(DOCS).join(files::name(&page)))?;
-        }
-    }
+    copy_pages(&workspace.root.join("docs"), &root.join(DOCS))?;
     let licence = files::read(&workspace.root.join("LICENSE"))?;
     write("usr/share/doc/neighsteer/copyright", &licence)?;
 
@@ -59,7 +55,20 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Man pages and completions, each where its reader looks.
+/// Copies the Markdown files of a folder and of its subfolders.
+fn copy_pages(from: &Path, to: &Path) -> anyhow::Result<()> {
+    for entry in files::list(from) {
+        let copy = to.join(files::name(&entry));
+        if entry.is_dir() {
+            copy_pages(&entry, &copy)?;
+        } else if entry.extension().is_some_and(|extension| extension == "md") {
+            files::write(&copy, files::read(&entry)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the man pages, and each shell's completion into that shell's folder.
 fn manual(own: &Path, root: &Path) -> anyhow::Result<()> {
     let pages = root.join("usr/share/man/man1");
     files::make_folder(&pages)?;

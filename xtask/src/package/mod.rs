@@ -1,12 +1,12 @@
 //! `package`: the agent as a Debian package, as an RPM and as an image, with a list of what is in them; and the
 //! plugin of kubectl.
 
-mod agent;
+pub(crate) mod agent;
 mod contents;
 mod host_files;
 pub(crate) mod image;
 mod install;
-mod plugin;
+pub(crate) mod plugin;
 mod rpm;
 mod sbom;
 
@@ -29,7 +29,7 @@ pub(crate) struct Args {
     /// For nodes and DPUs of arm64, after `cargo xtask arm64 --release`
     #[arg(long)]
     arm64: bool,
-    /// Then install them on this Debian with systemd beside a lab: steer, upgrade, kill, roll back, remove. Run the image, too
+    /// Then install the packages on this Debian with systemd beside a lab: steer, upgrade, kill, roll back, remove. Run the image, too
     #[arg(long, value_name = "RELEASE", conflicts_with = "arm64")]
     install: Option<Release>,
     /// The Debian package to upgrade from [default: this build under an older version]
@@ -46,7 +46,7 @@ pub(crate) struct Args {
 /// Runs the verb.
 ///
 /// # Errors
-/// If something cannot be built or written, or when the agent does not start in its own image.
+/// If a file cannot be built or written, or the agent does not start in its own image.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     for file in plugin::write(workspace, &args.profile, &args.plugin_target)? {
         announce(&file)?;
@@ -55,58 +55,78 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         return Ok(ExitCode::SUCCESS);
     }
     let own = build(workspace, &args.profile, args.install.is_some())?;
-    let agent = match args.arm64 {
-        true => Agent {
-            architecture: "arm64",
-            binary: workspace
-                .target
-                .join("arm64/aarch64-unknown-linux-gnu/release/neighsteer"),
-            libraries: "/usr/aarch64-linux-gnu/lib".into(),
-            strip: "aarch64-linux-gnu-strip",
-        },
-        false => Agent::own(own.clone()),
+    let agent = if args.arm64 {
+        Agent::arm64(workspace)
+    } else {
+        Agent::own(own.clone())
     };
-    let folder = workspace.target.join("package");
-    let step = progress::step("packing it");
-    let root = folder.join(agent.architecture);
-    files::remove(&root)?;
-    let crates = sbom::crates(workspace)?;
-    contents::write(workspace, &agent, &own, &root, &sbom::document(&crates)?)?;
-    let version = env!("CARGO_PKG_VERSION");
-    let name = format!("neighsteer_{version}_{}", agent.architecture);
-    let package = folder.join(format!("{name}.deb"));
-    let mut pack = Command::new("dpkg-deb");
-    // What is only tried is not worth half a minute.
-    let packing = match args.profile == "release" {
-        true => ["-Zxz", "-z9"],
-        false => ["-Zgzip", "-z1"],
-    };
-    pack.arg("--root-owner-group").args(packing).arg("--build");
-    exec::stdout(pack.arg(&root).arg(&package))?;
-    let rpm = rpm::write(workspace, &agent, &root, args.profile == "release")?;
-    let image = folder.join(format!("{name}.oci.tar"));
-    image::write(&agent, &root, &folder.join("image"), &image, &crates)?;
-    step.done();
-    let made = [&*package, &rpm, &image];
-    for file in made {
+    let made = pack(workspace, &args.profile, &agent, &own)?;
+    for file in &made {
         announce(file)?;
     }
     if let Some(release) = args.install {
         let lab = own.with_file_name("neighsteer-lab");
-        let former = args.former.as_deref();
+        let (root, former) = (root(workspace, &agent), args.former.as_deref());
+        let made = made.each_ref().map(PathBuf::as_path);
         install::run(workspace, release, &root, made, former, &lab)?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn announce(file: &Path) -> anyhow::Result<()> {
-    let size = std::fs::metadata(file).context("it is gone already")?.len();
+/// The folder with the unpacked Debian package of an agent.
+fn root(workspace: &Workspace, agent: &Agent) -> PathBuf {
+    workspace.target.join("package").join(agent.architecture)
+}
+
+/// Writes the Debian package, the RPM and the image, and returns their paths. `own` is the agent for this machine.
+pub(crate) fn pack(
+    workspace: &Workspace,
+    profile: &str,
+    agent: &Agent,
+    own: &Path,
+) -> anyhow::Result<[PathBuf; 3]> {
+    let step = progress::step(format!("packing the agent for {}", agent.architecture));
+    let (folder, root) = (workspace.target.join("package"), root(workspace, agent));
+    files::remove(&root)?;
+    let crates = sbom::crates(workspace)?;
+    contents::write(workspace, agent, own, &root, &sbom::document(&crates)?)?;
+    let version = env!("CARGO_PKG_VERSION");
+    let name = format!("neighsteer_{version}_{}", agent.architecture);
+    let package = folder.join(format!("{name}.deb"));
+    // The best compression takes half a minute, which a trial is not worth.
+    let is_small = profile == "release";
+    let compression = if is_small {
+        ["-Zxz", "-z9"]
+    } else {
+        ["-Zgzip", "-z1"]
+    };
+    let mut dpkg = Command::new("dpkg-deb");
+    dpkg.arg("--root-owner-group")
+        .args(compression)
+        .arg("--build");
+    exec::stdout(dpkg.arg(&root).arg(&package))?;
+    let rpm = rpm::write(workspace, agent, &root, is_small)?;
+    let image = folder.join(format!("{name}.oci.tar"));
+    image::write(agent, &root, &folder.join("image"), &image, &crates)?;
+    step.done();
+    Ok([package, rpm, image])
+}
+
+/// Prints the path and the size of a file.
+pub(crate) fn announce(file: &Path) -> anyhow::Result<()> {
+    let metadata =
+        std::fs::metadata(file).with_context(|| format!("cannot read {}", file.display()));
+    let size = metadata?.len();
     println!("{} ({:.1} MB)", file.display(), size as f64 / 1e6);
     Ok(())
 }
 
 /// Builds the agent for this machine, which also writes its manual.
-fn build(workspace: &Workspace, profile: &str, with_lab: bool) -> anyhow::Result<PathBuf> {
+pub(crate) fn build(
+    workspace: &Workspace,
+    profile: &str,
+    with_lab: bool,
+) -> anyhow::Result<PathBuf> {
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--profile", profile]);
     cargo.args(match profile {

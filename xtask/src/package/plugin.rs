@@ -65,7 +65,7 @@ impl Platform {
 }
 
 /// Builds the plugin for this machine and for these Rust targets. Returns the archives, and then the manifest.
-pub(super) fn write(
+pub(crate) fn write(
     workspace: &Workspace,
     profile: &str,
     targets: &[String],

@@ -1,0 +1,139 @@
+//! `release`: all files of a release in one folder, with their checksums.
+
+use std::{
+    path::Path,
+    process::{Command, ExitCode},
+};
+
+use anyhow::{Context as _, ensure};
+
+use crate::{
+    arm64, build_ebpf,
+    chart::{self, helm::Helm},
+    exec, files,
+    package::{self, agent::Agent, plugin},
+    workspace::Workspace,
+};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Arguments of `release`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The profile that the programs are built with. Any other than `release` is a trial, which allows uncommitted changes
+    #[arg(long, default_value = "release")]
+    profile: String,
+    /// Add the packages and the image for nodes and DPUs of arm64
+    #[arg(long)]
+    arm64: bool,
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin. It needs that target's C compiler. Repeatable
+    #[arg(long, value_name = "TARGET")]
+    plugin_target: Vec<String>,
+}
+
+/// Runs the verb.
+///
+/// # Errors
+/// If the clone is not ready for a release, or a file cannot be made.
+pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
+    // A run that fails must not leave the files of an earlier one.
+    let folder = workspace.target.join("release-files");
+    files::remove(&folder)?;
+    ensure!(
+        args.profile != "release" || git(workspace, &["status", "--porcelain"])?.is_empty(),
+        "the clone has uncommitted changes, so the programs would print a commit that is not their source: commit the changes, or try with --profile dev"
+    );
+    let changelog = files::read(&workspace.root.join("CHANGELOG.md"))?;
+    ensure!(
+        newest_version(&changelog) == Some(VERSION),
+        "the first section of CHANGELOG.md is not `## {VERSION}`"
+    );
+    ensure!(
+        build_ebpf::changed(workspace)?.is_empty(),
+        "the eBPF objects are not those of their sources: run `cargo xtask build-ebpf`, and commit what it writes"
+    );
+    chart::check(workspace)?;
+
+    let mut made = plugin::write(workspace, &args.profile, &args.plugin_target)?;
+    let own = package::build(workspace, &args.profile, false)?;
+    for program in [&own, &own.with_file_name("kubectl-neighsteer")] {
+        // `--plugin-target` may have replaced this machine's plugin.
+        if program == &own || args.plugin_target.is_empty() {
+            ensure_names_commit(workspace, program)?;
+        }
+    }
+    let mut agents = vec![Agent::own(own.clone())];
+    if args.arm64 {
+        arm64::run(workspace, &arm64::Args { release: true })?;
+        agents.push(Agent::arm64(workspace));
+    }
+    for agent in &agents {
+        made.extend(package::pack(workspace, &args.profile, agent, &own)?);
+    }
+
+    files::make_folder(&folder)?;
+    for file in made {
+        files::copy(&file, &folder.join(files::name(&file)))?;
+    }
+    let (helm, source) = (Helm::new(workspace)?, workspace.root.join(chart::PATH));
+    helm.package(&source, &folder)?;
+    let packed = folder.join(format!("neighsteer-{VERSION}.tgz"));
+    ensure!(
+        helm.template(&packed, &[], "")? == helm.template(&source, &[], "")?,
+        "the packaged chart renders other objects than its source"
+    );
+    write_checksums(&folder)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The first word of the changelog's first section.
+fn newest_version(changelog: &str) -> Option<&str> {
+    let heading = changelog
+        .lines()
+        .find_map(|line| line.strip_prefix("## "))?;
+    heading.split(' ').next()
+}
+
+/// Fails unless `--version` of a program prints the workspace's version and the clone's commit.
+fn ensure_names_commit(workspace: &Workspace, program: &Path) -> anyhow::Result<()> {
+    let head = git(workspace, &["rev-parse", "HEAD"])?;
+    let wanted = format!("{VERSION} (commit {head:.12})");
+    let printed = exec::stdout(Command::new(program).arg("--version"))?;
+    ensure!(
+        printed.contains(&wanted),
+        "{} prints {printed:?}, not {wanted}",
+        program.display()
+    );
+    Ok(())
+}
+
+/// Writes `SHA256SUMS` for `sha256sum --check`, and prints all files of the folder.
+fn write_checksums(folder: &Path) -> anyhow::Result<()> {
+    let mut all = Vec::from_iter(files::list(folder));
+    all.sort();
+    let mut sums = String::new();
+    for file in &all {
+        sums += &format!("{}  {}\n", files::sha256(file)?, files::name(file));
+        package::announce(file)?;
+    }
+    let file = folder.join("SHA256SUMS");
+    files::write(&file, sums)?;
+    package::announce(&file)
+}
+
+fn git(workspace: &Workspace, arguments: &[&str]) -> anyhow::Result<String> {
+    let mut git = Command::new("git");
+    let output = exec::stdout(git.current_dir(&workspace.root).args(arguments));
+    output.context("a release is made from a clone")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_changelog_begins_with_the_version_of_the_workspace() {
+        let changelog = include_str!("../../CHANGELOG.md");
+        assert_eq!(newest_version(changelog), Some(VERSION));
+    }
+}
