@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 
-use crate::{api, build_ebpf, chart, exec, setup, setup::tools, workspace::Workspace};
+use crate::{api, build_ebpf, chart, exec, files, setup, setup::tools, workspace::Workspace};
 
 /// Folders that a person's or a build machine's files are in.
 const FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/registry/src/"];
@@ -33,6 +33,8 @@ enum Check {
     Objects,
     /// The Helm chart, and the manifests that it renders
     Chart,
+    /// actionlint: GitHub's workflows
+    Workflows,
     /// cargo-deny, by deny.toml: licences, sources and advisories of all dependencies
     Deny,
     /// clippy of the eBPF crate, warnings denied
@@ -84,6 +86,7 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
             Check::Paths => paths(workspace),
             Check::Objects => objects(workspace),
             Check::Chart => chart::check(workspace),
+            Check::Workflows => workflows(workspace),
             Check::Deny => deny(workspace),
             Check::Ebpf => ebpf(workspace),
             Check::Clippy => clippy(workspace),
@@ -188,6 +191,13 @@ fn paths(workspace: &Workspace) -> anyhow::Result<()> {
         ),
         _ => bail!("git grep: {}", String::from_utf8_lossy(&found.stderr)),
     }
+}
+
+/// Runs actionlint without the linters that it would take from `PATH`, so that each machine finds the same.
+fn workflows(workspace: &Workspace) -> anyhow::Result<()> {
+    let mut actionlint = Command::new(setup::conda::ACTIONLINT.ensure(workspace)?);
+    actionlint.args(["-shellcheck=", "-pyflakes="]);
+    exec::inherit(actionlint.args(files::list(&workspace.root.join(".github/workflows"))))
 }
 
 /// What deny.toml says of all dependencies, those of the eBPF crate and of the fuzz targets included.

@@ -24,7 +24,7 @@ pub(crate) struct Helm(PathBuf);
 impl Helm {
     /// Fetches Helm if it is missing.
     pub(crate) fn new(workspace: &Workspace) -> anyhow::Result<Self> {
-        setup::helm::ensure(workspace).map(Self)
+        setup::conda::HELM.ensure(workspace).map(Self)
     }
 
     /// Runs `helm lint`, and fails on errors and warnings.

@@ -12,7 +12,7 @@ use crate::{
     files,
     package::image,
     progress,
-    setup::{helm, kubernetes, trees::CONTAINERS},
+    setup::{conda::HELM, kubernetes, trees::CONTAINERS},
     workspace::Workspace,
 };
 
@@ -26,7 +26,7 @@ pub(super) fn write_programs(
         ensure!(given.is_file(), "{} is not a file", given.display());
     }
     let mut programs = kubernetes::ensure(workspace)?;
-    programs.push(helm::ensure(workspace)?);
+    programs.push(HELM.ensure(workspace)?);
     CONTAINERS.ensure(workspace)?;
     for name in ["containerd", "containerd-shim-runc-v2", "ctr", "runc"] {
         programs.push(CONTAINERS.unwrapped(workspace, name)?);

@@ -1,8 +1,8 @@
 //! `setup`: fetches what the lab and the tests run. Compilers are installed by the verbs that need them.
 
 mod archive;
+pub(crate) mod conda;
 pub(crate) mod fresh;
-pub(crate) mod helm;
 mod kept;
 pub(crate) mod kernels;
 pub(crate) mod kubernetes;

@@ -1,0 +1,64 @@
+//! Static programs that Debian does not have: pinned builds of conda-forge.
+
+use std::{path::PathBuf, process::Command};
+
+use anyhow::Context as _;
+
+use super::tools;
+use crate::{exec, files, progress, workspace::Workspace};
+
+/// A program that is one file.
+pub(crate) struct Program {
+    name: &'static str,
+    /// The package of conda-forge that has the program.
+    package: &'static str,
+    version: &'static str,
+}
+
+/// Renders and packages the chart.
+pub(crate) const HELM: Program = Program {
+    name: "helm",
+    package: "kubernetes-helm",
+    version: "4.2.0",
+};
+
+/// Checks GitHub's workflows.
+pub(crate) const ACTIONLINT: Program = Program {
+    name: "actionlint",
+    package: "actionlint",
+    version: "1.7.12",
+};
+
+impl Program {
+    /// The program's path. micromamba installs a missing program; without micromamba, the one in `PATH` is taken.
+    pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<PathBuf> {
+        let Self {
+            name,
+            package,
+            version,
+        } = self;
+        let (folder, _lock) = tools::folder(workspace, &format!("{name}-{version}"))?;
+        let program = folder.join(name);
+        if program.is_file() {
+            return Ok(program);
+        }
+        let Some(micromamba) = exec::find_program("micromamba") else {
+            return exec::find_program(name).with_context(|| {
+                format!("missing: {name}; install {name} {version} or micromamba in PATH")
+            });
+        };
+        let step = progress::step(format!("fetching {name}"));
+        let prefix = folder.join("prefix");
+        files::remove(&prefix)?;
+        let mut create = Command::new(micromamba);
+        create.args(["create", "--yes", "--prefix"]).arg(&prefix);
+        create.args(["--override-channels", "--channel", "conda-forge"]);
+        create.arg(format!("{package}={version}"));
+        exec::watched(&mut create, &step).with_context(|| format!("cannot fetch {name}"))?;
+        // The program is moved last, so that an interrupted run leaves no part of it.
+        files::rename(&prefix.join("bin").join(name), &program)?;
+        files::remove(&prefix)?;
+        step.done();
+        Ok(program)
+    }
+}
