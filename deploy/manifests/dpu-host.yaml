@@ -17,8 +17,6 @@ spec:
       # The new pod starts beside the old one. Its agent checks that it could work, and takes over.
       maxSurge: 5%
       maxUnavailable: 0
-  # The old agent stands by for this time. If the new one ends meanwhile, the old one stays and the rollout stops.
-  minReadySeconds: 40
   template:
     metadata:
       labels:
@@ -64,6 +62,7 @@ spec:
             # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
           # These probes fail only if the agent hangs, not because of an incident.
+          # The old pod stays for the readiness probe's delay. If the new agent ends meanwhile, the rollout stops.
           livenessProbe:
             failureThreshold: 8
             httpGet:
@@ -78,6 +77,7 @@ spec:
               host: 127.0.0.1
               path: /readyz
               port: 9477
+            initialDelaySeconds: 40
             periodSeconds: 10
             timeoutSeconds: 5
           startupProbe:

@@ -185,7 +185,14 @@ impl Chart<'_> {
                 ends_first(json!("5%")),
             ),
         ] {
+            let delay = json!(variable.is_string().then_some(40));
             let fields = [
+                // With `maxSurge`, this field stalls the DaemonSet controller.
+                ("minReadySeconds", Value::Null),
+                (
+                    "template/spec/containers/0/readinessProbe/initialDelaySeconds",
+                    delay,
+                ),
                 ("updateStrategy/rollingUpdate", update),
                 ("template/spec/containers/0/env/1/name", variable),
             ];

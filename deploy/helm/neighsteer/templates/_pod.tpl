@@ -106,9 +106,13 @@ readinessProbe:
 {{- end }}
 
 {{- define "neighsteer.probes" }}
-{{- $port := .global.neighsteer.localPort }}
+{{- $port := .top.global.neighsteer.localPort }}
 {{- $probes := include "neighsteer.defaultProbes" $port | fromYaml }}
-{{- range $name, $given := pick . "livenessProbe" "readinessProbe" }}
+{{- if .surge }}
+{{- /* Not minReadySeconds: the DaemonSet controller keeps one timer for all pods, and a rollout with maxSurge stalls if two are ready within that time. */}}
+{{- $_ := set $probes.readinessProbe "initialDelaySeconds" 40 }}
+{{- end }}
+{{- range $name, $given := pick .top "livenessProbe" "readinessProbe" }}
 {{- $probe := mergeOverwrite (get $probes $name) ($given | default dict | deepCopy) }}
 {{- if or $probe.exec $probe.tcpSocket $probe.grpc }}
 {{- /* A probe has one handler. */}}

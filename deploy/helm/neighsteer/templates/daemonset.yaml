@@ -42,10 +42,6 @@ spec:
       maxUnavailable: {{ $kind.maxUnavailable }}
       {{- end }}
     {{- end }}
-  {{- if $surge }}
-  # The old agent stands by for this time. If the new one ends meanwhile, the old one stays and the rollout stops.
-  minReadySeconds: 40
-  {{- end }}
   template:
     metadata:
       labels:
@@ -107,7 +103,10 @@ spec:
             {{- end }}
           {{- if eq $command "agent" }}
           # These probes fail only if the agent hangs, not because of an incident.
-          {{- include "neighsteer.probes" $top | nindent 10 }}
+          {{- if $surge }}
+          # The old pod stays for the readiness probe's delay. If the new agent ends meanwhile, the rollout stops.
+          {{- end }}
+          {{- include "neighsteer.probes" (dict "top" $top "surge" $surge) | nindent 10 }}
           {{- end }}
           securityContext:
             {{- include "neighsteer.securityContext" $top | nindent 12 }}

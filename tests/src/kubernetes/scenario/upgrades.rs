@@ -96,7 +96,7 @@ fn old_agents_stay(
     let before = pods()?;
     scene.follow_docs(upgrade)?;
     until("a new pod to fail", has_failed)?;
-    // Longer than `minReadySeconds`, after which a pod that seemed ready would have replaced the old one.
+    // Longer than the readiness probe's delay, after which a pod that seemed ready would have replaced the old one.
     let rollout = format!("{KUBECTL} rollout status daemonset neighsteer --timeout 60s");
     scene.cluster.user.attempt(&rollout)?.ending_with(1)?;
     scene.follow_docs(docs::ROLL_BACK)?;

@@ -31,6 +31,9 @@ mod tests {
     #[test]
     fn the_version_is_the_first_word_with_and_without_a_commit() {
         assert_eq!(short(None), VERSION);
-        assert_eq!(short(Some("5ecc4e67")), format!("{VERSION} (commit 5ecc4e67)"));
+        assert_eq!(
+            short(Some("5ecc4e67")),
+            format!("{VERSION} (commit 5ecc4e67)")
+        );
     }
 }

@@ -4,7 +4,7 @@
 //! without this flag ignores the request, so the new one waits until that agent ends.
 //!
 //! Both pods share the host's ports, and the agent with the lock answers the probes of both. Kubernetes keeps the old pod, and
-//! stops the rollout, as long as the new pod ends before the chart's `minReadySeconds` are over. Once the old pod is gone,
+//! stops the rollout, as long as the new agent ends within the initial delay of the chart's readiness probe. Once the old pod is gone,
 //! a failure of the new one no longer stops a DaemonSet with `maxSurge`. That is why the new agent takes over so early.
 
 use std::{
@@ -185,7 +185,7 @@ mod tests {
     fn the_chart_keeps_the_old_pod_for_longer_than_the_checks_or_a_hang_can_take() {
         let manifest = include_str!("../../../../../../deploy/manifests/steer.yaml");
         let mut lines = manifest.lines();
-        let seconds = lines.find_map(|line| line.strip_prefix("  minReadySeconds: "));
+        let seconds = lines.find_map(|line| line.trim().strip_prefix("initialDelaySeconds: "));
         let kept = Duration::from_secs(seconds.unwrap().parse().unwrap());
         let longest = CHECK_TIMEOUT.max(crate::agent::process::watchdog::LONGEST_HANG);
         assert!(kept >= longest + Duration::from_secs(5));
