@@ -5,29 +5,36 @@ pub mod relay;
 
 pub(crate) mod root {
     pub use super::relay;
-    pub use crate::incidents as book;
+    pub use crate::{
+        base::{lenient, time},
+        diagnosis::{audit, incidents, incidents as book, why},
+        mirroring::{mirror, statics, writer},
+        model::{frames, gateway, nodes, representor, rows, topology},
+        resolving::scans,
+        steering::{plan, redirect, stand_down},
+    };
 }
 
 pub(crate) mod audit {
-    pub use crate::audit::{
+    pub use crate::diagnosis::audit::{
         Delivery as Sight, RESUBMIT_LIMIT as LOOKUP_LIMIT, TracedFrame as Question,
         deliveries as sights,
     };
-    pub use crate::frames::{FrameError, Message, Neighbour};
+    pub use crate::model::frames::{FrameError, Message, Neighbour};
 }
 
 pub(crate) mod incidents {
-    pub use crate::incidents::{
+    pub use crate::diagnosis::incidents::{
         Diagnosis as Issue, FdbKey as Station, FdbSnapshot as Look, NeighborTable as Book,
         SenderCounts as Claimed, VlanAddress as Place,
     };
     use crate::{
-        gateway::Gateway,
-        incidents::{
+        base::time::{Millis, Now},
+        diagnosis::incidents::{
             AgentMode, Evidence, Finding, Incident, Incidents, Inspection, KernelTable, Listed,
             MeterDrops, MeterHistory, OwnAddresses,
         },
-        time::{Millis, Now},
+        model::gateway::Gateway,
     };
 
     fn inspect<T>(evidence: Evidence<'_>, now: Now, take: impl FnOnce(&Inspection<'_>) -> T) -> T {
@@ -100,17 +107,17 @@ pub(crate) mod incidents {
 
 pub(crate) mod mirror {
     pub use crate::{
-        time::{Millis, Now},
-        writer::{BatchId, Errors, Failure, FailureKind},
+        base::time::{Millis, Now},
+        mirroring::writer::{BatchId, Errors, Failure, FailureKind},
     };
 }
 
 pub(crate) mod statics {
-    pub use crate::writer::{BatchId, Errors, Failure, FailureKind, Guard};
+    pub use crate::mirroring::writer::{BatchId, Errors, Failure, FailureKind, Guard};
 }
 
 pub(crate) mod topology {
-    pub use crate::topology::{LocalRouter as Place, local_routers as places};
+    pub use crate::model::topology::{LocalRouter as Place, local_routers as places};
 }
 
 /// Methods that have other names now.
@@ -118,10 +125,10 @@ mod methods {
     use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
     use crate::{
+        base::time::Now,
         ids::Mac,
-        mirror::{GroupMembers, Mirror, NextHopMoved},
-        scans::Scanners,
-        time::Now,
+        mirroring::mirror::{GroupMembers, Mirror, NextHopMoved},
+        resolving::scans::Scanners,
     };
 
     impl Mirror {
@@ -170,5 +177,5 @@ mod methods {
 }
 
 pub(crate) mod why {
-    pub use crate::why::legacy::{Answer, Facts, Step, Wire, follow};
+    pub use crate::diagnosis::why::legacy::{Answer, Facts, Step, Wire, follow};
 }

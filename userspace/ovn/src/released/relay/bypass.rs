@@ -10,8 +10,11 @@ use std::{
 
 use super::{offers::reply, packet_ins::Offer};
 use crate::{
-    gateway::Gateway, ids::Mac, mirror::Mirror, redirect::Announcement, time::Millis,
-    topology::BridgeGroup,
+    base::time::Millis,
+    ids::Mac,
+    mirroring::mirror::Mirror,
+    model::{gateway::Gateway, topology::BridgeGroup},
+    steering::redirect::Announcement,
 };
 
 /// For how long a correction may overtake a later frame of the same address, ms.

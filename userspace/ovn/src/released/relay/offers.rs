@@ -7,12 +7,11 @@ use super::{
     recipients::Frame,
 };
 use crate::{
-    frames::Neighbour,
+    base::time::{Millis, Now},
     ids::Mac,
-    mirror::Mirror,
-    scans::Scanners,
-    time::{Millis, Now},
-    topology::BridgeGroup,
+    mirroring::mirror::Mirror,
+    model::{frames::Neighbour, topology::BridgeGroup},
+    resolving::scans::Scanners,
 };
 
 /// Passes the followers' requests to the bridge's mirror and, if scans are limited, to `scanners`. Returns a reply for

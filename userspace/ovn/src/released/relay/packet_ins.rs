@@ -11,10 +11,10 @@ use neighsteer_common::{Act, Bytes, Recognised};
 
 use super::recipients::{Frame, Relay};
 use crate::{
+    base::time::Millis,
     ids::{Mac, OfPort},
     openflow::{FrameCopy, Port},
-    redirect::Announcement,
-    time::Millis,
+    steering::redirect::Announcement,
 };
 
 /// Addresses that one port can request until the driver takes them, which is within milliseconds.

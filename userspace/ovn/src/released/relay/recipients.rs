@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use crate::{ids::OfPort, openflow::PACKET_IN_RATE, resolver::BUFFER_TIMEOUT_MS, time::Millis};
+use crate::{
+    base::time::Millis, ids::OfPort, openflow::PACKET_IN_RATE,
+    resolving::resolver::BUFFER_TIMEOUT_MS,
+};
 
 /// Addresses that one port waits for. A tenant that scans displaces its own requests only.
 const MAX_REQUESTS: usize = 256;

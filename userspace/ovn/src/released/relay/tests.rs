@@ -5,16 +5,18 @@ use super::{
     *,
 };
 use crate::{
+    base::time::{Millis, Now},
     fixtures::{Network, Node},
-    frames::{Message, Neighbour},
     ids::{Mac, OfPort},
-    mirror::{BindingRow, GroupMembers, Mirror, Settings},
+    mirroring::mirror::{BindingRow, GroupMembers, Mirror, Settings},
+    model::{
+        frames::{Message, Neighbour},
+        topology::{BridgeGroup, GatewayRouter},
+    },
     openflow::{FrameCopy, PACKET_IN_RATE, Port},
     ovsdb::Uuid,
-    redirect::Announcement,
-    scans::Scanners,
-    time::{Millis, Now},
-    topology::{BridgeGroup, GatewayRouter},
+    resolving::scans::Scanners,
+    steering::redirect::Announcement,
 };
 
 const NOW: Now = Now {

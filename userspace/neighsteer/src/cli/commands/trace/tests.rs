@@ -16,7 +16,7 @@ fn report(decision_of: &[u8]) -> Report {
     let group = group();
     let verdict = classify(&Bytes::from(decision_of), Some(&group.policy()));
     let translation = Translation::parse(include_str!(
-        "../../../../../ovn/src/audit/tests/two_routers.txt"
+        "../../../../../ovn/src/diagnosis/audit/tests/two_routers.txt"
     ));
     let names = PortNames::default();
     let mut seen_by = sights(&group, &names, &translation);

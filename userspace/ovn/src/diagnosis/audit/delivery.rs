@@ -1,0 +1,206 @@
+//! Which routers see a frame, and whether the flow table does what the classifier says.
+
+use std::sync::Arc;
+
+use neighsteer_common::Decision;
+use serde::Serialize;
+
+use super::{PortNames, Translation, translation::Step};
+use crate::{
+    model::topology::BridgeGroup,
+    openflow::Port,
+    steering::plan::{
+        BYPASS_PRIORITY, COOKIE, REPLIES_TABLE, STEERING_PRIORITY, is_service_priority,
+    },
+};
+
+/// A gateway router, or a network behind another patch port, that a frame gets to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Delivery {
+    /// The router; `None` behind a port that is no gateway router's.
+    pub router: Option<Arc<str>>,
+    /// Whether it is the group's source.
+    pub is_source: bool,
+    /// The patch port on the bridge, or the port behind it.
+    pub port: Arc<str>,
+    /// Lookups behind the port.
+    pub lookups: usize,
+    /// Whether a binding is learned from the frame there.
+    pub learns: bool,
+    /// Whether the limit of resubmits cut its way short.
+    pub cut_off: bool,
+}
+
+/// The routers and networks behind the patch ports that a frame went out by, in that order. Without a second
+/// lookup there the frame was dropped at once (another VLAN's, or by the limit of resubmits): not seen.
+#[must_use]
+pub fn deliveries(
+    group: &BridgeGroup,
+    names: &PortNames,
+    translation: &Translation,
+) -> Vec<Delivery> {
+    let mut deliveries: Vec<Delivery> = Vec::new();
+    let mut inside = false;
+    for visit in &translation.visits {
+        if visit.depth != 1 {
+            // Further bridges behind the first are part of the same way.
+            if let (true, true, Some(delivery)) = (inside, visit.depth > 1, deliveries.last_mut()) {
+                delivery.lookups += visit.steps.len();
+                delivery.learns |= visit.to_controller > 0;
+                delivery.cut_off |= visit.cut_off;
+            }
+            continue;
+        }
+        inside = visit.steps.len() > 1;
+        if !inside {
+            continue;
+        }
+        let peer = visit.in_port.as_deref().unwrap_or("?");
+        let port = names.behind(peer).map_or_else(
+            || format!("{} of {}", peer, visit.bridge).into(),
+            Arc::clone,
+        );
+        let router = group.routers().find(|router| router.patch_port == port);
+        deliveries.push(Delivery {
+            router: router.map(|it| Arc::clone(&it.name)),
+            is_source: router.is_some_and(|it| it.name == group.source.name),
+            port,
+            lookups: visit.steps.len(),
+            learns: visit.to_controller > 0,
+            cut_off: visit.cut_off,
+        });
+    }
+    deliveries
+}
+
+/// The routers that see a frame by design, not only because they have just sent a request: a learnt flow hands a
+/// follower the replies for a while, and matches only some bits of the address.
+pub fn unrequested<'a>(
+    translation: &'a Translation,
+    deliveries: &'a [Delivery],
+) -> impl Iterator<Item = &'a Delivery> {
+    let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
+    let learnt = visits
+        .flat_map(|it| &it.steps)
+        .filter(|it| it.table == REPLIES_TABLE);
+    let outputs = learnt.flat_map(|step| &step.actions);
+    let mut ports: Vec<_> = outputs
+        .filter_map(|it| it.strip_prefix("output:"))
+        .collect();
+    deliveries.iter().filter(move |delivery| {
+        let requested = ports.iter().position(|port| **port == *delivery.port);
+        requested.map(|at| ports.remove(at)).is_none() && delivery.router.is_some()
+    })
+}
+
+/// A difference between the classifier and the flow table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[serde(tag = "disagreement", rename_all = "kebab-case")]
+pub enum Disagreement {
+    /// A frame to steer that no steering flow takes.
+    #[error("the classifier says {decision}, and {}", taken_by(*priority, *none_installed))]
+    NotSteered {
+        /// The classifier's decision.
+        decision: &'static str,
+        /// The priority of the flow that takes it, if one does.
+        priority: Option<u16>,
+        /// Whether the bridge has no steering flow at all.
+        none_installed: bool,
+    },
+    /// A frame that is not to be steered and that a steering flow takes.
+    #[error("the classifier says {decision}, and a steering flow takes the frame")]
+    Steered {
+        /// The classifier's decision.
+        decision: &'static str,
+    },
+    /// A frame that followers see, though it is to be steered or flooded.
+    #[error("no follower should see the frame, and {followers} do")]
+    SeenByFollowers {
+        /// How many do.
+        followers: usize,
+    },
+    /// A steered frame that the source does not see.
+    #[error("the source does not see the frame")]
+    NotSeenBySource,
+}
+
+fn taken_by(priority: Option<u16>, none_installed: bool) -> String {
+    match priority {
+        _ if none_installed => "the bridge has no steering flow".to_owned(),
+        Some(priority) => format!("a flow of priority {priority} takes the frame"),
+        None => "no flow takes the frame".to_owned(),
+    }
+}
+
+/// One frame, and the state of its bridge.
+#[derive(Clone, Copy, Debug)]
+pub struct TracedFrame<'a> {
+    /// The bridge's group.
+    pub group: &'a BridgeGroup,
+    /// The port that the frame comes in by.
+    pub in_port: Port,
+    /// The classifier's decision.
+    pub decision: Decision,
+    /// Whether the frame is in a VLAN, as its tag says.
+    pub is_tagged: bool,
+    /// Whether any steering flow is installed.
+    pub is_steered: bool,
+}
+
+/// Compares the decision with the flows that a frame took. The design says nothing of frames that come in by
+/// other ports than external-ingress ports.
+#[must_use]
+pub fn disagreements(
+    frame: TracedFrame<'_>,
+    translation: &Translation,
+    deliveries: &[Delivery],
+) -> Vec<Disagreement> {
+    let (group, decision) = (frame.group, frame.decision);
+    let mut ingress = group.ingress_ports();
+    if !ingress.any(|port| frame.in_port == Port::Number(port.ofport)) {
+        return Vec::new();
+    }
+    let first = translation.visits.first().and_then(|it| it.steps.first());
+    let takes = first.is_some_and(is_steering);
+    // The classifier does not know service addresses. Its decision holds for them if no follower sees the frame.
+    let is_for_service = frame.is_steered && first.is_some_and(is_for_service);
+    let must_reach_source = decision.is_steered() && !is_for_service;
+    let mut found = Vec::new();
+    match (decision.is_steered(), takes) {
+        (true, false) if !is_for_service => found.push(Disagreement::NotSteered {
+            decision: decision.name(),
+            priority: first.and_then(|step| step.priority),
+            none_installed: !frame.is_steered,
+        }),
+        (false, true) => found.push(Disagreement::Steered {
+            decision: decision.name(),
+        }),
+        _ => {}
+    }
+    if decision.is_steered() || decision == Decision::Flood {
+        let routers = unrequested(translation, deliveries);
+        let followers = routers.filter(|it| !it.is_source).count();
+        if followers > 0 {
+            found.push(Disagreement::SeenByFollowers { followers });
+        }
+        // Without a gateway VLAN the flows steer frames of any VLAN, and the integration bridge takes
+        // untagged ones alone from a localnet port without a tag.
+        let is_dropped = frame.is_tagged && group.gateway_vlan.is_none();
+        if must_reach_source && !is_dropped && !deliveries.iter().any(|it| it.is_source) {
+            found.push(Disagreement::NotSeenBySource);
+        }
+    }
+    found
+}
+
+fn is_steering(step: &Step) -> bool {
+    step.table == 0 && step.priority == Some(STEERING_PRIORITY)
+}
+
+/// Whether it is OVN-Kubernetes' flow for the requests of a service address, or ours above that.
+fn is_for_service(step: &Step) -> bool {
+    let has_target = ["arp_tpa=", "nd_target="].map(|field| step.matched.contains(field));
+    let is_theirs = step.priority == Some(BYPASS_PRIORITY) && has_target.contains(&true);
+    let is_ours = step.cookie == COOKIE && step.priority.is_some_and(is_service_priority);
+    step.table == 0 && (is_theirs || is_ours)
+}

@@ -1,0 +1,156 @@
+//! What followers know where another program mirrors: their rows beside the source's, router by router.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use serde::Serialize;
+
+use super::Finding;
+use crate::{
+    base::{text::names, time::Now},
+    diagnosis::incidents::BindingTable,
+    ids::Mac,
+    mirroring::{
+        mirror::{BindingRow, GroupMembers, RowState, ServerClock, Settings, compare},
+        statics::{Masquerade, StaticRow},
+    },
+    model::topology::BridgeGroup,
+    ovsdb::Uuid,
+};
+
+/// A row that is younger at the source may be in flight.
+const IN_FLIGHT_MS: i64 = 1_000;
+/// So long a packet waits in OVN for the row of its neighbour.
+const OVN_BUFFER_TIMEOUT_MS: i64 = 10_000;
+
+/// The rows of one follower that are not what the design wants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
+#[error("{router} {}", self.text())]
+pub struct RouterRows {
+    /// The router.
+    pub router: Arc<str>,
+    /// Neighbours that the source has known for 1 to 10 s, and this router does not: its packets may wait.
+    pub late: BTreeSet<IpAddr>,
+    /// Neighbours that the source has known for longer, and nodes that other followers know.
+    pub missing: BTreeSet<IpAddr>,
+    /// Right rows that expire soon, and before the source's.
+    pub stale: BTreeSet<IpAddr>,
+    /// Rows with another MAC than the source's.
+    pub wrong: BTreeSet<IpAddr>,
+}
+
+impl RouterRows {
+    /// What is wrong, and with which neighbours.
+    fn kinds(&self) -> impl Iterator<Item = (&'static str, &BTreeSet<IpAddr>)> {
+        let kinds = [
+            ("waits for", &self.late),
+            ("lacks", &self.missing),
+            ("has an old row for", &self.stale),
+            ("has another MAC for", &self.wrong),
+        ];
+        kinds.into_iter().filter(|(_, ips)| !ips.is_empty())
+    }
+
+    fn text(&self) -> String {
+        let kinds = self.kinds();
+        let kinds = kinds.map(|(kind, ips)| format!("{kind} {}", names(ips)));
+        kinds.collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// Compares the rows of a bridge's followers with the source's. A node's address has either a dynamic row for
+/// each follower or a static one: what one follower has, all must have.
+#[must_use]
+pub fn mirrored(
+    group: &BridgeGroup,
+    rows: &[&BindingRow],
+    statics: &[StaticRow],
+    now: Now,
+) -> Vec<Finding> {
+    let nodes = nodes(group, statics);
+    let members = GroupMembers::of(group, Arc::new(nodes.keys().copied().collect()));
+    // The design lets a program refresh rows as late as it likes, if only they do not expire.
+    let settings = Settings {
+        cooldown_ms: Some(u64::MAX),
+        ..Settings::default()
+    };
+    let clock = ServerClock::from_rows(rows, &members, now);
+    let of_source = rows
+        .iter()
+        .filter(|row| row.port == group.source.external_port);
+    // The table distinguishes rows by their UUIDs, which callers need not have set.
+    let numbered = of_source.zip(0..).map(|(row, number)| BindingRow {
+        uuid: Uuid(uuid::Uuid::from_u128(number)),
+        ..(*row).clone()
+    });
+    let table = BindingTable::of_rows(numbered);
+    let learnt = table.of_routers([&group.source]);
+    let mut routers: BTreeMap<&str, RouterRows> = BTreeMap::new();
+    for follower in &group.followers {
+        let rows = routers.entry(&follower.external_port).or_default();
+        rows.router = Arc::clone(&follower.name);
+    }
+    for compared in compare(rows, &members, &settings, &clock, now) {
+        let Some(router) = routers.get_mut(&*compared.follower.port) else {
+            continue;
+        };
+        let known = learnt
+            .of_source(compared.ip)
+            .map_or(0, |(_, timestamp)| timestamp);
+        let age = now.wall_ms.saturating_sub(known);
+        let place = match compared.state {
+            RowState::Right | RowState::Expiring | RowState::Unasked => continue,
+            RowState::Stale => &mut router.stale,
+            _ if age < IN_FLIGHT_MS => continue,
+            RowState::Wrong => &mut router.wrong,
+            _ if age < OVN_BUFFER_TIMEOUT_MS => &mut router.late,
+            _ => &mut router.missing,
+        };
+        place.insert(compared.ip);
+    }
+    for (ip, macs) in &nodes {
+        let learnt = learnt.of_source(*ip).map(|(mac, _)| mac);
+        let right = learnt.or_else(|| most_frequent(macs.values().copied().flatten()));
+        for (port, router) in &mut routers {
+            match macs.get(*port) {
+                None => router.missing.insert(*ip),
+                Some(mac) => *mac != right && router.wrong.insert(*ip),
+            };
+        }
+    }
+    let routers = routers.into_values();
+    let wrong = routers.filter(|it| it.kinds().next().is_some());
+    wrong.map(Finding::Rows).collect()
+}
+
+/// The MACs that static rows of followers give to nodes, by address and port.
+fn nodes<'a>(
+    group: &BridgeGroup,
+    statics: &'a [StaticRow],
+) -> BTreeMap<IpAddr, BTreeMap<&'a str, Option<Mac>>> {
+    let gateways = Masquerade::default();
+    let followers: BTreeSet<&str> = group
+        .followers
+        .iter()
+        .map(|it| &*it.external_port)
+        .collect();
+    let mut nodes: BTreeMap<IpAddr, BTreeMap<&str, Option<Mac>>> = BTreeMap::new();
+    for row in statics.iter().filter(|row| followers.contains(&*row.port)) {
+        if let Some(ip) = row.ip.filter(|ip| !gateways.contains(*ip)) {
+            nodes.entry(ip).or_default().insert(&row.port, row.mac);
+        }
+    }
+    nodes
+}
+
+fn most_frequent(macs: impl Iterator<Item = Mac>) -> Option<Mac> {
+    let mut counts: BTreeMap<Mac, usize> = BTreeMap::new();
+    for mac in macs {
+        *counts.entry(mac).or_default() += 1;
+    }
+    let most = counts.into_iter().max_by_key(|(_, count)| *count);
+    most.map(|(mac, _)| mac)
+}

@@ -1,0 +1,180 @@
+//! Where a bridge differs from the design (OKEP-6691) with `disable-udn-arp-ndp-flood` on. Pure: a group,
+//! the bridge's flows, ports and forwarding table, and translations of frames in; findings out.
+
+mod delivery;
+mod fields;
+mod finding;
+mod leads;
+mod mirrored;
+mod observed;
+mod reach;
+mod region;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod translation;
+
+use std::{net::IpAddr, sync::Arc};
+
+use serde::Serialize;
+
+pub use crate::released::audit::*;
+pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
+pub use fields::Fields;
+pub use finding::{FanOut, Finding};
+pub use mirrored::{RouterRows, mirrored};
+pub use observed::{Observed, PortNames};
+pub use reach::TrafficKind;
+pub use translation::{DatapathPorts, RESUBMIT_LIMIT, Step, Translation, Visit};
+
+use crate::{
+    ids::Mac,
+    model::{
+        frames::ALL_NODES,
+        rows::Rows,
+        topology::{BridgeGroup, Topology},
+    },
+    openflow::Flow,
+    steering::plan::{BridgePlan, COOKIE, RESOLVER_LEASE, is_steering},
+};
+
+/// A neighbour that does not exist: a locally administered address.
+const PROBE_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
+
+/// The result for one bridge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BridgeAudit {
+    /// The bridge.
+    pub bridge: Arc<str>,
+    /// Whether a flow of priority 52 is installed.
+    pub steered: bool,
+    /// Its differences from the design.
+    pub findings: Vec<Finding>,
+    /// The cost of each measured frame.
+    pub lookups: Vec<Lookups>,
+}
+
+/// The cost of one frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Lookups {
+    /// The frame.
+    pub frame: TrafficKind,
+    /// Lookups in flow tables, against [`RESUBMIT_LIMIT`].
+    pub lookups: usize,
+    /// Whether the limit was reached.
+    pub over_limit: bool,
+    /// How many gateway routers see it.
+    pub routers: usize,
+    /// Whether the source is one of them.
+    pub source: bool,
+}
+
+/// Checks one bridge against its plan with the gate on: the plan has the flows that must be installed. A
+/// bridge without any steering flow is one finding, beside its fan-out.
+#[must_use]
+pub fn audit(
+    group: &BridgeGroup,
+    plan: &BridgePlan,
+    observed: &Observed,
+    lookups: Vec<Lookups>,
+) -> BridgeAudit {
+    let steered = is_steered(observed);
+    let mut findings = Vec::new();
+    if steered {
+        findings.extend(rules::flows(group, plan, observed));
+        findings.extend(rules::flood_flags(group, observed));
+        findings.extend(rules::forwarding_entry(plan, observed));
+    } else {
+        findings.push(Finding::NotSteered);
+    }
+    findings.extend(rules::addresses(group));
+    let fan_outs = reach::fan_outs(group, observed);
+    let shadowed = rules::shadowed(plan, observed, &fan_outs);
+    findings.extend(fan_outs.into_iter().map(Finding::FanOut));
+    findings.extend(shadowed);
+    if steered {
+        let receivers = rules::receivers(&lookups, &findings);
+        findings.extend(receivers);
+    }
+    let over = lookups.iter().filter(|it| it.over_limit);
+    findings.extend(over.map(|it| Finding::LookupLimit {
+        frame: it.frame,
+        lookups: it.lookups,
+    }));
+    BridgeAudit {
+        bridge: Arc::clone(&group.bridge),
+        steered,
+        findings,
+        lookups,
+    }
+}
+
+/// The bridges that have gateway routers but no group, with the reason.
+#[must_use]
+pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
+    let is_bridge = |name: &str| rows.bridges.values().any(|bridge| *bridge.name == *name);
+    let skipped = topology.skipped.iter().filter(|it| is_bridge(&it.object));
+    let audits = skipped.map(|skipped| BridgeAudit {
+        bridge: Arc::clone(&skipped.object),
+        steered: false,
+        findings: vec![Finding::LeftOut {
+            reason: skipped.reason.to_string(),
+        }],
+        lookups: Vec::new(),
+    });
+    audits.collect()
+}
+
+/// Whether any steering flow is installed.
+#[must_use]
+pub fn is_steered(observed: &Observed) -> bool {
+    let mut flows = observed.flows.iter();
+    flows.any(|it| is_steering(&it.flow))
+}
+
+/// Whether an agent holds the resolver's lease; `None` if the bridge has no flows of ours that depend on it.
+#[doc(hidden)]
+#[must_use]
+pub fn resolver_lease(observed: &Observed) -> Option<bool> {
+    let flows = || observed.flows.iter().map(|installed| &installed.flow);
+    // Earlier releases have no lease, and other flows at the resolver's priorities in table 0.
+    let is_resolvers =
+        |flow: &Flow| flow.cookie == COOKIE && flow.table != 0 && rules::is_for_resolver(flow);
+    let has_resolver = flows().any(is_resolvers);
+    has_resolver.then(|| flows().any(|flow| flow.cookie == RESOLVER_LEASE.cookie))
+}
+
+/// The frames to measure, of the families that the group has: a unicast ARP reply, a unicast
+/// Neighbor Advertisement, an ARP announcement to all, a Neighbor Advertisement to all nodes.
+#[must_use]
+pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
+    let mut probes = Vec::new();
+    let address = |is_v4| (group.node_addresses.iter()).find(|it| it.is_ipv4() == is_v4);
+    if let Some(&node) = address(true) {
+        let ip = neighbour_of(node);
+        probes.push((TrafficKind::UnicastArp, Message::ArpReply, ip, node));
+        probes.push((TrafficKind::BroadcastArp, Message::ArpRequest, ip, ip));
+    }
+    if let Some(&node) = address(false) {
+        let (ip, message) = (neighbour_of(node), Message::NeighborAdvertisement);
+        probes.push((TrafficKind::UnicastNa, message, ip, node));
+        probes.push((TrafficKind::MulticastNa, message, ip, ALL_NODES.into()));
+    }
+    let frame = |(kind, message, ip, to)| {
+        let neighbour = Neighbour {
+            message,
+            to,
+            ..Neighbour::answer(group, ip, PROBE_MAC)
+        };
+        Some((kind, neighbour.to_frame().ok()?))
+    };
+    probes.into_iter().filter_map(frame).collect()
+}
+
+/// An address beside the node's, in any network that has more than the node.
+fn neighbour_of(node: IpAddr) -> IpAddr {
+    match node {
+        IpAddr::V4(address) => IpAddr::V4((address.to_bits() ^ 1).into()),
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() ^ 1).into()),
+    }
+}

@@ -1,0 +1,122 @@
+//! The bridge as it is.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    ids::OfPort,
+    model::rows::Rows,
+    openflow::{InstalledFlow, Port, PortDescription, unixctl::FdbEntry},
+};
+
+/// One bridge as it is.
+#[derive(Clone, Debug, Default)]
+pub struct Observed {
+    /// All of its flows, with any cookie.
+    pub flows: Vec<InstalledFlow>,
+    /// Its ports as it describes them over OpenFlow.
+    pub ports: Vec<PortDescription>,
+    /// Its forwarding table.
+    pub fdb: Vec<FdbEntry>,
+    /// The names of its ports.
+    pub names: PortNames,
+}
+
+/// The names of all bridges' ports by number, which OpenFlow cuts off, and the patches of one bridge.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PortNames {
+    bridge: Arc<str>,
+    names: BTreeMap<Arc<str>, BTreeMap<OfPort, Arc<str>>>,
+    /// The numbers of patch ports.
+    pub(super) patches: BTreeSet<OfPort>,
+    /// The ports of this bridge that are in a VLAN of their own: flows see their frames without a tag.
+    pub(super) access: BTreeSet<Arc<str>>,
+    /// The port on this bridge, by the name of the other bridge's end of the same patch.
+    peers: BTreeMap<Arc<str>, Arc<str>>,
+}
+
+impl PortNames {
+    /// Reads them out of the switch's rows. The two ends of a patch have the same localnet port, which
+    /// ovn-controller made both for (`external_ids:ovn-localnet-port`).
+    #[must_use]
+    pub fn of(rows: &Rows, bridge: &str) -> Self {
+        let mut found = Self {
+            bridge: bridge.into(),
+            ..Self::default()
+        };
+        let mut here: BTreeMap<&str, &Arc<str>> = BTreeMap::new();
+        let mut elsewhere = Vec::new();
+        for row in rows.bridges.values() {
+            let is_own = &*row.name == bridge;
+            let names = found.names.entry(Arc::clone(&row.name)).or_default();
+            for port in row.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
+                match port.external_ids.get("ovn-localnet-port") {
+                    Some(localnet) if is_own => drop(here.insert(localnet, &port.name)),
+                    Some(localnet) => elsewhere.push((localnet, &port.name)),
+                    None => {}
+                }
+                if is_own && port.is_tagged {
+                    found.access.insert(Arc::clone(&port.name));
+                }
+                let interfaces = port.interfaces.iter();
+                for interface in interfaces.filter_map(|it| rows.interfaces.get(it)) {
+                    let Some(ofport) = interface.ofport else {
+                        continue;
+                    };
+                    names.insert(ofport, Arc::clone(&interface.name));
+                    if is_own && &*interface.kind == "patch" {
+                        found.patches.insert(ofport);
+                    }
+                }
+            }
+        }
+        for (localnet, name) in elsewhere {
+            if let Some(own) = here.get(&**localnet) {
+                found.peers.insert(Arc::clone(name), Arc::clone(own));
+            }
+        }
+        found
+    }
+
+    /// The name of a port of any bridge, `LOCAL` included, by its printed number.
+    #[must_use]
+    pub fn printed(&self, bridge: &str, port: &str) -> Option<Arc<str>> {
+        if port == "LOCAL" {
+            return Some(bridge.into());
+        }
+        let number = OfPort::from_column(port.parse().ok())?;
+        self.names.get(bridge)?.get(&number).cloned()
+    }
+
+    /// The name of a port, or its number where it has none.
+    #[must_use]
+    pub fn name(&self, port: Port) -> Arc<str> {
+        let Port::Number(number) = port else {
+            return Arc::clone(&self.bridge);
+        };
+        let names = self.names.get(&self.bridge);
+        let name = names.and_then(|names| names.get(&number)).cloned();
+        name.unwrap_or_else(|| number.to_string().into())
+    }
+
+    /// The port of a name or a number, `LOCAL` and the bridge's own name included.
+    #[must_use]
+    pub fn port(&self, text: &str) -> Option<Port> {
+        if *text == *self.bridge || text.eq_ignore_ascii_case("LOCAL") {
+            return Some(Port::Local);
+        }
+        let names = self.names.get(&self.bridge)?;
+        let named = names.iter().find(|(_, name)| &***name == text);
+        let number = || names.iter().find(|(port, _)| port.to_string() == text);
+        let (port, _) = named.or_else(number)?;
+        Some(Port::Number(*port))
+    }
+
+    /// The port on this bridge whose other end has this name on another bridge.
+    #[must_use]
+    pub fn behind(&self, peer: &str) -> Option<&Arc<str>> {
+        self.peers.get(peer)
+    }
+}

@@ -1,0 +1,285 @@
+//! Finds the flows that hand neighbour or multicast traffic to several gateway routers.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use clap::ValueEnum;
+
+use super::{
+    FanOut, Observed,
+    leads::leads,
+    region::{Region, UNTAGGED},
+};
+use crate::{
+    ids::{Mac, OfPort},
+    model::topology::BridgeGroup,
+    openflow::{Action, Flow, Match, Port, PortDescription, Protocol},
+    steering::plan::host_port,
+};
+
+/// A kind of neighbour or multicast traffic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum TrafficKind {
+    /// ARP to the shared address.
+    UnicastArp,
+    /// A Neighbor Solicitation to the shared address.
+    UnicastNs,
+    /// A Neighbor Advertisement to the shared address.
+    UnicastNa,
+    /// A Router Advertisement to the shared address.
+    UnicastRa,
+    /// ARP to all.
+    BroadcastArp,
+    /// A Neighbor Solicitation to a group.
+    MulticastNs,
+    /// A Neighbor Advertisement to all nodes.
+    MulticastNa,
+    /// A Router Advertisement to all nodes.
+    MulticastRa,
+    /// Anything else to a group.
+    OtherMulticast,
+}
+
+impl TrafficKind {
+    /// Whether it goes to a group.
+    #[must_use]
+    pub const fn is_multicast(self) -> bool {
+        self as u8 >= Self::BroadcastArp as u8
+    }
+
+    const fn is_arp(self) -> bool {
+        matches!(self, Self::UnicastArp | Self::BroadcastArp)
+    }
+
+    /// Its frames on a bridge, by one port.
+    fn region(self, group: &BridgeGroup, in_port: Port) -> Region {
+        let icmpv6_type = match self {
+            Self::UnicastNs | Self::MulticastNs => Some(135),
+            Self::UnicastNa | Self::MulticastNa => Some(136),
+            Self::UnicastRa | Self::MulticastRa => Some(134),
+            Self::UnicastArp | Self::BroadcastArp | Self::OtherMulticast => None,
+        };
+        let dl_dst = match self {
+            Self::BroadcastArp => Some(Mac::BROADCAST),
+            Self::MulticastNa | Self::MulticastRa => Some(Mac::ALL_NODES),
+            // Solicited-node groups differ, and so do others.
+            Self::MulticastNs | Self::OtherMulticast => None,
+            _ => Some(group.bridge_mac),
+        };
+        let protocol = match self.is_arp() {
+            true => Some(Protocol::Arp),
+            false => icmpv6_type.map(|_| Protocol::Icmp6),
+        };
+        Region {
+            fields: Match {
+                in_port: Some(in_port),
+                dl_vlan: group.gateway_vlan,
+                dl_dst,
+                protocol,
+                icmpv6_type,
+                ..Match::default()
+            },
+            multicast: self.is_multicast(),
+        }
+    }
+}
+
+impl fmt::Display for TrafficKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::UnicastArp => "unicast ARP",
+            Self::UnicastNs => "unicast NS",
+            Self::UnicastNa => "unicast NA",
+            Self::UnicastRa => "unicast RA",
+            Self::BroadcastArp => "broadcast ARP",
+            Self::MulticastNs => "multicast NS",
+            Self::MulticastNa => "multicast NA",
+            Self::MulticastRa => "multicast RA",
+            Self::OtherMulticast => "other multicast",
+        })
+    }
+}
+
+/// The flows that traffic reaches and that hand it to more than one gateway router, in the order of
+/// the pipeline.
+///
+/// A flow counts as out of reach only where, for each kind of traffic that it would take, a single
+/// flow of a higher priority takes all of it. In doubt it counts as within reach.
+pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> {
+    // Each patch port that is neither the uplink nor of a secondary localnet network has a gateway router behind
+    // it, whether or not it is in the group.
+    let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|it| it.ofport).collect();
+    let routers = &observed.names.patches - &ingress;
+    let source = group.source.ofport;
+    let is_dead = |port: &PortDescription| port.ofport == source && port.no_flood;
+    let flooded = Some(source).filter(|_| !observed.ports.iter().any(is_dead));
+    let mut flows: Vec<&Flow> = observed.flows.iter().map(|it| &it.flow).collect();
+    flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
+    let flows = flows.into_iter().enumerate();
+    let flows: Vec<_> = flows
+        .map(|(position, flow)| Entry::new(position, flow, &routers))
+        .collect();
+    let mut found: BTreeMap<usize, FanOut> = BTreeMap::new();
+    for (kind, region) in traffic(group, observed) {
+        let in_port = region.fields.in_port;
+        let reached = |entry: &Entry<'_>| entry.reached(kind, in_port, flooded);
+        for (entry, reached) in walk(&flows, &region, reached) {
+            let fan_out = found.entry(entry.position).or_insert_with(|| FanOut {
+                flow: entry.flow.clone(),
+                outputs: entry.ports,
+                routers: 0,
+                traffic: BTreeSet::new(),
+                in_ports: BTreeSet::new(),
+            });
+            fan_out.routers = fan_out.routers.max(reached);
+            fan_out.traffic.insert(kind);
+            let port = in_port.map(|port| observed.names.name(port));
+            fan_out.in_ports.extend(port);
+        }
+    }
+    for fan_out in found.values_mut() {
+        let matches = &fan_out.flow.matches;
+        let is_named = matches.protocol == Some(Protocol::Arp) || matches.icmpv6_type.is_some();
+        if is_named && fan_out.traffic.len() > 1 {
+            // The other kinds say the same.
+            fan_out.traffic.remove(&TrafficKind::OtherMulticast);
+        }
+    }
+    found.into_values().collect()
+}
+
+/// The traffic of each port that ARP or NDP can enter by.
+///
+/// Hosts outside send all kinds, and this node's host all ARP and NDP. Routers send no NDP to the shared address: they
+/// get no NS from it. Routers that no flow with several outputs names as ingress port are alike: the first follower
+/// stands for them.
+fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region)> {
+    let names = &observed.names;
+    let ingress = group.ingress_ports().map(|it| Port::from(it.ofport));
+    let others = group.other_ports.iter().filter_map(|it| names.port(it));
+    let outside: BTreeSet<Port> = ingress.chain(others).collect();
+    let host = [Port::Local, host_port(&group.host)];
+    let outputs_to_several = |flow: &&Flow| {
+        let is_output = |action: &&Action| matches!(action, Action::Output(_));
+        flow.actions.iter().filter(is_output).nth(1).is_some()
+    };
+    let flows = observed.flows.iter().map(|it| &it.flow);
+    let named = (flows.filter(outputs_to_several)).filter_map(|flow| flow.matches.in_port);
+    let routers = group.routers().take(2).map(|it| it.ofport);
+    let all = observed.ports.iter().map(|it| it.ofport);
+    let rest = routers.chain(all.filter(|it| !names.patches.contains(it)));
+    let ports = outside.iter().copied().chain(host).chain(named);
+    let ports: BTreeSet<Port> = ports.chain(rest.map(Port::from)).collect();
+
+    let mut traffic = Vec::new();
+    for port in ports {
+        let sends = |kind: &&TrafficKind| match kind {
+            TrafficKind::OtherMulticast => outside.contains(&port),
+            kind if kind.is_arp() => group.ipv4,
+            kind if kind.is_multicast() => group.ipv6,
+            _ => group.ipv6 && (outside.contains(&port) || host.contains(&port)),
+        };
+        for kind in TrafficKind::value_variants().iter().filter(sends) {
+            let mut region = kind.region(group, port);
+            if names.access.contains(&names.name(port)) {
+                region.fields.dl_vlan = Some(UNTAGGED);
+            }
+            if host.contains(&port) {
+                region.fields.dl_src = Some(group.bridge_mac);
+            }
+            traffic.push((*kind, region));
+        }
+    }
+    traffic
+}
+
+/// A flow, and which ports get its frames.
+struct Entry<'a> {
+    /// Its place in the pipeline.
+    position: usize,
+    flow: &'a Flow,
+    /// How many ports it outputs to by their numbers.
+    ports: usize,
+    /// The gateway routers' patch ports among them.
+    routers: BTreeSet<OfPort>,
+    leads: Option<BTreeSet<u8>>,
+}
+
+impl<'a> Entry<'a> {
+    fn new(position: usize, flow: &'a Flow, all: &BTreeSet<OfPort>) -> Self {
+        let outputs = flow.actions.iter().filter_map(|action| match action {
+            Action::Output(port) => Some(*port),
+            _ => None,
+        });
+        let outputs: BTreeSet<Port> = outputs.collect();
+        let is_all = |action: &Action| matches!(action, Action::Other(text) if &**text == "ALL");
+        // Whatever their no-flood flags say.
+        let is_all = flow.actions.iter().any(is_all);
+        let is_router = |port: &&OfPort| is_all || outputs.contains(&Port::Number(**port));
+        Self {
+            position,
+            flow,
+            ports: if is_all { all.len() } else { outputs.len() },
+            routers: all.iter().filter(is_router).copied().collect(),
+            leads: leads(flow),
+        }
+    }
+
+    /// How many routers get a frame. Routers that lack no-flood against the design do not count. A frame
+    /// never goes back to the port that it came in by. `flooded`: the source, where the flood reaches it.
+    fn reached(&self, kind: TrafficKind, in_port: Option<Port>, flooded: Option<OfPort>) -> usize {
+        let has = |action| self.flow.actions.contains(&action);
+        let floods = has(Action::Flood) || (has(Action::Normal) && kind.is_multicast());
+        let mut reached: BTreeSet<OfPort> = self.routers.clone();
+        reached.extend(flooded.filter(|_| floods));
+        reached.retain(|port| in_port != Some(Port::Number(*port)));
+        reached.len()
+    }
+}
+
+/// The flows that frames of a set reach, and that hand them to several routers.
+fn walk<'a, 'b>(
+    flows: &'b [Entry<'a>],
+    region: &Region,
+    reached: impl Fn(&Entry<'a>) -> usize,
+) -> Vec<(&'b Entry<'a>, usize)> {
+    let tables: BTreeSet<u8> = flows.iter().map(|it| it.flow.table).collect();
+    let mut found = Vec::new();
+    // A frame keeps its protocol from table to table, whatever else the actions rewrite.
+    let mut waiting = vec![(0, region.fields.protocol)];
+    let mut seen = waiting.clone();
+    while let Some((table, protocol)) = waiting.pop() {
+        let mut region = region.clone();
+        region.fields.protocol = protocol;
+        let flows_there = flows.iter().filter(|it| it.flow.table == table);
+        let touched = flows_there.filter_map(|it| Some((it, region.intersect(&it.flow.matches)?)));
+        let touched: Vec<_> = touched.collect();
+        for (index, (entry, taken)) in touched.iter().enumerate() {
+            let routers = reached(entry);
+            if routers < 2 && entry.leads.as_ref().is_some_and(BTreeSet::is_empty) {
+                continue;
+            }
+            let above = touched.iter().take(index).map(|(it, _)| it.flow);
+            let mut above = above.filter(|it| it.priority > entry.flow.priority);
+            if above.any(|it| taken.is_covered_by(&it.matches)) {
+                continue;
+            }
+            if routers > 1 {
+                found.push((*entry, routers));
+            }
+            let leads_to = |it: &&u8| entry.leads.as_ref().is_none_or(|leads| leads.contains(it));
+            for table in tables.iter().filter(leads_to) {
+                let next = (*table, taken.fields.protocol);
+                if !seen.contains(&next) {
+                    seen.push(next);
+                    waiting.push(next);
+                }
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,237 @@
+//! The rules of the design, one by one.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+
+use super::{FanOut, Finding, Lookups, Observed, TrafficKind, region::Region};
+use crate::{
+    model::topology::BridgeGroup,
+    openflow::{Action, Flow, FlowKey, Port, Protocol},
+    steering::plan::{
+        BridgePlan, COOKIE, is_for_followers, is_service_priority, is_steered_by_others,
+        is_steering,
+    },
+};
+
+/// The priorities in table 0 of the flows for requests, and for ARP from inside the node.
+const RESOLVER_PRIORITIES: RangeInclusive<u16> = 14..=16;
+/// The tables of the leases, and of the flows that depend on them.
+const RESOLVER_TABLES: RangeInclusive<u8> = 54..=58;
+
+/// Whether a flow of ours serves the agent's resolver, and is no part of the design.
+pub(super) fn is_for_resolver(flow: &Flow) -> bool {
+    match flow.table {
+        0 => RESOLVER_PRIORITIES.contains(&flow.priority),
+        table => RESOLVER_TABLES.contains(&table),
+    }
+}
+
+/// Flows of the plan that are not installed, and steering flows with other actions. The cookie does not
+/// matter: a manager may ship the design itself.
+pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed) -> Vec<Finding> {
+    let installed = observed.flows.iter().map(|it| (it.flow.key(), &it.flow));
+    let mut installed: BTreeMap<FlowKey, &Flow> = installed.collect();
+    let mut findings = Vec::new();
+    // Packet-ins and learnt flows are no part of the design, and neither are flows that are there for them alone.
+    let is_theirs = is_steered_by_others(&observed.flows);
+    let is_ours_alone =
+        |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
+    let of_design = |flow: &Flow| {
+        let actions = flow.actions.iter().filter(|it| !is_for_followers(it));
+        actions.cloned().collect::<Vec<_>>()
+    };
+    // An earlier release had a `learn` flow for each follower in the place of the resolver's flows.
+    let mut resolver = plan.flows.iter().filter(|it| is_for_resolver(it));
+    let learns = |it: &&Flow| it.actions.iter().any(|it| matches!(it, Action::Learn(_)));
+    let is_earlier = !resolver.any(|it| installed.contains_key(&it.key()))
+        && (group.followers.is_empty() || installed.values().any(learns));
+    for wanted in &plan.flows {
+        findings.extend(match installed.remove(&wanted.key()) {
+            None if is_for_resolver(wanted) && (is_theirs || is_earlier) => None,
+            None if is_theirs && is_ours_alone(wanted) => None,
+            None => Some(Finding::MissingFlow {
+                flow: wanted.clone(),
+            }),
+            Some(there) if there.actions == wanted.actions => None,
+            Some(there) if !is_for_resolver(wanted) && of_design(there) == of_design(wanted) => {
+                None
+            }
+            Some(there) if is_steering(wanted) => Some(wrong_source(group, there, observed)),
+            Some(there) => Some(Finding::OtherActions {
+                flow: there.clone(),
+                wanted: wanted.actions_text(),
+            }),
+        });
+    }
+    // A missing flow for a service address shows as the fan-out below it.
+    for wanted in plan.service_flows(&observed.flows).flows {
+        let there = installed.remove(&wanted.key());
+        let there = there.filter(|it| it.actions != wanted.actions);
+        findings.extend(there.map(|there| Finding::OtherActions {
+            flow: there.clone(),
+            wanted: wanted.actions_text(),
+        }));
+    }
+    let stale = installed.values().copied();
+    let stale = stale.filter(|it| {
+        it.cookie == COOKIE
+            && (is_service_priority(it.priority) || (is_for_resolver(it) && !is_earlier))
+    });
+    findings.extend(stale.map(|flow| Finding::StrayFlow { flow: flow.clone() }));
+    for flow in installed.into_values().filter(|flow| is_steering(flow)) {
+        let is_other_router = |action: &Action| match action {
+            Action::Output(Port::Number(port)) => {
+                *port != group.source.ofport && observed.names.patches.contains(port)
+            }
+            _ => false,
+        };
+        if flow.actions.iter().any(is_other_router) {
+            findings.push(wrong_source(group, flow, observed));
+        } else if flow.cookie == COOKIE {
+            findings.push(Finding::StrayFlow { flow: flow.clone() });
+        }
+    }
+    findings
+}
+
+fn wrong_source(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> Finding {
+    let names = flow.actions.iter().map(|action| match action {
+        Action::Output(port) => observed.names.name(*port),
+        other => other.to_string().into(),
+    });
+    Finding::WrongSource {
+        flow: flow.clone(),
+        outputs: names.collect(),
+        wanted: Arc::clone(&group.source.patch_port),
+    }
+}
+
+/// No-flood is on every follower's port, and neither on the source's nor on a secondary network's.
+pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Finding> {
+    let no_flood = |ofport| {
+        let mut ports = observed.ports.iter();
+        ports.find(|it| it.ofport == ofport).map(|it| it.no_flood)
+    };
+    let routers = group.routers();
+    let routers = routers.map(|it| (Some(&it.name), &it.patch_port, it.ofport));
+    let ingress = group.ingress_ports().map(|it| (None, &it.name, it.ofport));
+    let findings = routers.chain(ingress).filter_map(|(router, port, ofport)| {
+        let (router, port) = (router.cloned(), Arc::clone(port));
+        let is_source = ofport == group.source.ofport;
+        match (no_flood(ofport), router) {
+            (None, _) => Some(Finding::PortMissing { port, ofport }),
+            (Some(true), Some(router)) if is_source => Some(Finding::SourceNoFlood {
+                router,
+                port,
+                ofport,
+            }),
+            (Some(false), Some(router)) if !is_source => Some(Finding::FollowerFloods {
+                router,
+                port,
+                ofport,
+            }),
+            (Some(true), None) if group.secondary.iter().any(|it| it.ofport == ofport) => {
+                Some(Finding::SecondaryNoFlood { port, ofport })
+            }
+            _ => None,
+        }
+    });
+    findings.collect()
+}
+
+/// The static entry is there and leads to the port of the plan.
+pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option<Finding> {
+    let wanted = plan.missing_fdb(&observed.fdb)?;
+    let (mac, vlan, port) = (wanted.mac, wanted.vlan, Arc::clone(&wanted.port));
+    let mut entries = observed.fdb.iter().filter(|it| it.is_static);
+    let Some(entry) = entries.find(|it| (it.vlan, it.mac) == (vlan, mac)) else {
+        return Some(Finding::FdbMissing { mac, vlan, port });
+    };
+    let gone = || "a port that is gone".into();
+    let leads_to = entry.port.map_or_else(gone, |it| observed.names.name(it));
+    Some(Finding::FdbElsewhere {
+        mac,
+        vlan,
+        port,
+        leads_to,
+    })
+}
+
+/// All routers of the group and the bridge's own port have one address. A router port without a readable one
+/// is no finding.
+pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
+    let bridge = group.mac_trouble().into_iter();
+    let bridge = bridge.map(|(trouble, advice)| Finding::OtherAddress { trouble, advice });
+    let routers = group.routers().filter_map(|router| {
+        let mac = router.external_mac?;
+        (mac != group.bridge_mac).then(|| Finding::MacDiffers {
+            router: Arc::clone(&router.name),
+            port: Arc::clone(&router.external_port),
+            mac,
+            bridge_mac: group.bridge_mac,
+        })
+    });
+    bridge.chain(routers).collect()
+}
+
+/// Steering flows without an effect: one flow above takes all of their frames. If that one fans out it is
+/// a finding already.
+pub(super) fn shadowed(
+    plan: &BridgePlan,
+    observed: &Observed,
+    fan_outs: &[FanOut],
+) -> Vec<Finding> {
+    let flows = || observed.flows.iter().map(|it| &it.flow);
+    let mut findings = Vec::new();
+    for wanted in plan.flows.iter().filter(|flow| is_steering(flow)) {
+        let mut installed = flows().filter(|it| is_steering(it) && it.matches == wanted.matches);
+        let Some(flow) = installed.next() else {
+            continue;
+        };
+        let region = Region {
+            fields: flow.matches.clone(),
+            multicast: false,
+        };
+        let mut above = flows().filter(|it| {
+            (it.table == 0 && it.priority > flow.priority)
+                && region.is_covered_by(&it.matches)
+                && !fan_outs.iter().any(|fan_out| fan_out.flow == **it)
+        });
+        findings.extend(above.next().map(|by| Finding::Shadowed {
+            flow: flow.clone(),
+            by: by.clone(),
+        }));
+    }
+    findings
+}
+
+/// Each measured frame reaches the source and no other router, whatever the flows look like. If another
+/// finding explains a difference, that is enough.
+pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
+    let explains = |finding: &Finding, frame| match finding {
+        Finding::MissingFlow { flow } => is_steering(flow),
+        Finding::FanOut(fan_out) => fan_out.traffic.contains(&frame),
+        Finding::Shadowed { flow, .. } => match frame {
+            TrafficKind::UnicastArp => flow.matches.protocol == Some(Protocol::Arp),
+            TrafficKind::UnicastNa => flow.matches.icmpv6_type == Some(136),
+            _ => false,
+        },
+        Finding::WrongSource { .. }
+        | Finding::FollowerFloods { .. }
+        | Finding::SourceNoFlood { .. }
+        | Finding::PortMissing { .. }
+        // `NORMAL` floods, or follows an entry that it learned from a follower.
+        | Finding::FdbMissing { .. }
+        | Finding::FdbElsewhere { .. } => true,
+        _ => false,
+    };
+    lookups
+        .iter()
+        .filter(|it| !it.over_limit && (!it.source || it.routers > 1))
+        .filter(|it| !findings.iter().any(|finding| explains(finding, it.frame)))
+        .map(|it| Finding::WrongReceivers {
+            frame: it.frame,
+            is_seen: it.source,
+            followers: it.routers.saturating_sub(it.source.into()),
+        })
+        .collect()
+}

@@ -1,0 +1,111 @@
+use std::{net::IpAddr, sync::Arc};
+
+use super::Bridge;
+use crate::{
+    base::time::{Millis, Now},
+    diagnosis::audit::{Finding, RouterRows, mirrored},
+    fixtures::uuid,
+    mirroring::{mirror::BindingRow, statics::StaticRow},
+    model::topology::GatewayRouter,
+};
+
+const WALL: i64 = 1_700_000_000_000;
+const RIGHT: &str = "02:42:ac:12:00:01";
+const OTHER: &str = "02:42:ac:12:00:99";
+
+/// A row that a router has had for so many ms.
+fn row(router: &GatewayRouter, ip: &str, mac: &str, age: i64) -> BindingRow {
+    BindingRow {
+        uuid: uuid(1),
+        port: Arc::clone(&router.external_port),
+        datapath: router.datapath.unwrap(),
+        ip: ip.parse().unwrap(),
+        ip_text: ip.into(),
+        mac: mac.parse().ok(),
+        timestamp: WALL - age,
+    }
+}
+
+fn node(router: &GatewayRouter, ip: &str, mac: &str) -> StaticRow {
+    StaticRow {
+        uuid: uuid(2),
+        port: Arc::clone(&router.external_port),
+        ip: ip.parse().ok(),
+        mac: mac.parse().ok(),
+        override_dynamic_mac: true,
+        owner: crate::mirroring::statics::Owner::Foreign,
+    }
+}
+
+fn found(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Vec<RouterRows> {
+    let rows: Vec<&BindingRow> = rows.iter().collect();
+    let now = Now {
+        at: Millis(0),
+        wall_ms: WALL,
+    };
+    let findings = mirrored(&bridge.group, &rows, statics, now);
+    let rows = findings.into_iter().map(|finding| match finding {
+        Finding::Rows(rows) => rows,
+        other => panic!("{other}"),
+    });
+    rows.collect()
+}
+
+#[test]
+fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
+    let bridge = Bridge::steered();
+    let source = &bridge.group.source;
+    let [blue, green] = bridge.group.followers.as_slice() else {
+        panic!("two followers");
+    };
+    let mut rows = vec![
+        row(source, "172.18.0.10", RIGHT, 500),
+        row(source, "172.18.0.11", RIGHT, 2_000),
+        row(source, "172.18.0.12", RIGHT, 20_000),
+        row(source, "172.18.0.13", RIGHT, 5_000),
+        row(source, "172.18.0.14", RIGHT, 5_000),
+    ];
+    rows.extend((10..=14).map(|host| row(blue, &format!("172.18.0.{host}"), RIGHT, 2_000)));
+    rows.extend([
+        row(green, "172.18.0.13", OTHER, 2_000),
+        row(green, "172.18.0.14", RIGHT, 280_000),
+    ]);
+    let found = found(&bridge, &rows, &[]);
+    let ip = |text: &str| [text.parse::<IpAddr>().unwrap()].into();
+    let wanted = RouterRows {
+        router: Arc::clone(&green.name),
+        late: ip("172.18.0.11"),
+        missing: ip("172.18.0.12"),
+        stale: ip("172.18.0.14"),
+        wrong: ip("172.18.0.13"),
+    };
+    assert_eq!(found, [wanted]);
+    insta::assert_snapshot!(found[0]);
+}
+
+#[test]
+fn what_one_follower_knows_of_a_node_all_must_know() {
+    let bridge = Bridge::steered();
+    let source = &bridge.group.source;
+    let [blue, green] = bridge.group.followers.as_slice() else {
+        panic!("two followers");
+    };
+    let learnt = [row(source, "172.18.0.4", RIGHT, 20_000)];
+    let gateway = "169.254.0.4";
+    let complete = [
+        node(blue, "172.18.0.4", RIGHT),
+        node(green, "172.18.0.4", RIGHT),
+        node(blue, gateway, OTHER),
+    ];
+    assert_eq!(found(&bridge, &learnt, &complete), []);
+    let mut former = complete.clone();
+    former[0].mac = OTHER.parse().ok();
+    let [of_blue] = &found(&bridge, &learnt, &former)[..] else {
+        panic!("one finding");
+    };
+    assert_eq!((&of_blue.router, of_blue.wrong.len()), (&blue.name, 1));
+    let [of_green] = &found(&bridge, &learnt, &complete[..1])[..] else {
+        panic!("one finding");
+    };
+    assert_eq!((&of_green.router, of_green.missing.len()), (&green.name, 1));
+}

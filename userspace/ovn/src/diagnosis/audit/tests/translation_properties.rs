@@ -1,0 +1,53 @@
+//! Properties of the output of `ofproto/trace`.
+
+use proptest::{collection::vec, prelude::*, sample::Index};
+
+use crate::{diagnosis::audit::Translation, openflow::Cookie};
+
+const RECORDED: &str = include_str!("two_routers.txt");
+
+proptest! {
+    /// Each flow is in the bridge of the flow before, behind a patch port of it, or back in an outer bridge.
+    #[test]
+    fn a_trace_as_ovs_prints_it_gives_each_flow_to_its_bridge(
+        flows in vec((0..=254_u8, any::<u16>(), any::<u64>(), 0..3), 1..30),
+    ) {
+        let mut text = "Flow: arp,in_port=1\n".to_owned();
+        let (mut open, mut expected) = (Vec::new(), Vec::new());
+        for (table, priority, cookie, way) in &flows {
+            if *way == 0 || open.is_empty() {
+                let indent = " ".repeat((8 * open.len()).saturating_sub(4));
+                text += &format!("\n{indent}bridge(\"b{}\")\n{indent}------------\n", expected.len());
+                open.push(expected.len());
+                expected.push((open.len() - 1, Vec::new()));
+            } else if *way == 1 && open.len() > 1 {
+                open.pop();
+            }
+            let indent = " ".repeat(8 * (open.len() - 1));
+            text += &format!("{indent}{table:>2}. arp, priority {priority}, cookie {cookie:#x}\n{indent}    output:{table}\n");
+            let actions = vec![format!("output:{table}")];
+            expected[*open.last().unwrap()].1.push((*table, Some(*priority), Cookie(*cookie), actions));
+        }
+        text += "\nFinal flow: unchanged\nDatapath actions: 2\n";
+        let translation = Translation::parse(&text);
+        prop_assert_eq!(translation.lookups, flows.len());
+        let visits = translation.visits.into_iter().map(|visit| {
+            let steps = visit.steps.into_iter().map(|it| (it.table, it.priority, it.cookie, it.actions));
+            (visit.depth, Vec::from_iter(steps))
+        });
+        prop_assert_eq!(Vec::from_iter(visits), expected, "{}", text);
+    }
+
+    #[test]
+    fn a_damaged_trace_has_no_more_lookups_than_steps_and_no_more_steps_than_lines(
+        changes in vec((any::<Index>(), any::<Index>(), "[ \u{a0}é.0-9>]{0,6}"), 1..8),
+    ) {
+        let mut lines: Vec<_> = RECORDED.lines().map(str::to_owned).collect();
+        for (to, from, prefix) in changes {
+            *to.get_mut(&mut lines) = format!("{prefix}{}", from.get(&lines).clone());
+        }
+        let translation = Translation::parse(&lines.join("\n"));
+        let steps: usize = translation.visits.iter().map(|it| it.steps.len()).sum();
+        prop_assert!(translation.lookups <= steps && steps <= lines.len());
+    }
+}

@@ -1,0 +1,296 @@
+//! Addresses with more than one MAC: `node-address-taken`, `address-disputed` and `old-mac`.
+
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use super::{
+    AgentMode, Bindings, Cause, Claim, Diagnosis, Figures, Finding, Inspection, Neighbour, advice,
+    bindings::BindingIndex, finding::counted, identity::is_link_local, replies::are_forwarders,
+};
+use crate::{
+    base::text::names,
+    ids::Mac,
+    mirroring::mirror::{Moving, Skip},
+    model::gateway::Role,
+};
+
+/// Routers have this long to learn a neighbour's new MAC, ms.
+const LEARN_TIMEOUT_MS: u64 = 5_000;
+/// A MAC that answers for this many disputed addresses looks like a proxy.
+const PROXY_ADDRESSES: usize = 3;
+/// What the host's kernel is called.
+const HOST: &str = "the host";
+
+/// What shows that several hosts have one address.
+#[derive(Clone, Copy)]
+enum Sign {
+    /// They reply to one request.
+    TwoReplies,
+    /// The MAC of its frames changed at least so often, within so many seconds.
+    Changes((usize, u64)),
+    /// The MAC in the source's row keeps changing.
+    Row,
+}
+
+impl Inspection<'_> {
+    pub(super) fn addresses(&self, found: &mut Vec<Finding>) {
+        let (table, now) = (self.evidence.book, self.now);
+        let bindings = self.bindings.map(Bindings::index);
+        let here = || {
+            table
+                .neighbours()
+                .filter(|(at, _)| at.vlan == self.gateway.vlan())
+        };
+        let disputes_by_mac = LazyCell::new(|| {
+            let mut disputes = BTreeMap::<Mac, usize>::new();
+            for (_, neighbour) in here().filter(|(_, it)| it.is_disputed(now.at)) {
+                for mac in neighbour.rivals(now.at) {
+                    *disputes.entry(mac).or_default() += 1;
+                }
+            }
+            disputes
+        });
+        for (at, neighbour) in here() {
+            let (address, role) = (at.address, self.gateway.role(at.address));
+            let other = self
+                .own
+                .rival(neighbour, self.evidence.group.bridge_mac, now.at);
+            match role {
+                Role::Node => found.extend(other.map(|it| self.taken(address, role, it))),
+                Role::Host | Role::Nat => {
+                    let other = other.filter(|it| self.own.is_conflict(address, it.last));
+                    found.extend(other.map(|it| self.taken(address, role, it)));
+                }
+                Role::NextHop | Role::Neighbor if neighbour.is_duplicate(now.at) => {
+                    let macs = neighbour.duplicates();
+                    found.push(self.disputed(address, macs, Sign::TwoReplies, &disputes_by_mac));
+                }
+                Role::NextHop | Role::Neighbor if neighbour.is_disputed(now.at) => {
+                    let (macs, sign) = (
+                        neighbour.rivals(now.at),
+                        Sign::Changes(neighbour.changes(now.at)),
+                    );
+                    found.push(self.disputed(address, macs, sign, &disputes_by_mac));
+                }
+                Role::NextHop | Role::Neighbor => {
+                    found.extend(self.old_mac(address, neighbour, bindings.as_ref()))
+                }
+                // No router has a use for a binding of these. Every node sends OVN's probes from masquerade addresses.
+                Role::Masquerade | Role::NoHost | Role::Remote => {}
+            }
+        }
+        // Without a program that counts, only the source's row shows a dispute.
+        let moving = self.evidence.mirror.map(|mirror| mirror.moving(now));
+        for Moving { ip, macs, .. } in moving.unwrap_or_default() {
+            if self.neighbour(ip).is_none()
+                && self.gateway.role(ip).is_neighbor()
+                && !are_forwarders(macs[0], macs[1])
+            {
+                found.push(self.disputed(
+                    ip,
+                    macs.into_iter().collect(),
+                    Sign::Row,
+                    &BTreeMap::new(),
+                ));
+            }
+        }
+    }
+
+    /// Another host claims an address of this node.
+    fn taken(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
+        let (own, mac) = (self.evidence.group.bridge_mac, other.mac);
+        let frames: u64 = other.frames.iter().sum();
+        let (whose, effect, advice) = match role {
+            _ if is_link_local(address) => (
+                "a link-local address of this node",
+                "hosts that learn this MAC send this node's traffic for the address to the other host",
+                format!("find the host with {mac} and remove the address from it"),
+            ),
+            Role::Node => (
+                "this node's address",
+                "hosts that learn this MAC lose this node, and all pods that are masqueraded to this address",
+                format!("find the host with {mac} and remove the address from it"),
+            ),
+            _ => (
+                "a VIP or EgressIP of this node",
+                "hosts that learn this MAC send this node's traffic for the address to the other host",
+                format!(
+                    "find out whether this node or the host with {mac} should have the address, and remove it from the other"
+                ),
+            ),
+        };
+        let diagnosis = Diagnosis {
+            what: format!(
+                "{} claims {address}, which is {whose} ({own}), in {}",
+                self.own.objects.named(mac),
+                counted(frames, "frame")
+            ),
+            effect: effect.to_owned(),
+            advice,
+            ..self.about(Cause::NodeAddressTaken, address)
+        };
+        diagnosis.with(Figures {
+            seconds: Some(other.last.since(other.first).div_ceil(1_000)),
+            macs: vec![mac],
+            ..Figures::of(frames, "frames")
+        })
+    }
+
+    /// Several hosts have one address.
+    fn disputed(
+        &self,
+        address: IpAddr,
+        macs: BTreeSet<Mac>,
+        sign: Sign,
+        disputes_by_mac: &BTreeMap<Mac, usize>,
+    ) -> Finding {
+        let disputes = macs
+            .iter()
+            .filter_map(|mac| Some((*disputes_by_mac.get(mac)?, *mac)));
+        let proxies: Vec<_> = disputes
+            .filter(|(count, _)| *count >= PROXY_ADDRESSES)
+            .collect();
+        let proxy = proxies.first().copied().filter(|_| proxies.len() == 1);
+        let advice = advice::for_dispute(address, &macs, proxy);
+        let name = self.named(address);
+        let hosts = names(macs.iter().map(|mac| self.own.objects.named(*mac)));
+        let count = Figures::of(macs.len(), "hosts");
+        let (what, count) = match sign {
+            Sign::TwoReplies => (
+                format!("{name} is claimed by {hosts}: each replies to the same request"),
+                count,
+            ),
+            Sign::Row => (format!("{name} is claimed in turn by {hosts}"), count),
+            Sign::Changes((changes, seconds)) => (
+                format!(
+                    "{name} is claimed in turn by {hosts}: its MAC changed at least {} in {seconds} s",
+                    counted(changes, "time")
+                ),
+                Figures {
+                    seconds: Some(seconds),
+                    ..Figures::of(changes, "changes")
+                },
+            ),
+        };
+        let diagnosis = Diagnosis {
+            what,
+            effect: match self.is_next_hop(address) {
+                true => format!(
+                    "whole networks send everything that is routed through {address} to the host that has sent last"
+                ),
+                false => {
+                    format!("traffic of pods to {address} goes to the host that has sent last")
+                }
+            },
+            advice,
+            ..self.about(Cause::AddressDisputed, address)
+        };
+        diagnosis.with(Figures {
+            macs: macs.into_iter().collect(),
+            ..count
+        })
+    }
+
+    /// The neighbour has another MAC, and routers have not learnt it.
+    fn old_mac(
+        &self,
+        address: IpAddr,
+        neighbour: &Neighbour,
+        bindings: Option<&BindingIndex<'_>>,
+    ) -> Option<Finding> {
+        let since = neighbour
+            .changed
+            .or_else(|| Some(neighbour.claims.first()?.first))?;
+        if !self.has_lasted(since, LEARN_TIMEOUT_MS) {
+            return None;
+        }
+        let holder = neighbour.holder()?;
+        let mac = holder.mac;
+        let current = LazyCell::new(|| neighbour.current_macs(self.now.at));
+        let is_old =
+            |other: Mac| other != mac && !are_forwarders(mac, other) && !current.contains(&other);
+        let host = self.evidence.host.get(&address).copied();
+        let beside = [
+            (host, HOST),
+            (self.evidence.node_mac(address), "its Node object"),
+        ]
+        .into_iter();
+        let beside = beside.filter_map(|(it, name)| Some((it?, name)));
+        let beside: Vec<_> = beside.filter(|(it, _)| is_old(*it)).collect();
+        // The source also receives frames of ports that no program counts: what it learnt later wins.
+        let learnt_ms = bindings.and_then(|it| it.source_learnt(address));
+        if learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000) {
+            return None;
+        }
+        let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
+        let mut routers = routers.unwrap_or_default();
+        let with_row = routers.len();
+        routers.retain(|(_, it)| is_old(*it));
+        let (effect, advice) = match (routers.is_empty(), beside.first()) {
+            (false, _) if self.is_next_hop(address) => (
+                format!("these networks are cut off from everything that is routed through {address}"),
+                self.stale_rows_advice(address),
+            ),
+            (false, _) => (format!("their pods cannot reach {address}"), self.stale_rows_advice(address)),
+            (true, Some((_, HOST))) => (
+                format!("this node itself cannot reach {address}"),
+                format!("`ip neigh del {address} dev {}` makes the kernel resolve it again", self.evidence.group.bridge),
+            ),
+            (true, Some(_)) => (
+                format!("gateway routers with a static row cannot reach {address}"),
+                "check the annotation k8s.ovn.org/l3-gateway-config of that node: ovnkube-node writes it".to_owned(),
+            ),
+            (true, None) => return None,
+        };
+        let old = routers.iter().map(|(_, mac)| *mac);
+        let old: BTreeSet<Mac> = old.chain(beside.iter().map(|(mac, _)| *mac)).collect();
+        let stale = routers.iter().map(|(port, _)| self.evidence.network(port));
+        let stale = stale.chain(beside.iter().map(|(_, name)| (*name).into()));
+        let diagnosis = Diagnosis {
+            what: format!(
+                "{} is at {mac}. Still with {}: {}",
+                self.named(address),
+                names(&old),
+                names(stale)
+            ),
+            effect,
+            advice,
+            ..self.about(Cause::OldMac, address)
+        };
+        Some(diagnosis.with(Figures {
+            limit: Some(with_row as u64),
+            macs: std::iter::once(mac).chain(old).collect(),
+            networks: self.network_names(routers.iter().map(|(port, _)| *port)),
+            ..Figures::of(routers.len(), "routers")
+        }))
+    }
+
+    fn stale_rows_advice(&self, address: IpAddr) -> String {
+        let refused = self
+            .evidence
+            .mirror
+            .and_then(|it| it.refuses(address, self.now));
+        let manual = format!(
+            "have the host announce its address ({}), or delete the MAC_Binding rows of {address}",
+            advice::announce_command(address)
+        );
+        match self.mode {
+            _ if refused == Some(Skip::BadMac) => {
+                "a MAC of all zeros or all ones is not mirrored: give the host another one"
+                    .to_owned()
+            }
+            AgentMode::Steering { .. } => {
+                format!(
+                    "see `neighsteer status`: the mirror corrects followers' rows unless it lacks a database or the lock; or {manual}"
+                )
+            }
+            AgentMode::Paused => {
+                format!("{manual}; after `neighsteer resume` the mirror corrects followers' rows")
+            }
+            AgentMode::Observing | AgentMode::StandingDown => manual,
+        }
+    }
+}

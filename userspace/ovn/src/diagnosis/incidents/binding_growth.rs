@@ -1,0 +1,238 @@
+//! Options of gateway routers that let `MAC_Binding` grow with the network, not with what pods use: `binding-table-grows`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{AddedCause, Diagnosis, Figures, Finding, finding::counted};
+use crate::{
+    base::text::names,
+    model::{
+        gateway::network_name,
+        rows::Rows,
+        topology::{BridgeGroup, GatewayRouter},
+    },
+};
+
+const ALWAYS_LEARN: &str = "always_learn_from_arp_request";
+const AGE_THRESHOLD: &str = "mac_binding_age_threshold";
+/// So many rows of routers with such an option are an incident. OVN itself has no limit.
+const MANY_ROWS: usize = 1_000;
+
+/// How many rows the routers have.
+#[derive(Clone, Debug, Default)]
+pub struct RowCounts {
+    /// By external port.
+    pub by_port: BTreeMap<Arc<str>, usize>,
+    /// Whether some routers' rows are not read, since there would be too many.
+    pub is_partial: bool,
+}
+
+impl RowCounts {
+    /// The rows of a router.
+    #[must_use]
+    pub fn of(&self, router: &GatewayRouter) -> usize {
+        self.by_port
+            .get(&router.external_port)
+            .copied()
+            .unwrap_or_default()
+    }
+}
+
+/// The routers of one bridge whose options differ from OVN-Kubernetes' so that they collect rows.
+#[derive(Clone, Debug, Default)]
+pub struct BindingGrowth {
+    /// By option. An option that no router has wrong is left out.
+    routers: BTreeMap<WrongOption, BTreeSet<Arc<str>>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum WrongOption {
+    AlwaysLearns,
+    NeverAges,
+}
+
+impl BindingGrowth {
+    /// Reads the options of a group's routers.
+    #[must_use]
+    pub fn of(group: &BridgeGroup, rows: &Rows) -> Self {
+        // OVN's default is true, and it takes any other text than `false` for that.
+        let always_learning = rows.routers.values().filter(|router| {
+            let option = router.options.get(ALWAYS_LEARN);
+            option.is_none_or(|value| !value.eq_ignore_ascii_case("false"))
+        });
+        let always_learning: BTreeSet<_> = always_learning.map(|router| &router.name).collect();
+        let mut routers = BTreeMap::<_, BTreeSet<_>>::new();
+        for router in group.routers() {
+            // The threshold may differ by prefix. The node's addresses stand for those of its neighbours.
+            let never_ages = |address| router.mac_binding_age_threshold.of(address).is_none();
+            for (option, is_wrong) in [
+                (
+                    WrongOption::AlwaysLearns,
+                    always_learning.contains(&router.name),
+                ),
+                (
+                    WrongOption::NeverAges,
+                    group.node_addresses.iter().copied().any(never_ages),
+                ),
+            ] {
+                if is_wrong {
+                    routers
+                        .entry(option)
+                        .or_default()
+                        .insert(Arc::clone(&router.name));
+                }
+            }
+        }
+        Self { routers }
+    }
+
+    /// A finding for each wrong option, however few rows its routers have.
+    #[must_use]
+    pub fn warnings(&self, group: &BridgeGroup, counts: &RowCounts) -> Vec<Finding> {
+        let options = self.routers.iter();
+        options
+            .map(|(option, routers)| option.finding(group, routers, counts))
+            .collect()
+    }
+
+    /// A finding for each wrong option whose routers have many rows. With right options, no row is counted.
+    #[must_use]
+    pub fn findings(&self, group: &BridgeGroup, count: impl FnOnce() -> RowCounts) -> Vec<Finding> {
+        if self.routers.is_empty() {
+            return Vec::new();
+        }
+        let mut findings = self.warnings(group, &count());
+        findings.retain(|finding| {
+            let figures = finding.figures.as_ref();
+            figures.is_some_and(|figures| figures.count >= MANY_ROWS as u64)
+        });
+        findings
+    }
+}
+
+impl WrongOption {
+    fn finding(
+        self,
+        group: &BridgeGroup,
+        router_names: &BTreeSet<Arc<str>>,
+        counts: &RowCounts,
+    ) -> Finding {
+        let routers = group
+            .routers()
+            .filter(|router| router_names.contains(&router.name));
+        let routers: Vec<_> = routers.collect();
+        let rows: usize = routers.iter().map(|router| counts.of(router)).sum();
+        let (option, state, growth, value) = match self {
+            Self::AlwaysLearns => (
+                ALWAYS_LEARN,
+                format!("{ALWAYS_LEARN}=true"),
+                "each of these routers gets a row for every host whose ARP request or announcement reaches it",
+                "false",
+            ),
+            Self::NeverAges => (
+                AGE_THRESHOLD,
+                format!("no {AGE_THRESHOLD} in effect"),
+                "these routers keep the row of every neighbour that they have ever resolved, also with an old MAC",
+                "300",
+            ),
+        };
+        let at_least = if counts.is_partial { "at least " } else { "" };
+        let diagnosis = Diagnosis {
+            bridge: Some(Arc::clone(&group.bridge)),
+            subject: option.to_owned(),
+            what: format!(
+                "MAC_Binding has {at_least}{} for {} with {state}: {}",
+                counted(rows, "row"),
+                counted(routers.len(), "gateway router"),
+                names(router_names)
+            ),
+            effect: format!(
+                "{growth}; each row costs ovn-controller and ovs-vswitchd memory and time, which delays first packets of all networks"
+            ),
+            advice: format!(
+                "run `ovn-nbctl set Logical_Router ROUTER options:{option}={value}` for each, as OVN-Kubernetes sets it, and find out what has changed it"
+            ),
+            ..Diagnosis::default()
+        };
+        let networks = routers
+            .iter()
+            .map(|router| network_name(router.network.as_deref()));
+        let figures = Figures {
+            limit: Some(MANY_ROWS as u64),
+            networks: networks.collect(),
+            ..Figures::of(rows, "rows")
+        };
+        diagnosis
+            .with(figures)
+            .caused_by(AddedCause::BindingTableGrows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        fixtures::{Network, Node, Recorded},
+        model::topology::{Incumbents, build},
+    };
+
+    /// The findings on a node with 20 UDNs, whose routers have this option and so many rows each.
+    fn found(option: &str, value: Option<&str>, rows_each: usize) -> Vec<Finding> {
+        let udns =
+            (0..20).map(|number| Network::user_defined(&format!("net{number}"), 10 + number));
+        let networks: Vec<_> = udns.chain([Network::default_network()]).collect();
+        let mut rows = Node::new(&networks).rows();
+        let routers = rows.routers.values_mut();
+        for router in routers.filter(|router| router.name.contains("net")) {
+            router.options.remove(option);
+            router
+                .options
+                .extend(value.map(|value| (option.into(), value.into())));
+        }
+        let group = &build(&rows, &Incumbents::new()).groups[0];
+        let by_port = group
+            .routers()
+            .map(|router| (Arc::clone(&router.external_port), rows_each));
+        let counts = RowCounts {
+            by_port: by_port.collect(),
+            is_partial: false,
+        };
+        BindingGrowth::of(group, &rows).findings(group, || counts)
+    }
+
+    #[test]
+    fn routers_that_learn_from_every_request_are_named_with_the_option_once_they_have_many_rows() {
+        for value in [Some("true"), Some("no"), None] {
+            let [finding] = &*found(ALWAYS_LEARN, value, 250) else {
+                panic!("{value:?}");
+            };
+            let what = &finding.diagnosis.what;
+            let start = "MAC_Binding has 5000 rows for 20 gateway routers with always_learn_from_arp_request=true: GR_";
+            assert!(what.starts_with(start), "{what}");
+            assert_eq!(finding.figures.as_ref().unwrap().networks.len(), 20);
+            assert_eq!(found(ALWAYS_LEARN, value, 5), []);
+        }
+        assert_eq!(found(ALWAYS_LEARN, Some("False"), 250), []);
+    }
+
+    #[test]
+    fn routers_whose_rows_never_age_are_named_too() {
+        for value in [None, Some("0"), Some("5m"), Some("10.0.0.0/8:300")] {
+            let findings = found(AGE_THRESHOLD, value, 250);
+            assert_eq!(findings[0].diagnosis.subject, AGE_THRESHOLD, "{value:?}");
+        }
+        assert_eq!(found(AGE_THRESHOLD, Some("10.0.0.0/8:0;60"), 250), []);
+    }
+
+    #[test]
+    fn the_routers_of_ovn_kubernetes_have_no_wrong_option() {
+        for node in [Recorded::STEERED, Recorded::LOCAL_GATEWAY, Recorded::VLAN] {
+            for group in &node.topology().groups {
+                let growth = BindingGrowth::of(group, &node.rows());
+                assert_eq!(growth.warnings(group, &RowCounts::default()), []);
+            }
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Views of the routers' MAC bindings: of a mirror's rows, or of a read-only copy. Both are the same kind of table, and
+//! are read by the same rules.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use crate::{
+    ids::Mac,
+    mirroring::mirror::{BindingRow, Mirror, RouterRows, Table},
+    model::topology::{BridgeGroup, GatewayRouter},
+    ovsdb::Uuid,
+    steering::redirect::Redirect,
+};
+
+/// Rows of `MAC_Binding` by address. Whoever fills it bounds it.
+#[derive(Clone, Debug, Default)]
+pub struct BindingTable {
+    table: Table,
+    /// The external ports of which all rows are here.
+    pub ports: BTreeSet<Arc<str>>,
+}
+
+impl BindingTable {
+    /// A table of these rows.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_rows(rows: impl IntoIterator<Item = BindingRow>) -> Self {
+        let mut table = Self::default();
+        for row in rows {
+            table.upsert(row);
+        }
+        table
+    }
+
+    /// Adds or replaces a row. One without a readable MAC is no binding.
+    pub fn upsert(&mut self, row: BindingRow) {
+        match row.mac {
+            Some(_) => self.table.upsert(&row),
+            None => self.table.remove(row.uuid),
+        }
+    }
+
+    /// Removes a row, if it is here.
+    pub fn remove(&mut self, uuid: Uuid) {
+        self.table.remove(uuid);
+    }
+
+    /// How many rows there are.
+    #[must_use]
+    pub fn rows(&self) -> usize {
+        self.table.len()
+    }
+
+    /// How many addresses they are for.
+    #[must_use]
+    pub fn addresses(&self) -> usize {
+        self.table.ips().count()
+    }
+
+    /// How many rows each port has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
+        self.table.rows_by_port()
+    }
+
+    /// The MAC that a router has for an address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mac(&self, router: &GatewayRouter, address: IpAddr) -> Option<Mac> {
+        let (mac, _) = self.of_routers([router]).of_source(address)?;
+        Some(mac)
+    }
+
+    /// The bindings of a group's routers; `None` unless its source's rows are here.
+    #[must_use]
+    pub fn of_group<'a>(&'a self, group: &'a BridgeGroup) -> Option<Bindings<'a>> {
+        let has_source = self.ports.contains(&group.source.external_port);
+        has_source.then_some(Bindings::of(Origin::Table(self, group)))
+    }
+
+    pub(crate) fn of_routers<'a>(
+        &'a self,
+        routers: impl IntoIterator<Item = &'a GatewayRouter>,
+    ) -> RouterRows<'a> {
+        let routers = routers.into_iter();
+        RouterRows::new(
+            &self.table,
+            routers.map(|router| (&router.external_port, router.datapath)),
+        )
+    }
+}
+
+/// The MAC bindings of one bridge's routers.
+#[derive(Clone, Copy, Debug)]
+pub struct Bindings<'a> {
+    origin: Origin<'a>,
+    redirects: &'a [Redirect],
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Origin<'a> {
+    Mirror(&'a Mirror),
+    Table(&'a BindingTable, &'a BridgeGroup),
+}
+
+impl<'a> From<&'a Mirror> for Bindings<'a> {
+    fn from(mirror: &'a Mirror) -> Self {
+        Self::of(Origin::Mirror(mirror))
+    }
+}
+
+impl<'a> Bindings<'a> {
+    const fn of(origin: Origin<'a>) -> Self {
+        Self {
+            origin,
+            redirects: &[],
+        }
+    }
+
+    /// The same with the bridge's redirects, which deliver packets that routers send to an old MAC.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_redirects(self, redirects: &'a [Redirect]) -> Self {
+        Self { redirects, ..self }
+    }
+
+    /// How many of the routers' rows are not read, since there would be too many.
+    #[must_use]
+    pub fn routers_not_read(self) -> usize {
+        let Origin::Table(table, group) = self.origin else {
+            return 0;
+        };
+        let is_left_out = |router: &&GatewayRouter| !table.ports.contains(&router.external_port);
+        group.routers().filter(is_left_out).count()
+    }
+
+    /// How many rows each port has, of this bridge or another. This takes a pass over all rows.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rows_by_port(self) -> BTreeMap<Arc<str>, usize> {
+        match self.origin {
+            Origin::Mirror(mirror) => mirror.table().rows_by_port(),
+            Origin::Table(table, _) => table.rows_by_port(),
+        }
+    }
+
+    /// A lookup by address. It is made once for many addresses, since that takes a pass over the routers.
+    pub(super) fn index(self) -> BindingIndex<'a> {
+        let rows = match self.origin {
+            Origin::Mirror(mirror) => mirror.router_rows(),
+            Origin::Table(table, group) => table.of_routers(group.routers()),
+        };
+        BindingIndex {
+            rows,
+            redirects: self.redirects,
+        }
+    }
+}
+
+pub(super) struct BindingIndex<'a> {
+    rows: RouterRows<'a>,
+    redirects: &'a [Redirect],
+}
+
+impl<'a> BindingIndex<'a> {
+    /// The first `max` addresses that a router has a binding for.
+    pub(super) fn addresses(&self, max: usize) -> Vec<IpAddr> {
+        self.rows.addresses().take(max).collect()
+    }
+
+    /// The MAC that each router has for an address, by its external port.
+    pub(super) fn macs(&self, address: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
+        self.rows.macs(address)
+    }
+
+    /// The MAC to which each router's packets leave the bridge: that of its row, unless a redirect rewrites it. For a next
+    /// hop, the redirect must also cover the packets that are routed through it.
+    pub(super) fn macs_on_wire(
+        &self,
+        address: IpAddr,
+        is_next_hop: bool,
+    ) -> Vec<(&'a Arc<str>, Mac)> {
+        let mut macs = self.macs(address);
+        if let Some(redirect) = self
+            .redirects
+            .iter()
+            .find(|redirect| redirect.ip == address)
+        {
+            let covered = if is_next_hop {
+                &redirect.routed
+            } else {
+                &redirect.from
+            };
+            for (_, mac) in macs.iter_mut().filter(|(_, mac)| covered.contains(mac)) {
+                *mac = redirect.to;
+            }
+        }
+        macs
+    }
+
+    /// When the source last learnt an address, ms since the epoch.
+    pub(super) fn source_learnt(&self, address: IpAddr) -> Option<i64> {
+        self.rows.of_source(address).map(|(_, timestamp)| timestamp)
+    }
+}

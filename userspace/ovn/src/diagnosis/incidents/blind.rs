@@ -1,0 +1,52 @@
+//! Uplinks whose traffic the eBPF program does not see whole. A missing answer is no evidence there.
+
+use std::fmt;
+
+use crate::model::topology::{BridgeGroup, Topology};
+
+/// Why answers may pass an uplink unseen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BlindSpot {
+    /// The NIC forwards packets past tc.
+    Offload,
+    /// An answer may come in by another member than the one whose program has seen the attempt.
+    Bond,
+    /// No tc program runs on the uplink: by the settings, or since the kernel has refused it.
+    NoProgram,
+}
+
+impl BlindSpot {
+    /// The one that the databases show.
+    #[must_use]
+    pub fn of(topology: &Topology, group: &BridgeGroup) -> Option<Self> {
+        match group.counted_interfaces().count() {
+            0 => Some(Self::NoProgram),
+            _ if topology.hardware_offload => Some(Self::Offload),
+            1 => None,
+            _ => Some(Self::Bond),
+        }
+    }
+
+    /// Whether it also hides replies to ARP requests and NS.
+    #[must_use]
+    pub const fn hides_replies(self) -> bool {
+        !matches!(self, Self::Bond)
+    }
+}
+
+impl fmt::Display for BlindSpot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Offload => "with hardware offload, answers pass the eBPF program unseen",
+            Self::Bond => {
+                "on an Open vSwitch bond, no eBPF program sees both a packet and its answer"
+            }
+            Self::NoProgram => "no tc program runs on the uplink",
+        })?;
+        f.write_str(", so `silent-host` is not found")?;
+        if self.hides_replies() {
+            f.write_str(", and `no-answer` only for steered networks")?;
+        }
+        Ok(())
+    }
+}

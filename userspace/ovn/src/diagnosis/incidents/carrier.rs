@@ -1,0 +1,181 @@
+//! `no-carrier`: one incident for an uplink that is down, in place of one for each neighbour.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use super::{
+    AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, requests::BUFFER_TIMEOUT_MS,
+    routes::BFD_START_MS,
+};
+use crate::{
+    base::{text::names, time::Millis},
+    model::topology::BridgeGroup,
+};
+
+/// A carrier that is back sooner is no incident, ms. It takes two readings.
+const MIN_DOWN_MS: u64 = 1_000;
+/// So many losses within [`FLAP_MS`] are an incident, however short they are.
+const MIN_FLAPS: u64 = 3;
+const FLAP_MS: u64 = 10_000;
+/// A switch port without an edge setting forwards only after twice the delay of spanning tree (IEEE 802.1D: 15 s), ms.
+const BLOCKING_MS: u64 = 35_000;
+/// What an uplink without a carrier causes.
+const EFFECTS: [AnyCause; 5] = [
+    AnyCause::Released(Cause::NoAnswer),
+    AnyCause::Released(Cause::SilentHost),
+    AnyCause::Released(Cause::Scan),
+    AnyCause::Released(Cause::RateLimit),
+    AnyCause::Added(AddedCause::BfdDown),
+];
+
+/// An interface of the uplink at one reading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkState {
+    /// Whether it is up and has a carrier.
+    pub has_carrier: bool,
+    /// How often it has lost its carrier so far.
+    pub losses: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// No interface has had a carrier since then.
+    Down(Millis),
+    /// It had a carrier again at this reading, and nothing has come in since.
+    Back(Millis),
+    /// Frames have come in again since then.
+    Working(Millis),
+}
+
+/// The carrier of one uplink over time. A bond has one while a member does.
+#[derive(Clone, Debug, Default)]
+pub struct Carrier {
+    links: BTreeMap<Arc<str>, LinkState>,
+    read_at: Millis,
+    /// `None` if it was not lost lately.
+    state: Option<State>,
+    /// The readings of the last [`FLAP_MS`] that found new losses, with their number.
+    losses: VecDeque<(Millis, u64)>,
+}
+
+impl Carrier {
+    /// Takes the uplink's interfaces, none if one of them is unknown, and when a frame last came in by them.
+    ///
+    /// Returns whether the requests and attempts so far may have been lost for want of a carrier, so that they say
+    /// nothing of a neighbour.
+    pub fn read(
+        &mut self,
+        links: BTreeMap<Arc<str>, LinkState>,
+        last_frame: Option<Millis>,
+        now: Millis,
+    ) -> bool {
+        let losses = self.losses_until(&links);
+        self.losses.retain(|(at, _)| now.since(*at) < FLAP_MS);
+        self.losses.extend((losses > 0).then_some((now, losses)));
+        let is_down = !links.is_empty() && links.values().all(|link| !link.has_carrier);
+        self.links = links;
+        let before = std::mem::replace(&mut self.read_at, now);
+        let state = match self.state {
+            Some(State::Down(since)) if is_down => State::Down(since),
+            _ if is_down => State::Down(now),
+            Some(State::Down(_)) if last_frame > Some(before) => State::Working(now),
+            Some(State::Down(_)) => State::Back(now),
+            _ if losses > 0 => State::Back(now),
+            Some(State::Back(since)) if last_frame >= Some(since) => State::Working(now),
+            Some(State::Back(since)) if now.since(since) >= BLOCKING_MS => {
+                // What has had no answer all this time is not the carrier's fault.
+                self.state = None;
+                return false;
+            }
+            _ => return false,
+        };
+        self.state = Some(state);
+        true
+    }
+
+    /// How often all interfaces have lost their carrier since the last reading, at most.
+    fn losses_until(&self, links: &BTreeMap<Arc<str>, LinkState>) -> u64 {
+        let changes = links.iter().filter_map(|(name, link)| {
+            let before = self.links.get(name).unwrap_or(link);
+            let losses = link.losses.saturating_sub(before.losses);
+            (losses > 0 || before.has_carrier || link.has_carrier).then_some(losses)
+        });
+        changes.min().unwrap_or(0).into()
+    }
+
+    /// Replaces the findings that a lost carrier explains by its own. Without `sees_requests`, the evidence of
+    /// `no-answer` is the packets that routers have buffered, which outlast the loss.
+    pub fn explain(
+        &self,
+        group: &BridgeGroup,
+        findings: &mut Vec<Finding>,
+        sees_requests: bool,
+        now: Millis,
+    ) {
+        let mut hide_effects = || {
+            let is_effect = |finding: &mut Finding| {
+                let bridge = &finding.diagnosis.bridge;
+                EFFECTS.contains(&finding.cause())
+                    && bridge.as_ref().is_none_or(|bridge| *bridge == group.bridge)
+            };
+            findings.extract_if(.., is_effect).count() > 0
+        };
+        let flaps: u64 = self.losses.iter().map(|(_, losses)| losses).sum();
+        let interfaces = names(self.links.keys());
+        let cable = format!("check the cable, the transceiver and the switch port of {interfaces}");
+        let (what, advice, figures) = match self.state {
+            _ if flaps >= MIN_FLAPS => {
+                hide_effects();
+                let seconds = FLAP_MS / 1_000;
+                let figures = Figures {
+                    seconds: Some(seconds),
+                    ..Figures::of(flaps, "losses")
+                };
+                (format!("has lost its carrier {flaps} times in {seconds} s"), cable, figures)
+            }
+            Some(State::Down(since)) => {
+                hide_effects();
+                if now.since(since) < MIN_DOWN_MS {
+                    return;
+                }
+                let advice = format!("{cable}; `ip link` shows whether it was set down");
+                ("has lost its carrier".to_owned(), advice, Figures::of(self.links.len(), "interfaces"))
+            }
+            Some(State::Back(_)) if hide_effects() => (
+                "has a carrier again, but no answer has come in since".to_owned(),
+                "if the switch runs spanning tree, make its port an edge port (portfast): otherwise it forwards only after 30 s".to_owned(),
+                Figures::of(self.links.len(), "interfaces"),
+            ),
+            Some(State::Working(since)) if !sees_requests && now.since(since) <= BUFFER_TIMEOUT_MS => {
+                hide_effects();
+                return;
+            }
+            // BFD needs a handshake to come up again.
+            Some(State::Working(since)) if now.since(since) <= BFD_START_MS => {
+                findings.retain(|finding| {
+                    finding.cause() != AddedCause::BfdDown.into()
+                        || finding.diagnosis.bridge.as_ref() != Some(&group.bridge)
+                });
+                return;
+            }
+            _ => return,
+        };
+        let uplink = group.uplink_name();
+        let behind = if group.uplink_path.is_some() {
+            format!(" ({interfaces})")
+        } else {
+            String::new()
+        };
+        let diagnosis = Diagnosis {
+            bridge: Some(Arc::clone(&group.bridge)),
+            subject: uplink.to_string(),
+            what: format!("the uplink {uplink}{behind} {what}"),
+            effect: "all networks on this bridge, and the host, lose their packets to and from other machines".to_owned(),
+            advice,
+            ..Diagnosis::default()
+        };
+        findings.push(diagnosis.with(figures).caused_by(AddedCause::NoCarrier));
+    }
+}

@@ -1,0 +1,199 @@
+//! Tables that are full, and limits that cut off.
+
+use super::{
+    AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection, Rate, finding::counted,
+};
+use crate::base::{text::names, time::Millis};
+
+/// So many ARP and NDP frames a second are a flood. Busy networks have some hundred.
+const FLOOD: u64 = 1_000;
+/// The share of a table that may be in use, percent.
+pub(super) const FULL: u64 = 90;
+/// After a stall, the FDB has caught up and was read again within this time, ms.
+const SETTLE_MS: u64 = 4_000;
+
+impl Inspection<'_> {
+    pub(super) fn flood(&self) -> Option<Finding> {
+        let table = self.evidence.book;
+        let Rate { frames, most } = table.rate();
+        let effect = "ovs-vswitchd and ovn-controller are busy with them: first packets of all networks are delayed".to_owned();
+        let figures = |count| Figures {
+            seconds: Some(1),
+            limit: Some(FLOOD),
+            ..Figures::of(count, "frames")
+        };
+        // The two counts are not read at the same instant: a small excess over many replies is no evidence.
+        if frames.saturating_sub(table.solicited()) >= FLOOD.max(table.solicited()) {
+            let sender = most.filter(|(_, most)| most * 2 >= frames);
+            let diagnosis = Diagnosis {
+                what: match sender {
+                    Some((mac, most)) => format!("{mac} sends {most} ARP and NDP frames a second"),
+                    None => format!(
+                        "many hosts, or one that forges addresses, send {frames} ARP and NDP frames a second"
+                    ),
+                },
+                effect,
+                advice: "find the host by its switch port, and limit it there".to_owned(),
+                ..self.about(Cause::Flood, "uplink")
+            };
+            return Some(diagnosis.with(Figures {
+                macs: Vec::from_iter(sender.map(|(mac, _)| mac)),
+                ..figures(frames)
+            }));
+        }
+        // One round of OVN's probes is a burst, which ends within a reading or two.
+        let replies = table.solicited();
+        (table.solicited_lately() >= FLOOD).then(|| {
+            let diagnosis = Diagnosis {
+                what: format!(
+                    "this node's own requests cause {replies} ARP and NDP replies a second"
+                ),
+                effect,
+                advice: format!("the hosts only answer; {}", self.mode.own_requests_advice()),
+                ..self.about(Cause::Flood, "this node")
+            };
+            diagnosis.with(figures(replies))
+        })
+    }
+
+    pub(super) fn fan_out(&self) -> Option<Finding> {
+        let Evidence { group, missed, .. } = self.evidence;
+        let (count, all) = (missed.len(), group.followers.len() + 1);
+        if count == 0 {
+            return None;
+        }
+        let networks = names(missed.iter().map(|port| self.evidence.network(port)));
+        let advice = match self.mode {
+            AgentMode::Paused => "`neighsteer resume` steers this bridge again",
+            AgentMode::StandingDown => {
+                "another program steers this bridge: `neighsteer audit` names the flow that still fans out"
+            }
+            AgentMode::Observing => {
+                "steer this bridge: start the agent with --enable-network-segmentation --disable-udn-arp-ndp-flood"
+            }
+            AgentMode::Steering { .. } => {
+                "see `neighsteer status` for why the steering flows are missing"
+            }
+        };
+        let diagnosis = Diagnosis {
+            what: format!(
+                "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 resubmits: {networks}"
+            ),
+            effect: "these networks cannot reach new neighbours".to_owned(),
+            advice: advice.to_owned(),
+            ..self.about(Cause::LookupLimit, "uplink")
+        };
+        Some(diagnosis.with(Figures {
+            limit: Some(all as u64),
+            networks: self.network_names(missed),
+            ..Figures::of(count, "routers")
+        }))
+    }
+
+    /// Faults of the bridge's FDB.
+    pub(super) fn forwarding(&self, found: &mut Vec<Finding>) {
+        let Evidence {
+            group, forwarding, ..
+        } = self.evidence;
+        let bridge = &group.bridge;
+        let (entries, max) = forwarding.size();
+        let is_full = forwarding.is_nearly_full();
+        if is_full {
+            let busiest = forwarding.busiest_port();
+            let busiest =
+                busiest.map(|(port, count)| format!("; the port with most is {port}: {count}"));
+            let condition = if entries < max {
+                "once it is full, "
+            } else {
+                ""
+            };
+            let diagnosis = Diagnosis {
+                what: format!(
+                    "the forwarding table of {bridge} has {entries} of {max} entries{}",
+                    busiest.unwrap_or_default()
+                ),
+                effect: format!(
+                    "{condition}each new host evicts another, whose frames {bridge} floods to all ports"
+                ),
+                advice: format!(
+                    "look for forged MAC addresses in `neighsteer neighbors`, or raise other_config:mac-table-size of {bridge}"
+                ),
+                ..self.about(Cause::ForwardingTableFull, "forwarding table")
+            };
+            found.push(diagnosis.with(table_figures(entries, max)));
+        }
+        // Until the bridge is steered, all gateway routers send with the node's own address.
+        for ((_, mac), ports) in forwarding
+            .moving()
+            .filter(|((_, mac), _)| *mac != group.bridge_mac)
+        {
+            let diagnosis = Diagnosis {
+                what: format!("{mac} goes back and forth between the ports {}", names(ports)),
+                effect: "frames for this host go to each of these ports in turn".to_owned(),
+                advice: "look for a loop between these ports, or for a pod or host that sends with the address of another".to_owned(),
+                ..self.about(Cause::MacMoves, mac)
+            };
+            found.push(diagnosis.with(Figures {
+                macs: vec![mac],
+                ..Figures::of(ports.len(), "ports")
+            }));
+        }
+        // A full table evicts hosts that send, and a stalled switch learns nothing.
+        let is_evidence = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
+        for (_, mac) in forwarding.not_learnt().filter(|_| is_evidence) {
+            let diagnosis = Diagnosis {
+                what: format!("{mac} sends to {bridge}, which does not learn its port"),
+                effect: format!("{bridge} floods frames for this host to all ports"),
+                advice: "look for a flow that takes its frames without the action NORMAL: `neighsteer trace` shows the flows of a frame".to_owned(),
+                ..self.about(Cause::NotLearnt, mac)
+            };
+            found.push(diagnosis.with(Figures {
+                macs: vec![mac],
+                ..Figures::of(1_u64, "hosts")
+            }));
+        }
+    }
+
+    pub(super) fn mirror_full(&self) -> Option<Finding> {
+        let (left_out, max) = self.evidence.mirror?.left_out();
+        (left_out > 0).then(|| {
+            let diagnosis = Diagnosis {
+                what: format!("the mirror leaves out {}: its limit is {max}", counted(left_out, "neighbour")),
+                effect: "user-defined networks resolve these neighbours themselves".to_owned(),
+                advice: "look for forged neighbours in `neighsteer neighbors`, or raise --mirror-neighbours".to_owned(),
+                ..self.about(Cause::MirrorFull, "mirror")
+            };
+            diagnosis.with(Figures {
+                limit: Some(max as u64),
+                ..Figures::of(left_out, "neighbours")
+            })
+        })
+    }
+}
+
+impl AgentMode {
+    /// What to do if this node sends too many requests.
+    pub(super) const fn own_requests_advice(self) -> &'static str {
+        match self {
+            Self::Observing => {
+                "if these are OVN's probes of each router's rows, steering with --mirror asked leaves fewer rows to probe"
+            }
+            Self::Paused => {
+                "if these are OVN's probes of each router's rows, `neighsteer resume` with --mirror asked leaves fewer rows to probe"
+            }
+            Self::Steering { .. } => {
+                "if `neighsteer status` warns of OVN's probes, set --mirror asked; otherwise look for a pod that scans"
+            }
+            Self::StandingDown => {
+                "look for OVN's probes of each router's rows, or for a pod that scans"
+            }
+        }
+    }
+}
+
+pub(super) fn table_figures(entries: u64, max: u64) -> Figures {
+    Figures {
+        limit: Some(max),
+        ..Figures::of(entries, "entries")
+    }
+}

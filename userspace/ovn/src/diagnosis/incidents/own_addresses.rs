@@ -1,0 +1,91 @@
+//! This node's MACs and addresses over time: which were its own, and since when others contest them.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use super::{Claim, NeighborTable, Neighbour, identity::NodeObjects, neighbour::RECENT_MS};
+use crate::{
+    base::time::Millis,
+    ids::Mac,
+    model::{
+        gateway::{Gateway, Role},
+        nodes::Inventory,
+        topology::BridgeGroup,
+    },
+};
+
+/// During a failover both nodes may have the address for this long, ms.
+const FAILOVER_MS: u64 = 6_000;
+
+/// What is this node's on one bridge.
+#[derive(Clone, Debug, Default)]
+pub struct OwnAddresses {
+    /// For each VIP or EgressIP that another host claims: since which reading both have been true.
+    contested: BTreeMap<IpAddr, Millis>,
+    /// The MACs that the host or a router has lately had, each with the last reading that showed it.
+    macs: BTreeMap<Mac, Millis>,
+    pub(super) objects: NodeObjects,
+    /// Since which reading the host, the routers and the Node object have disagreed.
+    pub(super) disagreed: Option<Millis>,
+}
+
+impl OwnAddresses {
+    /// Takes what the host, the routers and the Node objects have. `nodes` has this node's name if it is known. Call it
+    /// before [`read`](Self::read).
+    #[doc(hidden)]
+    pub fn read_identity(
+        &mut self,
+        (group, gateway): (&BridgeGroup, &Gateway),
+        nodes: Option<(&Inventory, Option<&Arc<str>>)>,
+        now: Millis,
+    ) {
+        self.macs.retain(|_, at| now.since(*at) <= 2 * RECENT_MS);
+        let routers = group.routers().filter_map(|router| router.external_mac);
+        let macs = routers.chain(group.other_mac).chain([group.bridge_mac]);
+        self.macs.extend(macs.map(|mac| (mac, now)));
+        self.objects = nodes
+            .map(|(inventory, name)| NodeObjects::of(inventory, name, group))
+            .unwrap_or_default();
+        let disagrees = !super::identity::disagreements(group, gateway, &self.objects).is_empty();
+        self.disagreed = disagrees.then(|| self.disagreed.unwrap_or(now));
+    }
+
+    /// Takes a reading. `mac` is the node's.
+    pub fn read(&mut self, neighbors: &NeighborTable, gateway: &Gateway, mac: Mac, now: Millis) {
+        let contested = neighbors.neighbours().filter(|(at, neighbour)| {
+            let mut claims = neighbour.claims.iter();
+            let is_own = match gateway.role(at.address) {
+                Role::Host => true,
+                // Every node has a load balancer's VIP in its NAT addresses, and one of them answers.
+                Role::Nat => claims.any(|claim| claim.mac == mac && claim.is_recent(now)),
+                _ => false,
+            };
+            at.vlan == gateway.vlan() && is_own && self.rival(neighbour, mac, now).is_some()
+        });
+        let since = |address| self.contested.get(&address).copied().unwrap_or(now);
+        self.contested = contested
+            .map(|(at, _)| (at.address, since(at.address)))
+            .collect();
+    }
+
+    /// Whether the host or a router has this MAC, or has lately had it.
+    pub(super) fn is_own_mac(&self, mac: Mac) -> bool {
+        self.macs.contains_key(&mac)
+    }
+
+    /// A recent claim of another host than this node, whose routers have `mac`.
+    pub(super) fn rival<'a>(
+        &self,
+        neighbour: &'a Neighbour,
+        mac: Mac,
+        now: Millis,
+    ) -> Option<&'a Claim> {
+        let mut recent = neighbour.claims.iter().filter(|claim| claim.is_recent(now));
+        recent.find(|claim| claim.mac != mac && !self.is_own_mac(claim.mac))
+    }
+
+    /// Whether a claim at this instant came too late for a failover.
+    pub(super) fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
+        let since = self.contested.get(&address);
+        since.is_some_and(|since| claimed.since(*since) >= FAILOVER_MS)
+    }
+}

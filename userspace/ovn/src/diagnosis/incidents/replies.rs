@@ -1,0 +1,139 @@
+//! Compares the replies for an address with this node's requests for it.
+//!
+//! Routers that share load (GLBP) give one reply for each request, from changing MACs. Two hosts with one address give two.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Claim, RequestCounts, VlanAddress};
+use crate::{base::time::Millis, ids::Mac};
+
+/// A request gets its replies within this time, ms. Linux delays those of proxy ARP by up to 800 ms.
+const REPLY_TIMEOUT_MS: u64 = 1_000;
+/// A host's kernel replies within this time, ms. No failover falls between two such replies.
+const PROMPT_MS: u64 = 100;
+/// The program may miss a request of a burst, so surplus replies count only from one for this many requests.
+const REQUESTS_PER_SURPLUS: u64 = 4;
+/// How the virtual MACs of Cisco's GLBP and of H3C's and HPE's VRRP with load balancing begin.
+const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2, 0xff]];
+
+/// What the replies of one reading show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replies {
+    /// There are no more of them than requests.
+    OneEach,
+    /// Several MACs have replied to the last request.
+    TwoForOne {
+        /// Whether two have at once.
+        is_prompt: bool,
+    },
+    /// They came while the maps were read, so their requests may be in the next reading.
+    Early,
+    /// No request explains them, or requests are not seen.
+    Unsolicited,
+}
+
+/// The requests for one address.
+#[derive(Clone, Copy, Debug, Default)]
+struct Balance {
+    /// What the program has counted.
+    total: u64,
+    last: Millis,
+    /// Those of the last reading.
+    new: u64,
+    /// Those that may still get a reply.
+    open: u64,
+    /// Replies of the last reading that may belong to requests of this one.
+    early: u64,
+}
+
+/// The requests that replies can belong to. It keeps only the addresses that the program's map has.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OpenRequests {
+    /// `None` if no program sees requests leave.
+    balances: Option<BTreeMap<VlanAddress, Balance>>,
+}
+
+impl OpenRequests {
+    /// Takes what the program has counted. `before` is the time of the last reading.
+    pub(super) fn read(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
+        let former = self.balances.take().unwrap_or_default();
+        let balance = |counts: &RequestCounts| {
+            let known = former.get(&counts.target).copied().unwrap_or_default();
+            let new = match counts.requests.checked_sub(known.total) {
+                _ if before.is_none_or(|before| counts.last < before) => 0,
+                Some(new) if new > 0 || counts.last == known.last => new,
+                // The program has evicted the address in between.
+                _ => counts.requests,
+            };
+            let is_pending =
+                before.is_some_and(|before| before.since(known.last) < REPLY_TIMEOUT_MS);
+            // A silent host that pods keep requesting must not save up requests for a later duplicate.
+            let pending = known.open.min(known.new);
+            let balance = Balance {
+                total: counts.requests,
+                last: counts.last,
+                new,
+                open: new + pending * u64::from(is_pending),
+                early: known.early,
+            };
+            (counts.target, balance)
+        };
+        self.balances = counts.map(|counts| counts.iter().map(balance).collect());
+    }
+
+    /// The addresses whose last replies were [`Replies::Early`].
+    pub(super) fn undecided(&self) -> impl Iterator<Item = VlanAddress> {
+        let balances = self.balances.iter().flatten();
+        balances.filter_map(|(place, balance)| (balance.early > 0).then_some(*place))
+    }
+
+    /// Sets the new replies of these claims off against the open requests.
+    pub(super) fn settle(&mut self, place: VlanAddress, claims: &[Claim], now: Millis) -> Replies {
+        let repliers = claims.iter().filter(|claim| claim.port.is_some());
+        let repliers = repliers.filter_map(|claim| Some((claim, claim.last_answer?)));
+        let Some(balances) = &mut self.balances else {
+            let macs = BTreeSet::from_iter(repliers.map(|(claim, _)| claim.mac));
+            let is_forwarder = |one: &Mac| macs.iter().all(|other| are_forwarders(*one, *other));
+            return if macs.first().is_some_and(is_forwarder) {
+                Replies::OneEach
+            } else {
+                Replies::Unsolicited
+            };
+        };
+        let Some(balance) = balances.get_mut(&place) else {
+            return Replies::Unsolicited;
+        };
+        let early = std::mem::take(&mut balance.early);
+        let new: u64 = repliers.clone().map(|(claim, _)| claim.new_replies()).sum();
+        let (requests, replies) = (balance.open, early + new);
+        balance.open = requests.saturating_sub(replies);
+        let surplus = replies.saturating_sub(requests);
+        if surplus == 0 || surplus.saturating_mul(REQUESTS_PER_SURPLUS) < requests {
+            return Replies::OneEach;
+        }
+        if early == 0 && repliers.clone().any(|(_, at)| at >= now) {
+            balance.early = surplus;
+            return Replies::Early;
+        }
+        let are_several_within = |ms: u64| {
+            let window = balance.last..balance.last.after(ms);
+            let inside = repliers.clone().filter(|(_, at)| window.contains(at));
+            BTreeSet::from_iter(inside.map(|(claim, _)| claim.mac)).len() > 1
+        };
+        if are_several_within(REPLY_TIMEOUT_MS) {
+            Replies::TwoForOne {
+                is_prompt: are_several_within(PROMPT_MS),
+            }
+        } else {
+            Replies::Unsolicited
+        }
+    }
+}
+
+/// Whether two MACs are virtual forwarders of one group of routers that share load.
+pub(super) fn are_forwarders(Mac(one): Mac, Mac(other): Mac) -> bool {
+    let is_virtual = FORWARDER_PREFIXES
+        .iter()
+        .any(|prefix| one.starts_with(prefix));
+    is_virtual && one.first_chunk::<5>() == other.first_chunk::<5>()
+}

@@ -1,0 +1,174 @@
+//! The ARP requests and NS that have left this node, and which of them got a reply.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::{Bindings, NeighborTable, VlanAddress};
+pub(super) use crate::resolving::resolver::BUFFER_TIMEOUT_MS;
+use crate::{
+    base::time::Millis,
+    model::gateway::{Gateway, Role},
+};
+
+/// How many targets are tracked, next hops apart.
+const MAX_TARGETS: usize = 4_096;
+/// A next hop that routers have rows for is tracked across OVN's probes, which are 56 s apart in OVN-Kubernetes, ms.
+const PROBE_TIMEOUT_MS: u64 = 130_000;
+
+/// The requests for one address, as the eBPF program has counted them so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestCounts {
+    /// The target.
+    pub target: VlanAddress,
+    /// How many have left.
+    pub requests: u64,
+    /// When the last one did.
+    pub last: Millis,
+}
+
+/// Consecutive requests for one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Series {
+    /// The last request of the first reading: the earlier ones have no time.
+    pub(super) since: Millis,
+    pub(super) last: Millis,
+    pub(super) requests: u64,
+    /// Those of the first reading. After a stall they can be from many seconds before `since`.
+    pub(super) untimed: u64,
+    /// In how many readings there were new ones. A stall makes one long reading, and so cannot make a series.
+    pub(super) readings: u32,
+    /// The most routers that had a row meanwhile, and so may have sent probes.
+    pub(super) max_rows: usize,
+}
+
+impl Series {
+    fn extended(series: Option<Self>, requests: u64, last: Millis) -> Self {
+        let series = series.unwrap_or(Self {
+            since: last,
+            last,
+            requests: 0,
+            untimed: requests,
+            readings: 0,
+            max_rows: 0,
+        });
+        Self {
+            last,
+            requests: series.requests + requests,
+            readings: series.readings.saturating_add(1),
+            ..series
+        }
+    }
+
+    pub(super) const fn span_ms(&self) -> u64 {
+        self.last.since(self.since)
+    }
+}
+
+/// An address that this node resolves.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Target {
+    /// The requests since the last reply.
+    pub(super) unanswered: Option<Series>,
+    /// The requests that were answered, while no router had a row.
+    pub(super) unlearnt: Option<Series>,
+    /// The requests that were answered, whatever the rows.
+    pub(super) answered: Option<Series>,
+    last: Millis,
+}
+
+/// The addresses that this node has lately sent requests for. Its size is bounded, whatever pods send.
+#[derive(Clone, Debug, Default)]
+pub struct RequestTable {
+    /// What the program had counted at the last reading; `None` before the first.
+    counted: Option<BTreeMap<IpAddr, (u64, Millis)>>,
+    targets: BTreeMap<IpAddr, Target>,
+}
+
+impl RequestTable {
+    /// Takes what the program had counted at an instant. `neighbors` must have been read after that, or replies are
+    /// missed.
+    pub fn read(
+        &mut self,
+        counts: impl IntoIterator<Item = RequestCounts>,
+        neighbors: &NeighborTable,
+        gateway: &Gateway,
+        bindings: Option<Bindings<'_>>,
+        now: Millis,
+    ) {
+        let counts = counts.into_iter();
+        let counts = counts.filter(|it| gateway.accepts(it.target.vlan, it.target.address).is_ok());
+        let counts: BTreeMap<_, _> = counts
+            .map(|it| (it.target.address, (it.requests, it.last)))
+            .collect();
+        let is_next_hop = |address| gateway.role(address) == Role::NextHop;
+        let last_reply = |address| {
+            let vlan = gateway.vlan();
+            neighbors.get(VlanAddress { vlan, address })?.last_reply()
+        };
+        for (&address, &(requests, last)) in &counts {
+            // The first reading has requests of unknown age.
+            let Some(counted) = &self.counted else { break };
+            let new = match counted.get(&address) {
+                Some(&before) if before == (requests, last) => continue,
+                Some(&(before, _)) if before < requests => requests - before,
+                // The program has evicted the address in between.
+                _ => requests,
+            };
+            let has_room = self.targets.len() < MAX_TARGETS || is_next_hop(address);
+            if !has_room && !self.targets.contains_key(&address) {
+                continue;
+            }
+            let target = self.targets.entry(address).or_default();
+            target.last = last;
+            if last_reply(address).is_some_and(|reply| reply >= last) {
+                target.answered = Some(Series::extended(target.answered, new, last));
+                target.unlearnt = Some(Series::extended(target.unlearnt, new, last));
+            } else {
+                target.unanswered = Some(Series::extended(target.unanswered, new, last));
+            }
+        }
+        self.counted = Some(counts);
+        let not_read = bindings.map_or(0, Bindings::routers_not_read);
+        let index = bindings.map(Bindings::index);
+        self.targets.retain(|&address, target| {
+            let rows = index.as_ref().map(|it| it.macs(address).len());
+            let reply = last_reply(address);
+            target
+                .unanswered
+                .take_if(|it| reply.is_some_and(|reply| reply >= it.since));
+            if let Some(series) = &mut target.unanswered {
+                // Routers whose rows are not read may have one, if a router that is read does.
+                let rows = rows.map_or(0, |rows| rows + not_read * usize::from(rows > 0));
+                series.max_rows = series.max_rows.max(rows);
+            }
+            if rows != Some(0) {
+                target.unlearnt = None;
+            }
+            let is_probed = is_next_hop(address) && target.unanswered.is_some() && rows != Some(0);
+            let timeout = if is_probed {
+                PROBE_TIMEOUT_MS
+            } else {
+                BUFFER_TIMEOUT_MS
+            };
+            now.since(target.last) < timeout
+        });
+    }
+
+    /// Whether any request is still without a reply.
+    pub(super) fn has_unanswered(&self) -> bool {
+        let mut targets = self.targets.values();
+        targets.any(|target| target.unanswered.is_some())
+    }
+
+    /// When the last request for an address left.
+    pub(super) fn last_request(&self, address: IpAddr) -> Option<Millis> {
+        Some(self.counted.as_ref()?.get(&address)?.1)
+    }
+
+    pub(super) fn target(&self, address: IpAddr) -> Option<&Target> {
+        self.targets.get(&address)
+    }
+
+    pub(super) fn targets(&self) -> impl Iterator<Item = (IpAddr, &Target)> {
+        self.targets.iter().map(|(address, it)| (*address, it))
+    }
+}

@@ -1,0 +1,71 @@
+//! What the routes make of findings about next hops, and `bfd-down`.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::{AddedCause, Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
+use crate::{
+    base::text::names,
+    model::routes::{NextHop, Outage},
+};
+
+/// A new BFD session is down until its handshake has ended, at one packet a second, ms.
+pub(super) const BFD_START_MS: u64 = 6_000;
+const REROUTED: &str =
+    "these packets take a less specific route, such as the default one, or are dropped";
+
+impl Inspection<'_> {
+    /// Fits the findings about neighbours that do not answer to their routes, and adds the routes that BFD has taken out.
+    pub(super) fn routes(&self, found: &mut Vec<Finding>) {
+        let mut dead = BTreeSet::new();
+        found.retain_mut(|Finding { diagnosis, .. }| {
+            let (Cause::NoAnswer | Cause::SilentHost, Ok(address)) = (diagnosis.cause, diagnosis.subject.parse()) else {
+                return true;
+            };
+            dead.insert(address);
+            match self.gateway.routes.get(address) {
+                // Kubernetes reports a node that is down. To a withdrawn next hop, OVN sends only BFD.
+                Some(NextHop::Node | NextHop::Withdrawn) => return false,
+                Some(NextHop::Ecmp) => {
+                    diagnosis.effect = format!(
+                        "the connections that ECMP sends through {address} are lost; those through its other next hops are not"
+                    );
+                    (diagnosis.advice).push_str("; if the host is gone for good, delete its routes");
+                }
+                Some(NextHop::Lost) => {
+                    diagnosis.effect = format!("BFD has taken out the routes for its packets: {REROUTED}");
+                }
+                Some(NextHop::Gateway) | None => {}
+            }
+            true
+        });
+        // If none of the next hops answers, that is the cause.
+        let outages = self.gateway.routes.outages().filter(|(hops, outage)| {
+            self.has_lasted(outage.since, BFD_START_MS) && !hops.is_subset(&dead)
+        });
+        found.extend(outages.filter_map(|(hops, outage)| self.bfd_down(hops, outage)));
+    }
+
+    fn bfd_down(&self, hops: &BTreeSet<IpAddr>, outage: &Outage) -> Option<Finding> {
+        let networks = names(outage.ports.iter().map(|port| self.evidence.network(port)));
+        let more = match outage.count {
+            0 | 1 => String::new(),
+            count => format!(" and {}", counted(count - 1, "other route")),
+        };
+        let diagnosis = Diagnosis {
+            what: format!(
+                "BFD to {} is down, so OVN has taken out {}{more} of {networks}",
+                names(hops),
+                outage.example
+            ),
+            effect: REROUTED.to_owned(),
+            advice: "check the BFD daemon of each next hop, and that UDP port 3784 passes; `ovn-nbctl list BFD` shows the sessions".to_owned(),
+            ..self.about(Cause::Unknown, hops.first()?)
+        };
+        let finding = diagnosis.with(Figures {
+            seconds: Some(self.now.at.since(outage.since) / 1_000),
+            networks: self.network_names(&outage.ports),
+            ..Figures::of(outage.count, "routes")
+        });
+        Some(finding.caused_by(AddedCause::BfdDown))
+    }
+}

@@ -1,0 +1,106 @@
+//! The routers' rows, as a mirror and a read-only table show them.
+
+use super::*;
+use crate::{fixtures::uuid, model::topology::GatewayRouter, steering::redirect::Redirect};
+
+pub(super) fn row(number: u128, router: &GatewayRouter, address: &str, mac: Mac) -> BindingRow {
+    BindingRow {
+        uuid: uuid(number),
+        port: Arc::clone(&router.external_port),
+        datapath: router.datapath.unwrap(),
+        ip: ip(address),
+        ip_text: address.into(),
+        mac: Some(mac),
+        timestamp: i64::try_from(number).unwrap(),
+    }
+}
+
+#[test]
+fn a_mirror_and_a_table_show_each_routers_newest_row_and_none_of_a_former_router_or_another_bridge()
+{
+    let mut segment = Segment::new();
+    let group = segment.group.clone();
+    let [source, blue, green] = *Vec::from_iter(group.routers()) else {
+        panic!("{group:?}");
+    };
+    let rows = [
+        row(1, blue, "fd00::9", A),
+        row(2, source, "fd00::9", A),
+        // The same address in another spelling.
+        row(3, source, "FD00::9", B),
+        BindingRow {
+            datapath: uuid(777),
+            ..row(4, green, "fd00::9", A)
+        },
+        BindingRow {
+            port: "rtoe-elsewhere".into(),
+            ..row(5, green, "10.0.0.9", A)
+        },
+    ];
+    for row in &rows {
+        segment.mirror.upsert(row, segment.now);
+    }
+    let mut table = BindingTable::of_rows(rows);
+    table.ports.insert(Arc::clone(&source.external_port));
+    let address = ip("fd00::9");
+    for bindings in [
+        Bindings::from(&segment.mirror),
+        table.of_group(&group).unwrap(),
+    ] {
+        let index = bindings.index();
+        assert_eq!(index.addresses(9), [address]);
+        assert_eq!(
+            index.macs(address),
+            [(&source.external_port, B), (&blue.external_port, A)]
+        );
+        assert_eq!(index.source_learnt(address), Some(3));
+    }
+    let macs = [source, blue, green].map(|router| table.mac(router, address));
+    assert_eq!(macs, [Some(B), Some(A), None]);
+}
+
+#[test]
+fn a_table_forgets_the_ports_whose_rows_have_gone() {
+    let (segment, mut table) = (Segment::new(), BindingTable::default());
+    for number in 0..1_000 {
+        let port = format!("rtoe-{number}").into();
+        table.upsert(BindingRow {
+            port,
+            ..row(1, &segment.group.source, "172.18.0.9", A)
+        });
+    }
+    assert_eq!((table.rows(), table.addresses()), (1, 1));
+    assert!(
+        format!("{table:?}").matches("rtoe-").count() <= 3,
+        "{table:?}"
+    );
+}
+
+#[test]
+fn stale_rows_are_no_incident_while_a_redirect_covers_all_packets_that_use_them() {
+    let incidents = |address: &str, from: Mac, routed: &[Mac]| {
+        let mut segment = Segment::new();
+        let networks = ["172.18.0.0/16".parse().unwrap()];
+        segment.group.on_link = Arc::new(OnLink::new(networks, [ip("172.18.0.1")]));
+        segment.learn(address, A, 3);
+        segment.answer(address, B, 1);
+        segment.redirects.push(Redirect {
+            ip: ip(address),
+            from: [from].into(),
+            to: B,
+            routed: routed.iter().copied().collect(),
+        });
+        let during = segment.pass(5).len();
+        segment.redirects.clear();
+        segment.pass(1);
+        assert_eq!(segment.open()[0].0, Cause::OldMac);
+        during
+    };
+    assert_eq!(incidents("172.18.0.9", A, &[]), 0);
+    assert_eq!(
+        incidents("172.18.0.9", Mac([0x52, 0, 0, 0, 0, 0xc]), &[]),
+        1
+    );
+    assert_eq!(incidents("172.18.0.1", A, &[A]), 0);
+    assert_eq!(incidents("172.18.0.1", A, &[]), 1);
+}

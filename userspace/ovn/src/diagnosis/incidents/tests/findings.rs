@@ -1,0 +1,384 @@
+//! Findings on a segment, their bounds, and how incidents open and change.
+
+use super::*;
+
+#[test]
+fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
+    let mut segment = Segment::new();
+    let vrrp = Mac([0, 0, 0x5e, 0, 1, 7]);
+    let mut frames = 0;
+    for period in 0..120_u8 {
+        // Eighty hosts that answer, and one that asks before it has an address, as DHCP clients do.
+        for host in 20..100 {
+            segment.answer(
+                &format!("172.18.0.{host}"),
+                Mac([0x52, 0, 0, 0, 1, host]),
+                1,
+            );
+        }
+        segment.answer("0.0.0.0", Mac([0x52, 0, 0, 0, 2, period]), 1);
+        // Two routers share a virtual address and its MAC (VRRP, RFC 5798).
+        segment.answer("172.18.0.2", vrrp, 2);
+        // keepalived without a MAC of its own: a node takes an address over, and later gives it back.
+        let holder = if (40..80).contains(&period) { B } else { A };
+        segment.answer("172.18.0.5", holder, 1);
+        // A virtual machine that moves announces itself from elsewhere; a bond that fails over does, too.
+        segment.answer("172.18.0.4", Mac([0x52, 0, 0, 0, 3, 1]), 3);
+        // A host takes a new temporary address now and then (RFC 8981).
+        segment.answer(
+            &format!("fd00::10{}", period / 13),
+            Mac([0x52, 0, 0, 0, 4, 1]),
+            1,
+        );
+        frames += 89;
+        assert_eq!(segment.pass(1), [], "{period}");
+    }
+    assert!(frames > 10_000);
+}
+
+#[test]
+fn a_host_that_claims_the_nodes_own_address_is_named_at_once() {
+    let mut segment = Segment::new();
+    let own = segment.group.node_addresses[0].to_string();
+    let bridge_mac = segment.group.bridge_mac;
+    segment.answer(&own, bridge_mac, 9);
+    assert_eq!(segment.pass(1), []);
+    segment.answer(&own, B, 1);
+    segment.pass(1);
+    let [(Cause::NodeAddressTaken, _, what)] = *segment.open() else {
+        panic!("{:?}", segment.open());
+    };
+    assert!(what.starts_with("52:00:00:00:00:0b claims"), "{what}");
+}
+
+#[test]
+fn routers_that_keep_the_old_mac_of_a_neighbour_are_named_by_their_networks() {
+    let mut segment = Segment::new();
+    segment.learn("172.18.0.9", A, 2);
+    segment.answer("172.18.0.9", A, 1);
+    assert_eq!(segment.pass(4), []);
+    segment.answer("172.18.0.9", B, 1);
+    segment.pass(4);
+    let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open() else {
+        panic!("{:?}", segment.open());
+    };
+    assert!(
+        what.ends_with("is at 52:00:00:00:00:0b. Still with 52:00:00:00:00:0a: the default network, network blue"),
+        "{what}"
+    );
+}
+
+#[test]
+fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
+    let mut segment = Segment::new();
+    let ports: Vec<_> = segment
+        .group
+        .followers
+        .iter()
+        .map(|it| Arc::clone(&it.external_port))
+        .collect();
+    let ask = |segment: &mut Segment, address| {
+        for port in &ports {
+            segment
+                .mirror
+                .request(port, ip(address), false, segment.now);
+            segment.request(ip(address), 1);
+        }
+    };
+    for _ in 0..3 {
+        ask(&mut segment, "172.18.0.9");
+        segment.pass(1);
+    }
+    let [(Cause::NoAnswer, "172.18.0.9", what)] = *segment.open() else {
+        panic!("{:?}", segment.open());
+    };
+    assert!(
+        what.contains("no host answers") && what.contains("network blue, network green"),
+        "{what}"
+    );
+    // It answers now, and still no router has a row.
+    for _ in 0..6 {
+        ask(&mut segment, "172.18.0.9");
+        segment.answer("172.18.0.9", A, 1);
+        segment.pass(1);
+    }
+    assert_eq!(
+        segment.open()[0].0,
+        Cause::AnswerLost,
+        "{:?}",
+        segment.open()
+    );
+}
+
+#[test]
+fn a_network_that_scans_is_one_incident() {
+    let mut segment = Segment::new();
+    let port = Arc::clone(&segment.group.followers[0].external_port);
+    for host in 20..200_u8 {
+        segment
+            .mirror
+            .request(&port, [172, 18, 0, host].into(), false, segment.now);
+        segment.request([172, 18, 0, host].into(), 1);
+    }
+    segment.pass(2);
+    let [(Cause::Scan, _, what)] = *segment.open() else {
+        panic!("{:?}", segment.open());
+    };
+    assert!(
+        what.contains("network blue sends requests for 180 addresses")
+            && what.ends_with("and 175 more"),
+        "{what}"
+    );
+}
+
+#[test]
+fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
+    let mut segment = Segment::new();
+    for host in 1..=200_u8 {
+        segment.answer(&format!("172.18.0.{host}"), A, 1);
+    }
+    segment.pass(1);
+    segment.now.at = segment.now.at.after(60_000);
+    for host in 1..=200_u8 {
+        segment.answer(&format!("172.18.0.{host}"), A, 1);
+    }
+    let now = segment.now.at;
+    let forged = (0..50_000_u32).map(|number| SenderCounts {
+        place: VlanAddress {
+            vlan: 0,
+            address: std::net::Ipv4Addr::from_bits(0x0a00_0000 + number).into(),
+        },
+        mac: Mac([
+            2,
+            0,
+            0,
+            (number >> 16) as u8,
+            (number >> 8) as u8,
+            number as u8,
+        ]),
+        is_proxied: false,
+        port: None,
+        frames: [1, 0, 0],
+        first: now,
+        last: now,
+        last_answer: None,
+    });
+    let sent = segment.sent.iter().cloned().chain(forged);
+    segment.book.read(sent, 50_200, now.after(PERIOD));
+    assert!(segment.book.neighbours().count() <= 10_000);
+    for host in 1..=200_u8 {
+        let place = VlanAddress {
+            vlan: 0,
+            address: [172, 18, 0, host].into(),
+        };
+        assert!(segment.book.get(place).is_some(), "{host}");
+    }
+}
+
+#[test]
+fn a_program_that_counts_anew_loses_no_frame_of_the_table() {
+    let mut book = NeighborTable::default();
+    let mut claimed = SenderCounts {
+        place: VlanAddress {
+            vlan: 5,
+            address: ip("fd00::9"),
+        },
+        mac: A,
+        is_proxied: false,
+        port: Some("eth1".into()),
+        frames: [1, 10, 2],
+        first: Millis(1),
+        last: Millis(2),
+        last_answer: Some(Millis(2)),
+    };
+    book.read([claimed.clone()], 13, Millis(10));
+    claimed.frames = [0, 3, 0];
+    claimed.last = Millis(1_000);
+    book.read([claimed.clone()], 3, Millis(1_010));
+    let place = claimed.place;
+    let claim = |book: &NeighborTable| {
+        let claim = &book.get(place).unwrap().claims[0];
+        <(u64, u64, u64)>::from(claim.frames)
+    };
+    assert_eq!(claim(&book), (1, 13, 2));
+    assert_eq!(book.rate().frames, 3);
+    assert_eq!(book.rate().most, Some((A, 3)));
+    let later = SenderCounts {
+        frames: [0, 4, 0],
+        last: Millis(2_000),
+        ..claimed
+    };
+    book.read([later], 1, Millis(2_010));
+    assert_eq!(claim(&book), (1, 14, 2));
+}
+
+#[test]
+fn an_incident_that_changes_says_when_and_is_not_logged_again() {
+    let mut incidents = Incidents::default();
+    let looks = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
+    let seen = looks.map(|(wall_ms, what)| {
+        let issue = Diagnosis {
+            cause: Cause::NoAnswer,
+            bridge: None,
+            subject: String::new(),
+            what: what.to_owned(),
+            effect: String::new(),
+            advice: String::new(),
+        };
+        let at = Millis(1);
+        let changes = incidents.update([issue.into()], Now { at, wall_ms });
+        (changes.len(), incidents.open().next().unwrap().changed_ms)
+    });
+    assert_eq!(seen, [(1, None), (0, None), (0, Some(3)), (0, Some(3))]);
+}
+
+#[test]
+fn incidents_are_bounded() {
+    let mut incidents = Incidents::default();
+    let now = Now {
+        at: Millis(1),
+        wall_ms: 1,
+    };
+    let issues = (0..1_000).map(|number| Diagnosis {
+        cause: Cause::NoAnswer,
+        bridge: None,
+        subject: number.to_string(),
+        what: String::new(),
+        effect: String::new(),
+        advice: String::new(),
+    });
+    assert_eq!(incidents.update(issues.map(Finding::from), now).len(), 200);
+    assert_eq!((incidents.open().count(), incidents.left_out()), (200, 800));
+    let later = Now {
+        at: Millis(20_000),
+        ..now
+    };
+    assert_eq!(incidents.update([], later).len(), 200);
+    assert_eq!(
+        (incidents.open().count(), incidents.over().count()),
+        (0, 20)
+    );
+}
+
+#[test]
+fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
+    let mut book = NeighborTable::default();
+    let place = VlanAddress {
+        vlan: 0,
+        address: ip("172.18.0.9"),
+    };
+    let claimed = |port: Option<&str>, frames, at| SenderCounts {
+        place,
+        mac: A,
+        is_proxied: false,
+        port: port.map(Into::into),
+        frames: [0, frames, 0],
+        first: Millis(0),
+        last: Millis(at),
+        last_answer: None,
+    };
+    let mut read = |claimed: Vec<SenderCounts>, at| {
+        book.read(claimed, 0, Millis(at));
+        let claim = &book.get(place).unwrap().claims[0];
+        (
+            claim.port.as_deref().map(ToOwned::to_owned),
+            claim.frames[1],
+        )
+    };
+    let both = vec![claimed(Some("veth1"), 5, 100), claimed(None, 5, 100)];
+    assert_eq!(read(both, 1_000), (Some("veth1".to_owned()), 5));
+    // The virtual machine is a pod of this node now.
+    let inside = vec![claimed(None, 7, 9_000)];
+    assert_eq!(read(inside, 10_000), (None, 7));
+}
+
+#[test]
+fn the_hosts_kernel_is_named_if_it_keeps_an_old_mac() {
+    let mut segment = Segment::new();
+    segment.answer("172.18.0.9", A, 1);
+    segment.host.insert(ip("172.18.0.9"), B);
+    segment.pass(4);
+    let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open() else {
+        panic!("{:?}", segment.open());
+    };
+    assert!(
+        what.ends_with("Still with 52:00:00:00:00:0b: the host"),
+        "{what}"
+    );
+}
+
+#[test]
+fn frames_from_a_multicast_mac_move_no_neighbour() {
+    let mut segment = Segment::new();
+    segment.host.insert(ip("172.18.0.9"), A);
+    segment.answer("172.18.0.9", A, 1);
+    segment.pass(4);
+    segment.answer("172.18.0.9", Mac([0x53, 0, 0, 0, 0, 0xa]), 1);
+    assert_eq!(segment.pass(4), []);
+}
+
+#[test]
+fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
+    let mut history = MeterHistory::default();
+    let drops = ["arp-rate-limiter", "nd-ns", "acl-logging", "standard"].map(|meter| MeterDrops {
+        meter: meter.to_owned(),
+        packets: 100,
+    });
+    let rates = [("arp-rate-limiter".to_owned(), 25)].into();
+    history.read(&[], &rates, Millis(1_000));
+    history.read(&drops, &rates, Millis(3_000));
+    history.read(&drops[..1], &rates, Millis(5_000));
+    history.read(&[], &rates, Millis(60_000));
+    let findings = history.findings(AgentMode::Observing, None).into_iter();
+    assert_eq!(
+        findings.map(|it| it.diagnosis.what).collect::<Vec<_>>(),
+        [
+            "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 200 packets in 4 s",
+            "OVN's meter nd-ns dropped 100 packets in 2 s"
+        ]
+    );
+    assert_eq!(history.findings(AgentMode::Observing, None), []);
+}
+
+#[test]
+fn a_few_drops_are_an_incident_only_if_they_last_cut_new_neighbours_or_lose_requests() {
+    let is_found = |meter: &str, packets, reads, new_neighbours| {
+        let (mut segment, mut history) = (Segment::new(), MeterHistory::default());
+        let meter = meter.to_owned();
+        let drops = [MeterDrops { meter, packets }];
+        history.read(&[], &BTreeMap::new(), segment.now.at);
+        (0..new_neighbours).for_each(|host| segment.answer(&format!("172.18.3.{host}"), A, 1));
+        for _ in 0..reads {
+            segment.pass(1);
+            history.read(&drops, &BTreeMap::new(), segment.now.at);
+        }
+        let findings = history.findings(AgentMode::Observing, Some(&segment.book));
+        !findings.is_empty()
+    };
+    assert!(!is_found("arp-rate-limiter", 30, 2, 3));
+    assert!(!is_found("arp-rate-limiter", 1, 3, 40));
+    assert!(is_found("arp-rate-limiter", 2, 3, 0));
+    assert!(is_found("arp-rate-limiter", 15, 1, 40));
+    assert!(is_found("arp-resolve-rate-limiter", 5, 1, 0));
+}
+
+#[test]
+fn rows_that_stay_old_during_a_stall_are_no_incident() {
+    let mut segment = Segment::new();
+    segment.learn("172.18.0.9", A, 2);
+    segment.answer("172.18.0.9", B, 1);
+    for _ in 0..10 {
+        segment.stalled = segment.now.at;
+        assert_eq!(segment.pass(1), []);
+    }
+    assert_eq!(segment.pass(3)[0].issue.cause, Cause::OldMac);
+}
+
+#[test]
+fn each_cause_has_its_section_in_the_troubleshooting_page() {
+    let page = include_str!("../../../../../../docs/troubleshooting.md");
+    for cause in AnyCause::all() {
+        assert!(page.contains(&format!("\n### {cause}\n")), "{cause}");
+        assert!(cause.runbook().starts_with("https://"));
+    }
+}

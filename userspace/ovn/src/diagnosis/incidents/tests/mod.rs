@@ -1,0 +1,233 @@
+//! The simulated segment that these tests share: hosts send frames, and the agent reads the counters.
+
+mod bindings;
+mod carrier;
+mod disputes;
+mod findings;
+mod identity;
+mod list;
+mod probes;
+mod recorded;
+mod replies;
+mod resolution;
+mod routes;
+mod silent;
+mod tables;
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use super::*;
+use crate::{
+    base::time::{Millis, Now},
+    fixtures::{Network, Node},
+    ids::Mac,
+    mirroring::mirror::{BindingRow, GroupMembers, Mirror, Recipients, Settings},
+    model::{
+        gateway::{Gateway, NextHops},
+        nodes::Inventory,
+        topology::{BridgeGroup, OnLink},
+    },
+};
+
+const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+/// How often the program's counters are read, ms.
+const PERIOD: u64 = 2_000;
+
+/// A node with two user-defined networks, and the hosts beside it.
+struct Segment {
+    group: BridgeGroup,
+    next_hops: NextHops,
+    mirror: Mirror,
+    book: NeighborTable,
+    incidents: Incidents,
+    forwarding: Forwarding,
+    host: BTreeMap<IpAddr, Mac>,
+    sent: Vec<SenderCounts>,
+    requested: BTreeMap<IpAddr, RequestCounts>,
+    requests: RequestTable,
+    attempts: Vec<Attempts>,
+    own: OwnAddresses,
+    host_addresses: Vec<IpAddr>,
+    inventory: Option<Inventory>,
+    records: Vec<(Listed, Record)>,
+    mode: AgentMode,
+    redirects: Vec<crate::steering::redirect::Redirect>,
+    stalled: Millis,
+    counted: u64,
+    now: Now,
+}
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+impl Segment {
+    fn new() -> Self {
+        let networks = [
+            Network::default_network(),
+            Network::user_defined("blue", 6),
+            Network::user_defined("green", 7),
+        ];
+        let topology = Node::new(&networks).topology();
+        Self::of(topology.group("breth0").unwrap().clone())
+    }
+
+    fn of(group: BridgeGroup) -> Self {
+        let now = Now {
+            at: Millis(1_000_000),
+            wall_ms: 1_700_000_000_000,
+        };
+        let mut mirror = Mirror::new(Settings::default());
+        let members = GroupMembers {
+            recipients: Recipients::Askers,
+            ..GroupMembers::of(&group, Arc::default())
+        };
+        mirror.set_group(members, now);
+        mirror.synced(now);
+        let mut segment = Self {
+            group,
+            next_hops: NextHops::default(),
+            mirror,
+            book: NeighborTable::default(),
+            incidents: Incidents::default(),
+            forwarding: Forwarding::default(),
+            host: BTreeMap::new(),
+            sent: Vec::new(),
+            requested: BTreeMap::new(),
+            requests: RequestTable::default(),
+            attempts: Vec::new(),
+            own: OwnAddresses::default(),
+            host_addresses: Vec::new(),
+            inventory: None,
+            records: Vec::new(),
+            mode: AgentMode::Steering {
+                limits_scans: false,
+            },
+            redirects: Vec::new(),
+            stalled: Millis(0),
+            counted: 0,
+            now,
+        };
+        // The agent's first read of counters that may be old.
+        segment.pass(1);
+        segment
+    }
+
+    /// A host answers so many times for an address.
+    fn answer(&mut self, address: &str, mac: Mac, times: u64) {
+        self.send(ip(address), mac, Some("eth1"), [0, times, 0]);
+    }
+
+    /// So many requests, replies and announcements come in by a port, or leave.
+    fn send(&mut self, address: IpAddr, mac: Mac, port: Option<&str>, frames: [u64; 3]) {
+        let vlan = self.group.gateway_vlan.unwrap_or_default();
+        let (place, now) = (VlanAddress { vlan, address }, self.now.at);
+        let before = self
+            .sent
+            .iter()
+            .position(|it| it.place == place && it.mac == mac);
+        let index = before.unwrap_or_else(|| {
+            self.sent.push(SenderCounts {
+                place,
+                mac,
+                is_proxied: false,
+                port: port.map(Into::into),
+                frames: [0; 3],
+                first: now,
+                last: now,
+                last_answer: None,
+            });
+            self.sent.len() - 1
+        });
+        let counts = &mut self.sent[index];
+        counts.frames = [0, 1, 2].map(|kind| counts.frames[kind] + frames[kind]);
+        counts.last = now;
+        counts.last_answer = (frames[1] > 0).then_some(now).or(counts.last_answer);
+    }
+
+    /// So many requests for an address leave by the uplink.
+    fn request(&mut self, address: IpAddr, times: u64) {
+        let before = self.requested.get(&address).map_or(0, |it| it.requests);
+        let counts = RequestCounts {
+            target: VlanAddress {
+                vlan: self.group.gateway_vlan.unwrap_or_default(),
+                address,
+            },
+            requests: before + times,
+            last: self.now.at,
+        };
+        self.requested.insert(address, counts);
+    }
+
+    /// The first so many routers get a row.
+    fn learn(&mut self, address: &str, mac: Mac, routers: usize) {
+        for (number, router) in self.group.routers().take(routers).enumerate() {
+            let row = BindingRow {
+                uuid: crate::fixtures::uuid(900 + number as u128),
+                port: Arc::clone(&router.external_port),
+                datapath: router.datapath.unwrap(),
+                ip: ip(address),
+                ip_text: address.into(),
+                mac: Some(mac),
+                timestamp: self.now.wall_ms,
+            };
+            self.mirror.upsert(&row, self.now);
+        }
+    }
+
+    /// So many periods pass. Returns what was said in the log.
+    fn pass(&mut self, periods: u64) -> Vec<Incident> {
+        let mut changes = Vec::new();
+        for _ in 0..periods {
+            self.now.at = self.now.at.after(PERIOD);
+            self.now.wall_ms += i64::try_from(PERIOD).unwrap();
+            let total = self.sent.iter().flat_map(|it| it.frames).sum::<u64>();
+            let new = total - std::mem::replace(&mut self.counted, total);
+            let requested = Vec::from_iter(self.requested.values().copied());
+            self.book.read_requests(Some(&requested));
+            self.book.read(self.sent.iter().cloned(), new, self.now.at);
+            let evidence = Evidence {
+                group: &self.group,
+                book: &self.book,
+                mirror: Some(&self.mirror),
+                missed: &[],
+                forwarding: &self.forwarding,
+                host: &self.host,
+                nodes: None,
+            };
+            let gateway = Gateway::of(&self.group).with_host_addresses(self.host_addresses.clone());
+            let gateway = gateway.with_routes(&self.next_hops);
+            let bindings = Bindings::from(&self.mirror).with_redirects(&self.redirects);
+            let (bindings, now) = (Some(bindings), self.now);
+            self.requests
+                .read(requested, &self.book, &gateway, bindings, now.at);
+            let name = Arc::from("this");
+            let nodes = self.inventory.as_ref().map(|all| (all, Some(&name)));
+            self.own
+                .read_identity((&self.group, &gateway), nodes, now.at);
+            self.own
+                .read(&self.book, &gateway, self.group.bridge_mac, now.at);
+            let inspection = Inspection {
+                evidence,
+                gateway: &gateway,
+                bindings,
+                requests: Some(&self.requests),
+                attempts: &self.attempts,
+                own: &self.own,
+                mode: self.mode,
+                stalled: self.stalled,
+                now,
+            };
+            self.records = inspection.records();
+            changes.extend(self.incidents.update(inspection.findings(), now));
+        }
+        changes
+    }
+
+    fn open(&self) -> Vec<(Cause, &str, &str)> {
+        let open = self.incidents.open();
+        open.map(|it| (it.issue.cause, &*it.issue.subject, &*it.issue.what))
+            .collect()
+    }
+}

@@ -1,0 +1,159 @@
+//! Requests that leave by the uplink, and what follows from their replies.
+
+use super::*;
+use crate::model::topology::AgeThreshold;
+
+const HOST: &str = "172.18.0.9";
+
+/// With an age threshold of 16 s, so that OVN probes every 3 s.
+fn aging() -> Segment {
+    let mut segment = Segment::new();
+    segment.group.source.mac_binding_age_threshold = AgeThreshold::from_option(Some(&"16".into()));
+    segment
+}
+
+#[test]
+fn a_dead_next_hop_is_named_as_such_within_six_seconds_without_a_packet_in() {
+    let mut segment = Segment::new();
+    segment.group.on_link = Arc::new(OnLink::new([], [ip(HOST)]));
+    let mut changes = Vec::new();
+    for _ in 0..3 {
+        segment.request(ip(HOST), 2);
+        changes.extend(segment.pass(1));
+    }
+    let Incident { issue, figures, .. } = &changes[0];
+    assert_eq!(
+        issue.what,
+        "no host answers for the next hop 172.18.0.9: this node has sent 6 ARP requests in 4 s"
+    );
+    assert!(issue.effect.starts_with("whole networks are cut off"));
+    assert!(figures.as_ref().unwrap().is_next_hop);
+}
+
+#[test]
+fn probes_of_unused_rows_for_a_host_that_is_gone_are_no_incident_and_a_pods_requests_are() {
+    let mut segment = aging();
+    segment.learn(HOST, A, 3);
+    for _ in 0..8 {
+        segment.request(ip(HOST), 3);
+        assert_eq!(segment.pass(2), []);
+    }
+    for _ in 0..3 {
+        segment.request(ip(HOST), 10);
+        segment.pass(1);
+    }
+    assert_eq!(segment.open()[0].0, Cause::NoAnswer);
+}
+
+#[test]
+fn probes_that_a_stall_has_put_into_one_reading_are_no_incident() {
+    let mut segment = aging();
+    segment.learn(HOST, A, 1);
+    segment.request(ip(HOST), 5);
+    segment.pass(2);
+    segment.request(ip(HOST), 1);
+    assert_eq!(segment.pass(2), []);
+}
+
+#[test]
+fn a_probe_whose_packet_in_comes_after_its_row_has_aged_out_is_no_incident() {
+    let mut segment = aging();
+    for router in segment.group.followers.clone() {
+        segment
+            .mirror
+            .request(&router.external_port, ip(HOST), false, segment.now);
+        segment.request(ip(HOST), 5);
+    }
+    assert_eq!(segment.pass(10), []);
+}
+
+#[test]
+fn requests_for_no_neighbour_are_no_incident() {
+    let mut segment = Segment::new();
+    segment.host_addresses = vec![segment.group.node_addresses[0], ip("172.18.0.60")];
+    let port = Arc::clone(&segment.group.followers[0].external_port);
+    let node = segment.group.node_addresses[0];
+    for _ in 0..10 {
+        for address in [node, ip("172.18.0.60"), ip("0.0.0.0"), ip("169.254.0.4")] {
+            segment.mirror.request(&port, address, false, segment.now);
+            segment.request(address, 2);
+        }
+        assert_eq!(segment.pass(1), []);
+    }
+}
+
+#[test]
+fn a_host_that_only_announces_itself_is_named_with_that_form() {
+    let mut segment = Segment::new();
+    for _ in 0..4 {
+        segment.request(ip(HOST), 1);
+        segment.send(ip(HOST), A, Some("eth1"), [0, 0, 1]);
+        segment.pass(1);
+    }
+    let [(Cause::AnswerLost, HOST, what)] = *segment.open() else {
+        panic!("{:?}", segment.open());
+    };
+    assert!(what.contains("only announces itself"), "{what}");
+}
+
+#[test]
+fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
+    let mut segment = Segment::new();
+    let hop = ip("10.255.255.1");
+    segment.group.on_link = Arc::new(OnLink::new(["10.0.0.3/8".parse().unwrap()], [hop]));
+    for round in 0..4_u32 {
+        segment.requested.retain(|address, _| *address == hop);
+        for host in 0..4_000 {
+            segment.request(
+                std::net::Ipv4Addr::from_bits(0x0a01_0000 + round * 4_000 + host).into(),
+                1,
+            );
+        }
+        segment.request(hop, 1);
+        segment.pass(1);
+        assert!(segment.requests.targets().count() <= 4_097);
+    }
+    let open: Vec<_> = segment.open().iter().map(|it| (it.0, it.1)).collect();
+    assert_eq!(
+        open,
+        [
+            (Cause::NoAnswer, "10.255.255.1"),
+            (Cause::Scan, "this node")
+        ]
+    );
+}
+
+#[test]
+fn advice_names_only_what_helps_in_the_agents_present_mode() {
+    let steering = |limits_scans| AgentMode::Steering { limits_scans };
+    let hints = [
+        "neighsteer status",
+        "neighsteer resume",
+        "an agent that steers",
+    ];
+    for (mode, old_mac, scan) in [
+        (AgentMode::Observing, None, Some(hints[2])),
+        (AgentMode::Paused, Some(hints[1]), Some(hints[1])),
+        (AgentMode::StandingDown, None, None),
+        (steering(false), Some(hints[0]), None),
+        (steering(true), Some(hints[0]), None),
+    ] {
+        let mut segment = Segment::new();
+        segment.mode = mode;
+        segment.learn("172.18.0.9", A, 2);
+        segment.pass(2);
+        segment.answer("172.18.0.9", B, 1);
+        for _ in 0..5 {
+            (100..120).for_each(|host| segment.request([172, 18, 0, host].into(), 1));
+            segment.pass(1);
+        }
+        let hint = |advice: &str| hints.into_iter().find(|it| advice.contains(it));
+        let open = segment.incidents.open();
+        let open = Vec::from_iter(open.map(|it| (it.issue.cause, hint(&it.issue.advice))));
+        assert_eq!(
+            open,
+            [(Cause::OldMac, old_mac), (Cause::Scan, scan)],
+            "{mode:?}"
+        );
+    }
+}

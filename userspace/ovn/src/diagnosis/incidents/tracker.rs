@@ -1,0 +1,215 @@
+//! Incidents: each finding from its start to its end.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, silent};
+use crate::base::time::{Millis, Now};
+
+/// How many incidents are followed at a time.
+const MAX_OPEN: usize = 200;
+/// How many of each cause are remembered when they are over.
+const MAX_OVER: usize = 20;
+/// An incident is over when nothing was found of it for so long.
+const QUIET_MS: u64 = 10_000;
+
+/// A finding over time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Json", into = "Json")]
+pub struct Incident {
+    /// As it was found last.
+    pub issue: Diagnosis,
+    /// Its numbers and names, for programs.
+    pub figures: Option<Figures>,
+    /// When it was found first, ms since the epoch.
+    pub since_ms: i64,
+    /// When its names or numbers last changed, ms since the epoch; `None` if they are as at first.
+    pub changed_ms: Option<i64>,
+    /// When it was found last, ms since the epoch.
+    pub last_ms: i64,
+    /// Whether it is over.
+    pub is_over: bool,
+    /// The URL of the page that explains its cause.
+    pub runbook: String,
+    added: Option<AddedCause>,
+    seen: Millis,
+}
+
+impl Incident {
+    /// Its cause, of either list.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn cause(&self) -> AnyCause {
+        AnyCause::of(self.issue.cause, self.added)
+    }
+}
+
+/// An [`Incident`] as it is serialized: flat, and with one field for the causes of both lists.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Json {
+    cause: AnyCause,
+    bridge: Option<Arc<str>>,
+    subject: String,
+    what: String,
+    effect: String,
+    advice: String,
+    figures: Option<Figures>,
+    since_ms: i64,
+    changed_ms: Option<i64>,
+    last_ms: i64,
+    is_over: bool,
+    runbook: String,
+}
+
+impl From<Incident> for Json {
+    fn from(incident: Incident) -> Self {
+        Self {
+            cause: incident.cause(),
+            bridge: incident.issue.bridge,
+            subject: incident.issue.subject,
+            what: incident.issue.what,
+            effect: incident.issue.effect,
+            advice: incident.issue.advice,
+            figures: incident.figures,
+            since_ms: incident.since_ms,
+            changed_ms: incident.changed_ms,
+            last_ms: incident.last_ms,
+            is_over: incident.is_over,
+            runbook: incident.runbook,
+        }
+    }
+}
+
+impl From<Json> for Incident {
+    fn from(json: Json) -> Self {
+        let (cause, added) = json.cause.split();
+        Self {
+            issue: Diagnosis {
+                cause,
+                bridge: json.bridge,
+                subject: json.subject,
+                what: json.what,
+                effect: json.effect,
+                advice: json.advice,
+            },
+            figures: json.figures,
+            since_ms: json.since_ms,
+            changed_ms: json.changed_ms,
+            last_ms: json.last_ms,
+            is_over: json.is_over,
+            runbook: json.runbook,
+            added,
+            seen: Millis::default(),
+        }
+    }
+}
+
+/// Cause, bridge and subject.
+type Key = (AnyCause, Option<Arc<str>>, String);
+
+/// The incidents that are open, and the last ones that are over.
+#[derive(Clone, Debug, Default)]
+pub struct Incidents {
+    open: BTreeMap<Key, Incident>,
+    over: VecDeque<Incident>,
+    /// By cause, since the start.
+    opened: BTreeMap<AnyCause, u64>,
+    /// Findings that had no room at the last update.
+    left_out: u64,
+}
+
+impl Incidents {
+    /// Takes everything that is wrong at this moment. Returns the incidents that have begun or ended.
+    pub fn update(
+        &mut self,
+        findings: impl IntoIterator<Item = Finding>,
+        now: Now,
+    ) -> Vec<Incident> {
+        let mut changes = Vec::new();
+        self.left_out = 0;
+        for finding in findings {
+            let cause = finding.cause();
+            let (issue, mut figures) = (finding.diagnosis, finding.figures);
+            let added = figures.as_mut().and_then(|figures| figures.cause.take());
+            let key = (cause, issue.bridge.clone(), issue.subject.clone());
+            if let Some(incident) = self.open.get_mut(&key) {
+                if incident.issue != issue {
+                    incident.changed_ms = Some(now.wall_ms);
+                }
+                (incident.issue, incident.last_ms, incident.seen) = (issue, now.wall_ms, now.at);
+                incident.figures = figures;
+            } else if self.open.len() < MAX_OPEN {
+                *self.opened.entry(cause).or_default() += 1;
+                let incident = Incident {
+                    runbook: cause.runbook(),
+                    issue,
+                    figures,
+                    since_ms: now.wall_ms,
+                    changed_ms: None,
+                    last_ms: now.wall_ms,
+                    is_over: false,
+                    added,
+                    seen: now.at,
+                };
+                changes.push(incident.clone());
+                self.open.insert(key, incident);
+            } else {
+                self.left_out += 1;
+            }
+        }
+        let is_over = |_: &Key, incident: &mut Incident| {
+            let quiet_ms = match incident.issue.cause {
+                Cause::SilentHost => silent::QUIET_MS,
+                _ => QUIET_MS,
+            };
+            now.at.since(incident.seen) >= quiet_ms
+        };
+        for (_, mut incident) in self.open.extract_if(.., is_over) {
+            incident.is_over = true;
+            changes.push(incident.clone());
+            let over = self.over.iter().enumerate();
+            let mut same = over.filter(|(_, other)| other.cause() == incident.cause());
+            if let Some((oldest, _)) = same.next()
+                && same.count() + 1 >= MAX_OVER
+            {
+                self.over.remove(oldest);
+            }
+            self.over.push_back(incident);
+        }
+        changes
+    }
+
+    /// Those that are open, by cause.
+    pub fn open(&self) -> impl Iterator<Item = &Incident> {
+        self.open.values()
+    }
+
+    /// The last ones that are over, the latest first.
+    pub fn over(&self) -> impl Iterator<Item = &Incident> {
+        self.over.iter().rev()
+    }
+
+    /// How many were opened of a cause, since the start.
+    #[must_use]
+    pub fn opened(&self, cause: Cause) -> u64 {
+        self.opened_of(cause.into())
+    }
+
+    /// The same for a cause of either list.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn opened_of(&self, cause: AnyCause) -> u64 {
+        self.opened.get(&cause).copied().unwrap_or_default()
+    }
+
+    /// How many findings had no room at the last update.
+    #[must_use]
+    pub const fn left_out(&self) -> u64 {
+        self.left_out
+    }
+}

@@ -1,0 +1,5 @@
+//! Diagnosis: incidents, `why` and `audit`. It only reads, and no other module depends on it.
+
+pub mod audit;
+pub mod incidents;
+pub mod why;

@@ -1,0 +1,244 @@
+//! The interface of the first release, on top of [`Evidence`]. It has no unknown outcome.
+
+use std::{net::IpAddr, sync::Arc};
+
+use serde::Serialize;
+
+use super::{Agent, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, Steering};
+use crate::{
+    ids::Mac,
+    model::{
+        gateway::{Form, Gateway, Received},
+        topology::BridgeGroup,
+    },
+};
+
+/// What was read of one neighbour.
+#[derive(Clone, Debug)]
+pub struct Facts<'a> {
+    /// The bridge's gateway routers.
+    pub group: &'a BridgeGroup,
+    /// The one that is asked about.
+    pub router: Arc<str>,
+    /// The neighbour: the address itself, or a next hop on the way to it.
+    pub neighbour: IpAddr,
+    /// What answers for it on the wire.
+    pub wire: Wire,
+    /// The MAC that the router has for it in `Static_MAC_Binding`.
+    pub static_mac: Option<Mac>,
+    /// The MAC that the router has learnt, in `MAC_Binding`.
+    pub learnt_mac: Option<Mac>,
+    /// The MAC that the source has learnt.
+    pub source_mac: Option<Mac>,
+    /// The neighbour's MAC and the port to which the bridge sends frames for it, where it knows one.
+    pub port: Option<(Mac, Arc<str>)>,
+    /// Whether a packet of the router for the neighbour leaves by an external port.
+    pub leaves: bool,
+    /// The routers that an answer of the neighbour reaches.
+    pub answer: Answer,
+}
+
+/// What answers for a neighbour on the wire.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Wire {
+    /// Whether it was asked just now.
+    pub is_asked: bool,
+    /// The MAC addresses that answered, or else those that the agent saw last.
+    pub macs: Vec<Mac>,
+}
+
+/// Which routers an answer reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// The router that is asked about.
+    pub router: bool,
+    /// The source, whose bindings others get.
+    pub source: bool,
+    /// Whether Open vSwitch gave up on the way, at its limit of lookups.
+    pub is_over_limit: bool,
+}
+
+/// One step on the way.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Step {
+    /// What was looked at.
+    pub part: Part,
+    /// Whether it is as it must be.
+    pub is_right: bool,
+    /// What was found.
+    pub found: String,
+    /// What to do where it is wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
+}
+
+impl Step {
+    /// A step that is as it must be.
+    #[must_use]
+    pub fn right(part: Part, found: String) -> Self {
+        Self {
+            part,
+            is_right: true,
+            found,
+            advice: None,
+        }
+    }
+
+    /// A step that is wrong.
+    #[must_use]
+    pub fn wrong(part: Part, found: String, advice: impl Into<String>) -> Self {
+        Self {
+            part,
+            is_right: false,
+            found,
+            advice: Some(advice.into()),
+        }
+    }
+}
+
+/// Follows the neighbor. The last step is the first one that is wrong, if any is.
+#[must_use]
+pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
+    let (group, gateway) = (facts.group, Gateway::of(facts.group));
+    let replies = facts.wire.macs.iter().map(|&mac| Received {
+        vlan: gateway.vlan(),
+        source: mac,
+        destination: group.bridge_mac,
+        form: Form::Reply,
+        address: facts.neighbour,
+        mac,
+    });
+    let wire = match facts.wire.is_asked {
+        true => OnWire::Probed(replies.collect()),
+        false => OnWire::NotProbed {
+            reason: "nothing was sent".to_owned(),
+            advice: "probe it",
+            mac: facts.wire.macs.first().copied(),
+        },
+    };
+    let port = facts.port.as_ref().map(|(_, port)| Arc::clone(port));
+    let ports = facts
+        .leaves
+        .then(|| Arc::clone(port.as_ref().unwrap_or(&group.uplink.name)));
+    let ports = Vec::from_iter(ports);
+    let bindings = [facts.learnt_mac, facts.source_mac];
+    let evidence = Evidence {
+        group,
+        gateway: &gateway,
+        router: Arc::clone(&facts.router),
+        neighbor: facts.neighbour,
+        agent: Agent::Absent,
+        wire,
+        static_binding: facts.static_mac.map(|mac| StaticBinding {
+            mac,
+            overrides: true,
+            is_ours: true,
+        }),
+        before: bindings,
+        after: bindings,
+        redirected: [].into(),
+        port,
+        egress: Egress {
+            request_ports: ports.clone(),
+            ports,
+            ..Egress::default()
+        },
+        reply: ReplyPath {
+            router: facts.answer.router,
+            source: facts.answer.source,
+            is_over_limit: facts.answer.is_over_limit,
+            is_switched: true,
+            is_pinned: true,
+            steering: Steering::Ours,
+        },
+    };
+    let steps = evidence
+        .checks()
+        .into_iter()
+        .map(|check| match check.outcome {
+            Outcome::Wrong => {
+                Step::wrong(check.part, check.found, check.advice.unwrap_or_default())
+            }
+            _ => Step::right(check.part, check.found),
+        });
+    steps.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{Network, Node};
+
+    const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+    const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+
+    /// Changes the facts of a neighbour with which nothing is wrong. Returns the steps.
+    fn followed(change: impl FnOnce(&mut Facts<'_>)) -> Vec<Step> {
+        let networks = [Network::default_network(), Network::user_defined("blue", 6)];
+        let topology = Node::new(&networks).topology();
+        let group = topology.group("breth0").unwrap();
+        let mut facts = Facts {
+            group,
+            router: Arc::clone(&group.followers[0].name),
+            neighbour: "172.18.0.9".parse().unwrap(),
+            wire: Wire {
+                is_asked: true,
+                macs: vec![A],
+            },
+            static_mac: None,
+            learnt_mac: Some(A),
+            source_mac: Some(A),
+            port: Some((A, Arc::clone(&group.uplink.name))),
+            leaves: true,
+            answer: Answer {
+                router: false,
+                source: true,
+                is_over_limit: false,
+            },
+        };
+        change(&mut facts);
+        follow(&facts)
+    }
+
+    #[test]
+    fn a_neighbour_with_which_nothing_is_wrong_is_followed_to_the_end() {
+        let steps = followed(|_| {});
+        assert!(steps.iter().all(|step| step.is_right), "{steps:?}");
+        assert_eq!(steps.len(), 5);
+        let unknown = followed(|facts| {
+            (facts.wire, facts.learnt_mac, facts.port) = (Wire::default(), None, None);
+        });
+        assert_eq!(unknown.iter().filter(|step| step.is_right).count(), 5);
+    }
+
+    #[test]
+    fn the_first_thing_that_is_wrong_ends_the_way() {
+        type Change = fn(&mut Facts<'_>);
+        let cases: [(Part, &str, Change); 8] = [
+            (Part::Wire, "no host answers", |it| it.wire.macs.clear()),
+            (Part::Wire, "2 hosts answer", |it| it.wire.macs.push(B)),
+            (Part::Binding, "52:00:00:00:00:0b (MAC_Binding)", |it| {
+                it.learnt_mac = Some(B)
+            }),
+            (Part::Binding, "(Static_MAC_Binding)", |it| {
+                it.static_mac = Some(B)
+            }),
+            (Part::Forwarding, "on pod7", |it| {
+                it.port = Some((A, "pod7".into()))
+            }),
+            (Part::Flows, "do not leave", |it| it.leaves = false),
+            (Part::Answer, "do not reach", |it| it.answer.source = false),
+            (Part::Answer, "4,096", |it| it.answer.is_over_limit = true),
+        ];
+        for (part, found, change) in cases {
+            let steps = followed(change);
+            let (last, before) = steps.split_last().unwrap();
+            assert!(before.iter().all(|step| step.is_right), "{steps:?}");
+            assert_eq!((last.part, last.is_right), (part, false));
+            assert!(
+                last.found.contains(found) && last.advice.is_some(),
+                "{last:?}"
+            );
+        }
+    }
+}

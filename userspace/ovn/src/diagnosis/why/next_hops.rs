@@ -1,0 +1,61 @@
+//! Routes that OVN does not use, and next hops that share a route.
+
+use std::net::IpAddr;
+
+use super::{Check, Part};
+use crate::{
+    base::text::names,
+    model::{
+        gateway::{Northbound, Unused},
+        topology::GatewayRouter,
+    },
+};
+
+/// The route check, if BFD has taken out every next hop of a route or policy. `instead` is the path without it.
+pub(super) fn check_outage(unused: &[Unused], instead: &str) -> Option<Check> {
+    let lost = unused
+        .iter()
+        .filter(|hop| hop.is_bfd_down && !hop.is_replaced);
+    let Unused { router, rule, .. } = lost.clone().next()?;
+    let hops = names(lost.filter(|hop| hop.rule == *rule).map(|hop| hop.next_hop));
+    Some(Part::Route.wrong(
+        format!("OVN has taken out {rule} of {router}, because BFD to {hops} is down. Instead, {instead}"),
+        "check the BFD daemon of each next hop, and that UDP port 3784 passes; `ovn-nbctl list BFD` shows the sessions",
+    ))
+}
+
+/// Clauses about the next hops that get no packets.
+pub(super) fn describe(unused: &[Unused]) -> String {
+    let down = unused.iter().filter(|hop| hop.is_bfd_down);
+    let down = names(down.map(|hop| hop.next_hop));
+    let down =
+        (!down.is_empty()).then(|| format!("; BFD to {down} is down, so OVN sends nothing there"));
+    let without_port = unused.iter().find(|hop| !hop.is_bfd_down).map(|hop| {
+        let Unused { router, rule, next_hop, .. } = hop;
+        format!("; northd ignores the next hop {next_hop} of {rule}, since no port of {router} leads to it")
+    });
+    down.into_iter().chain(without_port).collect()
+}
+
+/// Why OVN still sends to one of a route's `next_hops`, for which no host answers.
+#[must_use]
+pub fn explain_dead_next_hop(
+    northbound: &Northbound,
+    router: &GatewayRouter,
+    next_hops: &[IpAddr],
+    dead: IpAddr,
+) -> Option<Check> {
+    let others = names(next_hops.iter().filter(|hop| **hop != dead));
+    let share = (!others.is_empty())
+        .then(|| format!("ECMP sends some connections to {dead}, and the others to {others}"));
+    let cause = match northbound.routes.session(&router.external_port, dead) {
+        Some(session) if !session.is_down => Some(format!(
+            "the BFD row of {dead} does not say `down`: if it stays so, check that ovn-controller and northd run"
+        )),
+        _ => share.is_some().then(|| {
+            format!("without BFD, OVN keeps the route through {dead} until it is deleted")
+        }),
+    };
+    let clauses = Vec::from_iter(share.into_iter().chain(cause));
+    (!clauses.is_empty()).then(|| Part::Route.note(clauses.join("; ")))
+}

@@ -1,0 +1,134 @@
+//! The first check: which neighbors a pod's packet is sent to, if it leaves by the bridge at all.
+
+use std::net::IpAddr;
+
+use super::{Check, Part, joined, next_hops};
+use crate::model::{
+    gateway::{Gateway, Northbound, Path, Role, network_name},
+    topology::{BridgeGroup, GatewayRouter, Prefix},
+};
+
+/// The route to an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// What was found.
+    pub check: Check,
+    /// The neighbors to check next.
+    pub neighbors: Vec<IpAddr>,
+    /// Whether the host sends to them, not the gateway router.
+    pub is_by_host: bool,
+    /// The packet's source address on the bridge, if it is known.
+    pub source: Option<IpAddr>,
+}
+
+/// Checks the route from a router's network, or from the pod with these addresses, to `address`.
+#[must_use]
+pub fn check_route(
+    northbound: &Northbound,
+    (group, gateway): (&BridgeGroup, &Gateway),
+    router: &GatewayRouter,
+    pod: &[IpAddr],
+    address: IpAddr,
+) -> Route {
+    let (name, bridge, role) = (&router.name, &group.bridge, gateway.role(address));
+    let (mut neighbors, mut is_by_host, mut snat) = (Vec::new(), false, None);
+    let not_checked = |what: String, advice: &str| {
+        let found = format!("{address} is {what}: no neighbor on {bridge} is resolved for it");
+        Part::Route.unknown(found, advice)
+    };
+    let trace = "trace the packet with ovnkube-trace or ovn-trace";
+    let own = "check the host's firewall and the service that listens there";
+    let mut pods = northbound.pods().filter(|_| role == Role::Remote);
+    let other_pod = pods.find(|it| it.network != router.network && it.addresses.contains(&address));
+    let other_network = northbound.service(address, &router.network);
+    let other_network = other_network.filter(|(network, _)| **network != router.network);
+    let other_network = other_network.map(|(network, _)| network_name(network.as_deref()));
+    let mut unused = Vec::new();
+    let mut check = match (role, northbound.follow(router, pod, address, &mut unused)) {
+        (Role::Node, _) if router.network.is_none() => {
+            Part::Route.ok(format!("{address} is this node's own address"))
+        }
+        (Role::Node, _) => not_checked("this node's own address".to_owned(), own),
+        (_, Path::Service(service)) if let Some(network) = other_network => Part::Route.unknown(
+            format!("{address} is an address of the Service {service}, which belongs to the network {network}"),
+            "networks are isolated from each other: use an external address of that Service, and check that a load \
+             balancer such as MetalLB announces it",
+        ),
+        (_, Path::Service(service)) => not_checked(
+            format!("an address of the Service {service}"),
+            "check the Service's endpoints, and run this command for one that is outside the cluster",
+        ),
+        (Role::Nat, _) => not_checked(
+            "this node's own EgressIP or NAT address".to_owned(),
+            "run this command for the address that the pod sends to",
+        ),
+        (Role::Host, _) => not_checked(format!("this node's own address on {bridge}"), own),
+        (Role::Masquerade, _) => not_checked("this node's own masquerade address".to_owned(), trace),
+        (_, Path::Internal(subnet)) => not_checked(
+            format!("in {subnet}, a pod subnet or internal subnet of this network"),
+            trace,
+        ),
+        (_, Path::NoRoute(router)) => Part::Route.wrong(
+            format!("{router} has no route to {address}"),
+            "check the node's routes and next hops of this address family: ovnkube-node copies them",
+        ),
+        (_, Path::Dropped { router, rule }) => Part::Route.wrong(
+            format!("{router} drops packets for {address} by {rule}"),
+            "find out who wrote it: see its external_ids in the northbound database",
+        ),
+        (_, Path::Undecided { router, rule }) => Part::Route.unknown(
+            format!("the path depends on {rule} of {router}, which addresses alone do not decide"),
+            trace,
+        ),
+        (_, Path::OtherNode(hop)) => Part::Route.unknown(
+            format!("a policy reroutes the packet to {hop}, off this node, as for an EgressIP"),
+            "run this command on the node that has the EgressIP",
+        ),
+        _ if let Some(pod) = other_pod => not_checked(
+            format!("a pod's address in the network {}", network_name(pod.network.as_deref())),
+            "networks are isolated from each other: use a Service with an external address",
+        ),
+        (_, Path::Host) => {
+            is_by_host = true;
+            neighbors.extend(role.is_neighbor().then_some(address));
+            Part::Route.unknown(
+                format!(
+                    "pods leave by the management port, not by {name} (gateway mode local): the host's routes, \
+                     firewall and neighbor table are not checked"
+                ),
+                format!("on the node, run `ip route get {address}` and `ip neigh show dev {bridge}`"),
+            )
+        }
+        (_, Path::External { next_hops, source }) => {
+            (neighbors, snat) = (next_hops, source);
+            Part::Route.ok(match neighbors == [address] {
+                true => format!("{address} is a neighbor of {name} on {bridge}"),
+                false => format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors)),
+            })
+        }
+    };
+    unused.retain(|_| !role.is_own());
+    unused.sort_by_key(|hop| hop.next_hop);
+    if let Some(outage) = next_hops::check_outage(&unused, &check.found) {
+        (check, neighbors) = (outage, Vec::new());
+    } else {
+        check.found.push_str(&next_hops::describe(&unused));
+    }
+    if pod.is_empty() && !neighbors.is_empty() && has_routes_of_pods(northbound, router) {
+        (check.found).push_str("; a pod with an external gateway is checked only if it is named");
+    }
+    Route {
+        check,
+        neighbors,
+        is_by_host,
+        source: snat,
+    }
+}
+
+/// Whether the router has routes for single source addresses.
+fn has_routes_of_pods(northbound: &Northbound, router: &GatewayRouter) -> bool {
+    let routes = &northbound.routes;
+    let router = routes.router(&router.name).into_iter();
+    let mut own = router.flat_map(|router| routes.routes_of(router));
+    own.any(|route| route.is_by_source && route.prefix.is_some_and(Prefix::is_host))
+}

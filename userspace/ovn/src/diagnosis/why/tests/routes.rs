@@ -1,0 +1,139 @@
+//! The route check with ECMP, BFD, next hops that no port leads to, and Services of other networks.
+
+use super::*;
+use crate::model::routes::tests::{FAMILIES, Family, Zone, ip};
+
+fn route_of_pod(zone: &Zone, family: Family) -> Route {
+    let group = &zone.group;
+    let (northbound, gateway) = (zone.northbound(), Gateway::of(group));
+    let (pod, remote) = ([ip(family.pod)], ip(family.remote));
+    check_route(&northbound, (group, &gateway), &group.source, &pod, remote)
+}
+
+#[test]
+fn only_next_hops_whose_bfd_session_is_not_down_are_checked_and_none_left_is_wrong() {
+    for family @ Family { hops, .. } in FAMILIES {
+        for (states, outcome, neighbors, found) in [
+            (
+                ["up", "up"],
+                Outcome::Ok,
+                &hops[..],
+                format!("through {}", hops.join(", ")),
+            ),
+            (
+                ["down", "up"],
+                Outcome::Ok,
+                &hops[1..],
+                format!("BFD to {} is down", hops[0]),
+            ),
+            (
+                ["down", "down"],
+                Outcome::Wrong,
+                &[],
+                format!(
+                    "because BFD to {} is down. Instead, GR_node-1 reaches {} through {} on",
+                    hops.join(", "),
+                    family.remote,
+                    family.default_gateway
+                ),
+            ),
+        ] {
+            let mut by_policy = Zone::new();
+            by_policy.reroute(&hops, &states);
+            for zone in [Zone::with_external_gateways(family, states), by_policy] {
+                let route = route_of_pod(&zone, family);
+                assert_eq!(route.check.outcome, outcome, "{route:?}");
+                assert!(route.check.found.contains(&found), "{route:?}");
+                assert_eq!(
+                    route.neighbors,
+                    Vec::from_iter(neighbors.iter().copied().map(ip))
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn routes_that_bfd_has_taken_out_do_not_matter_if_a_policy_reroutes_the_packet() {
+    for family in FAMILIES {
+        let mut zone = Zone::with_external_gateways(family, ["down", "down"]);
+        zone.reroute(&[family.default_gateway], &[]);
+        let check = route_of_pod(&zone, family).check;
+        assert!(
+            check.outcome == Outcome::Ok && !check.found.contains("BFD"),
+            "{check:?}"
+        );
+    }
+}
+
+#[test]
+fn a_route_or_policy_whose_next_hop_is_in_no_network_of_the_router_is_ignored_and_named() {
+    for (family, hop) in FAMILIES.into_iter().zip(["203.0.113.1", "2001:db8:f::1"]) {
+        let (mut by_route, mut by_policy) = (Zone::new(), Zone::new());
+        by_route.route_without_port(family.remote, hop);
+        by_policy.reroute(&[hop], &[]);
+        for zone in [by_route, by_policy] {
+            let route = route_of_pod(&zone, family);
+            assert_eq!(route.neighbors, [ip(family.default_gateway)]);
+            let found = format!("northd ignores the next hop {hop} of the");
+            assert!(route.check.found.contains(&found), "{route:?}");
+        }
+    }
+}
+
+#[test]
+fn a_dead_next_hop_that_keeps_its_route_is_explained_by_its_bfd_row_or_the_lack_of_one() {
+    for family in FAMILIES {
+        for (status, cause) in [("", "without BFD"), ("up", "does not say `down`")] {
+            let zone = Zone::with_external_gateways(family, [status; 2]);
+            let hops = route_of_pod(&zone, family).neighbors;
+            let note =
+                explain_dead_next_hop(&zone.northbound(), &zone.group.source, &hops, hops[0]);
+            let (found, others) = (note.unwrap().found, format!("the others to {}", hops[1]));
+            assert!(found.contains(cause) && found.contains(&others), "{found}");
+        }
+        let (zone, only) = (Zone::new(), ip(family.default_gateway));
+        let note = explain_dead_next_hop(&zone.northbound(), &zone.group.source, &[only], only);
+        assert_eq!(note, None);
+    }
+}
+
+#[test]
+fn the_external_address_of_a_service_of_another_network_is_named_as_that_networks() {
+    let node = Recorded::EGRESS_IP;
+    let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+    let group = &topology.groups[0];
+    let blue = group.routers().find(|router| router.name.contains("blue"));
+    for (router, addresses, end) in [
+        (
+            &group.source,
+            ["172.18.0.51", "fd00:172:18::51"],
+            "t5/ext, which belongs to the network t5/net",
+        ),
+        (
+            blue.unwrap(),
+            ["172.18.0.50", "fd00:172:18::50"],
+            "plain/ext, which belongs to the network default",
+        ),
+        (
+            &group.source,
+            ["172.18.0.50", "fd00:172:18::50"],
+            "plain/ext: no neighbor on br-ex is resolved for it",
+        ),
+    ] {
+        for address in addresses {
+            let route = check_route(
+                &northbound,
+                (group, &Gateway::of(group)),
+                router,
+                &[],
+                ip(address),
+            );
+            assert!(route.check.found.ends_with(end), "{route:?}");
+            assert_eq!(
+                (route.check.outcome, route.neighbors),
+                (Outcome::Unknown, vec![])
+            );
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Chooses the neighbours for which every follower gets a row. Followers resolve the others themselves.
+//!
+//! A host on the wire can announce any number of addresses under any number of MACs, and each costs a
+//! row on every follower. So the number of admitted neighbours is bounded:
+//!
+//! * A next hop is always admitted.
+//! * A neighbour stays admitted as long as the source knows it, and then as long as its followers' rows live.
+//! * A quarter of the limit is reserved for MACs with few addresses. A flood under one MAC cannot take it.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use crate::{base::time::Millis, ids::Mac};
+
+#[derive(Clone, Copy, Debug)]
+struct Admitted {
+    mac: Mac,
+    /// Set once the source has lost its row: until this time, followers may still have theirs.
+    until: Option<Millis>,
+}
+
+/// The admitted neighbours, and those that wait for admission.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Admission {
+    /// How many neighbours are admitted at most.
+    pub(super) max: usize,
+    held: BTreeMap<IpAddr, Admitted>,
+    by_mac: BTreeMap<Mac, usize>,
+    waiting: BTreeMap<IpAddr, Mac>,
+}
+
+impl Admission {
+    /// Whether a neighbour is admitted.
+    pub(super) fn has(&self, ip: IpAddr) -> bool {
+        self.held.contains_key(&ip)
+    }
+
+    /// The neighbours that the source knows, admitted or not.
+    pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        let held = self.held.iter().filter(|(_, entry)| entry.until.is_none());
+        held.map(|(ip, _)| ip).chain(self.waiting.keys()).copied()
+    }
+
+    /// How many neighbours are admitted or wait for admission.
+    pub(super) fn len(&self) -> usize {
+        self.held.len() + self.waiting.len()
+    }
+
+    /// How many neighbours wait for admission.
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Admits a neighbour that the source knows if there is room, else lets it wait. Returns
+    /// whether it is admitted. A next hop always is.
+    pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
+        let is_admitted = is_next_hop || self.has(ip) || self.has_room_for(mac);
+        if is_admitted {
+            self.waiting.remove(&ip);
+            self.take(ip);
+            self.held.insert(ip, Admitted { mac, until: None });
+            *self.by_mac.entry(mac).or_default() += 1;
+        } else {
+            self.waiting.insert(ip, mac);
+        }
+        is_admitted
+    }
+
+    /// Records that the source has lost its row for a neighbour. An admitted one keeps its place
+    /// until `until`.
+    pub(super) fn forget(&mut self, ip: IpAddr, until: Millis) {
+        self.waiting.remove(&ip);
+        if let Some(entry) = self.held.get_mut(&ip) {
+            entry.until.get_or_insert(until);
+        }
+    }
+
+    /// Removes the entries that have expired, and those beyond a lowered limit. Then admits waiting
+    /// neighbours as far as there is room, and returns them.
+    pub(super) fn expire_and_admit(
+        &mut self,
+        is_next_hop: impl Fn(IpAddr) -> bool,
+        now: Millis,
+    ) -> Vec<IpAddr> {
+        let mut kept = 0;
+        for (ip, entry) in self.held.clone() {
+            if entry.until.is_some_and(|until| until <= now) {
+                self.take(ip);
+            } else if kept < self.max || is_next_hop(ip) {
+                kept += usize::from(!is_next_hop(ip));
+            } else {
+                self.take(ip);
+                self.waiting
+                    .extend(entry.until.is_none().then_some((ip, entry.mac)));
+            }
+        }
+        let waiting = self.waiting.clone().into_iter();
+        let admitted = waiting.filter(|(ip, mac)| self.admit(*ip, *mac, false));
+        admitted.map(|(ip, _)| ip).collect()
+    }
+
+    /// Whether there is room for one more address of a MAC.
+    fn has_room_for(&self, mac: Mac) -> bool {
+        let of_mac = self.by_mac.get(&mac).copied().unwrap_or(0);
+        let max = if of_mac < (self.max / 32).max(8) {
+            self.max
+        } else {
+            self.max - self.max / 4
+        };
+        self.held.len() < max
+    }
+
+    fn take(&mut self, ip: IpAddr) {
+        let Some(Admitted { mac, .. }) = self.held.remove(&ip) else {
+            return;
+        };
+        if let Some(of_mac) = self.by_mac.get_mut(&mac) {
+            *of_mac -= 1;
+            if *of_mac == 0 {
+                self.by_mac.remove(&mac);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIFE: u64 = 300_000;
+
+    fn ip(number: usize) -> IpAddr {
+        let number = u32::try_from(number).unwrap();
+        IpAddr::V4(std::net::Ipv4Addr::from_bits(0x0a00_0000 + number))
+    }
+
+    fn mac(number: usize) -> Mac {
+        let [.., a, b, c, d] = number.to_be_bytes();
+        Mac([2, 0, a, b, c, d])
+    }
+
+    /// A limit of 100, and a minute between two expiries.
+    struct Bench {
+        admission: Admission,
+        now: Millis,
+        next_hop: Option<IpAddr>,
+    }
+
+    impl Bench {
+        fn new() -> Self {
+            let admission = Admission {
+                max: 100,
+                ..Admission::default()
+            };
+            Self {
+                admission,
+                now: Millis(1),
+                next_hop: None,
+            }
+        }
+
+        fn admit(&mut self, ip: IpAddr, mac: Mac) -> bool {
+            let is_next_hop = self.next_hop == Some(ip);
+            self.admission.admit(ip, mac, is_next_hop)
+        }
+
+        fn pass_a_minute(&mut self) -> Vec<IpAddr> {
+            self.now = self.now.after(60_000);
+            let next_hop = self.next_hop;
+            let admitted = self
+                .admission
+                .expire_and_admit(|ip| next_hop == Some(ip), self.now);
+            assert!(self.admission.held.len() <= 100 + usize::from(next_hop.is_some()));
+            let counted: usize = self.admission.by_mac.values().sum();
+            assert_eq!(counted, self.admission.held.len());
+            admitted
+        }
+    }
+
+    #[test]
+    fn a_flood_under_one_mac_leaves_room_for_others_at_once() {
+        let mut bench = Bench::new();
+        let flood = (1_000..16_000).filter(|number| bench.admit(ip(*number), mac(0)));
+        assert_eq!(flood.count(), 75);
+        assert_eq!(bench.admission.waiting(), 14_925);
+        assert!((1..=25).all(|number| bench.admit(ip(number), mac(number))));
+        assert!(!bench.admit(ip(26), mac(26)));
+    }
+
+    #[test]
+    fn a_flood_under_many_macs_displaces_no_earlier_neighbour() {
+        let mut bench = Bench::new();
+        assert!((1..=50).all(|number| bench.admit(ip(number), mac(number))));
+        for _ in 0..20 {
+            for number in 1_000..1_500 {
+                bench.admit(ip(number), mac(number));
+            }
+            assert_eq!(bench.pass_a_minute(), [] as [IpAddr; 0]);
+            assert!((1..=50).all(|number| bench.admission.has(ip(number))));
+        }
+    }
+
+    #[test]
+    fn a_next_hop_is_admitted_beyond_the_limit_and_stays() {
+        let mut bench = Bench::new();
+        for number in 0..200 {
+            bench.admit(ip(number), mac(number));
+        }
+        bench.next_hop = Some(ip(500));
+        assert!(bench.admit(ip(500), mac(500)));
+        for _ in 0..20 {
+            bench.pass_a_minute();
+            assert!(bench.admission.has(ip(500)));
+        }
+    }
+
+    #[test]
+    fn a_neighbour_that_the_source_forgets_can_come_back_until_its_followers_rows_are_gone() {
+        let mut bench = Bench::new();
+        bench.admit(ip(1), mac(1));
+        bench.admission.forget(ip(1), bench.now.after(LIFE));
+        for number in 100..300 {
+            bench.admit(ip(number), mac(number));
+        }
+        bench.pass_a_minute();
+        assert!(bench.admit(ip(1), mac(1)));
+        bench.admission.forget(ip(1), bench.now.after(LIFE));
+        (0..5).for_each(|_| drop(bench.pass_a_minute()));
+        assert!(!bench.admission.has(ip(1)));
+    }
+
+    #[test]
+    fn with_a_lower_limit_the_first_neighbours_stay() {
+        let mut bench = Bench::new();
+        for number in 0..60 {
+            bench.now = bench.now.after(1);
+            bench.admit(ip(number), mac(number));
+        }
+        bench.admission.max = 20;
+        bench.pass_a_minute();
+        let left: Vec<IpAddr> = bench.admission.held.keys().copied().collect();
+        assert_eq!(left, (0..20).map(ip).collect::<Vec<_>>());
+    }
+}

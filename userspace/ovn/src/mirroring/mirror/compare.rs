@@ -1,0 +1,224 @@
+//! Compares every follower's rows with the source's. It needs nothing but the rows, and so it also checks
+//! the state machine.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use serde::Serialize;
+
+use super::{
+    batch::{RowOperation, RowWrite},
+    clock::ServerClock,
+    decide::{Ages, Need, Times, decide},
+    group::{GroupMembers, Member},
+    machine::Settings,
+    rows::BindingRow,
+    types::{Reason, Skip, SourceBinding, StoredRow},
+};
+use crate::{base::time::Now, ids::Mac};
+
+/// How a follower's row for a neighbour compares with the source's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowState {
+    /// The row has the source's MAC, and needs no refresh yet.
+    Right,
+    /// The row has the source's MAC, but needs a refresh: it would expire before the source's.
+    Stale,
+    /// The follower has no row, and should get one.
+    Missing,
+    /// The follower has no row and gets none, because the source's row is about to expire.
+    Expiring,
+    /// The follower has no row, and gets one only by sending a request itself.
+    Unasked,
+    /// The row has another MAC than the source's.
+    Wrong,
+    /// The row belongs to a former router with the same port name.
+    OtherDatapath,
+}
+
+/// The result of comparing one follower's row for one neighbour with the source's.
+#[derive(Clone, Debug)]
+pub struct Compared<'a> {
+    /// The neighbour.
+    pub ip: IpAddr,
+    /// The source's MAC for the neighbour, which the row should have.
+    pub mac: Mac,
+    /// The follower.
+    pub follower: &'a Member,
+    /// The follower's row, if it has one.
+    pub row: Option<&'a BindingRow>,
+    /// How the row compares with the source's.
+    pub state: RowState,
+    pub(super) need: Need,
+    pub(super) source_binding: SourceBinding,
+}
+
+/// Compares all followers' rows with the source's. The result is ordered by neighbour, then like
+/// `members.followers`. It leaves out the neighbours that are never mirrored: nodes' addresses,
+/// addresses that are not on the external network, and those with a MAC of all zeros or all ones.
+#[must_use]
+pub fn compare<'a>(
+    rows: &[&'a BindingRow],
+    members: &'a GroupMembers,
+    settings: &Settings,
+    clock: &ServerClock,
+    now: Now,
+) -> Vec<Compared<'a>> {
+    let source = members.source.as_ref();
+    let is_source = |port: &str| source.is_some_and(|source| *source.port == *port);
+    let mut by_port: BTreeMap<(&str, IpAddr), Vec<&'a BindingRow>> = BTreeMap::new();
+    for row in rows.iter().copied().filter(|row| !is_source(&row.port)) {
+        by_port.entry((&row.port, row.ip)).or_default().push(row);
+    }
+    let times = Times::new(clock, now);
+    let mut compared = Vec::new();
+    for (ip, source_binding) in source_bindings(rows, members) {
+        let source_age = source.and_then(|source| source.age_ms(ip));
+        for follower in &members.followers {
+            if is_source(&follower.port) {
+                continue;
+            }
+            // If several rows spell the same address differently, take one with a wrong MAC, else
+            // the oldest.
+            let rows = by_port.get(&(&*follower.port, ip));
+            let rows = rows.into_iter().flatten().copied();
+            let row = rows
+                .min_by_key(|row| (row.mac == Some(source_binding.mac), row.timestamp, row.uuid));
+            let age = follower.age_ms(ip);
+            let ages = Ages {
+                source: source_age,
+                follower: age,
+                cooldown: settings.cooldown(age),
+            };
+            let stored = row.map(StoredRow::from);
+            let mut need = decide(
+                &source_binding,
+                stored.as_ref(),
+                follower.datapath,
+                ages,
+                times,
+            );
+            if matches!(need, Need::Insert | Need::Refresh(_)) && !members.is_for_all(ip) {
+                need = Need::Nothing(Skip::NotAsked, None);
+            }
+            compared.push(Compared {
+                ip,
+                mac: source_binding.mac,
+                follower,
+                row,
+                state: state(need, row.is_some()),
+                need,
+                source_binding: source_binding.clone(),
+            });
+        }
+    }
+    compared
+}
+
+/// The operations that bring every follower's rows in line with the source's, in the order of
+/// [`compare`]. Their reasons are only [`Reason::Fill`], [`Reason::Correction`] and
+/// [`Reason::Refresh`], since rows have no history.
+#[must_use]
+pub fn recompute<'a>(
+    rows: impl IntoIterator<Item = &'a BindingRow>,
+    members: &GroupMembers,
+    settings: &Settings,
+    now: Now,
+) -> Vec<RowOperation> {
+    let rows: Vec<&BindingRow> = rows.into_iter().collect();
+    let clock = ServerClock::from_rows(&rows, members, now);
+    with_clock(&rows, members, settings, &clock, now)
+}
+
+/// Like [`recompute`], with a given estimate of the server's clock.
+pub(super) fn with_clock(
+    rows: &[&BindingRow],
+    members: &GroupMembers,
+    settings: &Settings,
+    clock: &ServerClock,
+    now: Now,
+) -> Vec<RowOperation> {
+    let operation = |compared: Compared<'_>| {
+        let timestamp = clock.stamp(compared.source_binding.timestamp, now);
+        let write = RowWrite::of(
+            compared.need,
+            compared.follower,
+            &compared.source_binding,
+            timestamp,
+        )?;
+        let reason = match compared.need {
+            Need::Insert => Reason::Fill,
+            Need::Correct(_) => Reason::Correction,
+            Need::Refresh(_) | Need::Nothing(..) => Reason::Refresh,
+        };
+        Some(RowOperation::new(
+            &compared.follower.port,
+            compared.ip,
+            write,
+            reason,
+        ))
+    };
+    let compared = compare(rows, members, settings, clock, now);
+    compared.into_iter().filter_map(operation).collect()
+}
+
+impl ServerClock {
+    /// Estimates the server's clock from the timestamps in the rows of a group's members.
+    #[must_use]
+    pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
+        let mut clock = Self::default();
+        let ports: BTreeSet<&str> = (members.source.iter().chain(&members.followers))
+            .map(|member| &*member.port)
+            .collect();
+        for row in rows {
+            if ports.contains(&*row.port) {
+                clock.observe(row.timestamp, false, now);
+            }
+        }
+        clock
+    }
+}
+
+/// The bindings that followers should have, from the source's newest readable rows.
+fn source_bindings(
+    rows: &[&BindingRow],
+    members: &GroupMembers,
+) -> BTreeMap<IpAddr, SourceBinding> {
+    let mut learnt: BTreeMap<IpAddr, (&BindingRow, Mac)> = BTreeMap::new();
+    if let Some(source) = &members.source {
+        for row in rows.iter().filter(|row| row.belongs_to(source)) {
+            let Some(mac) = row.mac else { continue };
+            let newest = learnt.entry(row.ip).or_insert((row, mac));
+            if (newest.0.timestamp, newest.0.uuid) < (row.timestamp, row.uuid) {
+                *newest = (row, mac);
+            }
+        }
+    }
+    learnt.retain(|ip, (_, mac)| members.refuse(*ip, *mac).is_none());
+    let source_bindings = learnt.into_iter().map(|(ip, (row, mac))| {
+        let source_binding = SourceBinding {
+            row: row.uuid,
+            mac,
+            timestamp: row.timestamp,
+            text: Arc::clone(&row.ip_text),
+        };
+        (ip, source_binding)
+    });
+    source_bindings.collect()
+}
+
+const fn state(need: Need, has_row: bool) -> RowState {
+    match need {
+        Need::Insert => RowState::Missing,
+        Need::Correct(_) => RowState::Wrong,
+        Need::Refresh(_) => RowState::Stale,
+        Need::Nothing(Skip::OtherDatapath, _) => RowState::OtherDatapath,
+        Need::Nothing(Skip::NotAsked, _) if !has_row => RowState::Unasked,
+        Need::Nothing(..) if has_row => RowState::Right,
+        Need::Nothing(..) => RowState::Expiring,
+    }
+}

@@ -1,0 +1,222 @@
+//! The gateway routers that share a bridge.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    table::Table,
+    types::{Skip, Slot},
+};
+use crate::{
+    ids::Mac,
+    model::topology::{AgeThreshold, BridgeGroup, GatewayRouter, OnLink},
+    ovsdb::Uuid,
+};
+
+/// A gateway router as the mirror sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The router's external port, such as `rtoe-GR_node`.
+    pub port: Arc<str>,
+    /// The router's `Datapath_Binding`.
+    pub datapath: Uuid,
+    /// The age at which the router's bindings expire.
+    pub age: AgeThreshold,
+}
+
+impl Member {
+    /// The member for a router; `None` until northd has made the datapath that its bindings must
+    /// refer to.
+    #[must_use]
+    pub fn of(router: &GatewayRouter) -> Option<Self> {
+        Some(Self {
+            port: Arc::clone(&router.external_port),
+            datapath: router.datapath?,
+            age: router.mac_binding_age_threshold.clone(),
+        })
+    }
+
+    /// After how many ms a neighbour's binding expires, if it does.
+    pub(super) fn age_ms(&self, ip: IpAddr) -> Option<u64> {
+        let age = self.age.of(ip)?;
+        Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
+/// Which followers get a row for a neighbour, and in which order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Recipients {
+    /// All followers, at once. This is for bridges without packet-ins, where the routers' requests
+    /// are not seen.
+    #[default]
+    All,
+    /// All followers, but these writes wait while routers send requests. A router that sends one
+    /// learns the neighbour itself.
+    AskersFirst,
+    /// Only followers that send a request, and OVN makes their rows from the reply. The mirror
+    /// corrects existing rows. It still gives next hops to all, because each network needs them for
+    /// its first packet.
+    Askers,
+}
+
+/// The gateway routers that share a bridge: the source, which learns, and the followers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupMembers {
+    /// The designated source. Without one, nothing is mirrored.
+    pub source: Option<Member>,
+    /// The routers that get copies of the source's bindings.
+    pub followers: Vec<Member>,
+    /// The neighbours that the routers can need a binding for; no others are mirrored.
+    pub on_link: Arc<OnLink>,
+    /// Addresses of nodes, which have static bindings and are not mirrored.
+    pub node_ips: Arc<BTreeSet<IpAddr>>,
+    /// Addresses of nodes without static bindings, which routers resolve themselves.
+    pub nodes: Arc<BTreeSet<IpAddr>>,
+    /// Which followers get rows.
+    pub recipients: Recipients,
+}
+
+impl GroupMembers {
+    /// The members for a bridge's routers that have a datapath. This node's own addresses, which
+    /// all routers share, are added to `node_ips`.
+    #[must_use]
+    pub fn of(group: &BridgeGroup, node_ips: Arc<BTreeSet<IpAddr>>) -> Self {
+        let own = group.node_addresses.iter().copied();
+        let own: BTreeSet<IpAddr> = own.filter(|ip| !node_ips.contains(ip)).collect();
+        let node_ips = if own.is_empty() {
+            node_ips
+        } else {
+            Arc::new(&*node_ips | &own)
+        };
+        Self {
+            source: Member::of(&group.source),
+            followers: group.followers.iter().filter_map(Member::of).collect(),
+            on_link: Arc::clone(&group.on_link),
+            node_ips,
+            ..Self::default()
+        }
+    }
+
+    /// Whether every follower gets a row for a neighbour.
+    #[must_use]
+    pub fn is_for_all(&self, ip: IpAddr) -> bool {
+        let is_for_all = self.recipients != Recipients::Askers || self.on_link.is_next_hop(ip);
+        is_for_all && !self.nodes.contains(&ip)
+    }
+
+    /// The reason why a neighbour that the source has at this MAC is never mirrored; `None` if it
+    /// may be.
+    #[must_use]
+    pub fn refuse(&self, ip: IpAddr, mac: Mac) -> Option<Skip> {
+        if self.node_ips.contains(&ip) {
+            Some(Skip::NodeIp)
+        } else if mac == Mac::BROADCAST || mac.is_zero() {
+            // Other multicast MACs are in use: by clusters that balance their load.
+            Some(Skip::BadMac)
+        } else if !self.on_link.contains(ip) {
+            Some(Skip::OffLink)
+        } else {
+            None
+        }
+    }
+}
+
+/// The group's members, with the slots of their ports.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Group {
+    pub(super) members: GroupMembers,
+    pub(super) source: Option<Slot>,
+    pub(super) followers: BTreeMap<Slot, Member>,
+}
+
+/// The changes between the former members and the new ones.
+#[derive(Debug, Default)]
+pub(super) struct Regrouping {
+    /// Former followers, and those whose router was recreated under the same name.
+    pub(super) gone: Vec<Slot>,
+    /// The new followers.
+    pub(super) added: Vec<Slot>,
+    /// Followers that stay, but whose age threshold has changed.
+    pub(super) aged: Vec<Slot>,
+    /// Whether the source, the on-link addresses, the recipients or the nodes without static
+    /// bindings have changed.
+    pub(super) source: bool,
+    /// The addresses that have become or ceased to be nodes'.
+    pub(super) nodes: Vec<IpAddr>,
+}
+
+impl Group {
+    /// Whether a port is the source's or a follower's.
+    pub(super) fn has(&self, slot: Slot) -> bool {
+        self.source == Some(slot) || self.followers.contains_key(&slot)
+    }
+
+    /// Replaces the members, and returns what has changed; `None` if nothing has.
+    pub(super) fn replace(
+        &mut self,
+        mut members: GroupMembers,
+        table: &mut Table,
+    ) -> Option<Regrouping> {
+        let source = members.source.iter();
+        let mut seen: BTreeSet<Arc<str>> = source.map(|member| Arc::clone(&member.port)).collect();
+        let followers = &mut members.followers;
+        followers.retain(|member| seen.insert(Arc::clone(&member.port)));
+        if members == self.members {
+            return None;
+        }
+        let nodes = members
+            .node_ips
+            .symmetric_difference(&self.members.node_ips);
+        let mut change = Regrouping {
+            source: members.source != self.members.source
+                || members.on_link != self.members.on_link
+                || members.recipients != self.members.recipients
+                || members.nodes != self.members.nodes,
+            nodes: nodes.copied().collect(),
+            ..Regrouping::default()
+        };
+        let source = members.source.as_ref();
+        self.source = source.map(|source| table.slot(&source.port));
+        let mut former = std::mem::take(&mut self.followers);
+        for member in &members.followers {
+            let slot = table.slot(&member.port);
+            match former.remove(&slot) {
+                Some(same) if same.datapath == member.datapath => {
+                    if same.age != member.age {
+                        change.aged.push(slot);
+                    }
+                }
+                other => {
+                    change.gone.extend(other.map(|_| slot));
+                    change.added.push(slot);
+                }
+            }
+            self.followers.insert(slot, member.clone());
+        }
+        change.gone.extend(former.into_keys());
+        self.members = members;
+        Some(change)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{Network, Node};
+
+    #[test]
+    fn the_nodes_own_addresses_are_not_mirrored_whatever_others_are_named() {
+        let topology = Node::new(&[Network::default_network()]).topology();
+        let group = topology.group("breth0").unwrap();
+        let other: IpAddr = "172.18.0.4".parse().unwrap();
+        let members = GroupMembers::of(group, Arc::new([other].into()));
+        let wanted = ["172.18.0.3", "172.18.0.4", "fd00::3"].map(|it| it.parse().unwrap());
+        assert_eq!(*members.node_ips, BTreeSet::from(wanted));
+    }
+}

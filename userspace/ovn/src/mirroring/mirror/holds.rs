@@ -1,0 +1,112 @@
+//! Delays the repair of rows that other clients delete or change, so that the mirror does not fight
+//! them at full speed.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::{
+    decide::Need,
+    types::{Key, Reason, Slot, all},
+};
+use crate::{base::time::Millis, mirroring::writer::MEMORY_MS};
+
+/// The delay before a follower's deleted row is inserted again, ms. It leaves time to learn that
+/// the follower or the source's row is going away too.
+const PUT_BACK_MS: u64 = 200;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Hold {
+    /// When to insert the row again, if it was deleted while the source's row stayed.
+    lost: Option<Millis>,
+    /// When the row was last inserted again after a deletion.
+    put_back: Option<Millis>,
+    /// When the row was last corrected.
+    corrected: Option<Millis>,
+}
+
+/// The held rows, few at any time.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Holds {
+    rows: BTreeMap<Key, Hold>,
+}
+
+impl Holds {
+    /// Until when a row's insert or correction is delayed; `None` if it may be written now.
+    /// `pause_ms` is the least time between two corrections.
+    pub(super) fn until(&self, key: Key, need: Need, pause_ms: u64, now: Millis) -> Option<Millis> {
+        let hold = self.rows.get(&key)?;
+        let until = match need {
+            Need::Insert => hold.lost?,
+            Need::Correct(_) => hold.corrected?.after(pause_ms),
+            Need::Refresh(_) | Need::Nothing(..) => return None,
+        };
+        (now < until).then_some(until)
+    }
+
+    /// Whether any follower's row for a neighbour was lately deleted, inserted again or corrected.
+    pub(super) fn has(&self, ip: IpAddr) -> bool {
+        self.rows.range(all(ip)).next().is_some()
+    }
+
+    pub(super) fn is_lost(&self, key: Key) -> bool {
+        self.rows.get(&key).is_some_and(|hold| hold.lost.is_some())
+    }
+
+    /// Records that a follower's row was deleted while the source's stays. Returns when to insert
+    /// it again: at least `cooldown` ms after the last such insert.
+    pub(super) fn lost(&mut self, key: Key, cooldown: u64, now: Millis) -> Millis {
+        let hold = self.rows.entry(key).or_default();
+        let again = hold.put_back.map(|at| at.after(cooldown));
+        let until = now.after(PUT_BACK_MS);
+        let until = until.max(again.max(hold.lost).unwrap_or_default());
+        hold.lost = Some(until);
+        until
+    }
+
+    /// Records that a row is about to be written, so that its next repair is delayed.
+    pub(super) fn taken(&mut self, key: Key, reason: Reason, now: Millis) {
+        match reason {
+            Reason::PutBack => {
+                let hold = self.rows.entry(key).or_default();
+                hold.lost = None;
+                hold.put_back = Some(now);
+            }
+            Reason::Correction => self.rows.entry(key).or_default().corrected = Some(now),
+            _ => {}
+        }
+    }
+
+    /// Records that a row exists, which cancels a pending insert after a deletion.
+    pub(super) fn there(&mut self, key: Key) {
+        if let Some(hold) = self.rows.get_mut(&key) {
+            hold.lost = None;
+            if hold.put_back.is_none() && hold.corrected.is_none() {
+                self.rows.remove(&key);
+            }
+        }
+    }
+
+    /// Ends the holds on all rows for a neighbour, because the source's row was refreshed, has
+    /// changed or is gone.
+    pub(super) fn release(&mut self, ip: IpAddr) {
+        self.rows.extract_if(all(ip), |_, _| true).for_each(drop);
+    }
+
+    /// How many rows are held.
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Forgets a follower.
+    pub(super) fn forget(&mut self, slot: Slot) {
+        self.rows.retain(|key, _| key.slot != slot);
+    }
+
+    /// Forgets the rows to which nothing has happened for [`MEMORY_MS`].
+    pub(super) fn purge(&mut self, now: Millis) {
+        self.rows.retain(|_, hold| {
+            let mut at = [hold.lost, hold.put_back, hold.corrected].into_iter();
+            at.any(|at| at.is_some_and(|at| now.since(at) <= MEMORY_MS))
+        });
+    }
+}

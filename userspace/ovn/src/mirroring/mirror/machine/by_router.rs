@@ -1,0 +1,95 @@
+//! The bindings and the pending requests of each router.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use super::Mirror;
+use crate::{
+    base::time::Now,
+    ids::Mac,
+    mirroring::mirror::{
+        RouterRows, Table,
+        group::Recipients,
+        types::{Skip, Slot},
+    },
+};
+
+impl Mirror {
+    /// All rows that the monitor shows.
+    pub(crate) const fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// The members' bindings. Without a source nothing is mirrored, and there are none.
+    pub(crate) fn router_rows(&self) -> RouterRows<'_> {
+        let members = &self.group.members;
+        let routers = members.source.iter();
+        let routers = routers.flat_map(|source| std::iter::once(source).chain(&members.followers));
+        RouterRows::new(
+            &self.table,
+            routers.map(|member| (&member.port, Some(member.datapath))),
+        )
+    }
+
+    /// The neighbours for which any router has a row.
+    pub fn known(&self) -> impl Iterator<Item = IpAddr> {
+        self.table.ips()
+    }
+
+    /// The MAC that each router has for a neighbour, by its external port.
+    pub fn macs_by_router(&self, ip: IpAddr) -> impl Iterator<Item = (&Arc<str>, Mac)> {
+        let rows = self.table.rows_for(ip);
+        rows.filter_map(|(slot, mac)| Some((self.member(slot)?, mac?)))
+    }
+
+    /// The timestamp of the source's row for a neighbour, ms since the epoch.
+    #[must_use]
+    pub fn source_learnt(&self, ip: IpAddr) -> Option<i64> {
+        self.table
+            .source_binding(ip)
+            .map(|source_binding| source_binding.timestamp)
+    }
+
+    /// Why the mirror does not correct the followers' rows for a neighbour; `None` if it does.
+    #[must_use]
+    pub fn refuses(&self, ip: IpAddr, now: Now) -> Option<Skip> {
+        self.view(ip, now).err()
+    }
+
+    /// The neighbours that routers wait for, with each router's external port and how long it has waited, ms.
+    #[must_use]
+    pub fn unanswered(&self, now: Now) -> Vec<(IpAddr, Arc<str>, u64)> {
+        let waiting = self.requests.waiting(now.at);
+        let waiting = waiting
+            .filter_map(|(key, waited)| Some((key.ip, Arc::clone(self.member(key.slot)?), waited)));
+        waiting.collect()
+    }
+
+    /// The routers that exceed their request budget, and how many of their requests were ignored.
+    #[must_use]
+    pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
+        let excess = self.requests.excess();
+        let excess =
+            excess.filter_map(|(slot, excess)| Some((Arc::clone(self.member(slot)?), excess)));
+        excess.collect()
+    }
+
+    /// The number of neighbours that are not mirrored because of the limit, and that limit.
+    #[must_use]
+    pub fn left_out(&self) -> (usize, usize) {
+        let waiting = match self.group.members.recipients {
+            Recipients::Askers => 0,
+            _ => self.admission.waiting(),
+        };
+        (waiting, self.admission.max)
+    }
+
+    /// The external port of a member.
+    fn member(&self, slot: Slot) -> Option<&Arc<str>> {
+        let member = if self.group.source == Some(slot) {
+            self.group.members.source.as_ref()
+        } else {
+            self.group.followers.get(&slot)
+        };
+        member.map(|member| &member.port)
+    }
+}

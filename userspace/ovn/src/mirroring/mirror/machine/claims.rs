@@ -1,0 +1,143 @@
+//! The MACs that frames from outside have claimed, which are written into all rows of their address.
+//!
+//! OVN's meter lets all routers together learn from 25 ARP frames a second, and the source ignores an announcement if it has
+//! no row. So the mirror does not wait for the source's row: a claim takes the place of that row's MAC.
+
+use std::net::IpAddr;
+
+use super::Mirror;
+use crate::{
+    base::time::{Millis, Now},
+    ids::Mac,
+    mirroring::mirror::{
+        group::Member,
+        queue::Cause,
+        types::{Key, Slot, SourceBinding},
+    },
+};
+
+/// For how long OVN may still write the MAC of an earlier frame into the source's row, ms.
+const LATE_WRITE_MS: u64 = 1_000;
+
+/// The last MAC that a frame has named for an address with rows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Claim {
+    pub(super) mac: Mac,
+    at: Millis,
+    /// The MAC of a later frame that only the source may learn from.
+    later: Option<Mac>,
+}
+
+impl Mirror {
+    /// Records that a frame which OVN learns from has named `mac` for its sender `ip`, at time
+    /// `at`. Existing rows are corrected, and no row is inserted.
+    pub(crate) fn claim(&mut self, ip: IpAddr, mac: Mac, at: Millis, now: Now) {
+        let former = self.claims.get(&ip).copied();
+        if !self.ever_synced
+            || self.group.members.refuse(ip, mac).is_some()
+            || former.is_some_and(|former| former.at > at)
+        {
+            return;
+        }
+        let before = self.binding(ip);
+        let old = match (former, &before) {
+            (Some(former), _) => Some(former.mac),
+            (None, Some(before)) => Some(before.mac),
+            (None, None) => self.table.others(ip).flatten().find(|old| *old != mac),
+        };
+        let Some(old) = old.filter(|old| *old != mac) else {
+            return;
+        };
+        self.claims.insert(
+            ip,
+            Claim {
+                mac,
+                at,
+                later: None,
+            },
+        );
+        if before.is_some() {
+            self.source_changed(ip, before, now);
+        } else {
+            self.moved(ip, [old, mac], now);
+            self.holds.release(ip);
+        }
+        self.queue.push(ip, Cause::MacChange, Slot::FIRST);
+    }
+
+    /// Records the MAC in a frame that only the source may learn from. If the source's row then
+    /// gets that MAC, it ends the claim instead of being corrected.
+    pub(crate) fn let_source_learn(&mut self, ip: IpAddr, mac: Mac) {
+        if let Some(claim) = self.claims.get_mut(&ip) {
+            claim.later = Some(mac);
+        }
+    }
+
+    /// Makes claims from the eBPF program's counts, in place of announcements that the agent has
+    /// missed. This covers the claimed IPv4 addresses, and addresses that only followers have rows
+    /// for. `counted` returns the MACs that the program has seen for an address, each with its last
+    /// time.
+    #[doc(hidden)]
+    pub fn claim_counted<I: Iterator<Item = (Mac, Millis)>>(
+        &mut self,
+        counted: impl Fn(IpAddr) -> I,
+        now: Now,
+    ) {
+        // After a claim from a localnet port, the program reports no change if the former owner takes the address back. An NA
+        // has a packet-in then, and a gratuitous ARP request has none.
+        let claimed = self.claims.iter().filter(|(ip, _)| ip.is_ipv4());
+        let claimed = claimed.map(|(ip, claim)| (*ip, now.wall_ms_of(claim.at)));
+        for (ip, stamped) in Vec::from_iter(self.unknown_to_source().chain(claimed)) {
+            // A newer row or claim may come from a frame on a port that no program counts.
+            if let Some((mac, at)) = counted(ip).max_by_key(|(_, at)| *at)
+                && now.wall_ms_of(at) > stamped
+            {
+                self.claim(ip, mac, at, now);
+            }
+        }
+    }
+
+    /// The source's row, with the claimed MAC if there is one.
+    pub(super) fn binding(&self, ip: IpAddr) -> Option<SourceBinding> {
+        let mut binding = self.table.source_binding(ip)?;
+        if let Some(claim) = self.claims.get(&ip) {
+            binding.mac = claim.mac;
+        }
+        Some(binding)
+    }
+
+    /// The router whose row the mirror may write: a follower, or the source while the address is claimed.
+    pub(super) fn writable(&self, key: Key) -> Option<&Member> {
+        if self.group.source == Some(key.slot) {
+            let source = self.group.members.source.as_ref();
+            source.filter(|_| self.claims.contains_key(&key.ip))
+        } else {
+            self.group.followers.get(&key.slot)
+        }
+    }
+
+    /// Handles a new MAC in the source's row. If it is not the claimed one, it is either a late
+    /// write for an earlier frame, which is corrected, or from a later frame, which ends the claim.
+    pub(super) fn source_learns(&mut self, ip: IpAddr, mac: Option<Mac>, now: Millis) {
+        match self.claims.get(&ip) {
+            Some(claim) if Some(claim.mac) == mac => {}
+            Some(claim)
+                if now.since(claim.at) < LATE_WRITE_MS && (mac.is_none() || claim.later != mac) =>
+            {
+                self.queue.push(ip, Cause::MacChange, Slot::FIRST);
+            }
+            Some(_) => drop(self.claims.remove(&ip)),
+            None => {}
+        }
+    }
+
+    /// Forgets the claims whose MAC all rows have, once no late write is expected.
+    pub(super) fn purge_claims(&mut self, now: Millis) {
+        let (table, group) = (&self.table, &self.group);
+        let is_member = |slot| group.source == Some(slot) || group.followers.contains_key(&slot);
+        self.claims.retain(|ip, claim| {
+            let is_old = |(slot, mac)| is_member(slot) && mac != Some(claim.mac);
+            now.since(claim.at) < LATE_WRITE_MS || table.rows_for(*ip).any(is_old)
+        });
+    }
+}

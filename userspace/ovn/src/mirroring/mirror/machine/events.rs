@@ -1,0 +1,252 @@
+//! The mirror's events: rows, group members, connections.
+
+use std::net::IpAddr;
+
+use super::Mirror;
+use crate::{
+    base::time::Now,
+    mirroring::{
+        mirror::{
+            group::GroupMembers,
+            queue::Cause,
+            rows::BindingRow,
+            types::{Key, Slot, SourceBinding},
+        },
+        writer,
+    },
+    ovsdb::Uuid,
+};
+
+/// The most neighbours that are kept for [`Mirror::take_resolved`].
+const MAX_RESOLVED: usize = 64;
+
+impl Mirror {
+    /// Replaces the group's members. The mirror must know all rows of their ports by then, or it
+    /// would insert rows that already exist.
+    pub fn set_group(&mut self, mut members: GroupMembers, now: Now) {
+        if self.mode.is_some() {
+            members.recipients = self.group.members.recipients;
+        }
+        let Some(change) = self.group.replace(members, &mut self.table) else {
+            return;
+        };
+        for slot in &change.gone {
+            self.holds.forget(*slot);
+            self.writer.refused.forget(|key| key.slot == *slot);
+            self.requests.forget(*slot);
+        }
+        if change.source {
+            self.used.clear();
+        }
+        let source = self.group.members.source.as_ref();
+        self.table.source = self.group.source.zip(source.map(|source| source.datapath));
+        self.table.tidy(|slot| self.group.has(slot));
+        self.admission.max = self.settings.neighbours(self.group.followers.len());
+        self.choose_recipients();
+        if !self.ever_synced {
+            return;
+        }
+        if change.source {
+            self.admit_all(now);
+            self.push_all(Cause::Repair, Slot::FIRST);
+        }
+        if let Some(first) = change.added.iter().min() {
+            self.push_all(Cause::Backfill, *first);
+        }
+        if let Some(first) = change.aged.iter().min() {
+            self.push_all(Cause::Settle, *first);
+        }
+        for ip in change.nodes {
+            // The holds date from before the address became or ceased to be a node's.
+            self.holds.release(ip);
+            if let Some(source_binding) = self.table.source_binding(ip) {
+                self.admit(ip, source_binding.mac, now);
+            }
+            self.queue.push(ip, Cause::Repair, Slot::FIRST);
+        }
+    }
+
+    /// Queues every mirrored neighbour, for follower `from` and all later ones.
+    pub(super) fn push_all(&mut self, cause: Cause, from: Slot) {
+        for ip in self.mirrored() {
+            self.queue.push(ip, cause, from);
+        }
+    }
+
+    /// The neighbours for which followers have rows, or are to get them.
+    fn mirrored(&self) -> Vec<IpAddr> {
+        self.admission
+            .ips()
+            .filter(|ip| self.has_followers(*ip))
+            .collect()
+    }
+
+    fn has_followers(&self, ip: IpAddr) -> bool {
+        self.is_for_all(ip) || self.table.others(ip).next().is_some()
+    }
+
+    /// Handles a new or changed `MAC_Binding` row, whether or not its port is a member's.
+    pub fn upsert(&mut self, row: &BindingRow, now: Now) {
+        let slot = self.table.slot(&row.port);
+        let is_source = self.group.source == Some(slot);
+        let before = self.binding(row.ip);
+        let former_mac = self.table.source_binding(row.ip).map(|source| source.mac);
+        self.clock
+            .observe(row.timestamp, is_source && self.synced, now);
+        self.table.put(slot, row);
+        let key = Key { ip: row.ip, slot };
+        let origin = self
+            .writer
+            .observed(key, |write| self.table.shows(key, write));
+        if is_source {
+            self.counters.bad_rows.bad_mac += u64::from(row.mac.is_none());
+            let is_parked = self.parked.remove(&key).is_some();
+            if former_mac != row.mac || is_parked {
+                self.source_learns(row.ip, row.mac, now.at);
+            }
+            self.source_changed(row.ip, before, now);
+            return;
+        }
+        self.holds.there(key);
+        self.writer.refused.release(&key);
+        if let Some(ms) = self.requests.answered(key, now.at) {
+            self.counters.answer.record(ms);
+        }
+        if origin == writer::Origin::Early {
+            return;
+        }
+        let cause = self.parked.remove(&key).unwrap_or(Cause::Settle);
+        if self.ever_synced
+            && self.group.followers.contains_key(&slot)
+            && let Ok(view) = self.view(row.ip, now)
+        {
+            if self.synced && origin == writer::Origin::Others {
+                self.used(row, &view);
+            }
+            self.evaluate(key, cause, &view);
+        }
+    }
+
+    /// Handles the deletion of a `MAC_Binding` row.
+    pub fn remove(&mut self, uuid: Uuid, now: Now) {
+        let Some((slot, ip)) = self.table.find(uuid) else {
+            return;
+        };
+        let before = self.binding(ip);
+        self.table.remove(uuid);
+        if self.group.source == Some(slot) {
+            // Followers keep their rows: those have traffic and timestamps of their own.
+            self.source_changed(ip, before, now);
+        } else {
+            self.follower_row_gone(Key { ip, slot }, now);
+        }
+    }
+
+    /// Marks the snapshot as complete: the mirror knows all rows, and starts or resumes writing.
+    pub fn synced(&mut self, now: Now) {
+        if self.synced {
+            return;
+        }
+        let first = !self.ever_synced;
+        self.synced = true;
+        self.ever_synced = true;
+        self.compare_at = now.at.after(self.settings.compare_ms);
+        self.writer.connected(now.at);
+        self.admit_all(now);
+        let ips = self.mirrored();
+        let step = self.settings.spread_ms / u64::try_from(ips.len().max(1)).unwrap_or(u64::MAX);
+        let mut at = now.at;
+        for ip in ips {
+            at = at.after(step);
+            let cause = if first {
+                Cause::Start(at)
+            } else {
+                Cause::Resume(at)
+            };
+            self.queue.push(ip, cause, Slot::FIRST);
+        }
+    }
+
+    /// Handles a lost connection. The known rows stay. The next snapshot shows the outcome of the
+    /// transactions under way.
+    pub fn disconnected(&mut self) {
+        self.synced = false;
+        let rows = self.writer.disconnected(&mut self.counters.errors);
+        self.requeue(rows);
+    }
+
+    /// Handles a possible change of the source's row for a neighbour, or of its claimed MAC.
+    /// `before` is the former binding.
+    pub(super) fn source_changed(&mut self, ip: IpAddr, before: Option<SourceBinding>, now: Now) {
+        if !self.ever_synced {
+            return;
+        }
+        let Some(source_binding) = self.binding(ip) else {
+            if !self.claims.contains_key(&ip) {
+                self.wakes.cancel(ip);
+            }
+            // Without the source's row, no deleted row is inserted again, so the holds can go.
+            self.holds.release(ip);
+            self.dismiss(ip, now);
+            return;
+        };
+        if !self.admit(ip, source_binding.mac, now) {
+            return;
+        }
+        if before.is_none() {
+            self.requests.came_up(ip, now.at);
+        }
+        let is_new = before
+            .as_ref()
+            .is_none_or(|before| before.mac != source_binding.mac);
+        if is_new && self.requests.wait_for(ip, now.at) && self.resolved.len() < MAX_RESOLVED {
+            self.resolved.insert(ip, source_binding.mac);
+        }
+        let is_other_mac = |mac| mac != Some(source_binding.mac);
+        let cause = match before {
+            Some(before) if before == source_binding => return,
+            Some(before) if before.mac == source_binding.mac => {
+                self.holds.release(ip);
+                self.wakes
+                    .no_later(ip, now.at.after(self.settings.coalesce_ms));
+                return;
+            }
+            Some(before) => {
+                self.moved(ip, [before.mac, source_binding.mac], now);
+                if let Some(until) = self.moves.holds_back(ip, source_binding.mac, now.at) {
+                    self.holds.release(ip);
+                    self.wakes.no_later(ip, until);
+                    return;
+                }
+                Cause::MacChange
+            }
+            // The source had forgotten a neighbour that moved. Routers with a row send no request.
+            None if self.queue.requests_go_first && self.table.others(ip).any(is_other_mac) => {
+                Cause::MacChange
+            }
+            None => Cause::NewBinding,
+        };
+        self.holds.release(ip);
+        if !self.has_followers(ip) {
+            return;
+        }
+        self.unserved.entry(ip).or_insert((now.at, false));
+        self.queue.push(ip, cause, Slot::FIRST);
+    }
+
+    /// Handles the deletion of a follower's row. It is inserted again after a delay, unless the
+    /// source's row is gone by then.
+    pub(super) fn follower_row_gone(&mut self, key: Key, now: Now) {
+        let Some(follower) = self.group.followers.get(&key.slot) else {
+            return;
+        };
+        let is_known = self.table.source_binding(key.ip).is_some();
+        if !self.ever_synced || !is_known || !self.is_for_all(key.ip) {
+            return;
+        }
+        let age = follower.age_ms(key.ip);
+        let cooldown = self.settings.cooldown(age);
+        let until = self.holds.lost(key, cooldown, now.at);
+        self.wakes.no_later(key.ip, until);
+    }
+}

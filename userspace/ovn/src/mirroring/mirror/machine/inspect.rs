@@ -1,0 +1,45 @@
+//! Access to the mirror's internals, for tests.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use super::{Mirror, evaluate::Judgement};
+use crate::{
+    base::time::Now,
+    mirroring::mirror::{
+        clock::ServerClock,
+        types::{Key, Skip},
+    },
+};
+
+impl Mirror {
+    pub(in crate::mirroring::mirror) const fn clock(&self) -> &ServerClock {
+        &self.clock
+    }
+
+    pub(in crate::mirroring::mirror) const fn limit_in_flight(&mut self, in_flight: usize) {
+        self.settings.in_flight = in_flight;
+    }
+
+    /// Whether a neighbour is known and not mirrored, because of the limit.
+    pub(in crate::mirroring::mirror) fn is_left_out(&self, ip: IpAddr) -> bool {
+        !self.admission.has(ip)
+    }
+
+    /// The rows that are held back, as the port and the neighbour.
+    pub(in crate::mirroring::mirror) fn held_back(&self, now: Now) -> BTreeSet<(Arc<str>, IpAddr)> {
+        let followers = self.group.followers.iter();
+        let ips = || self.admission.ips();
+        followers
+            .flat_map(|(slot, follower)| ips().map(move |ip| (follower, Key { ip, slot: *slot })))
+            .filter(|(_, key)| {
+                let view = self.view(key.ip, now);
+                let judged = view.map(|view| self.judge(*key, &view));
+                matches!(
+                    judged,
+                    Ok(Judgement::Rest(Skip::HeldBack | Skip::InFlight, _))
+                )
+            })
+            .map(|(follower, key)| (Arc::clone(&follower.port), key.ip))
+            .collect()
+    }
+}

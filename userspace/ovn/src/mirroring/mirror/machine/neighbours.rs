@@ -1,0 +1,122 @@
+//! Chooses the neighbours to mirror, and reports next hops that get another MAC.
+
+use std::net::IpAddr;
+
+use super::Mirror;
+use crate::{
+    base::time::Now,
+    ids::Mac,
+    mirroring::mirror::{
+        group::Member,
+        moves::Moving,
+        queue::Cause,
+        types::{Skip, Slot},
+    },
+};
+
+/// The lifetime that admission assumes for rows that do not age, ms.
+const LIFE_WITHOUT_AGING_MS: u64 = 300_000;
+/// The most neighbours that [`Mirror::moving`] returns.
+const MAX_LISTED_MOVERS: usize = 10;
+/// The most moves that are kept for [`Mirror::take_next_hop_moves`].
+const MAX_NEXT_HOP_MOVES: usize = 64;
+
+/// A next hop whose MAC has changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NextHopMoved {
+    /// The next hop's address.
+    pub ip: IpAddr,
+    /// The former MAC and the current one.
+    pub macs: [Mac; 2],
+}
+
+impl Mirror {
+    /// The next hops that have moved since the last call.
+    pub fn take_next_hop_moves(&mut self) -> Vec<NextHopMoved> {
+        std::mem::take(&mut self.next_hop_moves)
+    }
+
+    /// Tries to admit a neighbour that the source knows. Returns `false` if it is never mirrored;
+    /// existing rows of a neighbour that merely finds no room are still corrected.
+    pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
+        let is_next_hop = self.group.members.on_link.is_next_hop(ip);
+        let refused = self.group.members.refuse(ip, mac);
+        let skip = match refused {
+            Some(_) => {
+                self.dismiss(ip, now);
+                refused
+            }
+            None => (!self.admission.admit(ip, mac, is_next_hop)).then_some(Skip::NoPlace),
+        };
+        if let Some(skip) = skip {
+            let rows = self.group.followers.len();
+            let rows = u64::try_from(rows).unwrap_or(u64::MAX);
+            self.counters.skips.count(skip, rows);
+        }
+        self.choose_recipients();
+        refused.is_none()
+    }
+
+    /// Starts the expiry of a neighbour's admission, because the source has lost its row or it is
+    /// no longer mirrored.
+    pub(super) fn dismiss(&mut self, ip: IpAddr, now: Now) {
+        let until = now.at.after(life(self.group.members.source.as_ref(), ip));
+        self.admission.forget(ip, until);
+    }
+
+    /// Updates the admission of all neighbours from the source's rows. Those that followers already
+    /// have rows for come first.
+    pub(super) fn admit_all(&mut self, now: Now) {
+        let admitted: Vec<IpAddr> = self.admission.ips().collect();
+        for ip in admitted {
+            if self.table.source_binding(ip).is_none() {
+                self.dismiss(ip, now);
+            }
+        }
+        let mut ips: Vec<IpAddr> = self.table.ips().collect();
+        ips.sort_by_key(|ip| self.table.others(*ip).next().is_none());
+        for ip in ips {
+            if let Some(source_binding) = self.table.source_binding(ip) {
+                self.admit(ip, source_binding.mac, now);
+            }
+        }
+    }
+
+    /// Admits waiting neighbours instead of those that have expired.
+    pub(super) fn admit_waiting(&mut self, now: Now) {
+        let on_link = &self.group.members.on_link;
+        for ip in self
+            .admission
+            .expire_and_admit(|ip| on_link.is_next_hop(ip), now.at)
+        {
+            self.queue.push(ip, Cause::Repair, Slot::FIRST);
+        }
+        self.choose_recipients();
+    }
+
+    /// Records a neighbour's MAC change. That of a next hop is reported, unless its MAC keeps
+    /// changing.
+    pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], now: Now) {
+        let is_next_hop = self.group.members.on_link.is_next_hop(ip);
+        let is_held_back = self.moves.moved(ip, macs, self.settings.moving, now.at);
+        if !is_held_back
+            && is_next_hop
+            && self.moves.until(ip, now.at).is_none()
+            && self.next_hop_moves.len() < MAX_NEXT_HOP_MOVES
+        {
+            self.next_hop_moves.push(NextHopMoved { ip, macs });
+        }
+    }
+
+    /// The first ten neighbours whose MAC keeps changing.
+    #[must_use]
+    pub fn moving(&self, now: Now) -> Vec<Moving> {
+        self.moves.moving(now.at).take(MAX_LISTED_MOVERS).collect()
+    }
+}
+
+/// For how long a neighbour's rows live without a refresh, ms.
+fn life(source: Option<&Member>, ip: IpAddr) -> u64 {
+    let age = source.and_then(|source| source.age_ms(ip));
+    age.unwrap_or(LIFE_WITHOUT_AGING_MS)
+}

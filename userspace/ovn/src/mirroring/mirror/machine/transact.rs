@@ -1,0 +1,267 @@
+//! Makes the mirror's transactions.
+
+use std::net::IpAddr;
+
+use super::{Mirror, evaluate::View};
+use crate::{
+    base::time::Now,
+    mirroring::mirror::{
+        batch::{Batch, RowOperation, RowWrite},
+        decide::Need,
+        queue::{Cause, Lane},
+        types::{Key, Slot},
+    },
+};
+
+/// The most rows that are evaluated for one transaction before other events get their turn. They
+/// take a few ms.
+const ROWS_AT_ONCE: usize = 16_384;
+
+/// From this many urgent rows on, the newest neighbours get half of each transaction.
+const MANY_ROWS: usize = 2_000;
+
+/// The most rows in a transaction of rows that were refused before.
+const SUSPECT_ROWS: usize = 40;
+
+/// Schedules the lanes, so that a lane that is never empty starves no other.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Turns {
+    /// The number of consecutive transactions for the urgent lane.
+    urgent: u8,
+    /// The number of turns that the other lanes have had.
+    others: u8,
+}
+
+impl Turns {
+    /// Whether the urgent lane gets the next transaction. It goes first, but yields one in sixteen
+    /// to other lanes that wait.
+    const fn is_urgents(&mut self, urgent_waits: bool, others_wait: bool) -> bool {
+        if !urgent_waits || others_wait && self.urgent >= 15 {
+            self.urgent = 0;
+            return false;
+        }
+        self.urgent = self.urgent.saturating_add(1);
+        true
+    }
+
+    /// The order in which to try the other lanes. It rotates, so that each is first at times.
+    const fn next_order(&mut self) -> [Lane; 3] {
+        self.others = self.others.wrapping_add(1);
+        match self.others % 4 {
+            2 => [Lane::Repair, Lane::Refresh, Lane::Backfill],
+            0 => [Lane::Refresh, Lane::Backfill, Lane::Repair],
+            _ => [Lane::Backfill, Lane::Repair, Lane::Refresh],
+        }
+    }
+}
+
+/// The rows collected for a transaction.
+#[derive(Default)]
+struct Taken {
+    rows: Vec<(Key, RowOperation)>,
+    urgent: bool,
+    /// How many rows were evaluated for this transaction.
+    evaluated: usize,
+}
+
+impl Mirror {
+    /// The next transaction, if there is anything to write and the server has room for it.
+    pub fn take_batch(&mut self, now: Now) -> Option<Batch> {
+        if !self.synced {
+            return None;
+        }
+        self.advance(now);
+        if !self.has_room() || now.at < self.writer.pause_until {
+            return None;
+        }
+        let mut taken = Taken::default();
+        while taken.rows.is_empty() && taken.evaluated < ROWS_AT_ONCE {
+            if !self.take_next(now, &mut taken) {
+                break;
+            }
+        }
+        taken.rows.extend(self.refresh_source(now));
+        self.writer
+            .send(taken.urgent, Vec::new(), taken.rows, now.at)
+    }
+
+    /// Handles the timers that are due: wakes, commits that the monitor has not shown, and the full
+    /// comparison.
+    fn advance(&mut self, now: Now) {
+        while let Some(ip) = self.wakes.pop(now.at) {
+            let cause = if self.requests.wait_for(ip, now.at) {
+                Cause::Requested
+            } else if self.moves.until(ip, now.at).is_some() {
+                Cause::MacChange
+            } else if self.holds.has(ip) {
+                Cause::Repair
+            } else {
+                Cause::Settle
+            };
+            self.queue.push(ip, cause, Slot::FIRST);
+        }
+        for key in self.writer.expire(&mut self.counters.errors, now.at) {
+            let cause = self.parked.remove(&key).unwrap_or(Cause::Repair);
+            self.queue.push(key.ip, cause, key.slot);
+        }
+        if now.at >= self.compare_at {
+            self.compare_at = now.at.after(self.settings.compare_ms);
+            self.holds.purge(now.at);
+            self.writer.refused.purge(now.at);
+            self.moves.purge(now.at);
+            self.purge_claims(now.at);
+            self.requests.purge(now.at);
+            self.admit_waiting(now);
+            self.table.tidy(|slot| self.group.has(slot));
+            self.push_all(Cause::Compare, Slot::FIRST);
+        }
+    }
+
+    /// Adds the rows whose turn it is to `taken`. Returns whether there were any to evaluate.
+    fn take_next(&mut self, now: Now, taken: &mut Taken) -> bool {
+        if let Some(half) = self.writer.next_half() {
+            for (key, reason) in half {
+                let cause = self.parked.remove(&key).unwrap_or(reason.into());
+                self.take_again(key, cause, now, taken);
+            }
+            return true;
+        }
+        let urgent = self.queue.len(Lane::Urgent) > 0;
+        let has_suspects = !self.suspects.is_empty();
+        let mut others = [Lane::Backfill, Lane::Repair, Lane::Refresh].into_iter();
+        let others = others.any(|lane| self.queue.len(lane) > 0) || has_suspects;
+        if self.turns.is_urgents(urgent, others) {
+            self.take_lane(Lane::Urgent, now, taken);
+            return true;
+        }
+        if self.pace.holds_back(now.at) {
+            return false;
+        }
+        // Suspects take turns with the lanes, and go on if those are empty.
+        self.last_was_suspect = has_suspects && !self.last_was_suspect;
+        if !self.last_was_suspect {
+            let mut lanes = self.turns.next_order().into_iter();
+            if let Some(lane) = lanes.find(|lane| self.queue.len(*lane) > 0) {
+                self.take_lane(lane, now, taken);
+                return true;
+            }
+        }
+        // Rows that were refused before get a transaction of their own.
+        for _ in 0..SUSPECT_ROWS {
+            if let Some((key, cause)) = self.suspects.pop_first() {
+                self.take_again(key, cause, now, taken);
+            }
+        }
+        has_suspects
+    }
+
+    /// Takes rows of the neighbours in a lane.
+    fn take_lane(&mut self, lane: Lane, now: Now, taken: &mut Taken) {
+        let max = self.settings.rows.max(1);
+        let followers = self.group.followers.len();
+        // Behind a flood of bindings, a new one would wait for all of them. So half of each
+        // transaction goes to the newest neighbours, and half to the oldest.
+        if lane == Lane::Urgent && self.queue.len(lane).saturating_mul(followers) >= MANY_ROWS {
+            while taken.has_room(max / 2)
+                && let Some(ip) = self.queue.last(lane)
+            {
+                self.take_neighbour(ip, max / 2, now, taken);
+            }
+        }
+        while taken.has_room(max)
+            && let Some(ip) = self.queue.first(lane)
+        {
+            self.take_neighbour(ip, max, now, taken);
+        }
+    }
+
+    /// Adds a neighbour's rows to `taken`, up to `max` rows in all. The neighbour stays queued for
+    /// those that do not fit.
+    fn take_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, taken: &mut Taken) {
+        let Some(waiting) = self.queue.get(ip) else {
+            return;
+        };
+        let mut from = waiting.from;
+        match self.view(ip, now) {
+            Ok(view) => {
+                while let Some(slot) = self.next_follower(ip, from) {
+                    if !taken.has_room(max) {
+                        self.queue.go_on_from(ip, slot);
+                        return;
+                    }
+                    let key = Key { ip, slot };
+                    taken.evaluated += 1;
+                    if self.writable(key).is_some()
+                        && let Some(need) = self.due_write(key, waiting.cause, &view)
+                    {
+                        if self.writer.refused.has(&key) {
+                            self.suspects.insert(key, waiting.cause);
+                        } else {
+                            self.take_row(key, waiting.cause, need, &view, taken);
+                        }
+                    }
+                    from = slot.next();
+                }
+            }
+            Err(skip) => self.counters.skips.count(skip, 1),
+        }
+        self.queue.remove(ip);
+        self.finish(ip, now);
+    }
+
+    /// The first slot from `from` on whose row for a neighbour may need a write.
+    fn next_follower(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
+        if !self.is_for_all(ip) {
+            return self.table.next_slot(ip, from);
+        }
+        let follower = self.group.followers.range(from..).next();
+        let is_next = |&slot: &Slot| slot >= from && self.writable(Key { ip, slot }).is_some();
+        let source = self.group.source.filter(is_next);
+        source
+            .into_iter()
+            .chain(follower.map(|(slot, _)| *slot))
+            .min()
+    }
+
+    /// Evaluates a row of a refused transaction again, and adds it to `taken` if it still needs a
+    /// write.
+    fn take_again(&mut self, key: Key, cause: Cause, now: Now, taken: &mut Taken) {
+        taken.evaluated += 1;
+        if let Ok(view) = self.view(key.ip, now)
+            && let Some(need) = self.due_write(key, cause, &view)
+        {
+            self.take_row(key, cause, need, &view, taken);
+        } else {
+            self.finish(key.ip, now);
+        }
+    }
+
+    fn take_row(&mut self, key: Key, cause: Cause, need: Need, view: &View, taken: &mut Taken) {
+        let Some(follower) = self.writable(key) else {
+            return;
+        };
+        let timestamp = self
+            .clock
+            .stamp(view.source_binding.timestamp, view.times.now);
+        let Some(write) = RowWrite::of(need, follower, &view.source_binding, timestamp) else {
+            return;
+        };
+        let reason = self.reason(key, cause, need, view.times.now);
+        let operation = RowOperation::new(&follower.port, key.ip, write, reason);
+        // If the transaction is refused, due refreshes stay spread.
+        if matches!(cause, Cause::Start(_) | Cause::Resume(_)) {
+            self.parked.insert(key, cause);
+        }
+        self.holds.taken(key, reason, view.times.now.at);
+        self.writer.take(key);
+        taken.urgent |= cause.is_urgent();
+        taken.rows.push((key, operation));
+    }
+}
+
+impl Taken {
+    /// Whether one more row fits into a transaction of `max` rows.
+    const fn has_room(&self, max: usize) -> bool {
+        self.rows.len() < max && self.evaluated < ROWS_AT_ONCE
+    }
+}

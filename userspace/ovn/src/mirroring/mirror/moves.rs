@@ -1,0 +1,208 @@
+//! Neighbours whose MAC changes again and again: each change is a write on every follower.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{base::time::Millis, ids::Mac, mirroring::writer::Retry};
+
+/// A neighbour whose MAC has not changed for this long counts as steady again, ms.
+const STEADY_MS: u64 = 60_000;
+/// A neighbour with more MAC changes than this in a minute is listed as moving. This many allow for
+/// a failover and its way back.
+const FREE_MOVES: u32 = 3;
+/// This many MAC changes in a row are written at once; after that, one in each [`SETTLED_MS`].
+const BURST: u64 = 10;
+/// A dispute is over if the MAC has not changed for this long, ms. Followers then get the last MAC.
+const SETTLED_MS: u64 = 500;
+/// The most MACs of a neighbour for which the time at the source is summed up. A forger may use any
+/// number.
+const MAX_MACS: usize = 4;
+
+#[derive(Clone, Debug)]
+struct Mover {
+    macs: [Mac; 2],
+    /// The number of MAC changes since the neighbour was last steady.
+    moves: u32,
+    /// The start of the minute whose MAC changes `of_minute` counts.
+    begun: Millis,
+    of_minute: u32,
+    last: Millis,
+    /// Until when the neighbour's changes have used up the rate of one in each [`SETTLED_MS`].
+    rate_used_until: Millis,
+    /// How many pauses the neighbour has had.
+    pauses: u32,
+    /// The end of the current pause.
+    until: Millis,
+    /// The MAC that followers may get during a pause: the one that the source had longest. An
+    /// occasional forged frame, which the neighbour corrects at once, must not decide the
+    /// followers' MAC for a minute.
+    meanwhile: Mac,
+    /// For how long the source had each MAC, ms. The sums are halved each minute.
+    had: Vec<(Mac, u64)>,
+}
+
+/// A neighbour whose MAC keeps changing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moving {
+    /// The neighbour.
+    pub ip: IpAddr,
+    /// The previous MAC and the current one.
+    pub macs: [Mac; 2],
+    /// How often the MAC has changed since the neighbour was last steady.
+    pub moves: u32,
+}
+
+/// The neighbours whose MAC has changed lately.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Moves {
+    movers: BTreeMap<IpAddr, Mover>,
+}
+
+impl Moves {
+    /// Records that a neighbour has changed from the first of `macs` to the second. Returns whether
+    /// a pause begins, whose length `wait` gives. During a pause, rapid changes are not copied to
+    /// the followers.
+    pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], wait: Retry, now: Millis) -> bool {
+        let [former, last] = macs;
+        let new = || Mover {
+            macs,
+            moves: 0,
+            begun: now,
+            of_minute: 0,
+            last: now,
+            rate_used_until: now,
+            pauses: 0,
+            until: now,
+            meanwhile: last,
+            had: Vec::new(),
+        };
+        let mover = self.movers.entry(ip).or_insert_with(new);
+        if mover.is_steady(now) {
+            *mover = new();
+        } else if now.since(mover.begun) >= STEADY_MS {
+            (mover.begun, mover.of_minute) = (now, 0);
+            for (_, ms) in &mut mover.had {
+                *ms /= 2;
+            }
+        }
+        mover.note(former, now.since(mover.last));
+        mover.macs = macs;
+        mover.last = now;
+        let used = mover.rate_used_until.since(now).min(BURST * SETTLED_MS);
+        mover.rate_used_until = now.after(used + SETTLED_MS);
+        mover.moves = mover.moves.saturating_add(1);
+        mover.of_minute = mover.of_minute.saturating_add(1);
+        if now < mover.until || (mover.pauses == 0 && mover.of_minute <= FREE_MOVES) {
+            return false;
+        }
+        mover.pauses = mover.pauses.saturating_add(1);
+        mover.until = now.after(wait.pause(mover.pauses, 0));
+        mover.meanwhile = mover.longest().unwrap_or(last);
+        true
+    }
+
+    /// The end of a neighbour's current pause, if it has one.
+    pub(super) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
+        let until = self.movers.get(&ip)?.until;
+        (now < until).then_some(until)
+    }
+
+    /// Until when followers must not get this MAC for a neighbour; `None` if they may get it now.
+    pub(super) fn holds_back(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
+        let mover = self.movers.get(&ip)?;
+        let until = mover.until.min(mover.last.after(SETTLED_MS));
+        let is_too_fast = mover.rate_used_until.since(mover.last) > BURST * SETTLED_MS;
+        (is_too_fast && now < until && mac != mover.meanwhile).then_some(until)
+    }
+
+    /// The neighbours that have had a pause and are not steady yet.
+    pub(super) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
+        let moving = self.movers.iter();
+        let moving = moving.filter(move |(_, mover)| mover.pauses > 0 && !mover.is_steady(now));
+        moving.map(|(ip, mover)| Moving {
+            ip: *ip,
+            macs: mover.macs,
+            moves: mover.moves,
+        })
+    }
+
+    /// Forgets the neighbours that are steady.
+    pub(super) fn purge(&mut self, now: Millis) {
+        self.movers.retain(|_, mover| !mover.is_steady(now));
+    }
+}
+
+impl Mover {
+    /// Adds `ms` to the time for which the source had a MAC.
+    fn note(&mut self, mac: Mac, ms: u64) {
+        if let Some((_, sum)) = self.had.iter_mut().find(|(had, _)| *had == mac) {
+            *sum = sum.saturating_add(ms);
+        } else if self.had.len() < MAX_MACS {
+            self.had.push((mac, ms));
+        } else if let Some(least) = self.had.iter_mut().min_by_key(|(_, ms)| *ms)
+            && least.1 < ms
+        {
+            *least = (mac, ms);
+        }
+    }
+
+    fn longest(&self) -> Option<Mac> {
+        let longest = self.had.iter().max_by_key(|(_, ms)| *ms);
+        longest.map(|(mac, _)| *mac)
+    }
+
+    const fn is_steady(&self, now: Millis) -> bool {
+        now.since(self.last) >= STEADY_MS && now.0 >= self.until.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirroring::mirror::Settings;
+
+    const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const MACS: [Mac; 2] = [Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2])];
+
+    /// Moves each so many ms for ten minutes; when followers began to wait.
+    fn pauses(every_ms: u64) -> Vec<u64> {
+        let mut moves = Moves::default();
+        let mut now = Millis(0);
+        let mut begun = Vec::new();
+        while now.0 < 600_000 {
+            if moves.moved(IP, MACS, Settings::default().moving, now) {
+                begun.push(now.0 / 1_000);
+            }
+            now = now.after(every_ms);
+        }
+        begun
+    }
+
+    #[test]
+    fn followers_wait_ever_longer_for_a_neighbour_that_does_not_stop_moving() {
+        let begun = pauses(100);
+        assert_eq!(begun[..5], [0, 10, 30, 70, 130]);
+        assert_eq!(begun.len(), 12);
+    }
+
+    #[test]
+    fn a_neighbour_that_moves_now_and_then_is_never_waited_for() {
+        assert_eq!(pauses(20_000), [0; 0]);
+        assert_eq!(pauses(61_000), [0; 0]);
+    }
+
+    #[test]
+    fn a_neighbour_that_was_steady_for_a_minute_is_as_new() {
+        let mut moves = Moves::default();
+        for at in 0..10 {
+            moves.moved(IP, MACS, Settings::default().moving, Millis(at));
+        }
+        assert_eq!(moves.moving(Millis(10)).count(), 1);
+        let later = Millis(60_010);
+        assert_eq!(moves.moving(later).count(), 0);
+        assert!(!moves.moved(IP, MACS, Settings::default().moving, later));
+        moves.purge(later.after(60_000));
+        assert!(moves.movers.is_empty());
+    }
+}

@@ -1,0 +1,181 @@
+//! The rows that OVN is about to make, because their routers have sent an ARP request or NS.
+//!
+//! The resolver serves these requests and reports them. The mirror must not insert such a row too, and incidents name the
+//! routers that never get one.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use super::types::{Key, Slot, all};
+use crate::{base::time::Millis, resolving::resolver::BUFFER_TIMEOUT_MS};
+
+/// How long OVN may take to make a row of a reply, ms.
+const LEARNING_MS: u64 = 2_000;
+/// The burst and the rate of new addresses for which one router's requests are tracked.
+const REQUEST_BURST: u64 = 200;
+const REQUESTS_PER_SECOND: u64 = 20;
+
+/// A router's token bucket. A tenant that scans the network uses up only its own.
+#[derive(Clone, Copy, Debug)]
+struct Budget {
+    /// The tokens left, in thousandths of a request.
+    left: u64,
+    at: Millis,
+    excess: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    first: Millis,
+    last: Millis,
+    /// Until when OVN may be making the row.
+    learns_until: Millis,
+}
+
+/// The followers' requests that have not led to a row yet.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Requests {
+    waiting: BTreeMap<Key, Request>,
+    budgets: BTreeMap<Slot, Budget>,
+}
+
+impl Requests {
+    /// Records a router's request. Returns the time by which OVN should have made the row; `None`
+    /// if the router is over its budget.
+    pub(super) fn request(&mut self, key: Key, now: Millis) -> Option<Millis> {
+        if let Some(request) = self.waiting.get_mut(&key)
+            && now.since(request.last) < BUFFER_TIMEOUT_MS
+        {
+            request.last = now;
+            return Some(request.learns_until);
+        }
+        let full = Budget {
+            left: REQUEST_BURST * 1_000,
+            at: now,
+            excess: 0,
+        };
+        let budget = self.budgets.entry(key.slot).or_insert(full);
+        let earned = now.since(budget.at).saturating_mul(REQUESTS_PER_SECOND);
+        budget.left = budget
+            .left
+            .saturating_add(earned)
+            .min(REQUEST_BURST * 1_000);
+        budget.at = now;
+        let Some(left) = budget.left.checked_sub(1_000) else {
+            budget.excess += 1;
+            return None;
+        };
+        budget.left = left;
+        let request = Request {
+            first: now,
+            last: now,
+            learns_until: now.after(LEARNING_MS),
+        };
+        self.waiting.insert(key, request);
+        Some(request.learns_until)
+    }
+
+    /// Records that the source has learnt a neighbour. OVN may now be making rows for all routers
+    /// that wait for it.
+    pub(super) fn came_up(&mut self, ip: IpAddr, now: Millis) {
+        for (_, request) in self.waiting.range_mut(all(ip)) {
+            request.learns_until = now.after(LEARNING_MS);
+        }
+    }
+
+    /// Until when OVN may be making a router's row, if the router waits for one. A second row for
+    /// that neighbour would fail ovn-controller's transaction, and make it recompute everything.
+    pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
+        let request = self.waiting.get(&key)?;
+        let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
+        is_waiting.then_some(request.learns_until)
+    }
+
+    /// Whether any router waits for a neighbour.
+    pub(super) fn wait_for(&self, ip: IpAddr, now: Millis) -> bool {
+        let mut waiting = self.waiting.range(all(ip));
+        waiting.any(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
+    }
+
+    /// Records that a router has its row. Returns the time since its first request in ms, if it was
+    /// waiting.
+    pub(super) fn answered(&mut self, key: Key, now: Millis) -> Option<u64> {
+        let request = self.waiting.remove(&key)?;
+        let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
+        is_waiting.then(|| now.since(request.first))
+    }
+
+    /// The rows that routers wait for, each with the time since the first request, ms.
+    pub(super) fn waiting(&self, now: Millis) -> impl Iterator<Item = (Key, u64)> {
+        let waiting = self.waiting.iter();
+        let waiting =
+            waiting.filter(move |(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS);
+        waiting.map(move |(key, request)| (*key, now.since(request.first)))
+    }
+
+    /// How many requests are pending.
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// The routers over their budget, and how many of their requests were ignored.
+    pub(super) fn excess(&self) -> impl Iterator<Item = (Slot, u64)> {
+        let budgets = self.budgets.iter();
+        let excess = budgets.map(|(slot, budget)| (*slot, budget.excess));
+        excess.filter(|(_, excess)| *excess > 0)
+    }
+
+    /// Forgets a router.
+    pub(super) fn forget(&mut self, slot: Slot) {
+        self.waiting.retain(|key, _| key.slot != slot);
+        self.budgets.remove(&slot);
+    }
+
+    /// Forgets the requests for which OVN buffers no packet any more, and the budgets that are full
+    /// again.
+    pub(super) fn purge(&mut self, now: Millis) {
+        self.waiting
+            .retain(|_, request| now.since(request.last) < BUFFER_TIMEOUT_MS);
+        self.budgets
+            .retain(|_, budget| now.since(budget.at) < REQUEST_BURST * 1_000 / REQUESTS_PER_SECOND);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(number: u32, slot: Slot) -> Key {
+        let ip = std::net::Ipv4Addr::from_bits(0x0a00_0000 + number).into();
+        Key { ip, slot }
+    }
+
+    #[test]
+    fn a_router_that_scans_the_network_costs_its_own_requests_only() {
+        let mut requests = Requests::default();
+        let [scanner, other] = [Slot::FIRST, Slot::FIRST.next()];
+        let mut now = Millis(1);
+        let mut taken = 0;
+        for number in 0..100_000 {
+            now = Millis(1 + u64::from(number) / 10);
+            taken += usize::from(requests.request(key(number, scanner), now).is_some());
+        }
+        // Ten seconds at 10,000 a second.
+        assert_eq!(taken, 200 + 10 * 20 - 1);
+        assert_eq!(requests.len(), taken);
+        assert_eq!(
+            requests.excess().collect::<Vec<_>>(),
+            [(scanner, 100_000 - taken as u64)]
+        );
+        assert!(requests.request(key(7, other), now).is_some());
+        requests.purge(now.after(BUFFER_TIMEOUT_MS));
+        assert_eq!((requests.len(), requests.excess().count()), (0, 0));
+    }
+
+    #[test]
+    fn a_router_that_repeats_a_request_has_one_entry() {
+        let mut requests = Requests::default();
+        let accepted =
+            (0..100_000).all(|ms| requests.request(key(1, Slot::FIRST), Millis(ms)).is_some());
+        assert!(accepted && requests.len() == 1);
+    }
+}

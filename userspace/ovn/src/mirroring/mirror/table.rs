@@ -1,0 +1,210 @@
+//! The one store of `MAC_Binding` rows: of each mirror, of an agent that only observes, and of the commands.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{
+    batch::RowWrite,
+    rows::{BindingRow, is_elsewhere},
+    types::{Key, Slot, SourceBinding, StoredRow},
+};
+use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
+
+impl From<&BindingRow> for StoredRow {
+    fn from(row: &BindingRow) -> Self {
+        Self {
+            uuid: row.uuid,
+            timestamp: row.timestamp,
+            mac: row.mac,
+            datapath: row.datapath,
+        }
+    }
+}
+
+impl writer::Identified for StoredRow {
+    fn uuid(&self) -> Uuid {
+        self.uuid
+    }
+}
+
+/// All rows that the monitor shows, of members or not. A port has one about a neighbour, but for a table that
+/// spells the same address in two ways.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Table {
+    rows: writer::Table<Slot, StoredRow>,
+    /// The numbers of the ports that have rows or are members.
+    ports: HashMap<Arc<str>, Slot>,
+    next_slot: Slot,
+    /// Addresses that are not spelt as usual, by row.
+    texts: BTreeMap<Uuid, Arc<str>>,
+    /// The port of the source, and its datapath.
+    pub(super) source: Option<(Slot, Uuid)>,
+}
+
+impl Table {
+    /// A port's number, which is new if the port was not known.
+    pub(super) fn slot(&mut self, port: &Arc<str>) -> Slot {
+        if let Some(slot) = self.slot_of(port) {
+            return slot;
+        }
+        let slot = self.next_slot;
+        self.next_slot = slot.next();
+        self.ports.insert(Arc::clone(port), slot);
+        slot
+    }
+
+    /// A port's number, if it has one.
+    pub(super) fn slot_of(&self, port: &str) -> Option<Slot> {
+        self.ports.get(port).copied()
+    }
+
+    /// Forgets the ports that are no members and have no rows.
+    pub(super) fn tidy(&mut self, is_member: impl Fn(Slot) -> bool) {
+        let with_rows: BTreeSet<Slot> = self.slots().collect();
+        self.ports
+            .retain(|_, slot| with_rows.contains(slot) || is_member(*slot));
+    }
+
+    /// A router's binding: its newest row with a MAC. A row that a former router with the same port has left does not count.
+    pub(super) fn binding(&self, key: Key, datapath: Option<Uuid>) -> Option<(&StoredRow, Mac)> {
+        let rows = self.rows.rows_at(key.slot, key.ip);
+        let rows = rows.filter(|row| datapath.is_none_or(|own| !is_elsewhere(row.datapath, own)));
+        rows.filter_map(|row| Some((row, row.mac?)))
+            .max_by_key(|(row, _)| (row.timestamp, row.uuid))
+    }
+
+    /// The source's binding.
+    pub(super) fn source_binding(&self, ip: IpAddr) -> Option<SourceBinding> {
+        let (slot, datapath) = self.source?;
+        let (row, mac) = self.binding(Key { ip, slot }, Some(datapath))?;
+        let text = self.texts.get(&row.uuid).cloned();
+        Some(SourceBinding {
+            row: row.uuid,
+            mac,
+            timestamp: row.timestamp,
+            text: text.unwrap_or_else(|| ip.to_string().into()),
+        })
+    }
+
+    /// Where a row is kept.
+    pub(super) fn find(&self, uuid: Uuid) -> Option<(Slot, IpAddr)> {
+        let (slot, ip, _) = self.rows.find(uuid)?;
+        Some((slot, ip))
+    }
+
+    /// The follower's row about a neighbour that needs most: of two, one with a wrong MAC or else the
+    /// older one.
+    pub(super) fn follower_row(&self, key: Key, mac: Mac) -> Option<&StoredRow> {
+        let rows = self.rows.rows_at(key.slot, key.ip);
+        rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
+    }
+
+    /// Whether the rows show a write.
+    pub(super) fn shows(&self, key: Key, write: &RowWrite) -> bool {
+        match write {
+            RowWrite::Insert { .. } => self.has(key),
+            RowWrite::Update {
+                uuid,
+                mac,
+                timestamp,
+            } => self.rows.find(*uuid).is_none_or(|(_, _, row)| {
+                mac.is_none_or(|mac| row.mac == Some(mac)) && row.timestamp >= *timestamp
+            }),
+        }
+    }
+
+    /// Whether a port has a row about a neighbour.
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.rows.rows_at(key.slot, key.ip).next().is_some()
+    }
+
+    /// The timestamp of a port's row about a neighbour.
+    pub(super) fn timestamp(&self, key: Key) -> Option<i64> {
+        let rows = self.rows.rows_at(key.slot, key.ip);
+        rows.map(|row| row.timestamp).max()
+    }
+
+    /// The first port from this one on that has a row about a neighbour.
+    pub(super) fn next_slot(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
+        let rows = self.rows.rows_for(ip);
+        let first = rows.partition_point(|(slot, _)| *slot < from);
+        rows.get(first).map(|(slot, _)| *slot)
+    }
+
+    /// The MAC that each port has for a neighbour.
+    pub(super) fn rows_for(&self, ip: IpAddr) -> impl Iterator<Item = (Slot, Option<Mac>)> {
+        let rows = self.rows.rows_for(ip).iter();
+        rows.map(|(slot, row)| (*slot, row.mac))
+    }
+
+    /// The neighbours about which anything is known.
+    pub(crate) fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.rows.ips()
+    }
+
+    /// The MACs that other ports than the source's have for a neighbour.
+    pub(super) fn others(&self, ip: IpAddr) -> impl Iterator<Item = Option<Mac>> {
+        let source = self.source.map(|(slot, _)| slot);
+        let rows = self.rows_for(ip);
+        rows.filter_map(move |(slot, mac)| (Some(slot) != source).then_some(mac))
+    }
+
+    /// The port of each row.
+    fn slots(&self) -> impl Iterator<Item = Slot> {
+        let rows = self.ips().flat_map(|ip| self.rows.rows_for(ip));
+        rows.map(|(slot, _)| *slot)
+    }
+
+    /// How many rows each port has. This takes a pass over all rows.
+    pub(crate) fn rows_by_port(&self) -> BTreeMap<Arc<str>, usize> {
+        let mut counts = HashMap::<Slot, usize>::new();
+        for slot in self.slots() {
+            *counts.entry(slot).or_default() += 1;
+        }
+        let ports = self.ports.iter();
+        ports
+            .filter_map(|(port, slot)| Some((Arc::clone(port), *counts.get(slot)?)))
+            .collect()
+    }
+
+    /// The number of the source's bindings.
+    pub(super) fn source_bindings(&self) -> usize {
+        self.ips()
+            .filter(|ip| self.source_binding(*ip).is_some())
+            .count()
+    }
+
+    /// The number of rows.
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Puts a row in, or renews it.
+    pub(super) fn put(&mut self, slot: Slot, row: &BindingRow) {
+        if row.ip.to_string() == *row.ip_text {
+            self.texts.remove(&row.uuid);
+        } else {
+            self.texts.insert(row.uuid, Arc::clone(&row.ip_text));
+        }
+        self.rows.put(slot, row.ip, row.into());
+    }
+
+    /// The same in a table that belongs to no mirror, and so has no members.
+    pub(crate) fn upsert(&mut self, row: &BindingRow) {
+        // The pass over all rows is paid for by as many ports that have gone.
+        if self.ports.len() > 2 * self.len() {
+            self.tidy(|_| false);
+        }
+        let slot = self.slot(&row.port);
+        self.put(slot, row);
+    }
+
+    /// Takes a row out, if it is here.
+    pub(crate) fn remove(&mut self, uuid: Uuid) {
+        self.texts.remove(&uuid);
+        self.rows.remove(uuid);
+    }
+}

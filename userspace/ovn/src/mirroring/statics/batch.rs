@@ -1,0 +1,169 @@
+//! Writes of static rows, their reasons, and their OVSDB operations.
+
+use std::{net::IpAddr, sync::Arc};
+
+use serde::Serialize;
+
+use super::{
+    mark::{marked_mac, marked_uuid, spelling},
+    rows::TABLE,
+};
+use crate::{
+    ids::Mac,
+    mirroring::writer::{self, RowChange},
+    ovsdb::{Clause, Operation, Uuid},
+};
+
+/// Why a row is written or deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    /// The follower has no row for a node IP.
+    Missing,
+    /// The row has another MAC than the node.
+    WrongMac,
+    /// The row does not override what the router has learnt. No longer used: such a row is not
+    /// ours.
+    NoOverride,
+    /// Another row is for the same address, spelt differently.
+    Double,
+    /// No node has the address.
+    NoNode,
+    /// The port belongs to the default network's router, which learns by itself.
+    DefaultSource,
+    /// The router is no follower any more.
+    Leaving,
+    /// The port is gone, or was recreated under the same name.
+    Gone,
+    /// Static bindings are no longer used.
+    Withdrawn,
+    /// An earlier release wrote the row, without our mark.
+    Unmarked,
+}
+
+/// A change of one row of `Static_MAC_Binding`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowWrite {
+    /// A new row, with `override_dynamic_mac` true.
+    Insert {
+        /// `mac`.
+        mac: Mac,
+    },
+    /// Sets a row's `mac`, and `override_dynamic_mac` to true. No longer used: our mark holds the
+    /// MAC, so a row is deleted and inserted in one transaction.
+    Update {
+        /// The row.
+        uuid: Uuid,
+        /// `mac`.
+        mac: Mac,
+    },
+    /// Deletes a row.
+    Delete {
+        /// The row.
+        uuid: Uuid,
+    },
+}
+
+impl RowWrite {
+    /// Whether this is the deletion in a replacement of a row. It and the following insert count as
+    /// one write.
+    #[must_use]
+    pub const fn makes_room(self, reason: Reason) -> bool {
+        matches!(
+            (self, reason),
+            (Self::Delete { .. }, Reason::WrongMac | Reason::Unmarked)
+        )
+    }
+}
+
+/// One static row to insert or delete, with its port, its address and the reason.
+pub type RowOperation = writer::RowOperation<RowWrite, Reason>;
+/// The rows of one transaction, with a guard for each port that gets new ones.
+pub type Batch = writer::Batch<RowWrite, Reason>;
+
+impl RowChange for RowWrite {
+    fn operation(&self, port: &Arc<str>, ip: IpAddr) -> Operation {
+        match self {
+            Self::Insert { mac } => Operation::insert(TABLE)
+                .uuid(marked_uuid(*mac))
+                .set("logical_port", port.clone())
+                .set("ip", ip.to_string())
+                .set("mac", spelling(*mac))
+                .set("override_dynamic_mac", true)
+                .into(),
+            Self::Update { uuid, mac } => Operation::update(TABLE)
+                .by_uuid(*uuid)
+                .set("mac", mac.to_string())
+                .set("override_dynamic_mac", true)
+                .into(),
+            Self::Delete { uuid } => {
+                let delete = Operation::delete(TABLE).by_uuid(*uuid);
+                match marked_mac(*uuid) {
+                    // Another program may have taken the row over since the monitor showed it.
+                    Some(mac) => delete.filter(Clause::equal("mac", &*mac)).into(),
+                    None => delete.into(),
+                }
+            }
+        }
+    }
+
+    fn row(&self) -> Option<Uuid> {
+        match self {
+            Self::Insert { .. } => None,
+            Self::Update { uuid, .. } | Self::Delete { uuid } => Some(*uuid),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirroring::writer::BatchId;
+
+    fn batch() -> Batch {
+        let insert = RowWrite::Insert {
+            mac: Mac([2, 0, 0, 0, 0, 1]),
+        };
+        let delete = RowWrite::Delete { uuid: Uuid::NIL };
+        let operation = |port: &str, ip: &str, write| RowOperation {
+            port: port.into(),
+            ip: ip.parse().unwrap(),
+            write,
+            reason: Reason::Missing,
+        };
+        Batch {
+            id: BatchId(1),
+            guards: Vec::new(),
+            operations: vec![
+                operation("rtoe-GR_net1_node", "fd00::1", delete),
+                operation("rtoe-GR_net1_node", "10.0.0.1", insert),
+                operation("rtoe-GR_net1_node", "fd00::1", insert),
+                operation("rtoe-GR_net12_node", "fd00::1", insert),
+            ],
+        }
+    }
+
+    /// As ovsdb-server 3.1 says it.
+    #[test]
+    fn the_row_that_was_there_already_is_named_by_its_values() {
+        let details = "Transaction causes multiple rows in \"Static_MAC_Binding\" table to have \
+            identical values (rtoe-GR_net1_node and \"fd00::1\") for index on columns \
+            \"logical_port\" and \"ip\".  First row, with UUID \
+            f81af6d2-0e68-4ddd-b86d-81a971952877, existed in the database before this transaction \
+            and was not modified by the transaction.";
+        assert_eq!(batch().blame(details), [2]);
+    }
+
+    #[test]
+    fn details_that_name_no_row_blame_none() {
+        for details in [
+            "",
+            "disk full",
+            "identical values (",
+            "identical values (rtoe-GR_net9_node and \"10.0.0.1\") for index on",
+        ] {
+            assert_eq!(batch().blame(details), [0; 0], "{details}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Rows of releases that marked none. Their only record is the list of ports in `state.json`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{Masquerade, Owner, StaticRow};
+use crate::{ids::Mac, model::topology::LocalRouter};
+
+/// Gives [`Owner::Earlier`] to the unmarked rows that an earlier release wrote. All of this must hold:
+///
+/// * the port is `recorded`. Such a release deleted other programs' rows there while it ran;
+/// * `is_gate_off` is true for the port's bridge: OVN-Kubernetes' own gate writes similar rows;
+/// * the row overrides, and its address is on the external network and no masquerade address;
+/// * most recorded ports of the bridge have the same row, since every follower got it.
+///
+/// The caller must ensure that a recorded port which is not among `local_routers` belongs to no
+/// router. The bridge of such a port is unknown, and its rows are unused.
+pub fn claim_earlier(
+    rows: &mut [StaticRow],
+    recorded: &BTreeSet<Arc<str>>,
+    local_routers: &[LocalRouter],
+    masquerade: &Masquerade,
+    is_gate_off: impl Fn(&str) -> bool,
+) {
+    let here = local_routers
+        .iter()
+        .filter(|local| recorded.contains(&local.port));
+    let here: BTreeMap<&str, &LocalRouter> = here.map(|local| (&*local.port, local)).collect();
+    let mut ports = BTreeMap::<&str, usize>::new();
+    for bridge in here.values().filter_map(|local| local.bridge.as_deref()) {
+        *ports.entry(bridge).or_default() += 1;
+    }
+    let is_on = |local: &LocalRouter, ip| {
+        let mut networks = local.networks.iter();
+        networks.any(|network| !network.is_host() && network.contains(ip))
+    };
+    // The bridge is `None` for a port that is gone.
+    let binding = |row: &StaticRow| -> Option<(Option<&str>, IpAddr, Mac)> {
+        let (ip, mac) = (row.ip?, row.mac?);
+        if !row.override_dynamic_mac || masquerade.contains(ip) || !recorded.contains(&row.port) {
+            return None;
+        }
+        let Some(local) = here.get(&*row.port) else {
+            let is_external = local_routers.iter().any(|local| is_on(local, ip));
+            return is_external.then_some((None, ip, mac));
+        };
+        let bridge = local.bridge.as_deref()?;
+        (is_gate_off(bridge) && is_on(local, ip)).then_some((Some(bridge), ip, mac))
+    };
+    // Marked rows count too: the agent may have stopped while it was replacing the unmarked ones.
+    let mut copies = BTreeMap::<_, usize>::new();
+    for binding in rows.iter().filter_map(binding) {
+        *copies.entry(binding).or_default() += 1;
+    }
+    for row in rows.iter_mut().filter(|row| row.owner == Owner::Foreign) {
+        let is_earlier = binding(row).is_some_and(|binding| {
+            let ports = binding.0.and_then(|bridge| ports.get(bridge));
+            copies.get(&binding).map(|copies| 2 * copies) > ports.copied()
+        });
+        if is_earlier {
+            row.owner = Owner::Earlier;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::time::Millis,
+        fixtures::{Network, Node},
+        mirroring::statics::{Mode, StaticBindings},
+        model::topology::local_routers,
+        ovsdb::Uuid,
+    };
+
+    /// Which of these rows, by network and address, are claimed.
+    fn claimed(rows: &[(&str, &str)], is_gate_off: bool) -> Vec<bool> {
+        let port = |network| Arc::from(format!("rtoe-GR_{network}_node-1"));
+        let node = Node::new(&[
+            Network::default_network(),
+            Network::user_defined("blue", 3),
+            Network::user_defined("green", 4),
+            Network::user_defined("new", 5),
+        ]);
+        let row = |(network, ip): &(&str, &str)| StaticRow {
+            uuid: Uuid::random(),
+            port: port((*network).to_owned()),
+            ip: ip.parse().ok(),
+            mac: Some(Mac([2, 0, 0, 0, 0, 1])),
+            override_dynamic_mac: true,
+            owner: Owner::Foreign,
+        };
+        let mut rows: Vec<_> = rows.iter().map(row).collect();
+        let recorded = ["blue", "green", "gone"].map(|it| port(it.to_owned()));
+        let masquerade = Masquerade::new(["172.18.128.0/17".parse().unwrap()]);
+        let local_routers = local_routers(&node.rows());
+        claim_earlier(
+            &mut rows,
+            &recorded.into(),
+            &local_routers,
+            &masquerade,
+            |_| is_gate_off,
+        );
+        rows.iter().map(|row| row.owner == Owner::Earlier).collect()
+    }
+
+    #[test]
+    fn a_row_that_the_recorded_ports_share_is_claimed_unless_ovn_kubernetes_may_steer() {
+        let rows = ["blue", "green", "gone", "new"].map(|it| (it, "172.18.0.4"));
+        assert_eq!(claimed(&rows, true), [true, true, true, false]);
+        assert_eq!(claimed(&rows, false), [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_known_row_is_adopted_only_with_the_mac_that_the_survey_read() {
+        let row = StaticRow {
+            uuid: Uuid::random(),
+            port: "rtoe-GR_blue_node-1".into(),
+            ip: "172.18.0.4".parse().ok(),
+            mac: Some(Mac([2, 0, 0, 0, 0, 1])),
+            override_dynamic_mac: true,
+            owner: Owner::Foreign,
+        };
+        let mut machine = StaticBindings::default();
+        machine.set_mode(Mode::Withdraw, Millis(0));
+        machine.upsert(&row, Millis(0));
+        machine.adopt(row.uuid, Some(Mac([2, 0, 0, 0, 0, 2])));
+        assert!(!machine.may_transact());
+        machine.adopt(row.uuid, row.mac);
+        assert_eq!(machine.owner(row.uuid), Some(Owner::Earlier));
+        assert!(machine.may_transact());
+    }
+
+    #[test]
+    fn masquerade_rows_and_a_row_at_one_port_are_never_claimed() {
+        for ip in ["169.254.0.4", "100.254.0.4", "172.18.128.4"] {
+            let rows = ["blue", "green", "gone"].map(|it| (it, ip));
+            assert_eq!(claimed(&rows, true), [false; 3], "{ip}");
+        }
+        assert_eq!(claimed(&[("blue", "172.18.0.4")], true), [false]);
+    }
+}

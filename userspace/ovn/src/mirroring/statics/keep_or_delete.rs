@@ -1,0 +1,141 @@
+//! Decides whether a port's static rows for one address are kept, inserted, replaced, or deleted as stale.
+
+use std::net::IpAddr;
+
+use super::{
+    Mode, Owner, Reason, RowWrite, StaticRow, Treatment,
+    claims::Wanted,
+    ports::{Key, PortId},
+    wanted::BridgeBindings,
+};
+use crate::{
+    ids::Mac,
+    mirroring::writer::{Identified, Table},
+    ovsdb::Uuid,
+};
+
+/// The columns that are kept of a static row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Known {
+    pub(crate) uuid: Uuid,
+    /// The row's MAC; `None` if it cannot be parsed.
+    pub(crate) mac: Option<Mac>,
+    pub(crate) owner: Owner,
+}
+
+impl Known {
+    fn is_ours_with(&self, mac: Mac) -> bool {
+        self.owner == Owner::Ours && self.mac == Some(mac)
+    }
+}
+
+impl Identified for Known {
+    fn uuid(&self) -> Uuid {
+        self.uuid
+    }
+}
+
+impl From<&StaticRow> for Known {
+    fn from(row: &StaticRow) -> Self {
+        Self {
+            uuid: row.uuid,
+            mac: row.mac,
+            owner: row.owner,
+        }
+    }
+}
+
+/// The wanted state of an address's rows on a bridge; `None` if no node has the address. If the
+/// bridge's nodes are not known, it is [`Wanted::Keep`].
+pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<Wanted> {
+    bridge.map_or(Some(Wanted::Keep), |bridge| {
+        bridge.bindings.get(&ip).copied()
+    })
+}
+
+/// What to do with our rows of one port for one address. Masquerade addresses have no rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// Leave the rows as they are.
+    Leave,
+    /// Keep one row with this MAC, and delete any others.
+    Ensure {
+        mac: Mac,
+        /// Whether to insert a row if the port has none.
+        insert: bool,
+    },
+    /// Delete all our rows, for this reason.
+    Remove(Reason),
+}
+
+/// The rule for a port's rows for one address. `node` is the wanted state of that address;
+/// `nodes_known` is false while no Node object has been read.
+pub(super) const fn rule(
+    treatment: Treatment,
+    mode: Mode,
+    node: Option<Wanted>,
+    nodes_known: bool,
+) -> Rule {
+    match (treatment, mode, node) {
+        (Treatment::Leaving, ..) => Rule::Remove(Reason::Leaving),
+        (Treatment::Gone | Treatment::Recreated, ..) => Rule::Remove(Reason::Gone),
+        (Treatment::Paused, ..) => Rule::Leave,
+        (_, Mode::Withdraw, _) => Rule::Remove(Reason::Withdrawn),
+        (Treatment::DefaultSource, ..) if nodes_known => Rule::Remove(Reason::DefaultSource),
+        (Treatment::DefaultSource, ..) | (_, _, Some(Wanted::Keep)) => Rule::Leave,
+        (_, _, None) => Rule::Remove(Reason::NoNode),
+        (Treatment::Follower, Mode::Write, Some(Wanted::Binding(mac))) => {
+            Rule::Ensure { mac, insert: true }
+        }
+        (_, _, Some(Wanted::Binding(mac))) => Rule::Ensure { mac, insert: false },
+    }
+}
+
+/// The writes that make a port's rows for one address follow a rule.
+pub(super) fn decide<'a>(
+    rule: Rule,
+    rows: impl Iterator<Item = &'a Known> + Clone,
+) -> Vec<(RowWrite, Reason)> {
+    let delete = |row: &Known, reason| (RowWrite::Delete { uuid: row.uuid }, reason);
+    let ours = rows.clone().filter(|row| row.owner != Owner::Foreign);
+    let delete_all = |reason| ours.clone().map(|row| delete(row, reason)).collect();
+    let (mac, insert) = match rule {
+        Rule::Leave => return Vec::new(),
+        Rule::Remove(reason) => return delete_all(reason),
+        Rule::Ensure { mac, insert } => (mac, insert),
+    };
+    // Another program has a row too. Of two rows for one address OVN may use either, so delete
+    // ours.
+    if rows.clone().any(|row| row.owner == Owner::Foreign) {
+        return delete_all(Reason::Double);
+    }
+    let right = ours.clone().find(|row| row.is_ours_with(mac));
+    let Some(first) = right.or_else(|| ours.clone().next()) else {
+        let missing = insert.then_some((RowWrite::Insert { mac }, Reason::Missing));
+        return missing.into_iter().collect();
+    };
+    let doubles = ours.clone().filter(|row| row.uuid != first.uuid);
+    let mut writes: Vec<_> = doubles.map(|row| delete(row, Reason::Double)).collect();
+    if right.is_none() {
+        let reason = if first.mac == Some(mac) {
+            Reason::Unmarked
+        } else {
+            Reason::WrongMac
+        };
+        writes.extend([delete(first, reason), (RowWrite::Insert { mac }, reason)]);
+    }
+    writes
+}
+
+/// Whether a port's rows for an address show a write.
+pub(super) fn shows(table: &Table<PortId, Known>, key: Key, write: &RowWrite) -> bool {
+    match write {
+        RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => {
+            let mut rows = table.rows_at(key.port, key.ip);
+            rows.any(|row| row.is_ours_with(*mac))
+        }
+        RowWrite::Delete { uuid } => table
+            .find(*uuid)
+            .is_none_or(|(port, ip, _)| (port, ip) != (key.port, key.ip)),
+    }
+}

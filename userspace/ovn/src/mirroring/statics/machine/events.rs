@@ -1,0 +1,342 @@
+//! The events: targets, node IPs, rows, connections.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{Mode, StaticBindings, Window};
+use crate::{
+    base::time::Millis,
+    ids::Mac,
+    mirroring::{
+        statics::{
+            Owner, StaticRow, Target, Treatment, WantedBindings,
+            keep_or_delete::{Known, shows},
+            ports::{Key, Port, PortId},
+            wanted::BridgeBindings,
+        },
+        writer::Origin,
+    },
+    ovsdb::Uuid,
+};
+
+/// The most contested rows that get a backoff of their own. Further ones are corrected without one.
+const MAX_CONTESTS: usize = 10_000;
+
+impl StaticBindings {
+    /// Replaces the target ports. The rows of new ports must be known by then, or they would be
+    /// inserted again.
+    pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
+        self.targets_known = true;
+        let ports = self.ports.by_id.iter();
+        let ports = ports.filter(|(_, port)| port.role.is_some());
+        let mut former: BTreeSet<PortId> = ports.map(|(id, _)| *id).collect();
+        let mut changed = false;
+        for target in targets {
+            let id = self.ports.intern(&target.port);
+            former.remove(&id);
+            let Some(port) = self.ports.by_id.get_mut(&id) else {
+                continue;
+            };
+            if port.role.as_ref() == Some(target) {
+                continue;
+            }
+            port.role = Some(target.clone());
+            port.barred = 0;
+            port.barred_until = None;
+            // The backoffs date from the port's former state.
+            self.contests.forget(|key| key.port == id);
+            self.writer.refused.forget(|key| key.port == id);
+            changed |= !self.is_urgent(id);
+            self.hurry(id);
+        }
+        if changed && self.synced {
+            self.changed.append(&mut self.all_ips());
+            self.touch(now);
+        }
+        for id in former {
+            if let Some(port) = self.ports.by_id.get_mut(&id) {
+                port.role = None;
+            }
+            self.urgent.remove(&id);
+            self.ports.tidy(id);
+        }
+    }
+
+    /// Replaces the wanted bindings. With `None` the nodes are not known, and only the rows of
+    /// ports that leave or are gone are changed.
+    pub fn set_wanted(&mut self, wanted: Option<&WantedBindings>, now: Millis) {
+        let Some(wanted) = wanted else {
+            self.wanted = None;
+            return;
+        };
+        let former = self.wanted.as_ref();
+        let changed = former.and_then(|former| differing(former, &wanted.bridges));
+        if changed.as_ref().is_some_and(BTreeSet::is_empty) {
+            return;
+        }
+        self.wanted = Some(wanted.bridges.clone());
+        if self.synced {
+            let mut changed = changed.unwrap_or_else(|| self.all_ips());
+            self.changed.append(&mut changed);
+            self.touch(now);
+        }
+    }
+
+    /// Sets the mode. With [`Mode::Withdraw`], rows are deleted without waiting for the gathering
+    /// window.
+    pub fn set_mode(&mut self, mode: Mode, now: Millis) {
+        if self.mode == mode {
+            return;
+        }
+        self.mode = mode;
+        if !self.synced {
+            return;
+        }
+        let mut ips = self.all_ips();
+        if mode == Mode::Withdraw {
+            self.changed.clear();
+            self.window = None;
+            self.ready.append(&mut ips);
+        } else {
+            self.changed.append(&mut ips);
+            self.touch(now);
+        }
+    }
+
+    /// Makes the next transaction evaluate an address's rows, without waiting for the gathering
+    /// window.
+    pub fn expedite(&mut self, ip: IpAddr) {
+        if self.synced {
+            self.ready.insert(ip);
+        }
+    }
+
+    /// Handles a new or changed `Static_MAC_Binding` row.
+    pub fn upsert(&mut self, row: &StaticRow, now: Millis) {
+        let port = self.ports.intern(&row.port);
+        let Some(ip) = row.ip else {
+            self.remove(row.uuid, now);
+            // The port may just have lost its last row.
+            let port = self.ports.intern(&row.port);
+            self.unreadable.insert(row.uuid, port);
+            self.count(port, None);
+            return;
+        };
+        let before = self.counted(row.uuid);
+        let moved_from = self.table.put(port, ip, row.into());
+        let key = Key { port, ip };
+        self.count(port, self.may_bind(ip).then_some(row.owner));
+        if let Some((port, owner)) = before {
+            self.uncount(port, owner);
+        }
+        if let Some(former) = self.unreadable.remove(&row.uuid) {
+            self.uncount(former, None);
+        }
+        self.writer.refused.release(&key);
+        self.row_changed(key, now);
+        if let Some((port, ip)) = moved_from {
+            self.row_gone(port, ip, now);
+        }
+    }
+
+    /// Marks a foreign row as written by an earlier release, provided that it still has this MAC.
+    pub fn adopt(&mut self, uuid: Uuid, mac: Option<Mac>) {
+        let Some((port, ip, row)) = self.table.find(uuid) else {
+            return;
+        };
+        if row.owner != Owner::Foreign || row.mac != mac || !self.may_bind(ip) {
+            return;
+        }
+        let owner = Owner::Earlier;
+        self.table.put(port, ip, Known { uuid, mac, owner });
+        self.count(port, Some(owner));
+        self.uncount(port, Some(Owner::Foreign));
+        if self.synced {
+            self.requeue(Key { port, ip });
+        }
+    }
+
+    /// Handles the deletion of a `Static_MAC_Binding` row.
+    pub fn remove(&mut self, uuid: Uuid, now: Millis) {
+        if let Some(((_, owner), (port, ip))) = self.counted(uuid).zip(self.table.remove(uuid)) {
+            self.uncount(port, owner);
+            self.row_gone(port, ip, now);
+        } else if let Some(port) = self.unreadable.remove(&uuid) {
+            self.uncount(port, None);
+        }
+    }
+
+    /// Marks the snapshot as complete: all rows are known, and writing starts or resumes.
+    pub fn synced(&mut self, now: Millis) {
+        if self.synced {
+            return;
+        }
+        self.synced = true;
+        self.table.shrink();
+        self.writer.connected(now);
+        self.changed = self.all_ips();
+        self.touch(now);
+        let ports: Vec<PortId> = self.ports.by_id.keys().copied().collect();
+        for port in ports {
+            self.hurry(port);
+        }
+    }
+
+    /// Handles a lost connection. The known rows stay. The next snapshot shows the outcome of the
+    /// transactions under way.
+    pub fn disconnected(&mut self) {
+        self.synced = false;
+        self.writer.disconnected(&mut self.counters.errors);
+        self.window = None;
+        self.changed.clear();
+        self.ready.clear();
+        self.urgent.clear();
+    }
+
+    /// Whether an address may have a row of ours.
+    pub(super) fn may_bind(&self, ip: IpAddr) -> bool {
+        !self.settings.masquerade.contains(ip)
+    }
+
+    pub(super) fn is_urgent(&self, port: PortId) -> bool {
+        self.ports.by_id.get(&port).is_some_and(Port::is_urgent)
+    }
+
+    /// Opens the gathering window, or keeps it open.
+    pub(super) fn touch(&mut self, now: Millis) {
+        let first = self.window.map_or(now, |window| window.first);
+        self.window = Some(Window { first, last: now });
+    }
+
+    /// Handles a change in a port's rows for an address, and schedules a write if one is needed.
+    pub(super) fn row_changed(&mut self, key: Key, now: Millis) {
+        if !self.synced {
+            return;
+        }
+        let origin = self
+            .writer
+            .observed(key, |write| shows(&self.table, key, write));
+        match origin {
+            Origin::Early => return,
+            Origin::Ours => return self.after_write(key, now),
+            Origin::Others if !self.has_need(key) => return self.settle(key.port),
+            Origin::Others => {}
+        }
+        if self.is_urgent(key.port) {
+            self.urgent.insert(key.port);
+            return;
+        }
+        self.counters.contested += 1;
+        if self.contests.len() < MAX_CONTESTS || self.contests.has(&key) {
+            // The first correction has no backoff.
+            let pause = |times: u32| match times {
+                1 => 0,
+                _ => self.settings.retry.pause(times.saturating_add(1), 0),
+            };
+            let until = self.contests.again(key, pause, now);
+            if until > now {
+                self.wakes.no_later(key, until);
+                return;
+            }
+        }
+        self.changed.insert(key.ip);
+        self.touch(now);
+    }
+
+    /// Schedules a row's evaluation without waiting for the gathering window.
+    pub(super) fn requeue(&mut self, key: Key) {
+        if self.is_urgent(key.port) {
+            self.hurry(key.port);
+        } else {
+            self.ready.insert(key.ip);
+        }
+    }
+
+    /// Schedules the immediate deletion of a port's rows if its treatment requires that, else
+    /// cancels it.
+    fn hurry(&mut self, id: PortId) {
+        if self.synced && self.is_urgent(id) {
+            self.urgent.insert(id);
+            self.settle(id);
+        } else {
+            self.urgent.remove(&id);
+        }
+    }
+
+    /// Handles the removal of a row from a port and address.
+    fn row_gone(&mut self, port: PortId, ip: IpAddr, now: Millis) {
+        self.row_changed(Key { port, ip }, now);
+        self.settle(port);
+    }
+
+    /// Forgets a port that is gone, once it has no row of ours any more. If it comes back on another chassis,
+    /// its rows belong to another agent.
+    pub(super) fn settle(&mut self, id: PortId) {
+        let is_empty = |port: &Port| port.ours == 0 && port.is_urgent();
+        if self.synced && self.ports.by_id.get(&id).is_some_and(is_empty) && !self.is_port_busy(id)
+        {
+            self.urgent.remove(&id);
+            if let Some(port) = self.ports.by_id.get_mut(&id)
+                && port.treatment() == Some(Treatment::Gone)
+            {
+                port.role = None;
+            }
+        }
+        self.ports.tidy(id);
+    }
+
+    /// The port of a known row, and the owner that it is counted for: none for a masquerade
+    /// address.
+    fn counted(&self, uuid: Uuid) -> Option<(PortId, Option<Owner>)> {
+        let (port, ip, row) = self.table.find(uuid)?;
+        Some((port, self.may_bind(ip).then_some(row.owner)))
+    }
+
+    fn count(&mut self, port: PortId, owner: Option<Owner>) {
+        if let Some(port) = self.ports.by_id.get_mut(&port) {
+            port.rows += 1;
+            if let Some(count) = port.rows_of(owner) {
+                *count += 1;
+            }
+        }
+    }
+
+    fn uncount(&mut self, id: PortId, owner: Option<Owner>) {
+        if let Some(port) = self.ports.by_id.get_mut(&id) {
+            port.rows = port.rows.saturating_sub(1);
+            if let Some(count) = port.rows_of(owner) {
+                *count = count.saturating_sub(1);
+            }
+        }
+        self.ports.tidy(id);
+    }
+
+    /// Every address that is wanted or has rows.
+    pub(super) fn all_ips(&self) -> BTreeSet<IpAddr> {
+        let bridges = self.wanted.iter().flat_map(BTreeMap::values);
+        let wanted = bridges.flat_map(|bridge| bridge.bindings.keys().copied());
+        wanted.chain(self.table.ips()).collect()
+    }
+}
+
+/// The addresses whose wanted state differs between two versions; `None` if the set of bridges
+/// differs, so that any may.
+fn differing(
+    former: &BTreeMap<Arc<str>, BridgeBindings>,
+    new: &BTreeMap<Arc<str>, BridgeBindings>,
+) -> Option<BTreeSet<IpAddr>> {
+    let mut changed = BTreeSet::new();
+    if former.keys().ne(new.keys()) {
+        return None;
+    }
+    for (former, new) in former.values().zip(new.values()) {
+        let (former, new) = (&former.bindings, &new.bindings);
+        let other = |(ip, wanted): &(&IpAddr, _)| former.get(ip) != Some(*wanted);
+        changed.extend(new.iter().filter(other).map(|(ip, _)| *ip));
+        changed.extend(former.keys().filter(|ip| !new.contains_key(ip)).copied());
+    }
+    Some(changed)
+}

@@ -1,0 +1,324 @@
+//! The state machine of static rows: targets, node IPs and rows in, transactions out.
+
+mod events;
+mod foreign;
+mod outcome;
+mod plan;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::foreign::InTheWay;
+use super::{
+    Owner, Reason, RowWrite, Treatment,
+    counters::Counters,
+    keep_or_delete::Known,
+    masquerade::Masquerade,
+    ports::{Key, Port, PortId, Ports},
+    wanted::BridgeBindings,
+};
+use crate::{
+    base::time::Millis,
+    ids::Mac,
+    mirroring::writer::{Holds, Retry, Table, Wakes, Writer},
+    ovsdb::Uuid,
+};
+
+/// How static bindings are written. All times in ms.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Changes are written once no further one has come for this long.
+    pub gather_ms: u64,
+    /// The longest time from the first gathered change to the write.
+    pub most_gather_ms: u64,
+    /// The most rows in one transaction.
+    pub chunk_rows: usize,
+    /// How long to wait for the monitor to show a commit before its rows are evaluated again. A
+    /// little is added for each row.
+    pub unseen_ms: u64,
+    /// The backoff after the server has refused a write.
+    pub retry: Retry,
+    /// The gateway's masquerade addresses, whose rows are never touched.
+    pub masquerade: Masquerade,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            gather_ms: 1_000,
+            most_gather_ms: 5_000,
+            chunk_rows: 5_000,
+            unseen_ms: 10_000,
+            retry: Retry::new(1_000, 300_000),
+            masquerade: Masquerade::default(),
+        }
+    }
+}
+
+/// How static bindings are treated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// Rows are inserted, corrected and deleted.
+    #[default]
+    Write,
+    /// Existing rows are corrected and deleted, and none is inserted. The agent uses this until
+    /// it knows the nodes.
+    Retain,
+    /// All our rows are deleted.
+    Withdraw,
+}
+
+/// The gathering window: the times of the first and the last change that wait to be written
+/// together.
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    first: Millis,
+    last: Millis,
+}
+
+/// Keeps the `Static_MAC_Binding` rows of this node's gateway routers in line with the node IPs.
+///
+/// ```text
+///  row, target or node IP changes ──▶ gathering (1 s, at most 5 s) ──▶ ready ──▶ one transaction
+///        │ a port leaves or is gone                                      ▲        under way
+///        └──────────▶ urgent, at once ──────▶ one more transaction       └─ refused, not seen ─┘
+/// ```
+///
+/// Every method takes the time, and none waits: call [`take_batch`](Self::take_batch) until it returns `None`
+/// after each event, and again at [`next_deadline`](Self::next_deadline). A batch is decided from the rows at
+/// the moment when it is taken: a change that was undone by then writes nothing. northd recomputes everything
+/// for each northbound transaction. So the next one waits until the monitor has shown the changes of the
+/// last.
+#[derive(Clone, Debug, Default)]
+pub struct StaticBindings {
+    settings: Settings,
+    mode: Mode,
+    ports: Ports,
+    table: Table<PortId, Known>,
+    /// Rows of our ports whose address cannot be read.
+    unreadable: BTreeMap<Uuid, PortId>,
+    /// The wanted bindings by bridge name; `None` if the nodes are not known.
+    wanted: Option<BTreeMap<Arc<str>, BridgeBindings>>,
+    /// The addresses whose rows or wanted state have changed since the last window ended.
+    changed: BTreeSet<IpAddr>,
+    window: Option<Window>,
+    /// The addresses whose rows at all ports are to be evaluated for the next transaction.
+    ready: BTreeSet<IpAddr>,
+    /// The ports whose rows of ours must be deleted at once.
+    urgent: BTreeSet<PortId>,
+    writer: Writer<Key, RowWrite, Reason>,
+    /// Rows that other clients keep changing.
+    contests: Holds<Key>,
+    /// The timers for evaluating rows again after their backoff.
+    wakes: Wakes<Key>,
+    synced: bool,
+    targets_known: bool,
+    pub(super) counters: Counters,
+}
+
+/// The state of static rows, for `status` and the metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// Whether the agent has a complete, current copy of the server's rows.
+    pub synced: bool,
+    /// Whether the nodes are known.
+    pub nodes_known: bool,
+    /// How static bindings are treated.
+    #[serde(deserialize_with = "crate::base::lenient::or_default")]
+    pub mode: Mode,
+    /// The number of target ports, by treatment.
+    #[serde(deserialize_with = "crate::base::lenient::known_keys")]
+    pub targets: BTreeMap<Treatment, usize>,
+    /// The number of known rows, including the gateway's own.
+    pub rows: usize,
+    /// The number of rows that neighsteer wrote.
+    pub ours: usize,
+    /// Rows of our ports whose address cannot be read: they are left alone.
+    pub unreadable: usize,
+    /// Rows of other programs that give a follower another MAC for a node: they stay.
+    pub in_the_way: usize,
+    /// Whether changes wait for their window to end, or to be written.
+    pub waiting: bool,
+    /// Transactions under way.
+    pub in_flight: usize,
+    /// Rows in backoff, because the server refused them or another client keeps changing them.
+    pub held: usize,
+    /// Ports that get no new rows for a while, because they were gone when the last inserts were
+    /// sent.
+    pub barred_ports: usize,
+    /// The counters since the agent's start.
+    pub counters: Counters,
+}
+
+impl StaticBindings {
+    /// A state machine that knows no rows, targets or nodes yet.
+    #[must_use]
+    pub fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            ..Self::default()
+        }
+    }
+
+    /// When [`take_batch`](Self::take_batch) is to be called again, if nothing happens before. An
+    /// instant that has passed means at once; `None`, that only an event can change anything.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        if !self.synced || !self.targets_known {
+            return None;
+        }
+        let waits = self.writer.has_halves() || !self.ready.is_empty();
+        let ready = (waits && !self.writer.has(false))
+            || (!self.urgent.is_empty() && !self.writer.has(true));
+        let bars = self
+            .ports
+            .by_id
+            .values()
+            .filter_map(|port| port.barred_until);
+        [
+            ready.then_some(self.writer.pause_until),
+            self.window_end(),
+            self.wakes.next(),
+            self.writer.next(),
+            bars.min(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    fn window_end(&self) -> Option<Millis> {
+        let window = self.window?;
+        let quiet = window.last.after(self.settings.gather_ms);
+        Some(quiet.min(window.first.after(self.settings.most_gather_ms)))
+    }
+
+    /// Whether nothing is left to write for now. Rows that are held back and ports that are barred do not
+    /// count.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.synced && self.targets_known && !self.waits() && self.writer.is_empty()
+    }
+
+    /// Whether changes wait for their window to end, or to be written.
+    fn waits(&self) -> bool {
+        !self.changed.is_empty()
+            || !self.ready.is_empty()
+            || !self.urgent.is_empty()
+            || self.writer.has_halves()
+    }
+
+    /// Whether a write of any of a port's rows is under way, or not yet shown by the monitor.
+    fn is_port_busy(&self, port: PortId) -> bool {
+        let ip = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        let next = self.writer.first_busy(Key { port, ip });
+        next.is_some_and(|key| key.port == port)
+    }
+
+    /// The addresses for which every follower on a bridge has a row.
+    #[must_use]
+    pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
+        let on_bridge = |port: &Port| {
+            port.role.as_ref().is_some_and(|role| {
+                role.treatment == Treatment::Follower && role.bridge.as_deref() == Some(bridge)
+            })
+        };
+        let followers = self.ports.by_id.iter();
+        let followers = followers.filter(|(_, port)| on_bridge(port));
+        let followers: BTreeSet<PortId> = followers.map(|(id, _)| *id).collect();
+        let has_all = |ip: &IpAddr| {
+            let rows = self.table.rows_for(*ip).iter();
+            let ports: BTreeSet<PortId> = rows.map(|(port, _)| *port).collect();
+            followers.is_subset(&ports)
+        };
+        self.table.ips().filter(has_all).collect()
+    }
+
+    /// A MAC other than `mac` that a marked row on a bridge has for an address.
+    #[must_use]
+    pub fn other_mac(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<Mac> {
+        self.table.rows_for(ip).iter().find_map(|(port, row)| {
+            let other = row
+                .mac
+                .filter(|other| *other != mac && row.owner == Owner::Ours)?;
+            let role = self.ports.by_id.get(port)?.role.as_ref()?;
+            (role.bridge.as_deref() == Some(bridge)).then_some(other)
+        })
+    }
+
+    /// Whether a router on a bridge has a row of ours for an address.
+    pub(super) fn has_our_row(&self, bridge: &str, ip: IpAddr) -> bool {
+        self.table.rows_for(ip).iter().any(|(port, row)| {
+            let role = self
+                .ports
+                .by_id
+                .get(port)
+                .and_then(|port| port.role.as_ref());
+            row.owner != Owner::Foreign
+                && role.and_then(|role| role.bridge.as_deref()) == Some(bridge)
+        })
+    }
+
+    /// The ports to hand to [`targets()`](super::targets()): those that have rows of ours or may get some.
+    #[must_use]
+    pub fn remembered(&self) -> BTreeSet<Arc<str>> {
+        let ports = self.ports.by_id.iter().filter(|(id, port)| {
+            port.treatment().is_some_and(|treatment| {
+                !self.synced
+                    || treatment == Treatment::Follower
+                    || port.ours > 0
+                    || self.is_port_busy(**id)
+            })
+        });
+        ports.map(|(_, port)| Arc::clone(&port.name)).collect()
+    }
+
+    /// Who wrote a row; `None` if the row is not known.
+    #[must_use]
+    pub fn owner(&self, row: Uuid) -> Option<Owner> {
+        self.table.find(row).map(|(_, _, row)| row.owner)
+    }
+
+    /// Whether any transaction can be needed: the mode allows inserts, or some rows are ours.
+    #[must_use]
+    pub fn may_transact(&self) -> bool {
+        self.mode == Mode::Write || self.ports.by_id.values().any(|port| port.ours > 0)
+    }
+
+    /// A summary of the state.
+    #[must_use]
+    pub fn status(&self, now: Millis) -> Status {
+        let mut targets = BTreeMap::new();
+        let mut ours = 0;
+        let mut barred_ports = 0;
+        for port in self.ports.by_id.values() {
+            if let Some(treatment) = port.treatment() {
+                *targets.entry(treatment).or_default() += 1;
+                ours += port.ours;
+            }
+            barred_ports += usize::from(port.barred_until.is_some_and(|until| now < until));
+        }
+        Status {
+            synced: self.synced,
+            nodes_known: self.wanted.is_some(),
+            mode: self.mode,
+            targets,
+            rows: self.table.len(),
+            ours,
+            unreadable: self.unreadable.len(),
+            in_the_way: self.in_the_way().count(),
+            waiting: self.waits(),
+            in_flight: self.writer.under_way().count(),
+            held: self.writer.refused.held(now) + self.contests.held(now),
+            barred_ports,
+            counters: self.counters,
+        }
+    }
+}

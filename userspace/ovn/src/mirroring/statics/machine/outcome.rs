@@ -1,0 +1,109 @@
+//! The outcomes of transactions.
+
+use std::collections::BTreeSet;
+
+use super::StaticBindings;
+use crate::{
+    base::time::Millis,
+    mirroring::{
+        statics::{
+            Owner, RowWrite,
+            keep_or_delete::shows,
+            ports::{Key, PortId},
+        },
+        writer::{BatchId, Failure, FailureKind, RowChange as _},
+    },
+};
+
+/// How much longer to wait for the monitor for each row that it has not shown, ms. If the monitor
+/// is only late, rows that are inserted again are refused one by one.
+const UNSEEN_MS_A_ROW: u64 = 10;
+
+impl StaticBindings {
+    /// Handles the commit of a transaction. `missed` holds the positions of the updates and
+    /// deletions that matched no row.
+    pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Millis) {
+        for row in self.writer.missed(id, missed) {
+            self.counters.errors.rows_missed += 1;
+            // A row that another program has taken over is still there.
+            if self.owner(row) != Some(Owner::Foreign) {
+                self.remove(row, now);
+            }
+        }
+        let until = |rows: usize| {
+            let rows = u64::try_from(rows).unwrap_or(u64::MAX);
+            let longer = rows.saturating_mul(UNSEEN_MS_A_ROW);
+            now.after(self.settings.unseen_ms.saturating_add(longer))
+        };
+        let shows = |key, write: &RowWrite| shows(&self.table, key, write);
+        let Some(committed) = self.writer.committed(id, missed, now, until, shows) else {
+            return;
+        };
+        self.counters.transactions += 1;
+        self.counters.urgent_transactions += u64::from(committed.urgent);
+        for (key, operation) in committed.written {
+            let counters = &mut self.counters;
+            counters.writes.count(operation.write, operation.reason);
+            if let RowWrite::Insert { .. } = operation.write
+                && let Some(port) = self.ports.by_id.get_mut(&key.port)
+            {
+                port.barred = 0;
+            }
+        }
+        for key in committed.settled {
+            self.after_write(key, now);
+        }
+    }
+
+    /// Handles a refused transaction, of which nothing was written. If the cause is a row that is
+    /// not known yet, the monitor will deliver it.
+    pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Millis) {
+        if failure.kind == FailureKind::GuardFailed {
+            self.bar(id, &failure.at_fault, now);
+        }
+        let (retry, errors) = (self.settings.retry, &mut self.counters.errors);
+        let Some(refused) = self.writer.failed(id, failure, retry, errors, now) else {
+            return;
+        };
+        for (key, until) in refused.at_fault {
+            self.wakes.no_later(key, until);
+        }
+        for (key, _) in refused.others {
+            self.requeue(key);
+        }
+    }
+
+    /// Evaluates a row again once the monitor has shown its write, since something else may have
+    /// changed meanwhile.
+    pub(super) fn after_write(&mut self, key: Key, now: Millis) {
+        if !self.has_need(key) {
+            self.settle(key.port);
+        } else if self.is_urgent(key.port) {
+            self.urgent.insert(key.port);
+        } else {
+            // The new difference is gathered like any other change.
+            self.changed.insert(key.ip);
+            if self.window.is_none() {
+                self.touch(now);
+            }
+        }
+    }
+
+    /// Stops inserts for a while at the ports whose guards have failed: those at `positions`, or
+    /// the transaction's only one.
+    fn bar(&mut self, id: BatchId, positions: &[usize], now: Millis) {
+        let rows = self.writer.rows(id).iter();
+        let inserts = rows.filter(|(_, operation)| operation.write.row().is_none());
+        let guards: BTreeSet<PortId> = inserts.map(|(key, _)| key.port).collect();
+        let is_only = guards.len() == 1;
+        let retry = self.settings.retry;
+        for (position, id) in guards.into_iter().enumerate() {
+            if let Some(port) = self.ports.by_id.get_mut(&id)
+                && (is_only || positions.contains(&position))
+            {
+                port.barred = port.barred.saturating_add(1);
+                port.barred_until = Some(now.after(retry.pause(port.barred, 0)));
+            }
+        }
+    }
+}

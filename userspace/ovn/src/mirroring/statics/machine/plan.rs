@@ -1,0 +1,240 @@
+//! Makes the next transaction.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::StaticBindings;
+use crate::{
+    base::time::Millis,
+    mirroring::{
+        statics::{
+            Batch, RowOperation, RowWrite, Target, Wanted,
+            keep_or_delete::{Known, Rule, decide, rule, wanted_for},
+            ports::{Key, Port, PortId},
+        },
+        writer::Guard,
+    },
+};
+
+/// A transaction that is being put together.
+#[derive(Default)]
+struct Draft {
+    limit: usize,
+    now: Millis,
+    operations: Vec<(Key, RowOperation)>,
+    /// The number of rows. A replaced row counts once, but takes two operations.
+    rows: usize,
+    /// The rows that the draft already covers.
+    keys: BTreeSet<Key>,
+    guards: BTreeMap<PortId, Guard>,
+}
+
+impl Draft {
+    fn new(now: Millis, limit: usize) -> Self {
+        Self {
+            limit: limit.max(1),
+            now,
+            ..Self::default()
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.rows >= self.limit
+    }
+}
+
+impl StaticBindings {
+    /// The next transaction, if there is anything to write and the server has room for it.
+    pub fn take_batch(&mut self, now: Millis) -> Option<Batch> {
+        if !self.synced || !self.targets_known {
+            return None;
+        }
+        let urgent = self.take_urgent_batch(now);
+        if urgent.is_some() || now < self.writer.pause_until || self.writer.has(false) {
+            return urgent;
+        }
+        while let Some(half) = self.writer.next_half() {
+            let mut draft = Draft::new(now, usize::MAX);
+            for (key, _) in half {
+                self.draft_key(key, &mut draft);
+            }
+            if let Some(batch) = self.send(draft, false) {
+                return Some(batch);
+            }
+        }
+        let mut draft = Draft::new(now, self.settings.chunk_rows);
+        while let Some(ip) = self.ready.first().copied() {
+            self.draft_ip(ip, &mut draft);
+            if draft.is_full() {
+                break;
+            }
+            self.ready.remove(&ip);
+        }
+        self.send(draft, false)
+    }
+
+    /// The next urgent transaction, which waits for no gathering window and no other transaction.
+    /// It deletes the rows of ports that leave or are gone.
+    pub fn take_urgent_batch(&mut self, now: Millis) -> Option<Batch> {
+        if !self.synced || !self.targets_known {
+            return None;
+        }
+        self.advance(now);
+        if now < self.writer.pause_until || self.writer.has(true) {
+            return None;
+        }
+        let mut draft = Draft::new(now, self.settings.chunk_rows);
+        while let Some(port) = self.urgent.first().copied() {
+            self.draft_port(port, &mut draft);
+            if draft.is_full() {
+                break;
+            }
+            // Rows that are still busy are evaluated again when their write has been shown.
+            self.urgent.remove(&port);
+        }
+        self.send(draft, true)
+    }
+
+    /// Handles the timers that are due: unseen commits, backoffs, barred ports and the gathering
+    /// window.
+    fn advance(&mut self, now: Millis) {
+        for key in self.writer.expire(&mut self.counters.errors, now) {
+            self.requeue(key);
+        }
+        while let Some(key) = self.wakes.pop(now) {
+            match self.held_until(key, now) {
+                Some(until) => self.wakes.no_later(key, until),
+                None => self.requeue(key),
+            }
+        }
+        let mut is_any_free = false;
+        for port in self.ports.by_id.values_mut() {
+            is_any_free |= port.barred_until.take_if(|until| *until <= now).is_some();
+        }
+        if is_any_free {
+            self.ready.append(&mut self.all_ips());
+        }
+        if self.window_end().is_some_and(|end| end <= now) {
+            self.window = None;
+            self.ready.append(&mut self.changed);
+            self.counters.windows += 1;
+            self.writer.refused.purge(now);
+            self.contests.purge(now);
+        }
+    }
+
+    /// The end of a row's backoff, if it was refused or another client keeps changing it.
+    fn held_until(&self, key: Key, now: Millis) -> Option<Millis> {
+        let refused = self.writer.refused.until(&key, now);
+        refused.max(self.contests.until(&key, now))
+    }
+
+    /// Adds the writes for an address at all ports to the draft, until it is full.
+    fn draft_ip(&self, ip: IpAddr, draft: &mut Draft) {
+        if !self.may_bind(ip) {
+            return;
+        }
+        let mut nodes = BTreeMap::new();
+        let mut rows = self.table.rows_for(ip);
+        for (&id, port) in &self.ports.by_id {
+            let here = rows.partition_point(|(other, _)| *other <= id);
+            let (here, after) = rows.split_at(here);
+            rows = after;
+            let Some(role) = &port.role else {
+                continue;
+            };
+            let node = nodes.entry(role.bridge.as_deref());
+            let node = *node.or_insert_with(|| self.node(role, ip));
+            let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
+            let here = here.iter().filter(|(other, _)| *other == id);
+            let here = here.map(|(_, row)| row);
+            self.draft_row(Key { port: id, ip }, port, rule, here, draft);
+            if draft.is_full() {
+                return;
+            }
+        }
+    }
+
+    /// Adds the writes for all rows of a port to the draft, until it is full.
+    fn draft_port(&self, port: PortId, draft: &mut Draft) {
+        for ip in self.table.ips() {
+            if draft.is_full() {
+                return;
+            }
+            self.draft_key(Key { port, ip }, draft);
+        }
+    }
+
+    /// Adds the writes for a port's rows for one address to the draft.
+    fn draft_key(&self, key: Key, draft: &mut Draft) {
+        if let Some((port, rule)) = self.rule_for(key) {
+            let rows = self.table.rows_at(key.port, key.ip);
+            self.draft_row(key, port, rule, rows, draft);
+        }
+    }
+
+    /// Whether a port's rows for an address need a write.
+    pub(super) fn has_need(&self, key: Key) -> bool {
+        self.rule_for(key).is_some_and(|(_, rule)| {
+            let rows = self.table.rows_at(key.port, key.ip);
+            !decide(rule, rows).is_empty()
+        })
+    }
+
+    fn rule_for(&self, key: Key) -> Option<(&Port, Rule)> {
+        let port = self.ports.by_id.get(&key.port)?;
+        let role = port.role.as_ref().filter(|_| self.may_bind(key.ip))?;
+        let node = self.node(role, key.ip);
+        let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
+        Some((port, rule))
+    }
+
+    /// The wanted state of an address on a target's bridge; `None` if no node has the address.
+    pub(super) fn node(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
+        let known = self.wanted.as_ref().zip(role.bridge.as_ref());
+        wanted_for(known.and_then(|(wanted, bridge)| wanted.get(bridge)), ip)
+    }
+
+    fn draft_row<'a>(
+        &self,
+        key: Key,
+        port: &Port,
+        rule: Rule,
+        rows: impl Iterator<Item = &'a Known> + Clone,
+        draft: &mut Draft,
+    ) {
+        let writes = decide(rule, rows);
+        if writes.is_empty()
+            || self.writer.is_busy(key, draft.now)
+            || self.held_until(key, draft.now).is_some()
+            || !draft.keys.insert(key)
+        {
+            return;
+        }
+        for (write, reason) in writes {
+            if let RowWrite::Insert { .. } = write {
+                let port_row = port.role.as_ref().and_then(|role| role.port_row);
+                let barred = port.barred_until.is_some_and(|until| draft.now < until);
+                let (Some(port_row), false) = (port_row, barred) else {
+                    continue;
+                };
+                draft.guards.entry(key.port).or_insert_with(|| Guard {
+                    port_row,
+                    port: Arc::clone(&port.name),
+                });
+            }
+            let operation = RowOperation::new(&port.name, key.ip, write, reason);
+            draft.rows += usize::from(!write.makes_room(reason));
+            draft.operations.push((key, operation));
+        }
+    }
+
+    fn send(&mut self, draft: Draft, urgent: bool) -> Option<Batch> {
+        let guards = draft.guards.into_values().collect();
+        self.writer
+            .send(urgent, guards, draft.operations, draft.now)
+    }
+}

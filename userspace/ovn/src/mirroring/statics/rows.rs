@@ -1,0 +1,63 @@
+//! Rows of the northbound database's `Static_MAC_Binding` table (ovn-nb(5)).
+
+use std::{net::IpAddr, sync::Arc};
+
+use super::mark::{Owner, owner};
+use crate::{
+    ids::Mac,
+    mirroring::mirror::{RowSkip, logical_port},
+    ovsdb::{Row, Uuid},
+};
+
+/// The name of the northbound table of static bindings.
+pub const TABLE: &str = "Static_MAC_Binding";
+
+/// The columns that [`StaticRow::parse`] reads.
+pub const COLUMNS: [&str; 4] = ["logical_port", "ip", "mac", "override_dynamic_mac"];
+
+/// One row: a MAC that a router port always uses for an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StaticRow {
+    /// The row's UUID.
+    pub uuid: Uuid,
+    /// The router port.
+    pub port: Arc<str>,
+    /// The neighbour's address; `None` if the column cannot be parsed.
+    pub ip: Option<IpAddr>,
+    /// The neighbour's MAC; `None` if the column cannot be parsed.
+    pub mac: Option<Mac>,
+    /// Whether the row takes precedence over a binding that the router has learnt.
+    pub override_dynamic_mac: bool,
+    /// Who wrote the row.
+    pub owner: Owner,
+}
+
+impl StaticRow {
+    /// Reads a row. `(logical_port, ip)` is unique as text: the same address may be there in several
+    /// spellings.
+    ///
+    /// # Errors
+    /// If the row has no port.
+    pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
+        let mac = row.string("mac").ok();
+        let overrides = row.boolean("override_dynamic_mac").unwrap_or(false);
+        Ok(Self {
+            uuid,
+            port: logical_port(row)?,
+            ip: row.string("ip").ok().and_then(|text| text.parse().ok()),
+            mac: mac.as_ref().and_then(|text| Mac::from_column(text).ok()),
+            override_dynamic_mac: overrides,
+            owner: owner(uuid, mac.as_deref(), overrides),
+        })
+    }
+
+    /// The `ovn-nbctl` command by which an operator can delete this row.
+    #[must_use]
+    pub fn removal_command(&self) -> String {
+        removal_command(self.uuid)
+    }
+}
+
+pub(super) fn removal_command(row: Uuid) -> String {
+    format!("ovn-nbctl destroy {TABLE} {row}")
+}

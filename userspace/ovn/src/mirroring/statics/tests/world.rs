@@ -1,0 +1,187 @@
+//! Static bindings, their driver and an obedient server, in virtual time.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use super::server::{Notification, Server};
+use crate::{
+    base::time::Millis,
+    ids::Mac,
+    mirroring::statics::{
+        Batch, BridgeBindings, Mode, RowOperation, Settings, StaticBindings, Target, Treatment,
+        Wanted, WantedBindings, recompute,
+    },
+    ovsdb::Uuid,
+};
+
+pub(in crate::mirroring::statics) const MAC_A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
+pub(in crate::mirroring::statics) const MAC_B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
+
+pub(in crate::mirroring::statics) fn uuid(number: u128) -> Uuid {
+    Uuid(uuid::Uuid::from_u128(number))
+}
+
+/// The row of a router port: another one for each name.
+pub(in crate::mirroring::statics) fn port_row(port: &str) -> Uuid {
+    let mix = |sum: u128, byte: u8| (sum * 257 + u128::from(byte)) % (1 << 90);
+    uuid((1 << 100) + port.bytes().fold(0, mix))
+}
+
+pub(in crate::mirroring::statics) fn target(port: &str, treatment: Treatment) -> Target {
+    Target {
+        port: port.into(),
+        port_row: (treatment != Treatment::Gone).then(|| port_row(port)),
+        bridge: Some("breth0".into()),
+        treatment,
+    }
+}
+
+pub(in crate::mirroring::statics) fn binding(ip: &str, mac: Mac) -> (IpAddr, Wanted) {
+    (ip.parse().unwrap(), Wanted::Binding(mac))
+}
+
+/// What is wanted on `breth0`.
+pub(in crate::mirroring::statics) fn known(
+    bindings: impl IntoIterator<Item = (IpAddr, Wanted)>,
+) -> WantedBindings {
+    let bindings = BridgeBindings {
+        bindings: bindings.into_iter().collect(),
+        ..BridgeBindings::default()
+    };
+    WantedBindings {
+        bridges: BTreeMap::from([("breth0".into(), bindings)]),
+        ..WantedBindings::default()
+    }
+}
+
+pub(in crate::mirroring::statics) struct Bench {
+    pub(in crate::mirroring::statics) machine: StaticBindings,
+    pub(in crate::mirroring::statics) server: Server,
+    pub(in crate::mirroring::statics) now: Millis,
+    pub(in crate::mirroring::statics) settings: Settings,
+    pub(in crate::mirroring::statics) mode: Mode,
+    pub(in crate::mirroring::statics) targets: Vec<Target>,
+    pub(in crate::mirroring::statics) wanted: Option<WantedBindings>,
+}
+
+impl Bench {
+    pub(in crate::mirroring::statics) fn new(settings: Settings) -> Self {
+        Self {
+            machine: StaticBindings::new(settings.clone()),
+            server: Server::default(),
+            now: Millis(1_000_000),
+            settings,
+            mode: Mode::Write,
+            targets: Vec::new(),
+            wanted: None,
+        }
+    }
+
+    /// Two followers, and an inventory; all events delivered.
+    pub(in crate::mirroring::statics) fn with_two_followers(wanted: WantedBindings) -> Self {
+        let mut bench = Self::new(Settings::default());
+        bench.retarget(vec![
+            target("rtoe-GR_blue", Treatment::Follower),
+            target("rtoe-GR_green", Treatment::Follower),
+        ]);
+        bench.want(Some(wanted));
+        bench.machine.synced(bench.now);
+        bench
+    }
+
+    /// The same, with all its rows written.
+    pub(in crate::mirroring::statics) fn settled(wanted: WantedBindings) -> Self {
+        let mut bench = Self::with_two_followers(wanted);
+        bench.run(10_000);
+        assert_eq!(bench.due(), []);
+        bench.server.transactions = 0;
+        bench.server.written = 0;
+        bench
+    }
+
+    /// The ports are what the server has, but for those that are gone.
+    pub(in crate::mirroring::statics) fn retarget(&mut self, targets: Vec<Target>) {
+        for target in &targets {
+            match target.port_row {
+                Some(row) => self.server.ports.insert(Arc::clone(&target.port), row),
+                None => self.server.ports.remove(&target.port),
+            };
+        }
+        self.machine.set_targets(&targets, self.now);
+        self.targets = targets;
+    }
+
+    /// One of the ports is treated otherwise.
+    pub(in crate::mirroring::statics) fn treat(&mut self, port: &str, treatment: Treatment) {
+        let mut targets = self.targets.clone();
+        targets.retain(|target| &*target.port != port);
+        targets.push(target(port, treatment));
+        self.retarget(targets);
+    }
+
+    pub(in crate::mirroring::statics) fn want(&mut self, wanted: Option<WantedBindings>) {
+        self.machine.set_wanted(wanted.as_ref(), self.now);
+        self.wanted = wanted;
+    }
+
+    pub(in crate::mirroring::statics) fn set_mode(&mut self, mode: Mode) {
+        self.machine.set_mode(mode, self.now);
+        self.mode = mode;
+    }
+
+    /// The driver reads one message.
+    pub(in crate::mirroring::statics) fn read(&mut self) -> bool {
+        let Some(notified) = self.server.outbox.pop_front() else {
+            return false;
+        };
+        match notified {
+            Notification::Row(row) => self.machine.upsert(&row, self.now),
+            Notification::Gone(uuid) => self.machine.remove(uuid, self.now),
+            Notification::Outcome(id, Ok(missed)) => self.machine.committed(id, &missed, self.now),
+            Notification::Outcome(id, Err(failure)) => self.machine.failed(id, &failure, self.now),
+        }
+        true
+    }
+
+    pub(in crate::mirroring::statics) fn take(&mut self) -> Option<Batch> {
+        self.machine.take_batch(self.now)
+    }
+
+    /// Reads and sends until neither is left.
+    pub(in crate::mirroring::statics) fn exchange(&mut self) {
+        loop {
+            while self.read() {}
+            let Some(batch) = self.take() else {
+                return;
+            };
+            self.server.transact(&batch);
+        }
+    }
+
+    /// So much time passes, with a driver that keeps its deadlines.
+    pub(in crate::mirroring::statics) fn run(&mut self, ms: u64) {
+        let end = self.now.after(ms);
+        self.exchange();
+        while let Some(next) = self.machine.next_deadline().filter(|next| *next <= end) {
+            assert!(next > self.now, "a deadline in the past changes nothing");
+            self.now = next;
+            self.exchange();
+        }
+        self.now = end;
+    }
+
+    /// What a computation from scratch would write.
+    pub(in crate::mirroring::statics) fn due(&self) -> Vec<RowOperation> {
+        recompute(
+            self.server.rows.values().map(|(row, _)| row),
+            &self.targets,
+            self.wanted.as_ref(),
+            self.mode,
+            &self.settings.masquerade,
+        )
+    }
+
+    pub(in crate::mirroring::statics) fn mac(&self, port: &str, text: &str) -> Option<Mac> {
+        let uuid = self.server.find(port, text)?;
+        self.server.rows[&uuid].0.mac
+    }
+}

@@ -1,0 +1,367 @@
+//! What the static bindings of each bridge's followers should be.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{
+    Masquerade, Strategy,
+    claims::{Claims, Wanted},
+    warning::Warning,
+};
+use crate::{
+    ids::Mac,
+    model::{
+        nodes::{Inventory, Node, Problem, UplinkState},
+        topology::{LocalRouter, Prefix, Topology},
+    },
+};
+
+/// The static bindings that one bridge's followers need.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BridgeBindings {
+    /// The other nodes' addresses on the bridge's network. Our rows for any other address are
+    /// deleted.
+    pub bindings: BTreeMap<IpAddr, Wanted>,
+    /// This node's addresses on the bridge's network, which all of its routers share.
+    pub own: BTreeSet<IpAddr>,
+}
+
+impl BridgeBindings {
+    /// The addresses for which every follower gets a row.
+    fn bound(&self) -> impl Iterator<Item = IpAddr> {
+        let bindings = self.bindings.iter();
+        bindings
+            .filter(|(_, wanted)| **wanted != Wanted::Keep)
+            .map(|(ip, _)| *ip)
+    }
+
+    /// How many rows a follower needs.
+    #[must_use]
+    pub fn rows(&self) -> usize {
+        self.bound().count()
+    }
+
+    /// The addresses that the mirror leaves alone: this node's own, and those that get static rows.
+    #[must_use]
+    pub fn not_mirrored(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
+        let bound = self.bound().filter(|_| strategy == Strategy::Static);
+        bound.chain(self.own.iter().copied()).collect()
+    }
+
+    /// The nodes' addresses that routers resolve themselves: none with [`Strategy::Static`].
+    #[must_use]
+    pub fn asked(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
+        let bound = self.bound().filter(|_| strategy == Strategy::Asked);
+        bound.collect()
+    }
+}
+
+/// The static bindings that the followers of all bridges need.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WantedBindings {
+    /// The bindings by bridge name. The nodes of a bridge that is missing here are unknown, so its
+    /// followers' rows stay as they are.
+    pub bridges: BTreeMap<Arc<str>, BridgeBindings>,
+    /// What is wrong with the Node and UplinkState objects.
+    pub warnings: BTreeSet<Warning>,
+}
+
+impl WantedBindings {
+    /// Drops the IPv6 addresses, so that their rows are deleted. This is for a gateway that has
+    /// IPv4 only.
+    #[must_use]
+    pub fn without_ipv6(mut self) -> Self {
+        for bridge in self.bridges.values_mut() {
+            bridge.bindings.retain(|ip, _| ip.is_ipv4());
+        }
+        self
+    }
+}
+
+/// The configured name of this node, and its gateway's masquerade addresses.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnNode<'a> {
+    /// The value of `--node-name`. It identifies this node if no Node object has this chassis.
+    pub name: Option<&'a str>,
+    /// The gateway's masquerade addresses.
+    pub masquerade: &'a Masquerade,
+}
+
+/// The static bindings that the followers of each bridge need. `None` if the nodes are not known;
+/// an inventory without any node counts as not read yet.
+#[must_use]
+pub fn wanted(
+    inventory: Option<&Inventory>,
+    local_routers: &[LocalRouter],
+    topology: &Topology,
+    own: OwnNode<'_>,
+) -> Option<WantedBindings> {
+    let inventory = inventory.filter(|inventory| !inventory.nodes.is_empty())?;
+    let own_name = own_node(inventory, topology, own.name);
+    let nodes = inventory.nodes.iter();
+    let here = nodes.filter(|(_, node)| is_here(node, topology));
+    let here: BTreeSet<&Arc<str>> = here.map(|(name, _)| name).chain(own_name).collect();
+    let mut warnings = BTreeSet::new();
+    match own_name {
+        None => drop(warnings.insert(Warning::OwnNodeUnknown)),
+        Some(chosen) if here.len() > 1 => {
+            warnings.insert(Warning::SameChassis {
+                nodes: here.iter().map(|name| Arc::clone(name)).collect(),
+                chosen: Arc::clone(chosen),
+            });
+        }
+        Some(_) => {}
+    }
+    let own_node = own_name.and_then(|name| inventory.nodes.get(name));
+    let annotated = own_node.into_iter().flat_map(|node| &node.masquerade);
+    let masquerade = own.masquerade.with(annotated.copied());
+    let mut planner = Planner {
+        inventory,
+        own_name,
+        next_hops: next_hops(inventory, &here),
+        masquerade: &masquerade,
+        warnings,
+    };
+    let mut bridges: BTreeMap<Arc<str>, BridgeBindings> = BTreeMap::new();
+    let named: BTreeSet<&Arc<str>> = local_routers
+        .iter()
+        .filter_map(|local| local.bridge.as_ref())
+        .collect();
+    for bridge in named {
+        let Some(network) = ExternalNetwork::of(bridge, local_routers, topology) else {
+            continue;
+        };
+        let nodes = if network.is_default {
+            Ok(planner.nodes())
+        } else {
+            planner.states(bridge)
+        };
+        match nodes {
+            Ok(nodes) => drop(bridges.insert(Arc::clone(bridge), planner.bindings(network, nodes))),
+            Err(warning) => drop(planner.warnings.insert(warning)),
+        }
+    }
+    Some(WantedBindings {
+        bridges,
+        warnings: planner.warnings,
+    })
+}
+
+fn is_here(node: &Node, topology: &Topology) -> bool {
+    topology.chassis.is_some() && node.chassis == topology.chassis
+}
+
+/// The name of this node: the Node with this chassis, else the one called `name`. If several have
+/// this chassis, `name` chooses among them.
+#[must_use]
+pub fn own_node<'a>(
+    inventory: &'a Inventory,
+    topology: &Topology,
+    name: Option<&str>,
+) -> Option<&'a Arc<str>> {
+    let on_chassis = |node: &Node| is_here(node, topology);
+    let mut same = inventory.nodes.iter().filter(|(_, node)| on_chassis(node));
+    let configured = name.and_then(|name| inventory.nodes.get_key_value(name));
+    match configured {
+        Some((name, node)) if on_chassis(node) => Some(name),
+        _ => same.next().or(configured).map(|(name, _)| name),
+    }
+}
+
+/// The routers to which this node sends traffic that leaves its networks. If several nodes claim to be this
+/// one, the routers of all of them count: a false claim removes none.
+fn next_hops(inventory: &Inventory, here: &BTreeSet<&Arc<str>>) -> BTreeSet<IpAddr> {
+    let nodes = here.iter().filter_map(|name| inventory.nodes.get(*name));
+    let uplinks = inventory.uplinks.values();
+    let uplinks = uplinks.filter(|state| here.contains(&state.node));
+    let by_uplink = uplinks.flat_map(|state| &state.next_hops);
+    let next_hops = nodes.flat_map(|node| &node.next_hops).chain(by_uplink);
+    next_hops.copied().collect()
+}
+
+/// The network behind a bridge, as the northbound database describes it: it does not change when the
+/// switch restarts.
+struct ExternalNetwork {
+    /// Whether this is the default network's bridge, and not an uplink's.
+    is_default: bool,
+    subnets: Vec<Prefix>,
+    own: BTreeSet<IpAddr>,
+    bridge_mac: Option<Mac>,
+}
+
+impl ExternalNetwork {
+    fn of(bridge: &Arc<str>, local_routers: &[LocalRouter], topology: &Topology) -> Option<Self> {
+        let is_here = |local: &&LocalRouter| local.bridge.as_ref() == Some(bridge);
+        let here = || local_routers.iter().filter(is_here);
+        let is_default = here().any(|local| local.network.is_none());
+        if !is_default && !here().any(|local| local.has_uplink) {
+            // The default network's router is gone: which addresses count here is not known.
+            return None;
+        }
+        let group = topology.group(bridge);
+        let decides = |local: &&LocalRouter| {
+            if is_default {
+                local.network.is_none()
+            } else {
+                local.has_uplink && group.is_none_or(|group| group.source.name == local.router)
+            }
+        };
+        let networks = here().filter(decides).flat_map(|local| &local.networks);
+        // A host prefix is either a masquerade address, or among the group's `node_addresses`.
+        let own = here().flat_map(|local| &local.networks);
+        let own = own
+            .filter(|network| !network.is_host())
+            .map(|network| network.address);
+        let node_addresses = group.iter().flat_map(|group| &group.node_addresses);
+        Some(Self {
+            is_default,
+            subnets: networks
+                .filter(|network| !network.is_host())
+                .copied()
+                .collect(),
+            own: own.chain(node_addresses.copied()).collect(),
+            bridge_mac: group.map(|group| group.bridge_mac),
+        })
+    }
+}
+
+struct Planner<'a> {
+    inventory: &'a Inventory,
+    own_name: Option<&'a Arc<str>>,
+    next_hops: BTreeSet<IpAddr>,
+    masquerade: &'a Masquerade,
+    warnings: BTreeSet<Warning>,
+}
+
+/// A node's addresses and MAC on a bridge, as its Node or UplinkState object reports them.
+struct Claimant<'a> {
+    node: &'a Arc<str>,
+    /// The name for warnings: the node's, and its UplinkState's if the data comes from there.
+    name: Arc<str>,
+    ips: Vec<IpAddr>,
+    mac: Result<Mac, &'a Problem>,
+    problems: &'a [Problem],
+}
+
+impl<'a> Planner<'a> {
+    /// The nodes on the default network.
+    fn nodes(&self) -> Vec<Claimant<'a>> {
+        let nodes = self.inventory.nodes.iter();
+        let nodes = nodes.map(|(name, node)| Claimant {
+            node: name,
+            name: Arc::clone(name),
+            ips: node.internal_ips.iter().copied().collect(),
+            mac: node.gateway.as_ref().map(|gateway| gateway.mac),
+            problems: &node.problems,
+        });
+        nodes.collect()
+    }
+
+    /// The nodes on a bridge's uplink, from their UplinkState objects.
+    ///
+    /// # Errors
+    /// If this node's UplinkStates do not say which uplink that is.
+    fn states(&self, bridge: &Arc<str>) -> Result<Vec<Claimant<'a>>, Warning> {
+        let states = self.inventory.uplinks.iter();
+        let is_here = |state: &UplinkState| {
+            Some(&state.node) == self.own_name && state.bridge.as_ref() == Some(bridge)
+        };
+        let named = states.clone().filter(|(_, state)| is_here(state));
+        let named: BTreeSet<&Arc<str>> = named.map(|(_, state)| &state.uplink).collect();
+        if named.len() != 1 {
+            return Err(Warning::UplinkUnknown {
+                bridge: Arc::clone(bridge),
+                count: named.len(),
+            });
+        }
+        let states = states.filter(|(_, state)| named.contains(&state.uplink));
+        let states = states.map(|(object, state)| Claimant {
+            node: &state.node,
+            name: format!("{} (UplinkState {object})", state.node).into(),
+            ips: state
+                .addresses
+                .iter()
+                .map(|prefix| prefix.address)
+                .collect(),
+            mac: state.mac.as_ref().copied(),
+            problems: &state.problems,
+        });
+        Ok(states.collect())
+    }
+
+    fn bindings(&mut self, network: ExternalNetwork, nodes: Vec<Claimant<'_>>) -> BridgeBindings {
+        let mut claims = Claims::default();
+        let mut own = Vec::new();
+        for claimant in nodes {
+            let name = || Arc::clone(&claimant.name);
+            let problems = claimant.problems.iter().cloned();
+            self.warnings
+                .extend(problems.map(|problem| Warning::NodeProblem {
+                    node: name(),
+                    problem,
+                }));
+            match claimant.mac {
+                // A node without a gateway has no MAC for others: it is mirrored as any neighbour.
+                Err(Problem::GatewayDisabled) => continue,
+                _ if Some(claimant.node) == self.own_name => {
+                    own.push(claimant);
+                    continue;
+                }
+                Err(problem) => {
+                    self.warnings.insert(Warning::NodeUntold {
+                        node: name(),
+                        problem: problem.clone(),
+                    });
+                }
+                Ok(_) => {}
+            }
+            let mac = claimant.mac.ok();
+            for ip in claimant.ips {
+                if !network.subnets.iter().any(|subnet| subnet.contains(ip)) {
+                    continue;
+                }
+                match self.refuse(ip, mac, claimant.node, &network) {
+                    Some(warning) => drop(self.warnings.insert(warning)),
+                    None => claims.add(ip, mac, claimant.node),
+                }
+            }
+        }
+        // This node's real addresses are those of its routers. Any other that it reports may be
+        // another node's.
+        for claimant in own {
+            for ip in claimant.ips {
+                claims.contest(ip, claimant.node);
+            }
+        }
+        BridgeBindings {
+            bindings: claims.settle(&mut self.warnings),
+            own: network.own,
+        }
+    }
+
+    /// Why an address that another node reports gets no binding, if so.
+    fn refuse(
+        &self,
+        ip: IpAddr,
+        mac: Option<Mac>,
+        node: &Arc<str>,
+        network: &ExternalNetwork,
+    ) -> Option<Warning> {
+        let node = Arc::clone(node);
+        let unusable = network.own.contains(&ip)
+            || network.subnets.iter().any(|subnet| subnet.is_reserved(ip))
+            || (mac.is_some() && network.bridge_mac == mac);
+        if unusable {
+            Some(Warning::Unusable { ip, node })
+        } else if self.masquerade.contains(ip) {
+            Some(Warning::InMasquerade { ip, node })
+        } else if self.next_hops.contains(&ip) {
+            Some(Warning::NextHop { ip, node })
+        } else {
+            None
+        }
+    }
+}

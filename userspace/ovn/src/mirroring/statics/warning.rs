@@ -1,0 +1,108 @@
+//! What is wrong with Node and UplinkState objects.
+
+use std::{net::IpAddr, sync::Arc};
+
+use crate::model::nodes::Problem;
+
+/// A problem with Node or UplinkState objects that an operator should check.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Warning {
+    /// A node's MAC is not known.
+    #[error("node {node}: {problem}; existing bindings are unchanged")]
+    NodeUntold {
+        /// The node, and its UplinkState if that has the MAC.
+        node: Arc<str>,
+        /// Why the MAC is not known.
+        problem: Problem,
+    },
+    /// A part of a node's object is ignored.
+    #[error("node {node}: {problem}; this part is ignored")]
+    NodeProblem {
+        /// The node, and its UplinkState if the part is there.
+        node: Arc<str>,
+        /// What is wrong with that part.
+        problem: Problem,
+    },
+    /// Several nodes report one address with different MACs.
+    #[error(
+        "nodes {} report different MACs for {ip}; existing bindings are unchanged",
+        crate::base::text::names(nodes)
+    )]
+    Conflict {
+        /// The address.
+        ip: IpAddr,
+        /// The nodes.
+        nodes: Vec<Arc<str>>,
+    },
+    /// A node has one of the gateway's masquerade addresses.
+    #[error(
+        "node {node} has {ip}, which is a masquerade address of the gateway: it gets no binding"
+    )]
+    InMasquerade {
+        /// The address.
+        ip: IpAddr,
+        /// The node.
+        node: Arc<str>,
+    },
+    /// A node has this node's address, a reserved address of the subnet, or the MAC of this node's
+    /// bridge.
+    #[error(
+        "node {node} has {ip}, which is this node's or no host's, or has the MAC of this node's bridge: it gets no binding"
+    )]
+    Unusable {
+        /// The address.
+        ip: IpAddr,
+        /// The node.
+        node: Arc<str>,
+    },
+    /// A node has the address of one of this node's next hops.
+    #[error(
+        "node {node} has {ip}, which is a next hop of this node: it gets no binding, and is mirrored like any neighbour"
+    )]
+    NextHop {
+        /// The address.
+        ip: IpAddr,
+        /// The node.
+        node: Arc<str>,
+    },
+    /// Several nodes report this node's chassis.
+    #[error(
+        "nodes {} report the chassis of this node, which is taken to be {chosen}",
+        crate::base::text::names(nodes)
+    )]
+    SameChassis {
+        /// The nodes.
+        nodes: Vec<Arc<str>>,
+        /// The node that is taken to be this one.
+        chosen: Arc<str>,
+    },
+    /// This node is not among the nodes.
+    #[error("no node has this chassis in k8s.ovn.org/node-chassis-id, and --node-name names none")]
+    OwnNodeUnknown,
+    /// This node's UplinkState objects name no uplink for a bridge, or several.
+    #[error("{count} uplinks of this node name bridge {bridge}: the nodes behind it are not known")]
+    UplinkUnknown {
+        /// The bridge.
+        bridge: Arc<str>,
+        /// How many uplinks name the bridge.
+        count: usize,
+    },
+}
+
+impl Warning {
+    /// A short name of its kind, for the log.
+    #[must_use]
+    pub const fn kind(&self) -> &'static str {
+        match self {
+            Self::NodeUntold { .. } => "node_untold",
+            Self::NodeProblem { .. } => "node_problem",
+            Self::Conflict { .. } => "conflict",
+            Self::InMasquerade { .. } => "in_masquerade",
+            Self::Unusable { .. } => "unusable",
+            Self::NextHop { .. } => "next_hop",
+            Self::SameChassis { .. } => "same_chassis",
+            Self::OwnNodeUnknown => "own_node_unknown",
+            Self::UplinkUnknown { .. } => "uplink_unknown",
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Backoff and timers of rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::time::Millis;
+
+/// A row's backoff is forgotten this long after its last cause, ms.
+pub(crate) const MEMORY_MS: u64 = 600_000;
+
+/// An exponential backoff, in ms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retry {
+    /// The first pause. Each further one is twice as long.
+    pub first_ms: u64,
+    /// The longest pause.
+    pub longest_ms: u64,
+}
+
+impl Retry {
+    /// A backoff that doubles from `first_ms` up to `longest_ms`.
+    #[must_use]
+    pub const fn new(first_ms: u64, longest_ms: u64) -> Self {
+        Self {
+            first_ms,
+            longest_ms,
+        }
+    }
+
+    /// The pause after `times` failures in a row. `salt` adds up to an eighth, so that rows that
+    /// failed together are not retried together.
+    pub(crate) fn pause(self, times: u32, salt: u64) -> u64 {
+        let factor = 1_u64.checked_shl(times.saturating_sub(1));
+        let pause = self.first_ms.saturating_mul(factor.unwrap_or(u64::MAX));
+        let pause = pause.clamp(1, self.longest_ms.max(1));
+        pause.saturating_add((pause / 8).saturating_mul(salt % 8) / 8)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Hold {
+    until: Millis,
+    last: Millis,
+    times: u32,
+}
+
+/// Rows in backoff. Each is not written for a while, which grows with each failure in a row.
+#[derive(Clone, Debug)]
+pub(crate) struct Holds<K>(BTreeMap<K, Hold>);
+
+impl<K> Default for Holds<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord> Holds<K> {
+    /// The end of a row's backoff; `None` if it may be written now.
+    pub(crate) fn until(&self, key: &K, now: Millis) -> Option<Millis> {
+        let until = self.0.get(key)?.until;
+        (now < until).then_some(until)
+    }
+
+    /// Whether a row has had a backoff that is not yet released or forgotten.
+    pub(crate) fn has(&self, key: &K) -> bool {
+        self.0.contains_key(key)
+    }
+
+    /// How many rows are in backoff now.
+    pub(crate) fn held(&self, now: Millis) -> usize {
+        self.0.values().filter(|hold| now < hold.until).count()
+    }
+
+    /// How many rows are remembered.
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Starts a row's next backoff, and returns its end. `pause` gives its length from the number
+    /// of backoffs in a row.
+    pub(crate) fn again(&mut self, key: K, pause: impl FnOnce(u32) -> u64, now: Millis) -> Millis {
+        let hold = self.0.entry(key).or_default();
+        if now.since(hold.last) > MEMORY_MS {
+            hold.times = 0;
+        }
+        hold.times = hold.times.saturating_add(1);
+        hold.last = now;
+        hold.until = now.after(pause(hold.times));
+        hold.until
+    }
+
+    /// Ends and forgets a row's backoff.
+    pub(crate) fn release(&mut self, key: &K) {
+        self.0.remove(key);
+    }
+
+    /// Forgets the rows for which `is_gone` is true.
+    pub(crate) fn forget(&mut self, is_gone: impl Fn(&K) -> bool) {
+        self.0.retain(|key, _| !is_gone(key));
+    }
+
+    /// Forgets the backoffs that have ended and began more than [`MEMORY_MS`] ago.
+    pub(crate) fn purge(&mut self, now: Millis) {
+        self.0
+            .retain(|_, hold| now < hold.until || now.since(hold.last) <= MEMORY_MS);
+    }
+}
+
+/// Timers for evaluating rows again: at most one for each key.
+#[derive(Clone, Debug)]
+pub(crate) struct Wakes<K> {
+    order: BTreeSet<(Millis, K)>,
+    at: BTreeMap<K, Millis>,
+}
+
+impl<K> Default for Wakes<K> {
+    fn default() -> Self {
+        Self {
+            order: BTreeSet::new(),
+            at: BTreeMap::new(),
+        }
+    }
+}
+
+impl<K: Copy + Ord> Wakes<K> {
+    /// Sets a key's timer to `at`, unless it is already set to an earlier time.
+    pub(crate) fn no_later(&mut self, key: K, at: Millis) {
+        if self.at.get(&key).is_none_or(|known| at < *known) {
+            self.cancel(key);
+            self.at.insert(key, at);
+            self.order.insert((at, key));
+        }
+    }
+
+    pub(crate) fn cancel(&mut self, key: K) {
+        if let Some(at) = self.at.remove(&key) {
+            self.order.remove(&(at, key));
+        }
+    }
+
+    pub(crate) fn next(&self) -> Option<Millis> {
+        self.order.first().map(|(at, _)| *at)
+    }
+
+    /// Removes and returns the next key whose timer is due.
+    pub(crate) fn pop(&mut self, now: Millis) -> Option<K> {
+        let (at, key) = self.order.first().copied()?;
+        if at > now {
+            return None;
+        }
+        self.cancel(key);
+        Some(key)
+    }
+}

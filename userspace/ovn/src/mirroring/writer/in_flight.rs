@@ -1,0 +1,375 @@
+//! Transactions under way, and the state of their rows.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::RangeBounds,
+};
+
+use super::{
+    Batch, BatchId, Errors, Failure, FailureKind, Guard, Holds, Retry, RowChange, RowOperation,
+};
+use crate::{base::time::Millis, ovsdb::Uuid};
+
+/// The longest pause after refusals for which no row is at fault, ms.
+const MAX_PAUSE_MS: u64 = 30_000;
+
+/// An operation, with the key by which the state machine knows its row. All operations on one row
+/// must be adjacent.
+type Row<K, W, R> = (K, RowOperation<W, R>);
+
+#[derive(Clone, Debug)]
+struct Sent<K, W, R> {
+    urgent: bool,
+    taken: Millis,
+    guards: usize,
+    /// One entry for each operation; empty once the transaction is committed.
+    rows: Vec<Row<K, W, R>>,
+    /// After the commit: the changes that the monitor has not shown yet, and until when to wait for them.
+    unseen: BTreeMap<K, Vec<W>>,
+    unseen_until: Option<Millis>,
+}
+
+/// The result of a committed transaction.
+#[derive(Debug)]
+pub(crate) struct Committed<K, W, R> {
+    pub(crate) urgent: bool,
+    /// The time from building the transaction to its commit.
+    pub(crate) took_ms: u64,
+    /// The operations, except those that matched no row.
+    pub(crate) written: Vec<Row<K, W, R>>,
+    /// The rows that wait for nothing more: the monitor has shown their write, or it matched no
+    /// row.
+    pub(crate) settled: BTreeSet<K>,
+}
+
+/// The rows of a refused transaction. Both lists are empty if the writer has halved it to find the
+/// row at fault.
+#[derive(Debug)]
+pub(crate) struct Refused<K, R> {
+    /// The rows at fault, and until when each is held.
+    pub(crate) at_fault: Vec<(K, Millis)>,
+    /// The rows that were not at fault, which can be written again.
+    pub(crate) others: Vec<(K, R)>,
+}
+
+/// How a change that the monitor shows relates to the transactions under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// No write of ours is under way for the row, so another client changed it.
+    Others,
+    /// A write of ours is under way: its commit is not known yet, or the row does not show all of
+    /// it.
+    Early,
+    /// Our own write, committed before and seen now.
+    Ours,
+}
+
+/// Knows the rows that are being written, and those that the server refuses.
+#[derive(Clone, Debug)]
+pub(crate) struct Writer<K, W, R> {
+    next: u64,
+    sent: BTreeMap<BatchId, Sent<K, W, R>>,
+    /// The rows that are being written, or whose committed write the monitor has not shown yet.
+    busy: BTreeMap<K, BatchId>,
+    /// Parts of refused transactions in which the row at fault is not found yet.
+    halves: VecDeque<Vec<(K, R)>>,
+    /// Rows that were refused.
+    pub(crate) refused: Holds<K>,
+    /// The number of consecutive refusals for which no row is at fault.
+    refusals: u32,
+    /// No transaction is sent before this time.
+    pub(crate) pause_until: Millis,
+}
+
+impl<K, W, R> Default for Writer<K, W, R> {
+    fn default() -> Self {
+        Self {
+            next: 0,
+            sent: BTreeMap::new(),
+            busy: BTreeMap::new(),
+            halves: VecDeque::new(),
+            refused: Holds::default(),
+            refusals: 0,
+            pause_until: Millis::default(),
+        }
+    }
+}
+
+impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
+    /// Whether all transactions have an outcome, and the monitor has shown all their changes.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sent.is_empty()
+    }
+
+    /// For each transaction without an outcome, whether it is urgent.
+    pub(crate) fn under_way(&self) -> impl Iterator<Item = bool> {
+        let sent = self.sent.values();
+        sent.filter(|sent| sent.unseen_until.is_none())
+            .map(|sent| sent.urgent)
+    }
+
+    /// Whether a transaction of this urgency has no outcome yet, or has changes that the monitor
+    /// has not shown.
+    pub(crate) fn has(&self, urgent: bool) -> bool {
+        self.sent.values().any(|sent| sent.urgent == urgent)
+    }
+
+    /// Whether a row is being written, or the monitor is still expected to show its write.
+    pub(crate) fn is_busy(&self, key: K, now: Millis) -> bool {
+        let id = self.busy.get(&key);
+        id.is_some_and(|id| self.unseen_until(*id).is_none_or(|until| now < until))
+    }
+
+    /// Until when the monitor is expected to show a transaction's changes; `None` before the
+    /// commit.
+    fn unseen_until(&self, id: BatchId) -> Option<Millis> {
+        self.sent.get(&id)?.unseen_until
+    }
+
+    /// Whether any of these rows is in a transaction without an outcome, or in a half of a refused
+    /// one.
+    pub(crate) fn is_writing(&self, keys: impl RangeBounds<K> + Clone) -> bool {
+        let mut busy = self.busy.range(keys.clone());
+        let mut halves = self.halves.iter().flatten();
+        busy.any(|(_, id)| self.unseen_until(*id).is_none())
+            || halves.any(|(key, _)| keys.contains(key))
+    }
+
+    /// The first busy row whose key is at least `from`.
+    pub(crate) fn first_busy(&self, from: K) -> Option<K> {
+        self.busy.range(from..).next().map(|(key, _)| *key)
+    }
+
+    /// When [`expire`](Self::expire) is due next.
+    pub(crate) fn next(&self) -> Option<Millis> {
+        self.sent
+            .values()
+            .filter_map(|sent| sent.unseen_until)
+            .min()
+    }
+
+    pub(crate) fn has_halves(&self) -> bool {
+        !self.halves.is_empty()
+    }
+
+    /// Takes the next half of a refused transaction, whose rows must be sent without any others.
+    pub(crate) fn next_half(&mut self) -> Option<Vec<(K, R)>> {
+        self.halves.pop_front()
+    }
+
+    /// Marks a row as busy, because it will be in the next transaction.
+    pub(crate) fn take(&mut self, key: K) {
+        self.busy.insert(key, BatchId(self.next));
+    }
+
+    /// Makes a transaction of rows; `None` if there are none.
+    pub(crate) fn send(
+        &mut self,
+        urgent: bool,
+        guards: Vec<Guard>,
+        rows: Vec<Row<K, W, R>>,
+        now: Millis,
+    ) -> Option<Batch<W, R>> {
+        if rows.is_empty() {
+            return None;
+        }
+        let id = BatchId(self.next);
+        self.next += 1;
+        self.busy.extend(rows.iter().map(|(key, _)| (*key, id)));
+        let operations = rows
+            .iter()
+            .map(|(_, operation)| operation.clone())
+            .collect();
+        let sent = Sent {
+            urgent,
+            taken: now,
+            guards: guards.len(),
+            rows,
+            unseen: BTreeMap::new(),
+            unseen_until: None,
+        };
+        self.sent.insert(id, sent);
+        Some(Batch {
+            id,
+            guards,
+            operations,
+        })
+    }
+
+    /// The operations of a transaction without an outcome.
+    pub(crate) fn rows(&self, id: BatchId) -> &[Row<K, W, R>] {
+        self.sent.get(&id).map_or(&[], |sent| &sent.rows)
+    }
+
+    /// The UUIDs of the rows that the operations at the positions `missed` did not match. UUIDs are
+    /// never reused, so these rows are gone.
+    pub(crate) fn missed(&self, id: BatchId, missed: &[usize]) -> Vec<Uuid> {
+        let rows = self.rows(id);
+        let missed = missed.iter().filter_map(|position| rows.get(*position));
+        missed
+            .filter_map(|(_, operation)| operation.write.row())
+            .collect()
+    }
+
+    /// Handles a commit; `None` if the transaction is not under way. `shows` says whether the known
+    /// rows already show a write. `until` gives the deadline for the monitor, from the number of
+    /// rows that do not.
+    pub(crate) fn committed(
+        &mut self,
+        id: BatchId,
+        missed: &[usize],
+        now: Millis,
+        until: impl FnOnce(usize) -> Millis,
+        shows: impl Fn(K, &W) -> bool,
+    ) -> Option<Committed<K, W, R>> {
+        let sent = self.sent.get_mut(&id)?;
+        if sent.unseen_until.is_some() {
+            return None;
+        }
+        self.refusals = 0;
+        let mut settled: BTreeSet<K> = sent.rows.iter().map(|(key, _)| *key).collect();
+        let rows = std::mem::take(&mut sent.rows).into_iter().enumerate();
+        let rows = rows.filter(|(position, _)| !missed.contains(position));
+        let rows: Vec<_> = rows.map(|(_, row)| row).collect();
+        for (key, operation) in &rows {
+            self.refused.release(key);
+            if !shows(*key, &operation.write) {
+                settled.remove(key);
+                let unseen = sent.unseen.entry(*key).or_default();
+                unseen.push(operation.write.clone());
+            }
+        }
+        let committed = Committed {
+            urgent: sent.urgent,
+            took_ms: now.since(sent.taken),
+            written: rows,
+            settled,
+        };
+        sent.unseen_until = Some(until(sent.unseen.len()));
+        if sent.unseen.is_empty() {
+            self.sent.remove(&id);
+        }
+        for key in &committed.settled {
+            self.busy.remove(key);
+        }
+        Some(committed)
+    }
+
+    /// Handles a change of a row that the monitor shows, and returns its origin. `shows` says
+    /// whether the row now shows a write.
+    pub(crate) fn observed(&mut self, key: K, shows: impl Fn(&W) -> bool) -> Origin {
+        let Some(id) = self.busy.get(&key).copied() else {
+            return Origin::Others;
+        };
+        let Some(sent) = self.sent.get_mut(&id) else {
+            return Origin::Others;
+        };
+        let unseen = sent.unseen.get(&key);
+        if !unseen.is_some_and(|writes| writes.iter().all(shows)) {
+            return Origin::Early;
+        }
+        sent.unseen.remove(&key);
+        self.busy.remove(&key);
+        if sent.unseen.is_empty() {
+            self.sent.remove(&id);
+        }
+        Origin::Ours
+    }
+
+    /// Stops waiting for committed changes that the monitor has not shown in time, and returns
+    /// their rows.
+    pub(crate) fn expire(&mut self, errors: &mut Errors, now: Millis) -> Vec<K> {
+        let is_over = |_: &BatchId, sent: &mut Sent<K, W, R>| {
+            sent.unseen_until.is_some_and(|until| until <= now)
+        };
+        let over = self.sent.extract_if(.., is_over);
+        let keys: Vec<K> = over.flat_map(|(_, sent)| sent.unseen.into_keys()).collect();
+        for key in &keys {
+            self.busy.remove(key);
+            errors.unseen += 1;
+        }
+        keys
+    }
+
+    /// Handles a refused transaction, of which nothing was written. `None` if it is not under way.
+    pub(crate) fn failed(
+        &mut self,
+        id: BatchId,
+        failure: &Failure,
+        retry: Retry,
+        errors: &mut Errors,
+        now: Millis,
+    ) -> Option<Refused<K, R>> {
+        self.sent
+            .get(&id)
+            .filter(|sent| sent.unseen_until.is_none())?;
+        let Sent { rows, guards, .. } = self.sent.remove(&id)?;
+        errors.count(failure.kind);
+        let at_fault = failure
+            .at_fault
+            .iter()
+            .filter_map(|position| rows.get(*position));
+        let at_fault: BTreeSet<K> = at_fault.map(|(key, _)| *key).collect();
+        let rows = rows
+            .into_iter()
+            .map(|(key, operation)| (key, operation.reason));
+        let mut rows: Vec<(K, R)> = rows.collect();
+        rows.dedup_by_key(|(key, _)| *key);
+        for (key, _) in &rows {
+            self.busy.remove(key);
+        }
+        let mut refused = Refused {
+            at_fault: Vec::new(),
+            others: Vec::new(),
+        };
+        match failure.kind {
+            FailureKind::Unavailable | FailureKind::Refused => {
+                self.refusals = self.refusals.saturating_add(1);
+                let pause = retry.pause(self.refusals, id.0);
+                self.pause_until = now.after(pause.min(MAX_PAUSE_MS));
+                refused.others = rows;
+            }
+            FailureKind::GuardFailed if guards == 1 || !failure.at_fault.is_empty() => {
+                refused.others = rows;
+            }
+            _ if at_fault.is_empty() && rows.len() > 1 => {
+                let second = rows.split_off(rows.len() / 2);
+                self.halves.push_front(second);
+                self.halves.push_front(rows);
+            }
+            _ => {
+                for (salt, (key, reason)) in (id.0..).zip(rows) {
+                    if !at_fault.is_empty() && !at_fault.contains(&key) {
+                        refused.others.push((key, reason));
+                        continue;
+                    }
+                    errors.rows_at_fault += 1;
+                    let pause = |times| retry.pause(times, salt);
+                    let until = self.refused.again(key, pause, now);
+                    refused.at_fault.push((key, until));
+                }
+            }
+        }
+        Some(refused)
+    }
+
+    /// Ends the pause after refusals, because the connection is up again.
+    pub(crate) const fn connected(&mut self, now: Millis) {
+        self.pause_until = now;
+        self.refusals = 0;
+    }
+
+    /// Handles a lost connection. Returns the rows whose write has no known outcome; the next
+    /// snapshot shows it.
+    pub(crate) fn disconnected(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
+        let mut rows = Vec::new();
+        for sent in std::mem::take(&mut self.sent).into_values() {
+            errors.unknown_outcome += u64::from(sent.unseen_until.is_none());
+            let sent = sent.rows.into_iter();
+            rows.extend(sent.map(|(key, operation)| (key, operation.reason)));
+        }
+        self.busy.clear();
+        rows.extend(self.halves.drain(..).flatten());
+        rows
+    }
+}

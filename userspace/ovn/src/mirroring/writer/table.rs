@@ -1,0 +1,237 @@
+//! The rows that are known: hundreds of thousands on a node with many networks, at about 50 bytes each.
+//!
+//! Every follower has a row for every address, so each address is kept once, with its rows in order
+//! of their ports. The index by UUID takes eight bytes for each row.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use hashbrown::HashTable;
+
+use crate::ovsdb::Uuid;
+
+/// A row that knows its UUID.
+pub(crate) trait Identified {
+    fn uuid(&self) -> Uuid;
+}
+
+type AddressId = u32;
+
+/// An address with its rows, in order of their ports.
+#[derive(Clone, Debug)]
+struct Address<P, R> {
+    ip: IpAddr,
+    rows: Vec<(P, R)>,
+}
+
+/// The rows of all ports. `P` names a port, `R` is what is kept of a row.
+#[derive(Clone, Debug)]
+pub(crate) struct Table<P, R> {
+    by_ip: BTreeMap<IpAddr, AddressId>,
+    addresses: BTreeMap<AddressId, Address<P, R>>,
+    /// The IDs of removed addresses, for reuse.
+    free: Vec<AddressId>,
+    /// For each row, 32 bits of the hash of its UUID, and the ID of its address.
+    by_uuid: HashTable<(u32, AddressId)>,
+}
+
+impl<P, R> Default for Table<P, R> {
+    fn default() -> Self {
+        Self {
+            by_ip: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            free: Vec::new(),
+            by_uuid: HashTable::new(),
+        }
+    }
+}
+
+impl<P: Copy + Ord, R: Identified> Table<P, R> {
+    /// The number of rows.
+    pub(crate) fn len(&self) -> usize {
+        self.by_uuid.len()
+    }
+
+    /// The addresses that have rows, in order.
+    pub(crate) fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.by_ip.keys().copied()
+    }
+
+    /// A row by its UUID, with its port and address.
+    pub(crate) fn find(&self, uuid: Uuid) -> Option<(P, IpAddr, &R)> {
+        let (id, at) = self.locate(uuid)?;
+        let address = self.addresses.get(&id)?;
+        let (port, row) = address.rows.get(at)?;
+        Some((*port, address.ip, row))
+    }
+
+    /// The rows for an address, in order of their ports.
+    pub(crate) fn rows_for(&self, ip: IpAddr) -> &[(P, R)] {
+        let id = self.by_ip.get(&ip);
+        let address = id.and_then(|id| self.addresses.get(id));
+        address.map_or(&[], |address| &address.rows)
+    }
+
+    /// A port's rows for an address. There are several only if they spell the address differently.
+    pub(crate) fn rows_at(&self, port: P, ip: IpAddr) -> impl Iterator<Item = &R> + Clone {
+        let rows = self.rows_for(ip);
+        let first = rows.partition_point(|(other, _)| *other < port);
+        let rows = rows.iter().skip(first);
+        rows.take_while(move |(other, _)| *other == port)
+            .map(|(_, row)| row)
+    }
+
+    /// Inserts or replaces a row. Returns its former port and address, if these have changed.
+    pub(crate) fn put(&mut self, port: P, ip: IpAddr, row: R) -> Option<(P, IpAddr)> {
+        let uuid = row.uuid();
+        let former = self.remove(uuid);
+        let id = *self.by_ip.entry(ip).or_insert_with(|| {
+            let next = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
+            self.free.pop().unwrap_or(next)
+        });
+        let new = || Address {
+            ip,
+            rows: Vec::with_capacity(1),
+        };
+        let rows = &mut self.addresses.entry(id).or_insert_with(new).rows;
+        let at = rows.partition_point(|(other, row)| (*other, row.uuid()) < (port, uuid));
+        rows.insert(at, (port, row));
+        let entry = (hash(uuid), id);
+        self.by_uuid
+            .insert_unique(spread(entry.0), entry, |(hash, _)| spread(*hash));
+        former.filter(|former| *former != (port, ip))
+    }
+
+    /// Removes a row, and returns its port and address.
+    pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<(P, IpAddr)> {
+        let (id, at) = self.locate(uuid)?;
+        let entry = (hash(uuid), id);
+        let found = self
+            .by_uuid
+            .find_entry(spread(entry.0), |other| *other == entry);
+        found.ok()?.remove();
+        let address = self.addresses.get_mut(&id)?;
+        let (port, _) = address.rows.remove(at);
+        let ip = address.ip;
+        if address.rows.is_empty() {
+            self.addresses.remove(&id);
+            self.by_ip.remove(&ip);
+            self.free.push(id);
+        }
+        Some((port, ip))
+    }
+
+    /// Frees the spare capacity that inserting many rows has left.
+    pub(crate) fn shrink(&mut self) {
+        for address in self.addresses.values_mut() {
+            address.rows.shrink_to_fit();
+        }
+    }
+
+    /// A row's address, and its position among the rows there.
+    fn locate(&self, uuid: Uuid) -> Option<(AddressId, usize)> {
+        let hash = hash(uuid);
+        let entries = self.by_uuid.iter_hash(spread(hash));
+        entries.filter(|entry| entry.0 == hash).find_map(|(_, id)| {
+            let mut rows = self.addresses.get(id)?.rows.iter();
+            Some((*id, rows.position(|(_, row)| row.uuid() == uuid)?))
+        })
+    }
+}
+
+/// A cheap hash of a UUID. Most UUIDs are random already; the mixing is for those that are not.
+fn hash(uuid: Uuid) -> u32 {
+    let (high, low) = uuid.0.as_u64_pair();
+    u32::try_from(spread(high ^ low) >> 32).unwrap_or(0)
+}
+
+fn spread(bits: impl Into<u64>) -> u64 {
+    bits.into().wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ids::Mac, mirroring::statics::Known};
+
+    fn uuid(number: u128) -> Uuid {
+        Uuid(uuid::Uuid::from_u128(number))
+    }
+
+    fn row(number: u128) -> Known {
+        Known {
+            uuid: uuid(number),
+            mac: Some(Mac([2, 0, 0, 0, 0, 1])),
+            owner: crate::mirroring::statics::Owner::Ours,
+        }
+    }
+
+    fn ip(number: u32) -> IpAddr {
+        IpAddr::from(number.to_be_bytes())
+    }
+
+    #[test]
+    fn a_row_costs_no_more_than_it_has_to() {
+        assert_eq!(size_of::<(u32, Known)>(), 28);
+    }
+
+    #[test]
+    fn a_quarter_of_a_million_rows_takes_fifty_bytes_each() {
+        let mut table = Table::default();
+        for number in 0..250_000_u32 {
+            table.put(number % 500, ip(number / 500), row(number.into()));
+        }
+        table.shrink();
+        let index = table.by_uuid.allocation_size();
+        let rows = table
+            .addresses
+            .values()
+            .map(|it| it.rows.capacity() * size_of::<(u32, Known)>());
+        let bytes = index + rows.sum::<usize>() + table.addresses.len() * 100;
+        assert!(bytes / 250_000 <= 50, "{bytes}");
+    }
+
+    #[test]
+    fn rows_are_found_by_identity_and_by_address_in_order_of_their_ports() {
+        let mut table = Table::default();
+        for (port, number) in [(3, 30), (1, 10), (2, 20), (2, 21)] {
+            assert_eq!(table.put(port, ip(1), row(number)), None);
+        }
+        let ports: Vec<u32> = table
+            .rows_for(ip(1))
+            .iter()
+            .map(|(port, _)| *port)
+            .collect();
+        assert_eq!(ports, [1, 2, 2, 3]);
+        let at = |table: &Table<u32, Known>, port| -> Vec<Uuid> {
+            table.rows_at(port, ip(1)).map(|row| row.uuid).collect()
+        };
+        assert_eq!(at(&table, 2), [uuid(20), uuid(21)]);
+        assert_eq!(table.find(uuid(30)), Some((3, ip(1), &row(30))));
+        assert_eq!(table.remove(uuid(20)), Some((2, ip(1))));
+        assert_eq!(at(&table, 2), [uuid(21)]);
+        assert_eq!(table.remove(uuid(20)), None);
+        assert_eq!(table.len(), 3);
+    }
+
+    #[test]
+    fn a_row_that_moves_is_only_where_it_moved_to() {
+        let mut table = Table::default();
+        table.put(1, ip(1), row(1));
+        assert_eq!(table.put(2, ip(9), row(1)), Some((1, ip(1))));
+        assert_eq!(table.rows_for(ip(1)), []);
+        assert_eq!(table.ips().collect::<Vec<_>>(), [ip(9)]);
+        assert_eq!(table.len(), 1);
+    }
+
+    #[test]
+    fn rows_that_come_and_go_take_no_more_room() {
+        let mut table = Table::default();
+        for number in 0..100_000_u32 {
+            table.put(1, ip(number % 7), row(number.into()));
+            table.remove(uuid(number.into()));
+        }
+        assert_eq!(table.len(), 0);
+        assert!(table.by_uuid.allocation_size() < 1_000);
+        assert!(table.free.len() <= 7 && table.by_ip.is_empty() && table.addresses.is_empty());
+    }
+}

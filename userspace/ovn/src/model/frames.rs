@@ -1,0 +1,178 @@
+//! Builds ARP (RFC 826) and NDP (RFC 4861) frames as a well-behaved neighbour sends them.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::{ids::Mac, model::topology::BridgeGroup};
+
+const TYPE_VLAN: u16 = 0x8100;
+const TYPE_ARP: u16 = 0x0806;
+const TYPE_IPV6: u16 = 0x86dd;
+const PROTOCOL_ICMPV6: u8 = 58;
+pub(crate) const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+
+/// The kinds of ARP and NDP messages that can be built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Message {
+    /// A unicast ARP reply.
+    ArpReply,
+    /// A broadcast ARP request.
+    ArpRequest,
+    /// An NS to the target's solicited-node group.
+    NeighborSolicitation,
+    /// An NA, solicited or to all nodes.
+    NeighborAdvertisement,
+    /// An RA, to all nodes or to one.
+    RouterAdvertisement,
+}
+
+/// An ARP or NDP message with its sender and receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Neighbour {
+    /// The kind of message.
+    pub message: Message,
+    /// The sender's MAC.
+    pub mac: Mac,
+    /// The sender's IP address.
+    pub ip: IpAddr,
+    /// The node's MAC. It is the destination, unless the frame is broadcast or multicast.
+    pub node_mac: Mac,
+    /// The receiver's address, or the target of a request.
+    pub to: IpAddr,
+    /// The ID in the frame's VLAN tag, if it has one.
+    pub vlan: Option<u16>,
+}
+
+/// An address of the wrong IP family for a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FrameError {
+    /// ARP with an IPv6 address.
+    #[error("ARP needs an IPv4 address, and {0} is not one")]
+    NotIpv4(IpAddr),
+    /// NDP with an IPv4 address.
+    #[error("NDP needs an IPv6 address, and {0} is not one")]
+    NotIpv6(IpAddr),
+}
+
+impl Neighbour {
+    /// The ARP reply or NA by which the neighbour `ip` at `mac` answers a gateway router of the
+    /// group.
+    #[must_use]
+    pub fn answer(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Self {
+        Self {
+            message: match ip {
+                IpAddr::V4(_) => Message::ArpReply,
+                IpAddr::V6(_) => Message::NeighborAdvertisement,
+            },
+            mac,
+            ip,
+            node_mac: group.bridge_mac,
+            to: group.own_address(ip).unwrap_or(ip),
+            vlan: group.gateway_vlan,
+        }
+    }
+
+    /// The Ethernet frame, without padding and frame check sequence.
+    ///
+    /// # Errors
+    /// If an ARP message has an IPv6 address, or an NDP message an IPv4 address.
+    pub fn to_frame(self) -> Result<Vec<u8>, FrameError> {
+        let is_arp = matches!(self.message, Message::ArpReply | Message::ArpRequest);
+        match (is_arp, self.ip, self.to) {
+            (true, IpAddr::V4(from), IpAddr::V4(to)) => Ok(self.arp(from, to)),
+            (true, IpAddr::V4(_), odd) | (true, odd, _) => Err(FrameError::NotIpv4(odd)),
+            (false, IpAddr::V6(from), IpAddr::V6(to)) => Ok(self.ndp(from, to)),
+            (false, IpAddr::V6(_), odd) | (false, odd, _) => Err(FrameError::NotIpv6(odd)),
+        }
+    }
+
+    fn arp(self, from: Ipv4Addr, to: Ipv4Addr) -> Vec<u8> {
+        let is_request = self.message == Message::ArpRequest;
+        let (operation, target, destination) = if is_request {
+            (1, Mac([0; 6]), Mac::BROADCAST)
+        } else {
+            (2, self.node_mac, self.node_mac)
+        };
+        let mut frame = self.header(destination, TYPE_ARP);
+        // Ethernet and IPv4, with addresses of six and four bytes.
+        frame.extend([0, 1, 8, 0, 6, 4, 0, operation]);
+        frame.extend(self.mac.0);
+        frame.extend(from.octets());
+        frame.extend(target.0);
+        frame.extend(to.octets());
+        frame
+    }
+
+    fn ndp(self, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
+        let (destination, body) = match self.message {
+            Message::NeighborSolicitation => {
+                let [.., a, b, c] = to.octets();
+                let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c];
+                (group.into(), self.target(135, 0, to, 1))
+            }
+            Message::RouterAdvertisement => {
+                // Hop limit 64, no flags, a lifetime of 1,800 s, no timers.
+                let mut body = vec![134, 0, 0, 0, 64, 0, 0x07, 0x08, 0, 0, 0, 0, 0, 0, 0, 0];
+                body.extend([1, 1]);
+                body.extend(self.mac.0);
+                (to, body)
+            }
+            _ => {
+                // The flag Override, and for a unicast NA also Solicited.
+                let flags = if to == ALL_NODES { 0x20 } else { 0x60 };
+                (to, self.target(136, flags, from, 2))
+            }
+        };
+        let mac = match destination.octets() {
+            [0xff, .., a, b, c, d] => Mac([0x33, 0x33, a, b, c, d]),
+            _ => self.node_mac,
+        };
+        let mut frame = self.header(mac, TYPE_IPV6);
+        frame.extend([0x60, 0, 0, 0]);
+        frame.extend(u16::try_from(body.len()).unwrap_or_default().to_be_bytes());
+        frame.extend([PROTOCOL_ICMPV6, 255]);
+        frame.extend(from.octets());
+        frame.extend(destination.octets());
+        frame.extend(with_checksum(body, from, destination));
+        frame
+    }
+
+    /// The ICMPv6 message of an NS or NA, with the sender's MAC in a link-layer option of type
+    /// `option`.
+    fn target(self, kind: u8, flags: u8, target: Ipv6Addr, option: u8) -> Vec<u8> {
+        let mut body = vec![kind, 0, 0, 0, flags, 0, 0, 0];
+        body.extend(target.octets());
+        body.extend([option, 1]);
+        body.extend(self.mac.0);
+        body
+    }
+
+    fn header(self, destination: Mac, ethernet_type: u16) -> Vec<u8> {
+        let mut frame = Vec::with_capacity(96);
+        frame.extend(destination.0);
+        frame.extend(self.mac.0);
+        if let Some(vlan) = self.vlan {
+            frame.extend(TYPE_VLAN.to_be_bytes());
+            frame.extend(vlan.to_be_bytes());
+        }
+        frame.extend(ethernet_type.to_be_bytes());
+        frame
+    }
+}
+
+/// Fills in the ICMPv6 checksum (RFC 4443, 2.3). Its two bytes in `body` must be zero.
+fn with_checksum(mut body: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
+    let length = u32::try_from(body.len()).unwrap_or_default();
+    // Each message has a multiple of eight bytes.
+    let bytes = [&from.octets()[..], &to.octets(), &body].concat();
+    let pairs = bytes.as_chunks().0.iter();
+    let words = pairs.map(|pair| u32::from(u16::from_be_bytes(*pair)));
+    let mut sum = words.sum::<u32>() + length + u32::from(PROTOCOL_ICMPV6);
+    while sum > 0xffff {
+        sum = (sum & 0xffff) + (sum >> 16);
+    }
+    let [_, _, high, low] = (!sum).to_be_bytes();
+    if let [_, _, first, second, ..] = body.as_mut_slice() {
+        (*first, *second) = (high, low);
+    }
+    body
+}

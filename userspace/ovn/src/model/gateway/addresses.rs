@@ -1,0 +1,128 @@
+//! Whose an address is.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::LazyLock,
+};
+
+use super::Gateway;
+use crate::{ids::Mac, mirroring::statics::Masquerade, model::routes::NextHop};
+
+/// Frames of other nodes can have these, whatever this node's subnet is.
+static DEFAULT_MASQUERADE: LazyLock<Masquerade> = LazyLock::new(Masquerade::default);
+
+/// What an address is to the gateway routers of a bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// No host can have it: unspecified, loopback, multicast or broadcast.
+    NoHost,
+    /// The node's address, which all routers share, or the link-local address of their MAC or the host's.
+    Node,
+    /// An EgressIP, another NAT address or a load balancer's VIP, for which a router replies.
+    Nat,
+    /// A further address of the bridge's own interface, such as a VIP.
+    Host,
+    /// Of a masquerade subnet. Every node has the same ones, with made-up MACs.
+    Masquerade,
+    /// A host that routes lead through.
+    NextHop,
+    /// Another host of the external network.
+    Neighbor,
+    /// Not on the external network: no router resolves it.
+    Remote,
+}
+
+impl Role {
+    /// Whether the address is this node's own.
+    #[must_use]
+    pub const fn is_own(self) -> bool {
+        matches!(self, Self::Node | Self::Nat | Self::Host | Self::Masquerade)
+    }
+
+    /// Whether it is another host's, which the routers resolve with ARP or NDP.
+    #[must_use]
+    pub const fn is_neighbor(self) -> bool {
+        matches!(self, Self::NextHop | Self::Neighbor)
+    }
+}
+
+impl Gateway {
+    /// What an address is to the routers.
+    #[must_use]
+    pub fn role(&self, ip: IpAddr) -> Role {
+        let is_broadcast = ip == Ipv4Addr::BROADCAST;
+        if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || is_broadcast {
+            Role::NoHost
+        } else if self.node_addresses.contains(&ip) || self.is_own_link_local(ip) {
+            Role::Node
+        } else if self.is_masquerade(ip) {
+            Role::Masquerade
+        } else if self.nat_addresses.contains(&ip) {
+            Role::Nat
+        } else if self.host_addresses.contains(&ip) {
+            Role::Host
+        } else if let Some(next_hop) = self.routes.get(ip) {
+            match next_hop {
+                NextHop::Gateway | NextHop::Ecmp | NextHop::Lost => Role::NextHop,
+                NextHop::Node | NextHop::Withdrawn => Role::Neighbor,
+            }
+        } else if self.on_link.is_next_hop(ip) {
+            Role::NextHop
+        } else if self.on_link.contains(ip) {
+            Role::Neighbor
+        } else {
+            Role::Remote
+        }
+    }
+
+    fn is_own_link_local(&self, ip: IpAddr) -> bool {
+        let mut macs = self.host_mac.into_iter().chain([self.mac]);
+        macs.any(|mac| ip == link_local(mac))
+    }
+
+    /// Some clouds have a real next hop in a default masquerade subnet.
+    fn is_masquerade(&self, ip: IpAddr) -> bool {
+        self.on_link.is_masquerade(ip)
+            || (DEFAULT_MASQUERADE.contains(ip) && !self.on_link.contains(ip))
+    }
+}
+
+/// The link-local address that OVN gives a router port (RFC 4291, appendix A).
+fn link_local(Mac([a, b, c, d, e, f]): Mac) -> Ipv6Addr {
+    let identifier = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
+    Ipv6Addr::from_bits(0xfe80 << 112 | u128::from(identifier))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::Recorded;
+
+    #[test]
+    fn each_address_of_a_recorded_node_has_its_role() {
+        let node = Recorded::EGRESS_IP;
+        let gateway = Gateway::of(&node.topology().groups[0])
+            .with_nat_addresses(&node.rows())
+            .with_host_addresses(["172.18.0.60", "169.254.0.2"].map(|it| it.parse().unwrap()));
+        for (ip, role) in [
+            ("0.0.0.0", Role::NoHost),
+            ("ff02::1", Role::NoHost),
+            ("172.18.0.3", Role::Node),
+            ("fe80::42:acff:fe12:3", Role::Node),
+            ("172.18.0.62", Role::Nat),
+            ("172.18.0.60", Role::Host),
+            ("169.254.0.2", Role::Masquerade),
+            ("169.254.0.4", Role::Masquerade),
+            ("169.254.169.2", Role::Masquerade),
+            ("fd69::b", Role::Masquerade),
+            ("172.18.0.1", Role::NextHop),
+            ("172.18.0.9", Role::Neighbor),
+            ("fe80::1", Role::Neighbor),
+            ("192.0.2.1", Role::Remote),
+        ] {
+            assert_eq!(gateway.role(ip.parse().unwrap()), role, "{ip}");
+        }
+        let hops: Vec<_> = gateway.next_hops().map(|it| it.to_string()).collect();
+        assert_eq!(hops, ["172.18.0.1", "fd00:172:18::1"]);
+    }
+}

@@ -1,0 +1,186 @@
+//! One router's choice for a packet: routes by longest prefix, then policies.
+
+use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use super::{Northbound, Path, policy::Packet};
+use crate::model::{
+    routes::{Exit, Policy, Router, RouterPort},
+    topology::Prefix,
+};
+
+/// Where a router sends a packet.
+pub(super) struct Forwarding<'a> {
+    /// The prefix of the route, if it was chosen by destination and no policy overrides it.
+    pub(super) subnet: Option<Prefix>,
+    /// None if the destination is directly connected.
+    pub(super) next_hops: BTreeSet<IpAddr>,
+    pub(super) port: Option<&'a RouterPort>,
+}
+
+/// A next hop of a route or policy that would get the packet, if northd used it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Unused {
+    pub(crate) router: Arc<str>,
+    /// The route or policy, in words.
+    pub(crate) rule: String,
+    pub(crate) next_hop: IpAddr,
+    /// Whether its BFD session is down. Otherwise no port of the router leads to it.
+    pub(crate) is_bfd_down: bool,
+    /// Whether another next hop of the same route or policy gets the packet.
+    pub(crate) is_replaced: bool,
+}
+
+impl Unused {
+    fn of(
+        router: &Router,
+        rule: &impl ToString,
+        next_hop: IpAddr,
+        exit: Exit<'_>,
+        is_replaced: bool,
+    ) -> Option<Self> {
+        let is_bfd_down = match exit {
+            Exit::Used(_) => return None,
+            Exit::BfdDown(_) => true,
+            // Every port is in the link-local network, and northd takes any of them.
+            Exit::NoPort if matches!(next_hop, IpAddr::V6(ip) if ip.is_unicast_link_local()) => {
+                return None;
+            }
+            Exit::NoPort => false,
+        };
+        Some(Self {
+            router: Arc::clone(&router.name),
+            rule: rule.to_string(),
+            next_hop,
+            is_bfd_down,
+            is_replaced,
+        })
+    }
+}
+
+impl Northbound {
+    /// Adds to `unused` what would have changed the choice.
+    pub(super) fn forward<'a>(
+        &'a self,
+        router: &'a Router,
+        packet: &Packet<'_>,
+        unused: &mut Vec<Unused>,
+    ) -> Result<Forwarding<'a>, Path> {
+        let before = unused.len();
+        let routed = self.route(router, packet, unused)?;
+        let of_routes = before..unused.len();
+        let policies = self.routes.policies_of(router);
+        let mut policies: Vec<_> = policies.filter(|policy| !policy.is_in_chain).collect();
+        policies.sort_by_key(|policy| Reverse(policy.priority));
+        // An `allow` that may match matters only above a policy that changes the path.
+        let mut doubt: Option<&Policy> = None;
+        for policy in policies {
+            let matches = packet.matches(&policy.matches, &self.address_sets);
+            let rerouted = self.reroute(router, policy);
+            if matches == Some(true) && doubt.is_none() {
+                unused.extend(policy.next_hops.iter().filter_map(|&hop| {
+                    let exit = self.routes.exit_of_policy(router, policy, hop);
+                    Unused::of(router, policy, hop, exit, rerouted.is_some())
+                }));
+            }
+            let undecided = |policy: &Policy| Path::Undecided {
+                router: Arc::clone(&router.name),
+                rule: policy.to_string(),
+            };
+            match (matches, &*policy.action, doubt, rerouted) {
+                (Some(false), ..) | (_, "reroute", _, None) => {}
+                (Some(true), "allow", ..) => break,
+                (None, "allow", ..) => doubt = doubt.or(Some(policy)),
+                (Some(true), _, Some(doubt), _) => return Err(undecided(doubt)),
+                (Some(true), "drop", ..) => {
+                    let (router, rule) = (Arc::clone(&router.name), policy.to_string());
+                    return Err(Path::Dropped { router, rule });
+                }
+                (Some(true), _, _, Some(rerouted)) => {
+                    unused.drain(of_routes);
+                    return Ok(rerouted);
+                }
+                _ => return Err(undecided(policy)),
+            }
+        }
+        Ok(routed)
+    }
+
+    /// `None` unless the policy has a next hop that northd uses.
+    fn reroute<'a>(&'a self, router: &'a Router, policy: &Policy) -> Option<Forwarding<'a>> {
+        let used = policy.next_hops.iter().filter_map(|&hop| {
+            match self.routes.exit_of_policy(router, policy, hop) {
+                Exit::Used(port) => Some((hop, port)),
+                Exit::BfdDown(_) | Exit::NoPort => None,
+            }
+        });
+        let (_, port) = used.clone().next()?;
+        Some(Forwarding {
+            subnet: None,
+            next_hops: used.map(|(hop, _)| hop).collect(),
+            port: Some(port),
+        })
+    }
+
+    /// The longest prefix wins. Of equal ones a connected network goes first, and a route by source last.
+    fn route<'a>(
+        &'a self,
+        router: &'a Router,
+        packet: &Packet<'_>,
+        unused: &mut Vec<Unused>,
+    ) -> Result<Forwarding<'a>, Path> {
+        let connected = self.routes.ports_of(router).flat_map(|port| {
+            let networks = port.networks.iter();
+            let networks = networks.filter(|network| network.contains(packet.destination));
+            networks.map(move |network| {
+                (
+                    (network.length, 2),
+                    Some(network.network()),
+                    None,
+                    Some(port),
+                )
+            })
+        });
+        let (mut best, mut left_out) = (Vec::from_iter(connected), Vec::new());
+        for route in self
+            .routes
+            .routes_of(router)
+            .filter(|route| route.table.is_empty())
+        {
+            let (address, rank, subnet) = if route.is_by_source {
+                (packet.source, 0, None)
+            } else {
+                (packet.destination, 1, route.prefix)
+            };
+            let Some(prefix) = route.prefix.filter(|prefix| prefix.contains(address)) else {
+                continue;
+            };
+            let rank = (prefix.length, rank);
+            match self.routes.exit_of_route(router, route) {
+                _ if route.discards => best.push((rank, subnet, Some(route), None)),
+                Exit::Used(port) => best.push((rank, subnet, Some(route), Some(port))),
+                exit => left_out.push((Some(rank), route, exit)),
+            }
+        }
+        let rank = best.iter().map(|(rank, ..)| *rank).max();
+        best.retain(|(other, ..)| Some(*other) == rank);
+        left_out.retain(|(other, ..)| *other >= rank);
+        unused.extend(left_out.into_iter().filter_map(|(other, route, exit)| {
+            Unused::of(router, route, route.next_hop?, exit, other == rank)
+        }));
+        let router = Arc::clone(&router.name);
+        match best.first() {
+            None => Err(Path::NoRoute(router)),
+            Some((_, _, Some(route), _)) if route.discards => {
+                let rule = route.to_string();
+                Err(Path::Dropped { router, rule })
+            }
+            Some((_, subnet, _, port)) => Ok(Forwarding {
+                subnet: *subnet,
+                next_hops: (best.iter())
+                    .filter_map(|(_, _, route, _)| route.as_ref()?.next_hop)
+                    .collect(),
+                port: *port,
+            }),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Evaluates the match of a router policy (ovn-sb(5), "match") as far as addresses and the input port decide it.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use crate::model::topology::Prefix;
+
+/// Matches that are nested deeper are undecided.
+const MAX_DEPTH: usize = 16;
+
+type AddressSets = BTreeMap<Arc<str>, Vec<Prefix>>;
+
+/// A pod's packet, which has no mark yet.
+pub(super) struct Packet<'a> {
+    pub(super) inport: Option<&'a str>,
+    pub(super) source: IpAddr,
+    pub(super) destination: IpAddr,
+}
+
+impl Packet<'_> {
+    /// Whether the packet matches; `None` if that depends on other fields.
+    pub(super) fn matches(&self, text: &str, sets: &AddressSets) -> Option<bool> {
+        let mut parts = text.split("/*");
+        let first = parts.next().unwrap_or_default();
+        let rest = parts.filter_map(|part| Some(part.split_once("*/")?.1));
+        let text: String = std::iter::once(first).chain(rest).collect();
+        self.expression(&text, sets, MAX_DEPTH)
+    }
+
+    fn expression(&self, text: &str, sets: &AddressSets, depth: usize) -> Option<bool> {
+        let (text, depth) = (text.trim(), depth.checked_sub(1)?);
+        for (operator, decisive) in [("||", true), ("&&", false)] {
+            let operands = operands(text, operator);
+            if operands.len() > 1 {
+                let values = operands.iter().map(|it| self.expression(it, sets, depth));
+                let values: Vec<_> = values.collect();
+                return match values.contains(&Some(decisive)) {
+                    true => Some(decisive),
+                    false => (!values.contains(&None)).then_some(!decisive),
+                };
+            }
+        }
+        if let Some(negated) = text.strip_prefix('!') {
+            return self.expression(negated, sets, depth).map(|value| !value);
+        }
+        match text.strip_prefix('(').and_then(|it| it.strip_suffix(')')) {
+            Some(inner) => self.expression(inner, sets, depth),
+            None => self.comparison(text, sets),
+        }
+    }
+
+    fn comparison(&self, text: &str, sets: &AddressSets) -> Option<bool> {
+        let family = if self.source.is_ipv4() { "ip4" } else { "ip6" };
+        let equal = text.split_once("==").map(|sides| (sides, true));
+        let Some(((field, value), wanted)) = equal.or(text.split_once("!=").zip(Some(false)))
+        else {
+            return match text {
+                "1" | "ip" => Some(true),
+                "ip4" | "ip6" => Some(text == family),
+                _ => None,
+            };
+        };
+        let values = value
+            .split([',', ' ', '{', '}'])
+            .filter(|it| !it.is_empty());
+        let is_equal = |value: &str| match field.trim() {
+            "inport" => Some(value.trim_matches('"') == self.inport?),
+            "pkt.mark" => Some(value.parse::<u32>().ok()? == 0),
+            "ip4.src" | "ip6.src" => contains(value, self.source, sets),
+            "ip4.dst" | "ip6.dst" => contains(value, self.destination, sets),
+            _ => None,
+        };
+        match field.trim().split_once('.') {
+            Some((other @ ("ip4" | "ip6"), _)) if other != family => Some(false),
+            _ => Some(
+                values
+                    .map(is_equal)
+                    .collect::<Option<Vec<_>>>()?
+                    .contains(&true)
+                    == wanted,
+            ),
+        }
+    }
+}
+
+fn contains(value: &str, ip: IpAddr, sets: &AddressSets) -> Option<bool> {
+    match value.strip_prefix('$') {
+        Some(name) => Some(sets.get(name)?.iter().any(|it| it.contains(ip))),
+        None => Some(value.parse::<Prefix>().ok()?.contains(ip)),
+    }
+}
+
+/// Splits at an operator outside of parentheses.
+fn operands(text: &str, operator: &str) -> Vec<String> {
+    let (mut operands, mut open): (Vec<String>, _) = (Vec::new(), 0_usize);
+    for part in text.split(operator) {
+        match operands.last_mut().filter(|_| open > 0) {
+            Some(last) => last.extend([operator, part]),
+            None => operands.push(part.to_owned()),
+        }
+        open = (open + part.matches('(').count()).saturating_sub(part.matches(')').count());
+    }
+    operands
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_match_is_decided_only_if_addresses_and_the_input_port_decide_it() {
+        let packet = Packet {
+            inport: Some("rtos"),
+            source: "10.0.0.3".parse().unwrap(),
+            destination: "192.0.2.1".parse().unwrap(),
+        };
+        let sets = AddressSets::from([("pods".into(), vec!["10.0.0.3".parse().unwrap()])]);
+        let deep = format!("{}1{}", "(".repeat(5_000), ")".repeat(5_000));
+        for (text, expected) in [
+            (
+                "inport == \"rtos\" && ip4.dst == 192.0.2.1 /* node */",
+                Some(true),
+            ),
+            (
+                "(ip4.src == $pods || ip4.src == $gone) && ip4.dst != 10.0.0.0/8",
+                Some(true),
+            ),
+            ("(ip4.src == $gone || pkt.mark == 42) && (ip4)", None),
+            (
+                "ip4.dst == {10.0.0.0/8, 192.0.2.0/24} && pkt.mark == 0",
+                Some(true),
+            ),
+            ("ip6.dst != fd00::/8", Some(false)),
+            ("!(ip4.src == 10.0.0.0/24) && tcp.dst == 80", Some(false)),
+            ("ip4.src == 10.0.0.0/24 && tcp.dst == 80", None),
+            (")(&&", None),
+            (&deep, None),
+        ] {
+            assert_eq!(packet.matches(text, &sets), expected, "{text:.80}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The northbound rows that a pod's path depends on. Pods, Services and address sets change often, so commands read
+//! them once, and the agent does not monitor them.
+
+use std::{collections::BTreeMap, net::IpAddr, net::SocketAddr, sync::Arc};
+
+use crate::{
+    model::{
+        routes::{self, Routes},
+        rows::StringMap,
+        topology::Prefix,
+    },
+    ovsdb::{MonitorRequest, Row, TableRequest, Uuid},
+};
+
+const NETWORK: &str = "k8s.ovn.org/network";
+
+/// The tables and their columns.
+const TABLES: [(&str, &str); 9] = [
+    (
+        routes::ROUTER,
+        "name external_ids ports static_routes policies nat",
+    ),
+    (routes::PORT, "name networks"),
+    (
+        routes::ROUTE,
+        "ip_prefix nexthop output_port policy route_table bfd",
+    ),
+    (
+        routes::POLICY,
+        "priority match action nexthop nexthops chain output_port bfd_sessions",
+    ),
+    (routes::NAT, "type logical_ip external_ip match"),
+    (routes::BFD, "logical_port dst_ip status"),
+    (routes::ADDRESS_SET, "name addresses"),
+    ("Logical_Switch_Port", "name addresses external_ids"),
+    ("Load_Balancer", "name vips external_ids"),
+];
+
+/// The logical networks of a zone.
+#[derive(Clone, Debug, Default)]
+pub struct Northbound {
+    pub(crate) routes: Routes,
+    /// The addresses of management ports, by their names without `k8s-`.
+    pub(super) management: BTreeMap<String, Vec<IpAddr>>,
+    /// For each address, a Service as `namespace/name` by its network.
+    services: BTreeMap<IpAddr, BTreeMap<Network, Arc<str>>>,
+    pub(super) address_sets: BTreeMap<Arc<str>, Vec<Prefix>>,
+    pods: Vec<Pod>,
+}
+
+/// A network's name in OVN, `None` for the default network.
+type Network = Option<Arc<str>>;
+
+/// A pod's port on one network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pod {
+    /// The port's name: `NAMESPACE_POD`, with a prefix on other networks than the default one.
+    port: Arc<str>,
+    /// The network's name in OVN, `None` for the default network.
+    pub network: Option<Arc<str>>,
+    /// Its addresses there.
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Northbound {
+    /// What to read. Columns that an older schema lacks count as empty.
+    #[must_use]
+    pub fn request() -> MonitorRequest {
+        let tables = TABLES.into_iter().map(|(table, columns)| {
+            let mut columns = columns.split(' ');
+            let request = TableRequest::new(table, columns.next());
+            columns.fold(request, TableRequest::optional_column)
+        });
+        tables.fold(MonitorRequest::new(), MonitorRequest::table)
+    }
+
+    /// Adds a row. One with an address that cannot be read is ignored, as northd ignores it.
+    pub fn insert(&mut self, table: &str, uuid: Uuid, row: &Row) {
+        self.routes.apply(table, uuid, Some(row));
+        let texts = |column| row.strings(column).unwrap_or_default();
+        let ids: StringMap = row.string_map("external_ids").unwrap_or_default();
+        let name = texts("name").pop().unwrap_or_default();
+        match table {
+            "Logical_Switch_Port" => {
+                let words = texts("addresses").join(" ");
+                let addresses = words
+                    .split(' ')
+                    .filter_map(|word| word.parse().ok())
+                    .collect();
+                match name
+                    .strip_prefix("k8s-")
+                    .filter(|_| !ids.contains_key("pod"))
+                {
+                    Some(suffix) => drop(self.management.insert(suffix.to_owned(), addresses)),
+                    None => self.pods.push(Pod {
+                        port: name,
+                        network: ids.get(NETWORK).cloned(),
+                        addresses,
+                    }),
+                }
+            }
+            "Load_Balancer" => {
+                let service = ids.get("k8s.ovn.org/owner").unwrap_or(&name);
+                let network = ids.get(NETWORK).filter(|name| &***name != "default");
+                for vip in row.string_map("vips").unwrap_or_default().keys() {
+                    let with_port = vip.parse().map(|socket: SocketAddr| socket.ip());
+                    if let Ok(ip) = with_port.or_else(|_| vip.parse()) {
+                        let services = self.services.entry(ip).or_default();
+                        services.insert(network.cloned(), Arc::clone(service));
+                    }
+                }
+            }
+            routes::ADDRESS_SET => {
+                let addresses = texts("addresses");
+                let prefixes = addresses.iter().filter_map(|text| text.parse().ok());
+                self.address_sets.insert(name, prefixes.collect());
+            }
+            _ => {}
+        }
+    }
+
+    /// The ports that have addresses, and so belong to pods.
+    pub fn pods(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.iter().filter(|pod| !pod.addresses.is_empty())
+    }
+
+    /// The network and the name of a Service with this address: one of `network` if there is one.
+    pub(crate) fn service(
+        &self,
+        address: IpAddr,
+        network: &Network,
+    ) -> Option<(&Network, &Arc<str>)> {
+        let services = self.services.get(&address)?;
+        (services.get_key_value(network)).or_else(|| services.first_key_value())
+    }
+}
+
+impl Pod {
+    /// Its namespace and name. Neither can have an underscore.
+    #[must_use]
+    pub fn name(&self) -> Option<(&str, &str)> {
+        let mut parts = self.port.rsplit('_');
+        let name = parts.next()?;
+        Some((parts.next()?, name))
+    }
+}

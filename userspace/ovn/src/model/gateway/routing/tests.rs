@@ -1,0 +1,82 @@
+use super::*;
+use crate::{fixtures::Recorded, model::gateway::is_network_named};
+
+/// The path on a recorded node, from any pod of a network or from the one with an address.
+fn path(node: Recorded, network: &str, pod: Option<&str>, destination: &str) -> String {
+    let topology = node.topology();
+    let mut routers = topology.groups[0].routers();
+    let router = routers.find(|it| is_network_named(it.network.as_deref(), network));
+    let pod = Vec::from_iter(pod.map(|it| it.parse().unwrap()));
+    let northbound = node.northbound().unwrap();
+    match northbound.path(router.unwrap(), &pod, destination.parse().unwrap()) {
+        Path::External { next_hops, source } => format!("{next_hops:?} from {}", source.unwrap()),
+        Path::Internal(subnet) => subnet.to_string(),
+        other => format!("{other:?}"),
+    }
+}
+
+#[test]
+fn recorded_networks_route_by_longest_prefix_and_know_their_pod_and_service_addresses() {
+    for (network, destination, expected) in [
+        ("default", "192.0.2.1", "[172.18.0.1] from 172.18.0.3"),
+        (
+            "blue/blue-net",
+            "192.0.2.1",
+            "[172.18.0.1] from 169.254.0.11",
+        ),
+        (
+            "blue/blue-net",
+            "2001:db8::1",
+            "[fd00:172:18::1] from fd69::b",
+        ),
+        (
+            "green/green-net",
+            "172.18.0.9",
+            "[172.18.0.9] from 169.254.0.13",
+        ),
+        ("default", "10.244.0.9", "10.244.0.0/24"),
+        ("default", "10.244.1.9", "10.244.1.0/24"),
+        ("default", "10.244.7.9", "10.244.0.0/16"),
+        ("green/green-net", "10.21.9.9", "10.21.0.0/16"),
+        ("default", "10.96.0.1", "Service(\"default/kubernetes\")"),
+        ("default", "172.18.0.50", "Service(\"plain/ext\")"),
+    ] {
+        for node in [Recorded::EGRESS_IP, Recorded::VLAN] {
+            assert_eq!(path(node, network, None, destination), expected);
+        }
+    }
+}
+
+#[test]
+fn in_gateway_mode_local_pods_leave_by_the_host() {
+    for network in ["default", "blue/blue-net", "green/green-net"] {
+        for destination in ["192.0.2.1", "172.18.0.9", "2001:db8::1"] {
+            assert_eq!(
+                path(Recorded::LOCAL_GATEWAY, network, None, destination),
+                "Host"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_pod_with_an_egress_ip_leaves_with_it() {
+    let mut node = Recorded::EGRESS_IP.northbound().unwrap();
+    let topology = Recorded::EGRESS_IP.topology();
+    let path = |node: &Northbound| {
+        let pod = ["10.244.0.3".parse().unwrap()];
+        node.path(
+            &topology.groups[0].source,
+            &pod,
+            "192.0.2.1".parse().unwrap(),
+        )
+    };
+    // The recording has no address sets, and an `allow` above the EgressIP's policy names some.
+    assert!(matches!(path(&node), Path::Undecided { .. }));
+    (node.routes.policies).retain(|_, policy| !policy.matches.contains('$'));
+    let expected = Path::External {
+        next_hops: vec!["172.18.0.1".parse().unwrap()],
+        source: "172.18.0.62".parse().ok(),
+    };
+    assert_eq!(path(&node), expected);
+}

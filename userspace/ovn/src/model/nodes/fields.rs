@@ -1,0 +1,178 @@
+//! Fields of objects as JSON has them.
+
+use std::{net::IpAddr, sync::Arc};
+
+use serde_json::Value;
+
+use super::Problem;
+use crate::{ids::Mac, model::topology::Prefix};
+
+/// How many characters of an unreadable text are repeated: an annotation may hold 256 KiB.
+const QUOTED: usize = 80;
+
+/// How many addresses of one list count: OVN-Kubernetes writes one of each family.
+pub(super) const MAX_ENTRIES: usize = 8;
+
+/// An object without an identity, which counts for nothing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ObjectError {
+    /// No `metadata.name`, or one that no object of Kubernetes can have (RFC 1123).
+    #[error("it has no valid metadata.name")]
+    NoName,
+    /// A field without which the object means nothing.
+    #[error("{name} has no {field}")]
+    Missing {
+        /// The object's name.
+        name: Arc<str>,
+        /// What is missing.
+        field: &'static str,
+    },
+}
+
+/// `metadata.name`.
+pub(super) fn name(object: &Value) -> Result<Arc<str>, ObjectError> {
+    name_at(object, "/metadata/name").ok_or(ObjectError::NoName)
+}
+
+/// The name of an object. Only valid ones are repeated in a log or on a terminal.
+pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
+    let name = object.pointer(pointer)?.as_str()?;
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let is_name = (1..=253).contains(&name.len()) && name.bytes().all(is_plain);
+    is_name.then(|| name.into())
+}
+
+/// A text, if there is one.
+pub(super) fn text<'a>(
+    value: Option<&'a Value>,
+    what: &'static str,
+) -> Result<Option<&'a str>, Problem> {
+    match value {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text)),
+        Some(other) => Err(unreadable(
+            what,
+            format!("{} is not a string", quoted(other)),
+        )),
+    }
+}
+
+/// The JSON that an annotation holds, if there is one.
+pub(super) fn json(value: Option<&Value>, what: &'static str) -> Result<Option<Value>, Problem> {
+    let parse = |text| {
+        serde_json::from_str(text)
+            .map_err(|error| unreadable(what, format!("{} is not JSON: {error}", shorten(text))))
+    };
+    text(value, what)?.map(parse).transpose()
+}
+
+/// The entries of a list; a missing one is empty, as OVN-Kubernetes means it.
+pub(super) fn entries<'a>(
+    value: Option<&'a Value>,
+    what: &'static str,
+    problems: &mut Vec<Problem>,
+) -> &'a [Value] {
+    match value {
+        None | Some(Value::Null) => &[],
+        Some(Value::Array(entries)) => entries,
+        Some(other) => {
+            problems.push(unreadable(what, format!("{} is not a list", quoted(other))));
+            &[]
+        }
+    }
+}
+
+/// The first entries of a list, each read by itself.
+pub(super) fn first_entries<T>(
+    value: Option<&Value>,
+    what: &'static str,
+    problems: &mut Vec<Problem>,
+    read: impl Fn(&Value, &'static str) -> Result<T, Problem>,
+) -> Vec<T> {
+    let entries = entries(value, what, problems);
+    if entries.len() > MAX_ENTRIES {
+        let count = entries.len();
+        let problem = format!("{what} has {count} entries: only the first {MAX_ENTRIES} count");
+        problems.push(Problem::Other(problem));
+    }
+    let read = entries
+        .iter()
+        .take(MAX_ENTRIES)
+        .map(|entry| read(entry, what));
+    read.filter_map(|entry| noted(entry, problems)).collect()
+}
+
+/// What was read; otherwise the problem is noted.
+pub(super) fn noted<T>(read: Result<T, Problem>, problems: &mut Vec<Problem>) -> Option<T> {
+    read.map_err(|problem| problems.push(problem)).ok()
+}
+
+/// A MAC that a node can have.
+pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Problem> {
+    let text = text(value, what)?.filter(|text| !text.is_empty());
+    let text = text.ok_or(Problem::Missing(what))?;
+    let mac: Mac = text
+        .trim()
+        .parse()
+        .map_err(|_| unreadable(what, format!("{} is not a MAC address", shorten(text))))?;
+    if mac.is_zero() || mac.is_multicast() {
+        return Err(Problem::UnusableMac(mac));
+    }
+    Ok(mac)
+}
+
+/// An address with its prefix length.
+pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Problem> {
+    // A missing length would be taken as that of a single address.
+    let text = entry.as_str().filter(|text| text.contains('/'));
+    let problem = || {
+        format!(
+            "{} is not a node address with a prefix length",
+            quoted(entry)
+        )
+    };
+    text.and_then(|text| text.trim().parse::<Prefix>().ok())
+        .filter(|prefix| is_node_address(prefix.address))
+        .ok_or_else(|| unreadable(what, problem()))
+}
+
+/// An address that a node can have.
+pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Problem> {
+    let address = entry
+        .as_str()
+        .and_then(|text| text.trim().parse::<IpAddr>().ok());
+    address
+        .filter(|address| is_node_address(*address))
+        .ok_or_else(|| unreadable(what, format!("{} is not a node address", quoted(entry))))
+}
+
+fn is_node_address(address: IpAddr) -> bool {
+    let mapped = matches!(address, IpAddr::V6(address) if address.to_ipv4_mapped().is_some());
+    let broadcast = matches!(address, IpAddr::V4(address) if address.is_broadcast());
+    !(address.is_unspecified()
+        || address.is_loopback()
+        || address.is_multicast()
+        || mapped
+        || broadcast)
+}
+
+pub(super) const fn unreadable(what: &'static str, problem: String) -> Problem {
+    Problem::Unreadable { what, problem }
+}
+
+pub(super) fn quoted(value: &Value) -> String {
+    match value {
+        Value::Array(_) => "a list".to_owned(),
+        Value::Object(_) => "an object".to_owned(),
+        Value::String(text) => shorten(text),
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.to_string(),
+    }
+}
+
+/// In quotes, and not longer than a line.
+pub(super) fn shorten(text: &str) -> String {
+    match text.char_indices().nth(QUOTED) {
+        Some((end, _)) => format!("{:?}…", text.get(..end).unwrap_or_default()),
+        None => format!("{text:?}"),
+    }
+}

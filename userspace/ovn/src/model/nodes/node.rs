@@ -1,0 +1,241 @@
+//! The fields of Node and `UplinkState` objects.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use serde_json::Value;
+
+use super::{
+    Gateway, Node, ObjectError, Problem, UplinkState,
+    fields::{
+        MAX_ENTRIES, address, entries, first_entries, json, mac, name, name_at, noted, prefix,
+        quoted, shorten, text, unreadable,
+    },
+};
+use crate::model::topology::Prefix;
+
+const CHASSIS: &str = "k8s.ovn.org/node-chassis-id";
+const GATEWAY: &str = "k8s.ovn.org/l3-gateway-config";
+const DPU_HOST: &str = "k8s.ovn.org/primary-dpu-host-addr";
+const MASQUERADE: &str = "k8s.ovn.org/node-masquerade-subnet";
+const ADDRESSES: &str = "status.addresses";
+const NETWORKS: &str = "ip-addresses of k8s.ovn.org/l3-gateway-config";
+const MODE: &str = "mode of k8s.ovn.org/l3-gateway-config";
+const EGRESS_IPS: [&str; 2] = [
+    "k8s.ovn.org/bridge-egress-ips",
+    "k8s.ovn.org/secondary-host-egress-ips",
+];
+
+impl Node {
+    /// Reads a Node as the API returns it; `kind` and `apiVersion` may be missing, as in lists. An
+    /// unreadable field does not affect the other fields.
+    ///
+    /// # Errors
+    /// When it has no name.
+    pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
+        let name = name(object)?;
+        let mut problems = Vec::new();
+        let config = json(annotation(object, GATEWAY), GATEWAY);
+        let config = config.and_then(|config| config.ok_or(Problem::Missing(GATEWAY)));
+        let next_hops = next_hops(config.as_ref().ok(), &mut problems);
+        let gateway = config.and_then(|config| gateway(&config, &mut problems));
+        let internal_ips = internal_ips(object, gateway.as_ref().ok(), &mut problems);
+        let chassis = text(annotation(object, CHASSIS), CHASSIS);
+        let chassis = chassis.and_then(|chassis| match chassis.filter(|text| !text.is_empty()) {
+            // A node without a gateway needs no chassis ID.
+            None if gateway.is_ok() => Err(Problem::Missing(CHASSIS)),
+            chassis => Ok(chassis.map(Arc::from)),
+        });
+        let chassis = noted(chassis, &mut problems).flatten();
+        let dpu_host = noted(dpu_host(annotation(object, DPU_HOST)), &mut problems).flatten();
+        let masquerade = masquerade(annotation(object, MASQUERADE), &mut problems);
+        let node = Self {
+            chassis,
+            internal_ips,
+            gateway,
+            next_hops,
+            dpu_host,
+            masquerade,
+            problems,
+        };
+        Ok((name, node))
+    }
+}
+
+impl UplinkState {
+    /// Reads an `UplinkState` as the API returns it; `kind` and `apiVersion` may be missing, as in
+    /// lists. An unreadable field does not affect the other fields.
+    ///
+    /// # Errors
+    /// When it has no name, or names no uplink or node.
+    pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
+        let name = name(object)?;
+        let missing = |field| ObjectError::Missing {
+            name: Arc::clone(&name),
+            field,
+        };
+        let uplink = name_at(object, "/spec/uplinkName");
+        let node = name_at(object, "/spec/nodeName");
+        let status = |field| object.pointer("/status")?.get(field);
+        let mut problems = Vec::new();
+        let next_hops = status("defaultGateways");
+        let what = "status.defaultGateways";
+        let next_hops = first_entries(next_hops, what, &mut problems, address);
+        let addresses = status("ipAddresses");
+        let what = "status.ipAddresses";
+        let mut addresses = first_entries(addresses, what, &mut problems, prefix);
+        addresses.sort();
+        addresses.dedup();
+        let bridge = object.pointer("/status/ovsBridge/name");
+        let bridge = bridge
+            .and_then(Value::as_str)
+            .filter(|name| !name.is_empty());
+        let state = Self {
+            uplink: uplink.ok_or_else(|| missing("spec.uplinkName"))?,
+            node: node.ok_or_else(|| missing("spec.nodeName"))?,
+            bridge: bridge.map(Arc::from),
+            mac: mac(status("macAddress"), "status.macAddress"),
+            addresses,
+            next_hops: next_hops.into_iter().collect(),
+            problems,
+        };
+        Ok((name, state))
+    }
+}
+
+fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
+    object.pointer("/metadata/annotations")?.get(key)
+}
+
+/// A node's `InternalIP` addresses that its gateway has too: only these are known to have the
+/// gateway's MAC. A node may list others, such as the address of a service that moves between
+/// nodes.
+fn internal_ips(
+    object: &Value,
+    gateway: Option<&Gateway>,
+    problems: &mut Vec<Problem>,
+) -> BTreeSet<IpAddr> {
+    let entries = entries(object.pointer("/status/addresses"), ADDRESSES, problems).iter();
+    let entries =
+        entries.filter(|entry| entry.get("type").and_then(Value::as_str) == Some("InternalIP"));
+    let mut bad = Vec::new();
+    let listed =
+        entries.map(|entry| address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES));
+    let listed: Vec<_> = listed
+        .filter_map(|parsed| noted(parsed, &mut bad))
+        .collect();
+    if listed.is_empty() && bad.is_empty() {
+        problems.push(Problem::Missing("an InternalIP in status.addresses"));
+    }
+    problems.extend(bad.into_iter().take(MAX_ENTRIES));
+    let Some(Gateway { networks, .. }) = gateway else {
+        return listed.into_iter().take(MAX_ENTRIES).collect();
+    };
+    let is_gateways = |ip: &IpAddr| networks.iter().any(|network| network.address == *ip);
+    let (known, others): (BTreeSet<_>, BTreeSet<_>) = listed.into_iter().partition(is_gateways);
+    let egress = egress_ips(object);
+    let on_network = |ip: &&IpAddr| networks.iter().any(|network| network.contains(**ip));
+    // The MAC of the other addresses is unknown. Report those on the gateway's network, unless they
+    // are EgressIPs.
+    let mut refused = others.difference(&egress).filter(on_network);
+    if let Some(first) = refused.next() {
+        let more = match refused.count() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let problem = format!("{NETWORKS} lacks {first}{more} of {ADDRESSES}");
+        problems.push(Problem::Other(problem));
+    }
+    known
+}
+
+/// The EgressIPs that a node hosts now. Some clouds list them among the node's own addresses.
+fn egress_ips(object: &Value) -> BTreeSet<IpAddr> {
+    let lists = EGRESS_IPS.iter().filter_map(|key| {
+        let text = annotation(object, key)?.as_str()?;
+        serde_json::from_str::<Vec<IpAddr>>(text).ok()
+    });
+    lists.flatten().collect()
+}
+
+/// Parses the DPU host's address, such as `{"ipv4":"10.1.1.10/24"}`. `None` without the annotation.
+fn dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
+    let Some(value) = json(annotation, DPU_HOST)? else {
+        return Ok(None);
+    };
+    let host = value.get("ipv4").ok_or(Problem::Missing(
+        "ipv4 of k8s.ovn.org/primary-dpu-host-addr",
+    ))?;
+    let host = prefix(host, DPU_HOST)?;
+    if host.address.is_ipv6() {
+        let problem = format!("{} is no IPv4 address", host.address);
+        return Err(unreadable(DPU_HOST, problem));
+    }
+    Ok(Some(host))
+}
+
+/// Parses the masquerade subnets, such as `{"ipv4":"169.254.0.0/17","ipv6":"fd69::/112"}`. A family
+/// may be missing.
+fn masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Prefix> {
+    let value = noted(json(annotation, MASQUERADE), problems).flatten();
+    let subnets = ["ipv4", "ipv6"].map(|family| value.as_ref()?.get(family));
+    let subnets = subnets.into_iter().flatten().filter(|subnet| *subnet != "");
+    let subnets = subnets.filter_map(|subnet| noted(prefix(subnet, MASQUERADE), problems));
+    subnets.collect()
+}
+
+/// The next hops of all networks.
+fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<IpAddr> {
+    const NEXT_HOPS: &str = "next-hops of k8s.ovn.org/l3-gateway-config";
+    let by_network = config.and_then(Value::as_object).into_iter().flatten();
+    let networks = by_network.map(|(_, network)| network);
+    let networks = networks
+        .filter(|network| network.is_object())
+        .take(MAX_ENTRIES);
+    let mut next_hops = BTreeSet::new();
+    for network in config.into_iter().chain(networks) {
+        let list = network.get("next-hops");
+        next_hops.extend(first_entries(list, NEXT_HOPS, problems, address));
+        // ovnkube writes `next-hop` beside a list of one entry. Older versions write no list.
+        let single = network.get("next-hop");
+        next_hops.extend(single.and_then(|hop| address(hop, NEXT_HOPS).ok()));
+    }
+    next_hops
+}
+
+/// Parses the default network's gateway. The annotation is keyed by network; without the key
+/// `default`, all of it is taken as the default network's. All its scalars are strings.
+fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Problem> {
+    let config = config.get("default").unwrap_or(config);
+    if !config.is_object() {
+        let problem = format!("{} is no configuration", quoted(config));
+        return Err(unreadable(GATEWAY, problem));
+    }
+    match text(config.get("mode"), MODE)? {
+        None | Some("") => return Err(Problem::GatewayDisabled),
+        Some("shared" | "local") => {}
+        Some(other) => {
+            let problem = format!("{} is neither shared nor local", shorten(other));
+            return Err(unreadable(MODE, problem));
+        }
+    }
+    let mac = mac(
+        config.get("mac-address"),
+        "mac-address of k8s.ovn.org/l3-gateway-config",
+    )?;
+    let mut networks = first_entries(config.get("ip-addresses"), NETWORKS, problems, prefix);
+    // ovnkube writes `ip-address` only if there is one address. Older versions write no list.
+    let single = config.get("ip-address").filter(|entry| !entry.is_null());
+    if networks.is_empty()
+        && let Some(entry) = single
+    {
+        networks.extend(noted(prefix(entry, NETWORKS), problems));
+    }
+    networks.sort();
+    networks.dedup();
+    if networks.is_empty() {
+        return Err(Problem::Missing(
+            "a valid address in ip-addresses of k8s.ovn.org/l3-gateway-config",
+        ));
+    }
+    Ok(Gateway { mac, networks })
+}

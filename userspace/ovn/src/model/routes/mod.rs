@@ -1,0 +1,185 @@
+//! The one model of routes: the routers' routes and policies, which of them northd uses, and what each next hop is.
+//!
+//! | view | filled from | for |
+//! | --- | --- | --- |
+//! | [`OnLink`](crate::model::topology::OnLink) | the routes that name an external port | the mirror and the resolver |
+//! | [`Routing`](crate::steering::redirect::Routing) | the agent's monitors | the redirect |
+//! | [`NextHops`] | the same | incidents and `neighbors` |
+//! | [`Northbound`](crate::model::gateway::Northbound) | one read of the whole zone | `why` |
+
+mod next_hops;
+mod rows;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+pub use self::next_hops::NextHops;
+pub(crate) use self::{
+    next_hops::{NextHop, Outage},
+    rows::{Policy, Route, Router, RouterPort, Session, Snat},
+};
+use crate::ovsdb::{Row, Uuid};
+
+pub(crate) const ROUTER: &str = "Logical_Router";
+pub(crate) const PORT: &str = "Logical_Router_Port";
+pub(crate) const ROUTE: &str = "Logical_Router_Static_Route";
+pub(crate) const POLICY: &str = "Logical_Router_Policy";
+pub(crate) const NAT: &str = "NAT";
+pub(crate) const BFD: &str = "BFD";
+pub(crate) const ADDRESS_SET: &str = "Address_Set";
+/// The only southbound table: the tunnel endpoints of all chassis.
+pub(crate) const ENCAP: &str = "Encap";
+
+/// The `external_ids` of OVN-Kubernetes' address sets of all node IPs, in newer and in older releases. The name alone
+/// would also match the set of a namespace.
+pub(crate) const NODE_SETS: [[(&str, &str); 2]; 2] = [
+    [(OWNER_TYPE, "ClusterNodeIPs"), NODE_SET_NAME],
+    [(OWNER_TYPE, "EgressIP"), NODE_SET_NAME],
+];
+const OWNER_TYPE: &str = "k8s.ovn.org/owner-type";
+const NODE_SET_NAME: (&str, &str) = ("k8s.ovn.org/name", "node-ips");
+
+/// The rows that routing depends on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Routes {
+    pub(crate) routers: BTreeMap<Uuid, Router>,
+    pub(crate) ports: BTreeMap<Uuid, RouterPort>,
+    pub(crate) routes: BTreeMap<Uuid, Route>,
+    pub(crate) policies: BTreeMap<Uuid, Policy>,
+    snat: BTreeMap<Uuid, Snat>,
+    sessions: BTreeMap<Uuid, Session>,
+    /// Addresses of the cluster's nodes, by the address set or tunnel endpoint that has them.
+    nodes: BTreeMap<Uuid, Vec<IpAddr>>,
+}
+
+/// One next hop of a route or reroute policy, and whether northd uses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exit<'a> {
+    /// Packets leave by this port.
+    Used(&'a RouterPort),
+    /// They would, but the BFD session to the next hop is down.
+    BfdDown(&'a RouterPort),
+    /// The router lacks the port that is named, or any port in the next hop's network.
+    NoPort,
+}
+
+impl Routes {
+    /// Takes a row as it is now, or `None` if it was deleted. Returns whether the model has changed.
+    pub(crate) fn apply(&mut self, table: &str, uuid: Uuid, row: Option<&Row>) -> bool {
+        match table {
+            ROUTER => put(&mut self.routers, uuid, row.map(Router::read)),
+            PORT => put(&mut self.ports, uuid, row.map(RouterPort::read)),
+            ROUTE => put(&mut self.routes, uuid, row.and_then(Route::read)),
+            POLICY => put(&mut self.policies, uuid, row.map(Policy::read)),
+            NAT => put(&mut self.snat, uuid, row.and_then(Snat::read)),
+            BFD => put(&mut self.sessions, uuid, row.and_then(Session::read)),
+            ADDRESS_SET => put(&mut self.nodes, uuid, row.and_then(rows::node_set)),
+            ENCAP => put(&mut self.nodes, uuid, row.and_then(rows::tunnel_endpoint)),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn router(&self, name: &str) -> Option<&Router> {
+        self.routers.values().find(|router| &*router.name == name)
+    }
+
+    pub(crate) fn ports_of<'a>(
+        &'a self,
+        router: &'a Router,
+    ) -> impl Iterator<Item = &'a RouterPort> {
+        referred(&self.ports, &router.ports)
+    }
+
+    pub(crate) fn routes_of<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = &'a Route> {
+        referred(&self.routes, &router.routes)
+    }
+
+    pub(crate) fn policies_of<'a>(
+        &'a self,
+        router: &'a Router,
+    ) -> impl Iterator<Item = &'a Policy> {
+        referred(&self.policies, &router.policies)
+    }
+
+    pub(crate) fn snat_of<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = &'a Snat> {
+        referred(&self.snat, &router.nat)
+    }
+
+    pub(crate) fn port_towards<'a>(
+        &'a self,
+        router: &'a Router,
+        ip: IpAddr,
+    ) -> Option<&'a RouterPort> {
+        let mut ports = self.ports_of(router);
+        ports.find(|port| port.networks.iter().any(|network| network.contains(ip)))
+    }
+
+    /// Where a route that does not discard leads.
+    pub(crate) fn exit_of_route<'a>(&'a self, router: &'a Router, route: &Route) -> Exit<'a> {
+        let port = match (&route.output_port, route.next_hop) {
+            (Some(name), _) => self.ports_of(router).find(|port| port.name == *name),
+            (None, Some(hop)) => self.port_towards(router, hop),
+            (None, None) => None,
+        };
+        let mut sessions = referred(&self.sessions, route.bfd.as_slice());
+        let is_down =
+            sessions.any(|session| session.is_down && Some(session.peer) == route.next_hop);
+        exit(port, is_down)
+    }
+
+    /// Where one next hop of a reroute policy leads.
+    pub(crate) fn exit_of_policy<'a>(
+        &'a self,
+        router: &'a Router,
+        policy: &Policy,
+        hop: IpAddr,
+    ) -> Exit<'a> {
+        let port = match policy.output_port {
+            Some(port) => self.ports.get(&port),
+            None => self.port_towards(router, hop),
+        };
+        let is_down = referred(&self.sessions, &policy.bfd).any(|session| {
+            session.is_down
+                && session.peer == hop
+                && port.is_some_and(|port| port.name == session.port)
+        });
+        exit(port, is_down)
+    }
+
+    /// The BFD session between a router port and a next hop.
+    pub(crate) fn session(&self, port: &str, hop: IpAddr) -> Option<&Session> {
+        let mut sessions = self.sessions.values();
+        sessions.find(|session| *session.port == *port && session.peer == hop)
+    }
+
+    /// The addresses that the databases show to be those of nodes.
+    fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.nodes.values().flatten().copied()
+    }
+}
+
+const fn exit(port: Option<&RouterPort>, is_down: bool) -> Exit<'_> {
+    match port {
+        None => Exit::NoPort,
+        Some(port) if is_down => Exit::BfdDown(port),
+        Some(port) => Exit::Used(port),
+    }
+}
+
+fn referred<'a, T>(
+    rows: &'a BTreeMap<Uuid, T>,
+    references: &'a [Uuid],
+) -> impl Iterator<Item = &'a T> {
+    references.iter().filter_map(|uuid| rows.get(uuid))
+}
+
+/// Puts or removes a row. Returns whether that made a difference.
+fn put<T: PartialEq>(rows: &mut BTreeMap<Uuid, T>, uuid: Uuid, row: Option<T>) -> bool {
+    let has_changed = rows.get(&uuid) != row.as_ref();
+    match row {
+        Some(row) => rows.insert(uuid, row),
+        None => rows.remove(&uuid),
+    };
+    has_changed
+}

@@ -1,0 +1,186 @@
+//! What each next hop of a bridge's routers is, and so what its failure means.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{Exit, Route, Router, Routes};
+use crate::{
+    base::time::Millis,
+    model::topology::{BridgeGroup, Prefix},
+    steering::redirect::Routing,
+};
+
+/// What routes make of an address. Of several routes, the last of these counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NextHop {
+    /// BFD has taken it out, and other next hops of the same routes get its packets.
+    Withdrawn,
+    /// Another node of the cluster, as with BGP and no overlay. Only its own pods are behind it.
+    Node,
+    /// BFD has taken it out, and all other next hops of its route too.
+    Lost,
+    /// One of several next hops that share the packets of a route.
+    Ecmp,
+    /// Some route has no other next hop that OVN uses.
+    Gateway,
+}
+
+/// Routes and policies that OVN has taken out, because the BFD sessions to all their next hops are down.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Outage {
+    /// The first of them, in words.
+    pub(crate) example: String,
+    /// How many there are.
+    pub(crate) count: usize,
+    /// The external ports of their routers.
+    pub(crate) ports: BTreeSet<Arc<str>>,
+    pub(crate) since: Millis,
+}
+
+/// The next hops behind the external ports of a bridge's routers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NextHops {
+    hops: BTreeMap<IpAddr, NextHop>,
+    /// By their next hops.
+    outages: BTreeMap<BTreeSet<IpAddr>, Outage>,
+}
+
+/// The next hops that share the packets of equal routes, or of a policy.
+struct Choice<'a> {
+    rule: &'a dyn ToString,
+    /// Whether a node among them stands for its own pods. A default route or a pod's external gateway does not.
+    may_be_for_pods: bool,
+    exits: Vec<(IpAddr, Exit<'a>)>,
+}
+
+impl NextHops {
+    /// Follows the rows. `nodes` are the addresses that Node objects have, if these are known.
+    pub fn update(
+        &mut self,
+        routing: &Routing,
+        group: &BridgeGroup,
+        nodes: impl IntoIterator<Item = IpAddr>,
+        now: Millis,
+    ) {
+        let routes = routing.routes();
+        let mut nodes: BTreeSet<_> = nodes.into_iter().chain(routes.node_addresses()).collect();
+        let ports: BTreeMap<_, _> = (group.routers())
+            .map(|router| (&router.name, &router.external_port))
+            .collect();
+        let routers = routes.routers.values();
+        let routers = routers.filter_map(|router| Some((router, *ports.get(&router.name)?)));
+        nodes.extend(
+            (routers.clone()).flat_map(|(router, _)| routes.hops_of_one_pod_subnet(router)),
+        );
+        let former = std::mem::take(self);
+        for (router, port) in routers {
+            for choice in routes.choices(router) {
+                self.add(&choice, port, &nodes, now);
+            }
+        }
+        for (hops, outage) in &mut self.outages {
+            outage.since = former.outages.get(hops).map_or(now, |former| former.since);
+        }
+    }
+
+    fn add(
+        &mut self,
+        choice: &Choice<'_>,
+        external: &Arc<str>,
+        nodes: &BTreeSet<IpAddr>,
+        now: Millis,
+    ) {
+        let used = choice.exits.iter();
+        let used = used.filter_map(|(hop, exit)| matches!(exit, Exit::Used(_)).then_some(hop));
+        let used = BTreeSet::from_iter(used).len();
+        let mut lost = BTreeSet::new();
+        for &(hop, exit) in &choice.exits {
+            let kind = match exit {
+                Exit::NoPort => continue,
+                Exit::Used(port) | Exit::BfdDown(port) if port.name != *external => continue,
+                _ if choice.may_be_for_pods && nodes.contains(&hop) => NextHop::Node,
+                Exit::BfdDown(_) if used > 0 => NextHop::Withdrawn,
+                Exit::BfdDown(_) => {
+                    lost.insert(hop);
+                    NextHop::Lost
+                }
+                Exit::Used(_) if used > 1 => NextHop::Ecmp,
+                Exit::Used(_) => NextHop::Gateway,
+            };
+            let known = self.hops.entry(hop).or_insert(kind);
+            *known = kind.max(*known);
+        }
+        if !lost.is_empty() {
+            let outage = self.outages.entry(lost).or_insert_with(|| Outage {
+                example: choice.rule.to_string(),
+                count: 0,
+                ports: BTreeSet::new(),
+                since: now,
+            });
+            outage.count += 1;
+            outage.ports.insert(Arc::clone(external));
+        }
+    }
+
+    pub(crate) fn get(&self, ip: IpAddr) -> Option<NextHop> {
+        self.hops.get(&ip).copied()
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.hops.keys().copied()
+    }
+
+    pub(crate) fn outages(&self) -> impl Iterator<Item = (&BTreeSet<IpAddr>, &Outage)> {
+        self.outages.iter()
+    }
+}
+
+impl Routes {
+    fn choices<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = Choice<'a>> {
+        let mut equal = BTreeMap::new();
+        for route in self.routes_of(router) {
+            let (Some(prefix), Some(hop)) = (route.prefix, route.next_hop) else {
+                continue;
+            };
+            let key = (&route.table, route.is_by_source, prefix.network());
+            let choice = equal.entry(key).or_insert_with(|| Choice {
+                rule: route,
+                may_be_for_pods: !route.is_by_source && prefix.length > 0,
+                exits: Vec::new(),
+            });
+            choice.exits.push((hop, self.exit_of_route(router, route)));
+        }
+        let policies = self.policies_of(router).map(move |policy| Choice {
+            rule: policy,
+            may_be_for_pods: true,
+            exits: (policy.next_hops.iter())
+                .map(|hop| (*hop, self.exit_of_policy(router, policy, *hop)))
+                .collect(),
+        });
+        equal.into_values().chain(policies)
+    }
+
+    /// The next hops that have one route, for a part of the subnet that the router masquerades: a node's pod subnet.
+    /// This also finds a node by its link-local address. A router between nodes has a route for each of them.
+    fn hops_of_one_pod_subnet<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = IpAddr> {
+        let is_pod_subnet = |prefix: Prefix| {
+            let mut subnets = self.snat_of(router).map(|rule| rule.inside);
+            subnets.any(|subnet| {
+                (1..prefix.length).contains(&subnet.length) && subnet.contains(prefix.address)
+            })
+        };
+        let mut by_hop = BTreeMap::<(IpAddr, bool), Vec<&Route>>::new();
+        for route in self.routes_of(router) {
+            if let Some(hop) = route.next_hop {
+                by_hop.entry((hop, route.is_ipv4)).or_default().push(route);
+            }
+        }
+        let hops = by_hop.into_iter().filter(move |(_, routes)| {
+            matches!(routes.as_slice(), [only] if !only.is_by_source && only.prefix.is_some_and(is_pod_subnet))
+        });
+        hops.map(|((hop, _), _)| hop)
+    }
+}

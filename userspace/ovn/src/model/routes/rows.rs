@@ -1,0 +1,239 @@
+//! Reads the rows of the model. A column that the schema or a bundle lacks counts as empty.
+
+use std::{fmt, net::IpAddr, str::FromStr, sync::Arc};
+
+use super::NODE_SETS;
+use crate::{
+    mirroring::statics::Masquerade,
+    model::{rows::StaticRoute, topology::Prefix},
+    ovsdb::{Row, Uuid},
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Router {
+    pub(crate) name: Arc<str>,
+    pub(crate) network: Option<Arc<str>>,
+    /// Whether pods' switches are attached to it: the cluster router, or the transit router of a layer-2 network.
+    pub(crate) is_cluster_router: bool,
+    pub(crate) ports: Vec<Uuid>,
+    pub(crate) routes: Vec<Uuid>,
+    pub(crate) policies: Vec<Uuid>,
+    pub(super) nat: Vec<Uuid>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RouterPort {
+    pub(crate) name: Arc<str>,
+    pub(crate) networks: Vec<Prefix>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Route {
+    /// `None` for a form that we cannot read, such as one with a netmask.
+    pub(crate) prefix: Option<Prefix>,
+    pub(crate) is_ipv4: bool,
+    pub(crate) is_by_source: bool,
+    pub(crate) discards: bool,
+    /// `None` if it discards, or the router resolves each destination.
+    pub(crate) next_hop: Option<IpAddr>,
+    pub(crate) output_port: Option<Arc<str>>,
+    /// Empty for the main table.
+    pub(crate) table: Arc<str>,
+    /// The masquerade subnet, if the route is the one for it.
+    pub(crate) masquerade: Option<Prefix>,
+    pub(super) bfd: Option<Uuid>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Policy {
+    pub(crate) priority: i64,
+    pub(crate) matches: Arc<str>,
+    pub(crate) action: Arc<str>,
+    /// Empty unless it reroutes.
+    pub(crate) next_hops: Vec<IpAddr>,
+    pub(crate) output_port: Option<Uuid>,
+    /// Whether only a `jump` leads to it.
+    pub(crate) is_in_chain: bool,
+    pub(super) bfd: Vec<Uuid>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Snat {
+    pub(crate) inside: Prefix,
+    pub(crate) outside: IpAddr,
+    pub(crate) has_match: bool,
+}
+
+/// A row of the table `BFD`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Session {
+    pub(super) port: Arc<str>,
+    pub(super) peer: IpAddr,
+    /// Whether northd takes its routes out. It keeps them in the states `init` and `up`.
+    pub(crate) is_down: bool,
+}
+
+impl Router {
+    pub(super) fn read(row: &Row) -> Self {
+        let ids = row.string_map("external_ids").unwrap_or_default();
+        Self {
+            name: text(row, "name"),
+            network: ids.get("k8s.ovn.org/network").cloned(),
+            is_cluster_router: ids.contains_key("k8s-cluster-router"),
+            ports: references(row, "ports"),
+            routes: references(row, "static_routes"),
+            policies: references(row, "policies"),
+            nat: references(row, "nat"),
+        }
+    }
+}
+
+impl RouterPort {
+    pub(super) fn read(row: &Row) -> Self {
+        Self {
+            name: text(row, "name"),
+            networks: parsed(row, "networks"),
+        }
+    }
+
+    pub(crate) fn has(&self, ip: IpAddr) -> bool {
+        self.networks.iter().any(|network| network.address == ip)
+    }
+}
+
+impl Route {
+    /// The main table's route of a row, without BFD. `None` if northd cannot read its next hop either.
+    pub(crate) fn of(row: &StaticRoute) -> Option<Self> {
+        let next_hop = match &*row.next_hop {
+            "" | "discard" => None,
+            text => Some(
+                text.parse::<Prefix>()
+                    .ok()
+                    .filter(|hop| hop.is_host())?
+                    .address,
+            ),
+        };
+        Some(Self {
+            prefix: row.prefix.parse().ok(),
+            is_ipv4: !row.prefix.contains(':'),
+            is_by_source: row.is_by_source,
+            discards: &*row.next_hop == "discard",
+            next_hop,
+            output_port: row.output_port.clone(),
+            table: Arc::default(),
+            masquerade: Masquerade::of_route(&row.prefix, &row.next_hop),
+            bfd: None,
+        })
+    }
+
+    pub(super) fn read(row: &Row) -> Option<Self> {
+        let route = Self::of(&StaticRoute {
+            prefix: text(row, "ip_prefix"),
+            is_by_source: &*text(row, "policy") == "src-ip",
+            next_hop: text(row, "nexthop"),
+            output_port: Some(text(row, "output_port")).filter(|port| !port.is_empty()),
+        })?;
+        Some(Self {
+            table: text(row, "route_table"),
+            bfd: references(row, "bfd").pop(),
+            ..route
+        })
+    }
+}
+
+impl Policy {
+    pub(super) fn read(row: &Row) -> Self {
+        let action = text(row, "action");
+        let mut next_hops = [parsed(row, "nexthops"), parsed(row, "nexthop")].concat();
+        next_hops.retain(|_| &*action == "reroute");
+        Self {
+            priority: row.integer("priority").unwrap_or_default(),
+            matches: text(row, "match"),
+            action,
+            next_hops,
+            output_port: references(row, "output_port").pop(),
+            is_in_chain: !text(row, "chain").is_empty(),
+            bfd: references(row, "bfd_sessions"),
+        }
+    }
+
+    /// Whether packets of this family can match: OVN can route them through an address of the other one.
+    pub(crate) fn may_match(&self, is_ipv4: bool) -> bool {
+        let (own, other) = if is_ipv4 {
+            ("ip4", "ip6")
+        } else {
+            ("ip6", "ip4")
+        };
+        self.matches.contains(own) || !self.matches.contains(other)
+    }
+}
+
+impl Snat {
+    pub(super) fn read(row: &Row) -> Option<Self> {
+        let rule = Self {
+            inside: parsed(row, "logical_ip").pop()?,
+            outside: parsed(row, "external_ip").pop()?,
+            has_match: !text(row, "match").is_empty(),
+        };
+        (&*text(row, "type") != "dnat").then_some(rule)
+    }
+}
+
+impl Session {
+    pub(super) fn read(row: &Row) -> Option<Self> {
+        Some(Self {
+            port: text(row, "logical_port"),
+            peer: parsed(row, "dst_ip").pop()?,
+            is_down: !matches!(&*text(row, "status"), "init" | "up"),
+        })
+    }
+}
+
+/// The addresses of a set, if they are those of all nodes.
+pub(super) fn node_set(row: &Row) -> Option<Vec<IpAddr>> {
+    let ids = row.string_map("external_ids").ok()?;
+    let has = |(key, value): &(&str, &str)| ids.get(*key).is_some_and(|found| **found == **value);
+    let is_of_nodes = NODE_SETS.iter().any(|wanted| wanted.iter().all(has));
+    is_of_nodes.then(|| parsed(row, "addresses"))
+}
+
+pub(super) fn tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
+    Some(parsed(row, "ip")).filter(|addresses| !addresses.is_empty())
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.discards {
+            "discard route"
+        } else {
+            "route"
+        };
+        let direction = if self.is_by_source { "from" } else { "for" };
+        match self.prefix {
+            Some(prefix) => write!(f, "the {kind} {direction} {prefix}"),
+            None => write!(f, "a {kind}"),
+        }
+    }
+}
+
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (action, matches, priority) = (&self.action, &self.matches, self.priority);
+        write!(f, "the {action} policy `{matches}` at priority {priority}")
+    }
+}
+
+fn text(row: &Row, column: &str) -> Arc<str> {
+    let text = row.optional_string(column);
+    text.ok().flatten().unwrap_or_default()
+}
+
+fn references(row: &Row, column: &str) -> Vec<Uuid> {
+    row.uuids(column).unwrap_or_default()
+}
+
+/// The values of a column that can be read.
+fn parsed<T: FromStr>(row: &Row, column: &str) -> Vec<T> {
+    let texts = row.strings(column).unwrap_or_default();
+    texts.iter().filter_map(|text| text.parse().ok()).collect()
+}

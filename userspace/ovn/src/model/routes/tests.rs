@@ -1,0 +1,278 @@
+//! Routes that are added to a recorded node, for the tests of each view.
+
+use std::{net::IpAddr, sync::Arc};
+
+use super::*;
+use crate::{
+    base::time::Millis,
+    fixtures::{Recorded, map, number, references, text, texts, uuid},
+    model::{
+        gateway::{Gateway, Northbound, Role},
+        topology::BridgeGroup,
+    },
+    ovsdb::{Change, Datum},
+    steering::redirect::Routing,
+};
+
+/// The addresses of one family.
+#[derive(Clone, Copy)]
+pub(crate) struct Family {
+    pub(crate) hops: [&'static str; 2],
+    /// A pod of the default network.
+    pub(crate) pod: &'static str,
+    /// The pod subnets of two other nodes.
+    pub(crate) subnets: [&'static str; 2],
+    pub(crate) remote: &'static str,
+    pub(crate) default_gateway: &'static str,
+}
+
+pub(crate) const FAMILIES: [Family; 2] = [
+    Family {
+        hops: ["172.18.0.21", "172.18.0.22"],
+        pod: "10.244.0.4",
+        subnets: ["10.244.8.0/24", "10.244.9.0/24"],
+        remote: "192.0.2.1",
+        default_gateway: "172.18.0.1",
+    },
+    Family {
+        hops: ["fd00:172:18::21", "fd00:172:18::22"],
+        pod: "fd00:10:244:1::4",
+        subnets: ["fd00:10:244:8::/64", "fd00:10:244:9::/64"],
+        remote: "2001:db8::1",
+        default_gateway: "fd00:172:18::1",
+    },
+];
+
+const EXTERNAL_PORT: &str = "rtoe-GR_node-1";
+
+pub(crate) fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+/// A recorded node, and more rows for its default gateway router.
+pub(crate) struct Zone {
+    pub(crate) group: BridgeGroup,
+    rows: Vec<Change>,
+}
+
+impl Zone {
+    pub(crate) fn new() -> Self {
+        Self {
+            group: Recorded::VLAN.topology().groups.remove(0),
+            rows: Recorded::VLAN.routing_rows().unwrap(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, table: &str, columns: &[(&str, Datum)]) -> Uuid {
+        let names = columns.iter().map(|(name, _)| Arc::from(*name)).collect();
+        let values = columns.iter().map(|(_, value)| value.clone()).collect();
+        let uuid = uuid(10_000 + self.rows.len() as u128);
+        self.rows.push(Change {
+            table: table.into(),
+            uuid,
+            old: None,
+            new: Some(Row::new(names, values).unwrap()),
+        });
+        uuid
+    }
+
+    /// Adds a row that the router refers to by `column`.
+    fn add_to_router(&mut self, column: &str, table: &str, columns: &[(&str, Datum)]) {
+        let added = self.add(table, columns);
+        let mut rows = self
+            .rows
+            .iter_mut()
+            .filter_map(|change| change.new.as_mut());
+        let router = rows.find(|row| row.string("name").as_deref() == Ok("GR_node-1"));
+        let router = router.unwrap();
+        let all = [router.uuids(column).unwrap_or_default(), vec![added]].concat();
+        let others = router.iter().filter(|(name, _)| *name != column);
+        let others = others.map(|(name, value)| (Arc::from(name), value.clone()));
+        let (names, values): (Vec<_>, _) =
+            others.chain([(column.into(), references(&all))]).unzip();
+        *router = Row::new(names.into(), values).unwrap();
+    }
+
+    fn session(&mut self, hop: &str, status: &str) -> Uuid {
+        let port = ("logical_port", text(EXTERNAL_PORT));
+        self.add(
+            BFD,
+            &[port, ("dst_ip", text(hop)), ("status", text(status))],
+        )
+    }
+
+    /// A route as one that BGP has brought.
+    pub(crate) fn route(&mut self, prefix: &str, hop: &str) {
+        let port = ("output_port", text(EXTERNAL_PORT));
+        let columns = [("ip_prefix", text(prefix)), ("nexthop", text(hop)), port];
+        self.add_to_router("static_routes", ROUTE, &columns);
+    }
+
+    pub(crate) fn route_without_port(&mut self, prefix: &str, hop: &str) {
+        let columns = [("ip_prefix", text(prefix)), ("nexthop", text(hop))];
+        self.add_to_router("static_routes", ROUTE, &columns);
+    }
+
+    /// The pod gets both next hops as external gateways, with BFD in these states unless they are empty.
+    pub(crate) fn with_external_gateways(family: Family, states: [&str; 2]) -> Self {
+        let mut zone = Self::new();
+        for (hop, status) in family.hops.into_iter().zip(states) {
+            let session = (!status.is_empty()).then(|| zone.session(hop, status));
+            let columns = [
+                ("ip_prefix", text(family.pod)),
+                ("policy", text("src-ip")),
+                ("nexthop", text(hop)),
+                ("output_port", text(EXTERNAL_PORT)),
+                ("bfd", references(session.as_slice())),
+            ];
+            zone.add_to_router("static_routes", ROUTE, &columns);
+        }
+        zone
+    }
+
+    /// A policy that reroutes all packets to these next hops, with BFD in these states.
+    pub(crate) fn reroute(&mut self, hops: &[&str], states: &[&str]) {
+        let sessions = hops
+            .iter()
+            .zip(states)
+            .map(|(hop, status)| self.session(hop, status));
+        let sessions: Vec<_> = sessions.collect();
+        let columns = [
+            ("priority", number(10)),
+            ("match", text("ip")),
+            ("action", text("reroute")),
+            ("nexthops", texts(hops)),
+            ("bfd_sessions", references(&sessions)),
+        ];
+        self.add_to_router("policies", POLICY, &columns);
+    }
+
+    pub(crate) fn northbound(&self) -> Northbound {
+        let mut northbound = Northbound::default();
+        for change in &self.rows {
+            northbound.insert(&change.table, change.uuid, change.new.as_ref().unwrap());
+        }
+        northbound
+    }
+
+    pub(crate) fn routing(&self) -> Routing {
+        let mut routing = Routing::default();
+        routing.apply(&self.rows);
+        routing
+    }
+
+    fn next_hops(&self, nodes: &[&str]) -> NextHops {
+        let (mut next_hops, nodes) = (NextHops::default(), nodes.iter().copied().map(ip));
+        next_hops.update(&self.routing(), &self.group, nodes, Millis(0));
+        next_hops
+    }
+
+    fn kind(&self, hop: &str) -> Option<NextHop> {
+        self.next_hops(&[]).get(ip(hop))
+    }
+}
+
+#[test]
+fn a_recorded_node_has_its_two_gateways_and_no_other_next_hop() {
+    let zone = Zone::new();
+    let gateway = Gateway::of(&zone.group).with_routes(&zone.next_hops(&[]));
+    let expected = FAMILIES.map(|family| ip(family.default_gateway));
+    assert_eq!(Vec::from_iter(gateway.next_hops()), expected);
+}
+
+#[test]
+fn the_bfd_rows_decide_which_next_hops_of_a_route_or_policy_get_packets() {
+    use NextHop::{Ecmp, Gateway, Lost, Withdrawn};
+    for family in FAMILIES {
+        for (states, expected, outages) in [
+            (["", ""], [Ecmp, Ecmp], 0),
+            (["up", "init"], [Ecmp, Ecmp], 0),
+            (["up", "down"], [Gateway, Withdrawn], 0),
+            (["admin_down", "up"], [Withdrawn, Gateway], 0),
+            (["down", "down"], [Lost, Lost], 1),
+        ] {
+            let mut by_policy = Zone::new();
+            by_policy.reroute(
+                &family.hops,
+                if states[0].is_empty() { &[] } else { &states },
+            );
+            for zone in [Zone::with_external_gateways(family, states), by_policy] {
+                assert_eq!(
+                    family.hops.map(|hop| zone.kind(hop).unwrap()),
+                    expected,
+                    "{states:?}"
+                );
+                assert_eq!(zone.next_hops(&[]).outages().count(), outages, "{states:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_withdrawn_next_hop_stays_a_gateway_if_another_route_needs_it() {
+    for family in FAMILIES {
+        let mut zone = Zone::with_external_gateways(family, ["up", "down"]);
+        zone.route_without_port(family.remote, family.hops[1]);
+        assert_eq!(zone.kind(family.hops[1]), Some(NextHop::Gateway));
+    }
+}
+
+#[test]
+fn node_objects_the_set_of_node_ips_and_tunnel_endpoints_each_show_that_a_next_hop_is_a_node() {
+    for Family { hops, remote, .. } in FAMILIES {
+        let routed = || {
+            let mut zone = Zone::new();
+            zone.route(remote, hops[0]);
+            zone
+        };
+        assert_eq!(routed().kind(hops[0]), Some(NextHop::Gateway));
+        let next_hops = routed().next_hops(&hops);
+        let gateway = Gateway::of(&routed().group).with_routes(&next_hops);
+        assert_eq!(gateway.role(ip(hops[0])), Role::Neighbor);
+
+        let mut zone = routed();
+        zone.add(ENCAP, &[("ip", text(hops[0]))]);
+        assert_eq!(zone.kind(hops[0]), Some(NextHop::Node));
+
+        for (owner, expected) in [
+            ("ClusterNodeIPs", NextHop::Node),
+            ("EgressIP", NextHop::Node),
+            ("Namespace", NextHop::Gateway),
+        ] {
+            let (mut zone, ids) = (routed(), map(&[(OWNER_TYPE, owner), NODE_SET_NAME]));
+            zone.add(
+                ADDRESS_SET,
+                &[("addresses", texts(&hops)), ("external_ids", ids)],
+            );
+            assert_eq!(zone.kind(hops[0]), Some(expected), "{owner}");
+        }
+    }
+}
+
+#[test]
+fn the_next_hop_of_one_pod_subnet_is_a_node_and_that_of_several_is_a_router() {
+    let link_local = Family {
+        hops: ["fe80::21", "fe80::22"],
+        ..FAMILIES[1]
+    };
+    for Family { hops, subnets, .. } in FAMILIES.into_iter().chain([link_local]) {
+        let mut zone = Zone::new();
+        zone.route(subnets[0], hops[0]);
+        assert_eq!(zone.kind(hops[0]), Some(NextHop::Node));
+        zone.route(subnets[1], hops[0]);
+        assert_eq!(zone.kind(hops[0]), Some(NextHop::Gateway));
+    }
+}
+
+#[test]
+fn a_node_that_is_the_default_gateway_or_a_pods_external_gateway_stays_one() {
+    for family in FAMILIES {
+        let zone = Zone::with_external_gateways(family, ["up", "down"]);
+        let nodes = [family.default_gateway, family.hops[0]];
+        let next_hops = zone.next_hops(&nodes);
+        assert_eq!(
+            nodes.map(|hop| next_hops.get(ip(hop))),
+            [Some(NextHop::Gateway); 2]
+        );
+    }
+}

@@ -1,0 +1,239 @@
+//! Makes the group of a bridge from its routers.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{
+    BridgeGroup, HostEndpoint, Incumbents, OnLink, Prefix, SkipReason, Skipped,
+    build::{Builder, Member},
+    uplink,
+};
+use crate::{ids::Mac, model::routes::Route};
+
+impl Builder<'_> {
+    pub(super) fn groups(
+        &mut self,
+        members: BTreeMap<Arc<str>, Vec<Member>>,
+        incumbents: &Incumbents,
+    ) -> Vec<BridgeGroup> {
+        let mut groups = Vec::new();
+        let mut has_default = BTreeSet::new();
+        for (bridge, members) in members {
+            let mut members = self.without_shared_ports(members);
+            let is_default = members.first().is_some_and(Member::is_default);
+            let incumbent = |it: &Member| incumbents.get(&bridge) == Some(&it.router.name);
+            let incumbent = members.iter().position(incumbent);
+            let source = members.remove(incumbent.filter(|_| !is_default).unwrap_or(0));
+            if source.is_egress_gateway && !is_default {
+                let reason = "the default network's gateway router has no usable port on this egress-gateway \
+                              bridge: without it nothing is steered";
+                self.skip(&bridge, SkipReason::Other(reason.to_owned()));
+                continue;
+            }
+            if let Some(default) = &self.default_left_out
+                && !is_default
+                && !source.has_uplink
+            {
+                // Steered to another router, replies would never reach the default one.
+                let reason = format!(
+                    "{default}, the default network's gateway router, is left out: without it nothing is \
+                     steered"
+                );
+                self.skip(&bridge, SkipReason::Other(reason));
+                continue;
+            }
+            if is_default {
+                has_default.insert(Arc::clone(&bridge));
+            }
+            match self.group(&bridge, source, members) {
+                Ok(group) => groups.push(group),
+                Err(reason) => self.skip(&bridge, reason),
+            }
+        }
+        self.note_other_patch_ports(&has_default);
+        uplink::assign_interfaces(&mut groups);
+        groups
+    }
+
+    /// Two routers on one external switch have one patch port: the first of them keeps it. The default
+    /// network's router goes before the others, which are in order of their names.
+    fn without_shared_ports(&mut self, mut members: Vec<Member>) -> Vec<Member> {
+        members.sort_by_key(|member| !member.is_default());
+        let mut owners = BTreeMap::new();
+        members.retain(|member| {
+            let router = &member.router;
+            let owner = owners.entry(router.ofport);
+            let owner = owner.or_insert_with(|| Arc::clone(&router.name));
+            if *owner != router.name {
+                let reason = format!("router {owner} uses the same patch port");
+                self.skip(member.name(), SkipReason::Other(reason));
+            }
+            *owner == router.name
+        });
+        members
+    }
+
+    fn group(
+        &mut self,
+        bridge: &Arc<str>,
+        source: Member,
+        others: Vec<Member>,
+    ) -> Result<BridgeGroup, SkipReason> {
+        let view = (self.bridges.get(&**bridge))
+            .ok_or_else(|| SkipReason::Other(format!("the bridge {bridge} does not exist")))?;
+        let is_default = source.is_default();
+        // The address that counts is the gateway routers'. They keep it when the bridge gets another one,
+        // and on a DPU it is the host's, which the bridge's own port does not have.
+        let is_hosts = |mac: &Mac| !mac.is_zero() && !mac.is_multicast();
+        let no_mac = || SkipReason::Other("its Ethernet address is not known (yet)".to_owned());
+        let mac = source.router.external_mac.filter(is_hosts);
+        let (host, uplink, own_mac) = if let Some(dpu) = self.dpu {
+            let (host, uplink) = dpu.ports(view, is_default)?;
+            (host, uplink, None)
+        } else {
+            let own = view.mac().filter(is_hosts).ok_or_else(no_mac)?;
+            (HostEndpoint::Local, view.uplink(|_| false)?, Some(own))
+        };
+        let (uplink, uplink_path) = uplink::of_port(self.rows, view, uplink)?;
+        let bridge_mac = mac.or(own_mac).ok_or_else(no_mac)?;
+        let datapath_type = Arc::clone(&view.bridge.datapath_type);
+        let mut secondary = Vec::new();
+        for (localnet, names) in &view.by_localnet {
+            if is_default && self.secondary.contains(localnet) {
+                match view.patch_port(localnet) {
+                    Ok(port) => secondary.push(port),
+                    Err(reason) => {
+                        let first = names.first().map(|name| Skipped::new(name, reason));
+                        self.skipped.extend(first);
+                    }
+                }
+            }
+        }
+        secondary.sort_by_key(|port| port.ofport);
+        let other_ports = match self.dpu {
+            Some(_) => Vec::new(),
+            None => view.other_ports(&uplink.name),
+        };
+        let mut followers = Vec::with_capacity(others.len());
+        for other in others {
+            let reason = if other.is_default() {
+                let source = &source.router.name;
+                SkipReason::Other(format!(
+                    "router {source} is the default network's gateway router on this bridge already"
+                ))
+            } else if other.vlan != source.vlan {
+                let text = |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
+                let (own, group) = (text(other.vlan), text(source.vlan));
+                SkipReason::NoFollower(format!(
+                    "it is in {own}, and its bridge's source in {group}"
+                ))
+            } else {
+                followers.push(other.router);
+                continue;
+            };
+            self.skip(other.name(), reason);
+        }
+        let mut node_addresses = node_addresses(&source);
+        if let Some(dpu) = self.dpu {
+            node_addresses.retain(IpAddr::is_ipv4);
+            if let Some(address) = dpu.address.filter(|_| is_default) {
+                node_addresses = vec![address.into()];
+            }
+        }
+        let routers = std::iter::once(&source.router).chain(&followers);
+        let ports = routers.map(|router| &*router.external_port).collect();
+        let on_link = OnLink::of_routes(source.networks.iter().copied(), self.routes(&ports));
+        let has_ipv6 = source.networks.iter().any(|net| net.address.is_ipv6());
+        Ok(BridgeGroup {
+            on_link: Arc::new(on_link),
+            bridge: Arc::clone(bridge),
+            bridge_mac,
+            other_mac: own_mac.filter(|own| *own != bridge_mac),
+            datapath_type,
+            host,
+            other_ports,
+            is_egress_gateway: source.is_egress_gateway,
+            uplink,
+            uplink_path,
+            secondary,
+            gateway_vlan: source.vlan,
+            ipv4: source.networks.iter().any(|net| net.address.is_ipv4()),
+            ipv6: self.dpu.is_none() && has_ipv6,
+            node_addresses,
+            source: source.router,
+            followers,
+        })
+    }
+
+    /// The routes that leave by these router ports.
+    fn routes(&self, ports: &BTreeSet<&str>) -> impl Iterator<Item = Route> {
+        let rows = self.rows.routes.values().filter(|route| {
+            let port = route.output_port.as_deref();
+            port.is_some_and(|port| ports.contains(port))
+        });
+        rows.filter_map(Route::of)
+    }
+
+    /// Names the patch ports of mapped bridges that belong to no router and no network of a group.
+    fn note_other_patch_ports(&mut self, has_default: &BTreeSet<Arc<str>>) {
+        for (bridge, view) in &self.bridges {
+            for (localnet, names) in &view.by_localnet {
+                let reason = if self.claimed.contains(localnet) {
+                    continue;
+                } else if !self.secondary.contains(localnet) {
+                    format!(
+                        "it is the patch port of {localnet}, which belongs to no gateway router and no \
+                         secondary localnet network"
+                    )
+                } else if !has_default.contains(*bridge) {
+                    format!(
+                        "it is of a secondary localnet network, and bridge {bridge} is not the default \
+                         network's"
+                    )
+                } else {
+                    continue;
+                };
+                let reason = SkipReason::Other(reason);
+                let skipped = names.iter().map(|name| Skipped::new(name, reason.clone()));
+                self.skipped.extend(skipped);
+            }
+        }
+    }
+}
+
+impl Member {
+    const fn is_default(&self) -> bool {
+        self.router.network.is_none()
+    }
+
+    /// What to call it if it is left out. On the egress-gateway bridge that is its port: the router itself stays in
+    /// its first group.
+    pub(super) fn name(&self) -> &str {
+        match self.is_egress_gateway {
+            true => &self.router.external_port,
+            false => &self.router.name,
+        }
+    }
+}
+
+/// The node's addresses among those of the source's external port. A user-defined network's router has a
+/// masquerade address of each family there too: a single address beside a network, or link-local if the
+/// node itself has a single address, as in some clouds.
+fn node_addresses(source: &Member) -> Vec<IpAddr> {
+    let networks = &source.networks;
+    let has_network = |of: &Prefix| {
+        let mut others = networks.iter().filter(|other| !other.is_host());
+        others.any(|other| other.address.is_ipv4() == of.address.is_ipv4())
+    };
+    let is_link_local = |ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local());
+    let is_masquerade = |network: &Prefix| {
+        source.router.network.is_some()
+            && network.is_host()
+            && (has_network(network) || is_link_local(network.address))
+    };
+    let node = networks.iter().filter(|network| !is_masquerade(network));
+    node.map(|network| network.address).collect()
+}

@@ -1,0 +1,149 @@
+//! Which neighbours the routers of a group can need a binding for.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::Prefix;
+use crate::model::routes::Route;
+
+/// The neighbours of a gateway router on its external network: the hosts of its
+/// port's networks, link-local addresses, and the next hops of its static routes, wherever they are.
+///
+/// OVN learns any address that an ARP reply names. A router resolves only these.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OnLink {
+    networks: Vec<Prefix>,
+    next_hops: BTreeSet<IpAddr>,
+    masquerade: Vec<Prefix>,
+}
+
+impl OnLink {
+    /// The networks of an external port and the next hops behind it. A network of a single address
+    /// has no neighbours: a masquerade address, or the node's own if the cloud routes all traffic
+    /// through a next hop outside.
+    #[must_use]
+    pub fn new(
+        networks: impl IntoIterator<Item = Prefix>,
+        next_hops: impl IntoIterator<Item = IpAddr>,
+    ) -> Self {
+        let networks = networks.into_iter();
+        Self {
+            networks: networks.filter(|network| !network.is_host()).collect(),
+            next_hops: next_hops.into_iter().collect(),
+            masquerade: Vec::new(),
+        }
+    }
+
+    /// The same for the routes that leave by the port.
+    pub(super) fn of_routes(
+        networks: impl IntoIterator<Item = Prefix>,
+        routes: impl Iterator<Item = Route>,
+    ) -> Self {
+        routes.fold(Self::new(networks, []), |mut on_link, route| {
+            on_link.next_hops.extend(route.next_hop);
+            on_link.with_masquerade(route.masquerade)
+        })
+    }
+
+    /// The same with the masquerade subnets that the routers have routes for.
+    #[must_use]
+    pub fn with_masquerade(mut self, subnets: impl IntoIterator<Item = Prefix>) -> Self {
+        for subnet in subnets {
+            if !self.masquerade.contains(&subnet) {
+                self.masquerade.push(subnet);
+            }
+        }
+        self
+    }
+
+    /// Whether an address is of a masquerade subnet: each node has the same ones, with made-up MACs.
+    #[must_use]
+    pub fn is_masquerade(&self, ip: IpAddr) -> bool {
+        self.masquerade.iter().any(|subnet| subnet.contains(ip))
+    }
+
+    /// Whether an address is a neighbour's.
+    #[must_use]
+    pub fn contains(&self, ip: IpAddr) -> bool {
+        let is_link_local = match ip {
+            IpAddr::V4(_) => false,
+            IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        };
+        let mut networks = self.networks.iter();
+        is_link_local
+            || networks.any(|network| network.contains(ip) && !network.is_reserved(ip))
+            || self.is_next_hop(ip)
+    }
+
+    /// The networks of the external port that have neighbours.
+    pub fn networks(&self) -> impl Iterator<Item = Prefix> {
+        self.networks.iter().copied()
+    }
+
+    /// The masquerade subnets.
+    pub fn masquerade(&self) -> impl Iterator<Item = Prefix> {
+        self.masquerade.iter().copied()
+    }
+
+    /// The addresses that routes lead through.
+    pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
+        self.next_hops.iter().copied()
+    }
+
+    /// Whether routes lead through an address.
+    #[must_use]
+    pub fn is_next_hop(&self, ip: IpAddr) -> bool {
+        self.next_hops.contains(&ip)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As OVN-Kubernetes sets up the router of a user-defined network.
+    fn on_link(networks: &[&str], next_hops: &[&str]) -> OnLink {
+        OnLink::new(
+            networks.iter().map(|text| text.parse().unwrap()),
+            next_hops.iter().map(|text| text.parse().unwrap()),
+        )
+    }
+
+    #[test]
+    fn hosts_of_the_external_networks_and_next_hops_are_neighbours_and_nothing_else() {
+        let networks = [
+            "169.254.0.11/32",
+            "172.18.0.3/24",
+            "fd00:18::3/64",
+            "fd69::b/128",
+        ];
+        let on_link = on_link(&networks, &["172.18.0.1", "169.254.0.4", "fd69::4"]);
+        for (ip, expected) in [
+            ("172.18.0.1", true),
+            ("172.18.0.77", true),
+            ("169.254.0.4", true),
+            ("fd00:18::77", true),
+            ("fd69::4", true),
+            ("fe80::1", true),
+            ("8.8.8.8", false),
+            ("172.18.1.1", false),
+            ("172.18.0.255", false),
+            ("172.18.0.0", false),
+            ("169.254.0.11", false),
+            ("224.0.0.1", false),
+            ("fd69::b", false),
+            ("2001:db8::1", false),
+            ("ff02::1", false),
+        ] {
+            assert_eq!(on_link.contains(ip.parse().unwrap()), expected, "{ip}");
+        }
+    }
+
+    /// As on clouds that give a node a single address and a next hop outside of it.
+    #[test]
+    fn a_port_with_a_single_address_has_its_next_hop_for_a_neighbour() {
+        let on_link = on_link(&["10.0.0.5/32"], &["10.0.0.1"]);
+        assert!(on_link.contains("10.0.0.1".parse().unwrap()));
+        assert!(!on_link.contains("10.0.0.6".parse().unwrap()));
+        assert!(!on_link.contains("10.0.0.5".parse().unwrap()));
+    }
+}

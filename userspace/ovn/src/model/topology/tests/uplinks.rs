@@ -1,0 +1,117 @@
+use crate::{
+    fixtures::{Network, Node, number, text},
+    model::{rows::Table, topology::BridgeGroup},
+    ovsdb::Datum,
+};
+
+const MEMBERS: [&str; 2] = ["eth0", "eth1"];
+
+fn group(node: &Node) -> BridgeGroup {
+    let topology = node.topology();
+    assert_eq!(topology.skipped, []);
+    topology.group("breth0").unwrap().clone()
+}
+
+fn counted(group: &BridgeGroup) -> Vec<&str> {
+    group.counted_interfaces().map(|it| &**it).collect()
+}
+
+fn not_counted(group: &BridgeGroup) -> &str {
+    assert_eq!(counted(group), [""; 0]);
+    let path = group.uplink_path.as_ref().unwrap();
+    path.not_counted.as_deref().unwrap()
+}
+
+#[test]
+fn a_patch_port_is_steered_and_the_interfaces_behind_it_are_counted() {
+    let single = group(&Node::behind_patch_port(&["eth0"], &[]));
+    assert_eq!(counted(&single), ["eth0"]);
+    assert_eq!(
+        single.describe_uplink(),
+        "patch-ex-to-phy to bridge br-phy, interface eth0"
+    );
+    let mut node = Node::behind_patch_port(&MEMBERS, &[]);
+    node.port("br-phy", "vnet0", "", number(30), &[]);
+    let bonded = group(&node);
+    let ingress = Vec::from_iter(bonded.ingress_ports().map(|it| &*it.name));
+    assert_eq!(ingress, ["patch-ex-to-phy"]);
+    assert_eq!(counted(&bonded), MEMBERS, "the only bond");
+}
+
+#[test]
+fn a_member_without_a_carrier_keeps_its_program_and_a_missing_one_gets_none() {
+    let mut node = Node::behind_patch_port(&["eth0", "eth1", "eth2"], &[]);
+    node.set(Table::Interface, "eth0", &[("link_state", text("down"))]);
+    node.set(Table::Interface, "eth2", &[("ofport", number(-1))]);
+    let group = group(&node);
+    assert_eq!(counted(&group), MEMBERS);
+    assert_eq!(
+        group.describe_uplink(),
+        "patch-ex-to-phy to bridge br-phy, bond bond0 of eth0 (no carrier), eth1, eth2 (missing)"
+    );
+}
+
+#[test]
+fn the_wire_has_the_tags_that_the_bridge_behind_the_patch_port_gives() {
+    let (tag, mode) = (|id| ("tag", number(id)), |it| ("vlan_mode", text(it)));
+    let check = |peer: &[(&str, Datum)], bond: &[(&str, Datum)], wire, from_wire| {
+        let mut node = Node::behind_patch_port(&MEMBERS, peer);
+        node.set(Table::Port, "bond0", bond);
+        let group = group(&node);
+        assert_eq!(group.wire_policy().gateway_vlan, wire, "{peer:?} {bond:?}");
+        let found = [0, 100, 200].map(|vlan| group.vlan_from_wire(vlan));
+        assert_eq!(found, from_wire, "{peer:?} {bond:?}");
+    };
+    check(&[], &[], None, [Some(0), Some(100), Some(200)]);
+    check(&[tag(100)], &[], Some(100), [None, Some(0), None]);
+    check(&[tag(100)], &[tag(100)], None, [Some(0), None, None]);
+    let native = [tag(100), mode("native-untagged")];
+    check(&native, &[], Some(100), [Some(0), Some(0), Some(200)]);
+    let trunk = [("trunks", Datum::set([0_i64, 200]))];
+    check(&trunk, &[], None, [Some(0), None, Some(200)]);
+}
+
+#[test]
+fn a_bridge_whose_frames_cannot_be_counted_is_steered_and_the_reason_is_given() {
+    let tunnel = [("tag", number(100)), ("vlan_mode", text("dot1q-tunnel"))];
+    let tunnel = group(&Node::behind_patch_port(&MEMBERS, &tunnel));
+    assert!(not_counted(&tunnel).contains("dot1q-tunnel"));
+
+    let mut node = Node::behind_patch_port(&["eth0"], &[]);
+    node.port("br-phy", "eth1", "", number(30), &[]);
+    assert!(not_counted(&group(&node)).contains("the uplink of bridge br-phy is not known"));
+
+    let mut node = Node::behind_patch_port(&MEMBERS, &[("tag", number(100))]);
+    node.patched_bridge("br-a", "a", &[("tag", number(200))]);
+    node.map("net-br-a", "br-a");
+    node.network(&Network::user_defined("coral", 6).on_uplink("br-a"));
+    assert_eq!(counted(&group(&node)), MEMBERS);
+    assert_eq!(
+        not_counted(node.topology().group("br-a").unwrap()),
+        "the eBPF program on eth0 counts for bridge breth0"
+    );
+}
+
+#[test]
+fn each_member_of_a_bond_on_the_bridge_is_steered_and_the_active_one_is_the_uplink() {
+    let mut node = Node::default();
+    node.map("physnet", "breth0");
+    node.bare_bridge("breth0", &[]);
+    node.bond("breth0", &MEMBERS);
+    node.network(&Network::default_network());
+    let ingress =
+        |node: &Node| Vec::from_iter(group(node).ingress_ports().map(|it| it.ofport.get()));
+    assert_eq!(ingress(&node), [20, 21]);
+    let active = [("bond_active_slave", text("02:00:00:00:00:21"))];
+    node.set(Table::Port, "bond0", &active);
+    assert_eq!(ingress(&node), [21, 20]);
+    node.set(Table::Interface, "eth1", &[("link_state", text("down"))]);
+    assert_eq!(ingress(&node), [20, 21]);
+    let group = group(&node);
+    assert_eq!(counted(&group), MEMBERS);
+    assert_eq!(group.other_ports, []);
+    assert_eq!(
+        group.describe_uplink(),
+        "bond bond0 of eth0, eth1 (no carrier)"
+    );
+}

@@ -1,0 +1,298 @@
+//! Uplinks that are not one network interface: a patch port to another bridge, or an Open vSwitch bond.
+//!
+//! Flows match the port of the group's bridge. The eBPF program runs on the network interfaces behind it, where a frame
+//! may have another VLAN tag.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use neighsteer_common::Policy;
+use serde::Serialize;
+
+use super::{BridgeGroup, IngressPort, SkipReason, bridge::BridgeView};
+use crate::{
+    base::text::names,
+    model::rows::{Interface, Port, PortVlans, Rows},
+};
+
+/// Members of a bond beyond this number are ignored.
+const MAX_MEMBERS: usize = 16;
+
+/// The bridge, bond and interfaces between a group's uplink port and the physical network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct UplinkPath {
+    /// The bridge that the uplink, a patch port, leads to.
+    pub bridge: Option<Arc<str>>,
+    /// The Open vSwitch bond that the interfaces are members of.
+    pub bond: Option<Arc<str>>,
+    /// The network interfaces, sorted by name.
+    pub interfaces: Vec<UplinkInterface>,
+    /// Why no eBPF program counts this group's frames; `None` if one does. Steering needs no
+    /// program.
+    pub not_counted: Option<String>,
+    /// The members other than the active one, if the bond is on the group's own bridge.
+    #[serde(skip)]
+    pub(super) other_members: Vec<IngressPort>,
+    /// The VLAN settings of the patch port's peer on the other bridge.
+    #[serde(skip)]
+    inner: PortVlans,
+    /// The VLAN settings of the other bridge's uplink.
+    #[serde(skip)]
+    outer: PortVlans,
+}
+
+/// A network interface of an uplink.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct UplinkInterface {
+    /// The interface's name.
+    pub name: Arc<str>,
+    /// Whether Open vSwitch has found the device, and given it an OpenFlow number.
+    pub exists: bool,
+    /// Whether it exists, and its link is up.
+    pub has_carrier: bool,
+}
+
+/// A group's uplink, and its path unless it is one network interface.
+pub(super) type Uplink = (IngressPort, Option<UplinkPath>);
+
+impl UplinkInterface {
+    fn of(interface: &Interface) -> Self {
+        let exists = interface.ofport.is_some();
+        Self {
+            name: Arc::clone(&interface.name),
+            exists,
+            has_carrier: exists && !interface.is_link_down,
+        }
+    }
+}
+
+impl UplinkPath {
+    /// The path through a port's interfaces.
+    fn through(port: &Port, interfaces: &[&Interface]) -> Self {
+        let members = interfaces.iter().take(MAX_MEMBERS);
+        Self {
+            bond: (interfaces.len() > 1).then(|| Arc::clone(&port.name)),
+            interfaces: members.map(|member| UplinkInterface::of(member)).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The interfaces that have no carrier.
+    pub fn failed(&self) -> impl Iterator<Item = &Arc<str>> {
+        let failed = self
+            .interfaces
+            .iter()
+            .filter(|interface| !interface.has_carrier);
+        failed.map(|interface| &interface.name)
+    }
+
+    /// The VLAN tag on the wire of a frame that leaves the group's bridge with `tag` (0 for none).
+    /// `None` if the other bridge drops the frame, or its VLAN mode is not understood.
+    fn wire_tag(&self, tag: u16) -> Option<u16> {
+        self.outer.tag_of(self.inner.vlan_of(tag)?)
+    }
+}
+
+/// Describes the bridge's port `name` as an uplink: a bond, a patch port or a plain interface.
+pub(super) fn of_port(
+    rows: &Rows,
+    view: &BridgeView<'_>,
+    name: &str,
+) -> Result<Uplink, SkipReason> {
+    match view.port(name) {
+        Some((port, members @ [_, _, ..])) => of_bond(port, members),
+        Some((_, [patch])) if &*patch.kind == "patch" => {
+            let path = behind_patch(rows, view, patch)?;
+            Ok((view.numbered(name)?, Some(path)))
+        }
+        _ => Ok((view.numbered(name)?, None)),
+    }
+}
+
+/// Describes a bond as an uplink. Each member has an OpenFlow number of its own. The active member
+/// stands for the bond, because `NORMAL` accepts broadcast frames only from it.
+fn of_bond(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
+    let mut numbered: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
+    numbered.sort_by_key(|member| (member.is_link_down, member.mac_in_use != port.active_member));
+    let mut ports = numbered.into_iter().filter_map(|member| {
+        let (name, ofport) = (Arc::clone(&member.name), member.ofport?);
+        Some(IngressPort { name, ofport })
+    });
+    let active = ports.next().ok_or_else(|| {
+        let name = &port.name;
+        SkipReason::Other(format!(
+            "no member of the bond {name} has an OpenFlow number (yet)"
+        ))
+    })?;
+    let path = UplinkPath {
+        other_members: ports.collect(),
+        ..UplinkPath::through(port, members)
+    };
+    Ok((active, Some(path)))
+}
+
+fn behind_patch(
+    rows: &Rows,
+    view: &BridgeView<'_>,
+    patch: &Interface,
+) -> Result<UplinkPath, SkipReason> {
+    let is_peer = |interface: &Interface| Some(&interface.name) == patch.peer.as_ref();
+    let has_peer = |port: &&Port| {
+        let interfaces = port.interfaces.iter();
+        (interfaces.filter_map(|uuid| rows.interfaces.get(uuid))).any(is_peer)
+    };
+    let mut others = (rows.bridges.values()).filter(|bridge| bridge.name != view.bridge.name);
+    let found = others.find_map(|bridge| {
+        let mut ports = bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid));
+        Some((bridge, ports.find(has_peer)?))
+    });
+    let Some((bridge, peer)) = found else {
+        let name = &patch.name;
+        return Err(SkipReason::NoUplink(format!(
+            "its uplink {name} is a patch port whose options:peer is on no other bridge"
+        )));
+    };
+    let view = BridgeView::new(rows, bridge);
+    let path = match view.physical_port() {
+        Some((port, interfaces)) => UplinkPath {
+            inner: peer.vlans.clone(),
+            outer: port.vlans.clone(),
+            ..UplinkPath::through(port, interfaces)
+        },
+        None => UplinkPath {
+            not_counted: Some(format!(
+                "the uplink of bridge {} is not known: name a port of type system in its \
+                 external_ids:bridge-uplink",
+                bridge.name
+            )),
+            ..UplinkPath::default()
+        },
+    };
+    Ok(UplinkPath {
+        bridge: Some(Arc::clone(&bridge.name)),
+        ..path
+    })
+}
+
+/// Sets `not_counted` for the groups whose frames no eBPF program can count. An interface has one
+/// program, which knows one bridge's MAC. The bridge that has the interface as a port goes first,
+/// then the default network's.
+pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
+    let mut groups: Vec<_> = groups.iter_mut().collect();
+    groups.sort_by_key(|group| {
+        (
+            group.physical_bridge().is_some(),
+            !group.is_default_bridge(),
+        )
+    });
+    let mut owners = BTreeMap::<Arc<str>, Arc<str>>::new();
+    for group in groups {
+        let taken = (group.counted_interfaces()).find_map(|name| owners.get_key_value(name));
+        let vlan = group.gateway_vlan;
+        if let Some(path) = &mut group.uplink_path {
+            if let Some((interface, owner)) = taken {
+                path.not_counted = Some(format!(
+                    "the eBPF program on {interface} counts for bridge {owner}"
+                ));
+            } else if let (None, Some(bridge)) = (path.wire_tag(vlan.unwrap_or(0)), &path.bridge) {
+                let frames = vlan.map_or("untagged frames".into(), |id| format!("VLAN {id}"));
+                path.not_counted = Some(format!(
+                    "a port of bridge {bridge} has vlan_mode dot1q-tunnel, or does not carry {frames}"
+                ));
+            }
+        }
+        let counted = group.counted_interfaces();
+        owners.extend(counted.map(|name| (Arc::clone(name), Arc::clone(&group.bridge))));
+    }
+}
+
+impl BridgeGroup {
+    /// The uplink's name for display: the bond's name if the uplink is a bond's active member.
+    #[must_use]
+    pub fn uplink_name(&self) -> &Arc<str> {
+        let own = self
+            .uplink_path
+            .as_ref()
+            .filter(|path| path.bridge.is_none());
+        let bond = own.and_then(|path| path.bond.as_ref());
+        bond.unwrap_or(&self.uplink.name)
+    }
+
+    /// The bridge behind an uplink that is a patch port.
+    #[must_use]
+    pub fn physical_bridge(&self) -> Option<&Arc<str>> {
+        self.uplink_path.as_ref()?.bridge.as_ref()
+    }
+
+    /// The network interfaces by which the uplink's frames come and go.
+    pub fn uplink_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
+        let itself = self.uplink_path.is_none().then_some(&self.uplink.name);
+        let behind = self.uplink_path.iter().flat_map(|path| &path.interfaces);
+        let behind = behind
+            .filter(|interface| interface.exists)
+            .map(|interface| &interface.name);
+        itself.into_iter().chain(behind)
+    }
+
+    /// The uplink's interfaces whose eBPF programs count this group's frames: all or none.
+    pub fn counted_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
+        let is_counted = (self.uplink_path.as_ref()).is_none_or(|path| path.not_counted.is_none());
+        self.uplink_interfaces().filter(move |_| is_counted)
+    }
+
+    /// The VLAN tag that the routers' frames have on the uplink's interfaces.
+    #[must_use]
+    pub fn wire_vlan(&self) -> Option<u16> {
+        match &self.uplink_path {
+            Some(path) => (path.wire_tag(self.gateway_vlan.unwrap_or(0))).filter(|tag| *tag != 0),
+            None => self.gateway_vlan,
+        }
+    }
+
+    /// The classifier's policy for frames on the uplink's interfaces.
+    #[must_use]
+    pub fn wire_policy(&self) -> Policy {
+        Policy {
+            gateway_vlan: self.wire_vlan(),
+            ..self.policy()
+        }
+    }
+
+    /// Translates a frame's VLAN on the uplink's interfaces into its VLAN on this bridge; 0 is
+    /// untagged. `None` if the frame does not reach this bridge.
+    #[must_use]
+    pub fn vlan_from_wire(&self, vlan: u16) -> Option<u16> {
+        match &self.uplink_path {
+            Some(path) => path.inner.tag_of(path.outer.vlan_of(vlan)?),
+            None => Some(vlan),
+        }
+    }
+
+    /// The uplink and its path, such as `patch-ex-to-phy to bridge br-phy, bond bond0 of eth0, eth1 (no carrier)`.
+    #[must_use]
+    pub fn describe_uplink(&self) -> String {
+        let name = self.uplink_name();
+        let Some(path) = &self.uplink_path else {
+            return name.to_string();
+        };
+        let interfaces = names(path.interfaces.iter().map(|interface| {
+            if !interface.exists {
+                format!("{} (missing)", interface.name)
+            } else if !interface.has_carrier {
+                format!("{} (no carrier)", interface.name)
+            } else {
+                interface.name.to_string()
+            }
+        }));
+        let Some(bridge) = &path.bridge else {
+            return format!("bond {name} of {interfaces}");
+        };
+        let behind = match &path.bond {
+            Some(bond) => format!(", bond {bond} of {interfaces}"),
+            None if interfaces.is_empty() => String::new(),
+            None => format!(", interface {interfaces}"),
+        };
+        let vlan = self.wire_vlan().filter(|id| Some(*id) != self.gateway_vlan);
+        let vlan = vlan.map(|id| format!(", VLAN {id}")).unwrap_or_default();
+        format!("{name} to bridge {bridge}{vlan}{behind}")
+    }
+}

@@ -1,0 +1,372 @@
+//! The transitions of the resolver.
+
+use std::{
+    collections::BTreeMap,
+    mem,
+    net::{IpAddr, Ipv6Addr},
+    sync::Arc,
+};
+
+use neighsteer_common::{Act, Bytes, Recognised};
+use serde::Serialize;
+
+use super::{
+    Frame, RETRY_MS,
+    order::{Order, Origin},
+    pending::Pending,
+    report::Report,
+};
+use crate::{
+    base::time::Millis,
+    ids::{Mac, OfPort},
+    model::{frames::Neighbour, gateway::Gateway, topology::BridgeGroup},
+    openflow::{PACKET_IN_RATE, Port},
+    steering::redirect::Announcement,
+};
+
+/// For how long a cached reply answers the followers' requests, ms.
+pub(super) const FRESH_MS: u64 = 5_000;
+/// For how long after its arrival a cached reply can go to the same router again, ms. OVN's probes
+/// are further apart, so each one reaches the wire.
+pub(super) const REPEAT_MS: u64 = 500;
+/// The most cached replies: more than the meters let pass within [`FRESH_MS`].
+pub(super) const MAX_FRESH: usize = 8_192;
+const SECOND_MS: u64 = 1_000;
+
+/// A frame to send on the bridge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PacketOut {
+    /// A request, to be switched as if it had come by this port.
+    Request(OfPort, Frame),
+    /// A reply to output to this port.
+    Reply(OfPort, Frame),
+}
+
+/// An event in the `MAC_Binding` rows of an address that concerns the resolver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowEvent {
+    /// The source already had this MAC for the address when a follower requested it.
+    Known(IpAddr, Mac),
+    /// The source has just learnt this MAC.
+    Learnt(IpAddr, Mac),
+    /// A row of the address was deleted, for example to make a router resolve it again.
+    Deleted(IpAddr),
+}
+
+/// What became of the followers' requests, and what the resolver had no room for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Counters {
+    /// Requests that the agent has sent.
+    pub sent: u64,
+    /// Requests that went out by themselves, because the agent had no lease.
+    pub bypassed: u64,
+    /// Requests that were not sent, because an equal one had just gone out.
+    pub merged: u64,
+    /// Requests that were answered with a cached reply.
+    pub answered: u64,
+    /// Requests that were dropped, because their router had just got the reply.
+    pub repeated: u64,
+    /// Requests that were forgotten before their reply, because their router had requested too many
+    /// other addresses.
+    pub displaced: u64,
+    /// Requests that were served, but that the report to the mirror had no room for.
+    pub unreported_requests: u64,
+    /// Senders' MACs that the report to the mirror had no room for.
+    pub unreported_claims: u64,
+}
+
+///  A cached reply.
+#[derive(Debug)]
+struct Fresh {
+    frame: Frame,
+    mac: Mac,
+    at: Millis,
+    /// When each port got a reply with this MAC.
+    served: BTreeMap<OfPort, Millis>,
+}
+
+/// When a request gets its reply.
+enum Served {
+    Now(Frame),
+    Already,
+    Later,
+}
+
+/// The resolver of one bridge. Each method takes the time, and returns the frames to send.
+#[derive(Debug)]
+pub struct Resolver {
+    group: Arc<BridgeGroup>,
+    gateway: Gateway,
+    pending: Pending,
+    fresh: BTreeMap<IpAddr, Fresh>,
+    order: Order,
+    report: Report,
+    /// The number of unicast packet-ins in the second before `second_began`, and the number since.
+    unicasts: [u32; 2],
+    second_began: Millis,
+    counters: Counters,
+}
+
+impl Resolver {
+    /// A resolver without requests.
+    #[must_use]
+    pub fn new(group: Arc<BridgeGroup>) -> Self {
+        Self {
+            gateway: Gateway::of(&group),
+            group,
+            pending: Pending::default(),
+            fresh: BTreeMap::new(),
+            order: Order::default(),
+            report: Report::default(),
+            unicasts: [0; 2],
+            second_began: Millis::default(),
+            counters: Counters::default(),
+        }
+    }
+
+    /// Replaces the group. Cached replies are dropped if the shared MAC or the VLAN has changed.
+    pub fn set_group(&mut self, group: Arc<BridgeGroup>) {
+        let identity = |group: &BridgeGroup| (group.bridge_mac, group.gateway_vlan);
+        if identity(&group) != identity(&self.group) {
+            self.fresh.clear();
+        }
+        self.gateway = Gateway::of(&group);
+        self.group = group;
+    }
+
+    /// Handles a follower's ARP request or NS that the bridge has sent to the agent alone. Returns
+    /// the request to send or a cached reply, if either is due.
+    pub fn request(&mut self, port: OfPort, frame: Frame, now: Millis) -> Option<PacketOut> {
+        // An announcement, or a frame that cannot be read, goes out as it is.
+        if let Some(ip) = self.target(port, &frame) {
+            match self.serve(port, ip, &frame, now) {
+                Served::Now(reply) => {
+                    self.counters.answered += 1;
+                    return Some(PacketOut::Reply(port, reply));
+                }
+                Served::Already => {
+                    self.counters.repeated += 1;
+                    return None;
+                }
+                Served::Later if self.pending.merge(port, ip, &frame, now) => {
+                    self.counters.merged += 1;
+                    return None;
+                }
+                Served::Later => {}
+            }
+        }
+        self.counters.sent += 1;
+        Some(PacketOut::Request(port, frame))
+    }
+
+    /// Handles the copy of a follower's ARP request or NS that the bridge has sent itself. Returns
+    /// a cached reply, if one is due.
+    pub fn request_copy(&mut self, port: OfPort, frame: &[u8], now: Millis) -> Option<PacketOut> {
+        self.counters.bypassed += 1;
+        let ip = self.target(port, frame)?;
+        match self.serve(port, ip, frame, now) {
+            Served::Now(reply) => Some(PacketOut::Reply(port, reply)),
+            Served::Already | Served::Later => None,
+        }
+    }
+
+    /// Returns a request's target address, and adds the request to the report.
+    fn target(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
+        let bytes = Bytes::from(frame);
+        let ip = Recognised::in_frame(&bytes).target(&bytes)?;
+        let has_room = (self.report).add_request(port, ip, unicast_destination(frame).is_some());
+        self.counters.unreported_requests += u64::from(!has_room);
+        Some(ip)
+    }
+
+    /// Answers a port's request from the cache, or records that the port waits for a reply.
+    fn serve(&mut self, port: OfPort, ip: IpAddr, request: &[u8], now: Millis) -> Served {
+        self.purge(now);
+        if let Some(fresh) = self.fresh.get_mut(&ip)
+            && now.since(fresh.at) < FRESH_MS
+            && unicast_destination(request).is_none_or(|mac| mac == fresh.mac)
+        {
+            let served = fresh.served.get(&port);
+            if served.is_some_and(|served| now.since(*served) < RETRY_MS) {
+                return Served::Already;
+            }
+            if served.is_none() || now.since(fresh.at) < REPEAT_MS {
+                fresh.served.insert(port, now);
+                return Served::Now(Arc::clone(&fresh.frame));
+            }
+        }
+        self.fresh.remove(&ip);
+        self.counters.displaced += u64::from(self.pending.wait(port, ip, now));
+        Served::Later
+    }
+
+    /// Handles the packet-in of a frame to the routers, from outside or from the host. Returns its
+    /// copies for the followers that wait for its sender.
+    pub fn ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
+        self.purge(now);
+        let [_, unicasts] = &mut self.unicasts;
+        *unicasts = unicasts.saturating_add(unicast_destination(&frame).is_some().into());
+        let bytes = Bytes::from(&*frame);
+        let Some(sender) = Recognised::in_frame(&bytes).sender(&bytes) else {
+            return Vec::new();
+        };
+        let (ip, mac) = (
+            Ipv6Addr::from(sender.address).to_canonical(),
+            Mac(sender.mac),
+        );
+        let is_request = sender.act == Act::Asks;
+        let mut secondary = self.group.secondary.iter();
+        let origin = if secondary.any(|other| Port::from(other.ofport) == port) {
+            Origin::OtherPort
+        } else {
+            sender.act.into()
+        };
+        let claim = Announcement::parse(&frame);
+        let is_last = claim.is_some_and(|claim| self.claim(claim, origin, now));
+        let ports = if claim.is_some_and(|claim| claim.resolves(&self.group)) {
+            let ports = self.pending.answer(ip, now);
+            if is_last {
+                self.cache_reply(ip, mac, &frame, &ports, now);
+            }
+            ports
+        } else if is_request {
+            Vec::new()
+        } else {
+            self.pending.answer_doubtfully(ip, now)
+        };
+        replies(ports, &frame)
+    }
+
+    /// Handles a frame that the eBPF program has reported because its sender has a new MAC.
+    pub fn mac_change(&mut self, frame: &[u8], now: Millis) {
+        self.purge(now);
+        if let Some(claim) =
+            Announcement::parse(frame).and_then(|claim| claim.on_bridge(&self.group))
+        {
+            self.claim(claim, Origin::Program, now);
+        }
+    }
+
+    /// Reports a sender's MAC to the mirror, if OVN would learn from the frame. Returns `false` if
+    /// a later frame has named another MAC.
+    fn claim(&mut self, claim: Announcement, origin: Origin, now: Millis) -> bool {
+        if !claim.is_accepted(&self.group, &self.gateway) {
+            return true;
+        }
+        let (ip, mac) = claim.sender();
+        if !self.order.admit((ip, mac), origin, now) {
+            return false;
+        }
+        // Such an NS reaches no follower without steering, unless it is for a service: then it has a packet-in.
+        if origin == Origin::Program && claim.is_multicast_solicitation() {
+            self.counters.unreported_claims += u64::from(!self.report.add_solicitor(ip, mac));
+            return true;
+        }
+        if self.fresh.get(&ip).is_some_and(|fresh| fresh.mac != mac) {
+            self.fresh.remove(&ip);
+        }
+        self.counters.unreported_claims += u64::from(!self.report.add_claim(claim));
+        true
+    }
+
+    /// Caches a reply. `ports` are the followers that get it now.
+    fn cache_reply(&mut self, ip: IpAddr, mac: Mac, frame: &Frame, ports: &[OfPort], now: Millis) {
+        let former = self.fresh.remove(&ip).filter(|former| former.mac == mac);
+        let mut served = former.map(|former| former.served).unwrap_or_default();
+        served.retain(|_, at| now.since(*at) < RETRY_MS);
+        served.extend(ports.iter().map(|port| (*port, now)));
+        if self.fresh.len() < MAX_FRESH {
+            let fresh = Fresh {
+                frame: Arc::clone(frame),
+                mac,
+                at: now,
+                served,
+            };
+            self.fresh.insert(ip, fresh);
+        }
+    }
+
+    /// Handles an event in the rows, and returns replies made from the source's row for the
+    /// followers that wait. The source gets every reply, even one whose packet-in the meter has
+    /// dropped.
+    pub fn row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
+        self.purge(now);
+        let is_flooded = self
+            .unicasts
+            .iter()
+            .any(|count| *count >= PACKET_IN_RATE / 2);
+        match event {
+            RowEvent::Deleted(ip) => {
+                self.fresh.remove(&ip);
+                Vec::new()
+            }
+            RowEvent::Known(..) if !is_flooded => Vec::new(),
+            RowEvent::Known(ip, mac) | RowEvent::Learnt(ip, mac) => {
+                match Neighbour::answer(&self.group, ip, mac).to_frame() {
+                    Ok(frame) => replies(self.pending.answer(ip, now), &frame.into()),
+                    Err(_) => Vec::new(),
+                }
+            }
+        }
+    }
+
+    /// When [`resend`](Self::resend) is due.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.pending.next_resend()
+    }
+
+    /// Returns the requests to send again: others were merged with them, and no reply has come in
+    /// time.
+    pub fn resend(&mut self, now: Millis) -> Vec<PacketOut> {
+        let requests = self.pending.resend(now).into_iter();
+        let requests = requests.map(|(port, frame)| PacketOut::Request(port, frame));
+        requests.collect()
+    }
+
+    /// Whether [`take_report`](Self::take_report) would return anything.
+    #[must_use]
+    pub fn has_report(&self) -> bool {
+        !self.report.is_empty()
+    }
+
+    /// The requests and the senders since the last call.
+    pub fn take_report(&mut self) -> Report {
+        mem::take(&mut self.report)
+    }
+
+    /// The counters since the start.
+    #[must_use]
+    pub const fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    /// Forgets what has timed out, and starts a new second in `unicasts`. Does nothing if it ran
+    /// less than a second ago.
+    fn purge(&mut self, now: Millis) {
+        let elapsed = now.since(self.second_began);
+        if elapsed >= SECOND_MS {
+            let [_, last] = self.unicasts;
+            self.unicasts = [if elapsed < 2 * SECOND_MS { last } else { 0 }, 0];
+            self.second_began = now;
+            self.pending.purge(now);
+            self.order.purge(now);
+            self.fresh.retain(|_, fresh| now.since(fresh.at) < FRESH_MS);
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn sizes(&self) -> (usize, usize) {
+        (self.pending.len(), self.fresh.len())
+    }
+}
+
+fn replies(ports: Vec<OfPort>, frame: &Frame) -> Vec<PacketOut> {
+    let ports = ports.into_iter();
+    let replies = ports.map(|port| PacketOut::Reply(port, Arc::clone(frame)));
+    replies.collect()
+}
+
+fn unicast_destination(frame: &[u8]) -> Option<Mac> {
+    Some(Mac(*frame.first_chunk()?)).filter(|mac| !mac.is_multicast())
+}

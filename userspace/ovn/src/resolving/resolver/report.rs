@@ -1,0 +1,113 @@
+//! What the resolver reports to the rest of the agent.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use crate::{
+    base::time::Now,
+    ids::{Mac, OfPort},
+    mirroring::mirror::Mirror,
+    model::topology::BridgeGroup,
+    resolving::scans::Scanners,
+    steering::redirect::Announcement,
+};
+
+/// The most requested addresses of one port in a report. A report is taken within milliseconds.
+const MAX_REQUESTS_PER_PORT: usize = 64;
+/// The most senders in a report.
+pub(super) const MAX_CLAIMS: usize = 16_384;
+
+/// The followers' requests and the senders' MACs that the resolver has seen since its last report.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The targets of each port's requests, and whether all requests for a target were unicast.
+    requests: BTreeMap<OfPort, BTreeMap<IpAddr, bool>>,
+    /// The last frame that OVN learns from, for each sender.
+    claims: BTreeMap<IpAddr, Announcement>,
+    /// The senders of multicast NS that came after their entry in `claims`, if any. Only the source
+    /// may have learnt from these frames.
+    solicitors: BTreeMap<IpAddr, Mac>,
+}
+
+impl Report {
+    /// Whether there is nothing to report.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.requests.is_empty() && self.claims.is_empty() && self.solicitors.is_empty()
+    }
+
+    /// Adds a follower's request. Returns whether there was room.
+    pub(super) fn add_request(&mut self, port: OfPort, ip: IpAddr, is_unicast: bool) -> bool {
+        let requests = self.requests.entry(port).or_default();
+        let has_room = requests.len() < MAX_REQUESTS_PER_PORT || requests.contains_key(&ip);
+        if has_room {
+            *requests.entry(ip).or_insert(true) &= is_unicast;
+        }
+        has_room
+    }
+
+    /// Adds a frame that OVN learns from, in place of its sender's earlier one. Returns whether
+    /// there was room.
+    pub(super) fn add_claim(&mut self, claim: Announcement) -> bool {
+        let (ip, _) = claim.sender();
+        let has_room = self.claims.len() < MAX_CLAIMS || self.claims.contains_key(&ip);
+        if has_room {
+            self.claims.insert(ip, claim);
+            self.solicitors.remove(&ip);
+        }
+        has_room
+    }
+
+    /// Adds the sender of a multicast NS. Returns whether there was room.
+    pub(super) fn add_solicitor(&mut self, ip: IpAddr, mac: Mac) -> bool {
+        let has_room = self.solicitors.len() < MAX_CLAIMS;
+        if has_room {
+            self.solicitors.insert(ip, mac);
+        }
+        has_room
+    }
+
+    /// The last frame of each sender.
+    #[must_use]
+    pub fn announcements(&self) -> Vec<Announcement> {
+        self.claims.values().copied().collect()
+    }
+
+    /// The senders whose last frame was no unicast reply, and so answered no probe of the agent.
+    pub fn unsolicited(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
+        let claims = self.claims.values();
+        let claims = claims.filter(|claim| !claim.is_unicast_reply());
+        claims.map(Announcement::sender)
+    }
+
+    /// Passes the report to the bridge's mirror and, if scans are limited, its requests to
+    /// `scanners`. Returns the source's bindings of the newly requested addresses.
+    pub fn apply(
+        &self,
+        group: &BridgeGroup,
+        mirror: &mut Mirror,
+        mut scanners: Option<&mut Scanners>,
+        now: Now,
+    ) -> Vec<(IpAddr, Mac)> {
+        for (ip, mac) in self.claims.values().map(Announcement::sender) {
+            mirror.claim(ip, mac, now.at, now);
+        }
+        for (ip, mac) in &self.solicitors {
+            mirror.let_source_learn(*ip, *mac);
+        }
+        let mut known = Vec::new();
+        for router in &group.followers {
+            for (&ip, &is_probe) in self.requests.get(&router.ofport).into_iter().flatten() {
+                // A next hop that is down is not a tenant's fault.
+                if let Some(scanners) = &mut scanners
+                    && !is_probe
+                    && !group.on_link.is_next_hop(ip)
+                {
+                    scanners.request(&router.name, ip);
+                }
+                let mac = mirror.request(&router.external_port, ip, is_probe, now);
+                known.extend(mac.map(|mac| (ip, mac)));
+            }
+        }
+        known
+    }
+}

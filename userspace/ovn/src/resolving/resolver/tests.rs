@@ -1,0 +1,305 @@
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+};
+
+use super::{
+    BUFFER_TIMEOUT_MS, Frame,
+    PacketOut::{self, Reply, Request},
+    RETRY_MS, Resolver, RowEvent,
+    machine::{FRESH_MS, MAX_FRESH, REPEAT_MS},
+    pending::MAX_PER_PORT,
+};
+use crate::{
+    base::time::Millis,
+    fixtures::Node,
+    ids::{Mac, OfPort},
+    model::{
+        frames::{Message, Neighbour},
+        topology::BridgeGroup,
+    },
+};
+
+const NOW: Millis = Millis(100_000);
+const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 0, 9));
+const A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
+const B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
+
+fn group() -> BridgeGroup {
+    Node::with_two_followers(|_| {}, [7]).topology().groups[0].clone()
+}
+
+struct Rig {
+    group: BridgeGroup,
+    resolver: Resolver,
+}
+
+fn rig() -> Rig {
+    let resolver = Resolver::new(Arc::new(group()));
+    let group = group();
+    Rig { group, resolver }
+}
+
+fn port(number: i64) -> OfPort {
+    OfPort::from_column(Some(number)).unwrap()
+}
+
+fn scanned(number: u32) -> IpAddr {
+    Ipv4Addr::from_bits(0xac12_0100 + number).into()
+}
+
+impl Rig {
+    fn request_frame(&self, (ip, mac): (IpAddr, Mac), to: IpAddr) -> Frame {
+        let message = match to {
+            IpAddr::V4(_) => Message::ArpRequest,
+            IpAddr::V6(_) => Message::NeighborSolicitation,
+        };
+        let request = Neighbour {
+            message,
+            to,
+            ..Neighbour::answer(&self.group, ip, mac)
+        };
+        request.to_frame().unwrap().into()
+    }
+
+    fn routers_request(&self, ip: IpAddr) -> Frame {
+        let own = self.group.node_addresses.iter();
+        let own = own.copied().find(|own| own.is_ipv4() == ip.is_ipv4());
+        self.request_frame((own.unwrap(), self.group.bridge_mac), ip)
+    }
+
+    fn reply_frame(&self, ip: IpAddr, mac: Mac) -> Frame {
+        let reply = Neighbour::answer(&self.group, ip, mac);
+        reply.to_frame().unwrap().into()
+    }
+
+    fn request(&mut self, number: i64, ip: IpAddr, ms: u64) -> Option<PacketOut> {
+        let frame = self.routers_request(ip);
+        self.resolver.request(port(number), frame, NOW.after(ms))
+    }
+
+    fn is_sent(&mut self, number: i64, ip: IpAddr, ms: u64) -> bool {
+        self.request(number, ip, ms) == Some(Request(port(number), self.routers_request(ip)))
+    }
+
+    /// The ports that get the reply.
+    fn reply(&mut self, ip: IpAddr, mac: Mac, ms: u64) -> Vec<u16> {
+        let frame = self.reply_frame(ip, mac);
+        ports(self.resolver.ingress(port(1).into(), frame, NOW.after(ms)))
+    }
+
+    fn claimed(&mut self) -> Vec<Mac> {
+        let claims = self.resolver.take_report().announcements();
+        claims.iter().map(|claim| claim.sender().1).collect()
+    }
+}
+
+fn ports(replies: Vec<PacketOut>) -> Vec<u16> {
+    let ports = replies.into_iter().map(|reply| match reply {
+        Reply(port, _) => port.get(),
+        Request(..) => panic!("{reply:?}"),
+    });
+    ports.collect()
+}
+
+#[test]
+fn one_request_goes_out_for_all_connections_and_each_router_gets_the_reply_once() {
+    for ip in [IPV4, "fd00::9".parse().unwrap()] {
+        let mut rig = rig();
+        assert!(rig.is_sent(3, ip, 0));
+        for number in [3, 4, 4, 5] {
+            assert_eq!(rig.request(number, ip, 1), None);
+        }
+        assert_eq!(rig.reply(ip, A, 2), [3, 4, 5]);
+        // The source's own request has brought another reply.
+        assert_eq!(rig.reply(ip, A, 3), [0; 0]);
+        assert_eq!(rig.request(5, ip, 4), None);
+        let reply = rig.reply_frame(ip, A);
+        assert_eq!(rig.request(6, ip, 4), Some(Reply(port(6), reply)));
+        assert_eq!(rig.request(6, ip, 5), None);
+        assert_eq!(rig.resolver.resend(NOW.after(RETRY_MS + 1)), []);
+        let counters = rig.resolver.counters();
+        let outcomes = [counters.sent, counters.merged, counters.answered];
+        assert_eq!((outcomes, counters.repeated), ([1, 4, 1], 2));
+    }
+}
+
+#[test]
+fn a_merged_request_goes_out_after_all_if_no_reply_comes() {
+    let mut rig = rig();
+    assert!(rig.is_sent(3, IPV4, 0));
+    assert_eq!(rig.resolver.next_deadline(), None);
+    assert_eq!(rig.request(4, IPV4, 10), None);
+    let due = NOW.after(RETRY_MS);
+    assert_eq!(rig.resolver.next_deadline(), Some(due));
+    let request = Request(port(4), rig.routers_request(IPV4));
+    assert_eq!(rig.resolver.resend(due), [request]);
+    assert_eq!(rig.resolver.next_deadline(), None);
+    assert!(rig.is_sent(3, IPV4, 1_000));
+}
+
+#[test]
+fn a_reply_keeps_no_row_alive_twice_and_none_after_five_seconds() {
+    let mut rig = rig();
+    rig.request(3, IPV4, 0);
+    rig.reply(IPV4, A, 0);
+    assert!(rig.is_sent(3, IPV4, REPEAT_MS));
+    assert_eq!(rig.reply(IPV4, A, 600), [3]);
+    assert!(rig.is_sent(4, IPV4, 600 + FRESH_MS));
+}
+
+#[test]
+fn a_probe_of_an_old_mac_neither_gets_a_fresh_reply_nor_stands_in_for_a_broadcast() {
+    let mut rig = rig();
+    rig.reply(IPV4, B, 0);
+    let probe: Frame = [&A.0, &rig.routers_request(IPV4)[6..]].concat().into();
+    let sent = rig.resolver.request(port(3), probe.clone(), NOW);
+    assert_eq!(sent, Some(Request(port(3), probe.clone())));
+    assert_eq!(rig.resolver.request(port(4), probe, NOW), None);
+    assert!(rig.is_sent(5, IPV4, 1));
+}
+
+#[test]
+fn a_reply_is_not_handed_on_after_another_mac_or_a_deleted_row() {
+    let mut rig = rig();
+    rig.reply(IPV4, A, 0);
+    let announcement = rig.request_frame((IPV4, B), IPV4);
+    rig.resolver.mac_change(&announcement, NOW.after(20));
+    assert!(rig.is_sent(3, IPV4, 40));
+    assert_eq!(rig.reply(IPV4, B, 41), [3]);
+    rig.resolver
+        .row_event(RowEvent::Deleted(IPV4), NOW.after(42));
+    assert!(rig.is_sent(3, IPV4, 43));
+}
+
+#[test]
+fn an_announcement_of_a_router_and_an_unreadable_frame_go_out_as_they_are() {
+    let mut rig = rig();
+    let own = rig.group.own_address(IPV4).unwrap();
+    for frame in [rig.routers_request(own), Frame::from([0xff; 20])] {
+        for _ in 0..2 {
+            let sent = rig.resolver.request(port(3), frame.clone(), NOW);
+            assert_eq!(sent, Some(Request(port(3), frame.clone())));
+        }
+    }
+}
+
+#[test]
+fn without_the_lease_replies_are_handed_on_and_no_request_is_sent() {
+    let mut rig = rig();
+    let request = rig.routers_request(IPV4);
+    for number in [3, 4] {
+        assert_eq!(rig.resolver.request_copy(port(number), &request, NOW), None);
+    }
+    assert_eq!(rig.resolver.next_deadline(), None);
+    assert_eq!(rig.reply(IPV4, A, 1), [3, 4]);
+}
+
+#[test]
+fn replies_that_ovn_may_discard_are_bounded_and_do_not_keep_the_good_one_away() {
+    let mut rig = rig();
+    rig.request(3, IPV4, 0);
+    let other_vlan = Neighbour {
+        vlan: Some(7),
+        ..Neighbour::answer(&rig.group, IPV4, B)
+    };
+    let other_vlan: Frame = other_vlan.to_frame().unwrap().into();
+    let handed = (0..100).flat_map(|_| {
+        rig.resolver
+            .ingress(port(1).into(), other_vlan.clone(), NOW)
+    });
+    assert_eq!(handed.count(), 3);
+    assert_eq!(rig.claimed(), []);
+    assert_eq!(rig.reply(IPV4, A, 1), [3]);
+}
+
+#[test]
+fn no_port_waits_longer_than_ovn_buffers_its_packet() {
+    let mut rig = rig();
+    rig.request(3, IPV4, 0);
+    assert_eq!(rig.reply(IPV4, A, BUFFER_TIMEOUT_MS), [0; 0]);
+}
+
+#[test]
+fn a_scan_displaces_its_own_requests_only_and_a_flood_of_replies_takes_bounded_memory() {
+    let mut rig = rig();
+    rig.request(3, IPV4, 0);
+    for number in 0..10_000 {
+        assert!(rig.is_sent(4, scanned(number), 0));
+        rig.reply(scanned(20_000 + number), B, 0);
+    }
+    assert_eq!(rig.resolver.sizes(), (MAX_PER_PORT + 1, MAX_FRESH));
+    let displaced = rig.resolver.counters().displaced;
+    assert_eq!(displaced, 10_000 - MAX_PER_PORT as u64);
+    assert_eq!(rig.reply(IPV4, A, 1), [3]);
+    assert_eq!(rig.reply(scanned(9_999), A, 1), [4]);
+    rig.request(3, IPV4, 1 + BUFFER_TIMEOUT_MS);
+    assert_eq!(rig.resolver.sizes(), (1, 0));
+}
+
+#[test]
+fn an_older_row_of_the_source_stands_in_for_a_reply_only_in_a_flood() {
+    let mut rig = rig();
+    let known = RowEvent::Known(IPV4, A);
+    rig.request(3, IPV4, 0);
+    assert_eq!(rig.resolver.row_event(known, NOW), []);
+    for _ in 0..300 {
+        rig.reply(scanned(1), B, 0);
+    }
+    assert_eq!(ports(rig.resolver.row_event(known, NOW)), [3]);
+    rig.request(3, IPV4, 3_000);
+    assert_eq!(rig.resolver.row_event(known, NOW.after(3_000)), []);
+    let learnt = (rig.resolver).row_event(RowEvent::Learnt(IPV4, A), NOW.after(3_000));
+    assert_eq!(ports(learnt), [3]);
+}
+
+#[test]
+fn of_two_packet_ins_at_once_an_announcement_counts_before_a_reply_and_a_reply_before_a_request() {
+    let mut rig = rig();
+    rig.reply(IPV4, B, 0);
+    let request = rig.request_frame((IPV4, A), scanned(1));
+    rig.resolver.ingress(port(1).into(), request, NOW.after(1));
+    assert_eq!(rig.claimed(), [B]);
+    let announcement = rig.request_frame((IPV4, A), IPV4);
+    rig.resolver
+        .ingress(port(1).into(), announcement, NOW.after(2));
+    rig.reply(IPV4, B, 3);
+    assert_eq!(rig.claimed(), [A]);
+    rig.reply(IPV4, B, 20);
+    assert_eq!(rig.claimed(), [B]);
+}
+
+#[test]
+fn a_late_packet_in_from_the_uplink_does_not_undo_what_the_program_has_reported() {
+    let mut rig = rig();
+    rig.resolver
+        .mac_change(&rig.request_frame((IPV4, B), IPV4), NOW);
+    rig.reply(IPV4, A, 2_000);
+    assert_eq!(rig.claimed(), [B]);
+    assert!(rig.is_sent(3, IPV4, 2_001));
+    let from_localnet = rig.reply_frame(IPV4, A);
+    rig.resolver
+        .ingress(port(7).into(), from_localnet, NOW.after(2_002));
+    assert_eq!(rig.claimed(), [A]);
+}
+
+#[test]
+fn a_multicast_ns_claims_its_sender_only_if_it_has_a_packet_in() {
+    let mut rig = rig();
+    let [sender, target] = ["fd00::9", "fd00::1"].map(|ip| ip.parse().unwrap());
+    let solicitation = rig.request_frame((sender, B), target);
+    rig.resolver.mac_change(&solicitation, NOW);
+    assert_eq!(rig.claimed(), []);
+    rig.resolver.ingress(port(1).into(), solicitation, NOW);
+    assert_eq!(rig.claimed(), [B]);
+}
+
+#[test]
+fn a_router_that_goes_on_sending_requests_gets_the_reply_again() {
+    let mut rig = rig();
+    rig.request(3, IPV4, 0);
+    rig.reply(IPV4, A, 0);
+    assert_eq!(rig.request(3, IPV4, RETRY_MS - 1), None);
+    let reply = Reply(port(3), rig.reply_frame(IPV4, A));
+    assert_eq!(rig.request(3, IPV4, RETRY_MS), Some(reply));
+}

@@ -1,0 +1,114 @@
+//! OVN-Kubernetes' own flows for ARP and NDP, which steering replaces. They are planned if the gate
+//! is off and the bridge has no other manager. Outputs are in the order of newer releases: the
+//! default network first, or `NORMAL` or `FLOOD` first if that reaches the default network.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::flows::{
+    self, ARP_REQUEST, NEIGHBOR_ADVERTISEMENT, NEIGHBOR_SOLICITATION, ROUTER_ADVERTISEMENT, arp,
+    flow, icmpv6,
+};
+use crate::{
+    ids::OfPort,
+    model::topology::BridgeGroup,
+    openflow::{Action, Flow, Match},
+};
+
+/// The priority of the flow that sends all frames for the shared MAC to every router.
+const FAN_OUT_PRIORITY: u16 = 10;
+/// The priority of the flows that send broadcast ARP and multicast NA from the uplink to every
+/// router.
+const ANNOUNCEMENT_PRIORITY: u16 = 11;
+/// The priority of the flows that keep requests for the node's addresses from the followers.
+const NODE_ADDRESS_PRIORITY: u16 = 12;
+/// The priority of the flows that send RA and NA, which conntrack cannot track, to every router.
+/// They are in table 1, where the manager's flow of priority 50 sends IPv6.
+const UNTRACKED_PRIORITY: u16 = 14;
+
+/// The flows that hand ARP and NDP to every router. `followers` are in the order of the outputs.
+///
+/// The bridge of a separate uplink has no default network. It gets no flows for requests and
+/// announcements, and all its routers count as user-defined.
+pub(super) fn fan_out(group: &BridgeGroup, followers: &BTreeSet<OfPort>) -> Vec<Flow> {
+    let source = group.source.ofport;
+    let user_defined: Vec<Action> = if is_default(group) {
+        followers.iter().copied().map(output).collect()
+    } else {
+        all_routers(source, followers).collect()
+    };
+    let to_bridge = Match {
+        dl_vlan: group.gateway_vlan,
+        dl_dst: Some(group.bridge_mac),
+        ..Match::default()
+    };
+    let outputs = all_routers(source, followers).chain([Action::Normal]);
+    let mut flows = vec![flow(FAN_OUT_PRIORITY, to_bridge, outputs.collect())];
+    if is_default(group) {
+        flows.extend(announcements(group, &user_defined));
+        flows.extend(node_addresses(group));
+    }
+    flows.extend(untracked(group, &user_defined));
+    flows
+}
+
+/// Whether the group's source is the default network's router.
+pub(super) const fn is_default(group: &BridgeGroup) -> bool {
+    group.source.network.is_none()
+}
+
+fn output(port: OfPort) -> Action {
+    Action::Output(port.into())
+}
+
+fn all_routers(source: OfPort, followers: &BTreeSet<OfPort>) -> impl Iterator<Item = Action> {
+    let ports = std::iter::once(source).chain(followers.iter().copied());
+    ports.map(output)
+}
+
+/// The fan-out of broadcast ARP and multicast NA from the uplink. OVN-Kubernetes has none for
+/// secondary localnet ports.
+fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item = Flow> {
+    let actions = [&[Action::Normal], user_defined].concat();
+    let matches = flows::announcements(group, &group.uplink);
+    matches
+        .filter(|_| !user_defined.is_empty())
+        .map(move |matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))
+}
+
+/// The flows for requests for the node's addresses, from any port and to any MAC.
+fn node_addresses(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
+    let addresses: BTreeSet<IpAddr> = group.node_addresses.iter().copied().collect();
+    let in_gateway_vlan = Match {
+        dl_vlan: group.gateway_vlan,
+        ..Match::default()
+    };
+    addresses.into_iter().filter_map(move |address| {
+        let matches = match address {
+            IpAddr::V4(address) if group.ipv4 => Match {
+                arp_op: Some(ARP_REQUEST),
+                arp_tpa: Some(address),
+                ..arp(&in_gateway_vlan)
+            },
+            IpAddr::V6(address) if group.ipv6 => Match {
+                nd_target: Some(address),
+                ..icmpv6(&in_gateway_vlan, NEIGHBOR_SOLICITATION)
+            },
+            _ => return None,
+        };
+        let actions = vec![output(group.source.ofport), Action::Normal];
+        Some(flow(NODE_ADDRESS_PRIORITY, matches, actions))
+    })
+}
+
+fn untracked(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item = Flow> {
+    let actions = [&[Action::Flood], user_defined].concat();
+    let types = [ROUTER_ADVERTISEMENT, NEIGHBOR_ADVERTISEMENT].into_iter();
+    types.filter(|_| group.ipv6).map(move |icmpv6_type| {
+        let matches = icmpv6(&Match::default(), icmpv6_type);
+        let untracked = flow(UNTRACKED_PRIORITY, matches, actions.clone());
+        Flow {
+            table: 1,
+            ..untracked
+        }
+    })
+}

@@ -1,0 +1,186 @@
+//! The flows for ARP requests and NS, and the leases by which a running agent takes them over.
+//!
+//! ```text
+//! table 0   priority 16  broadcast ARP request from the uplink      NORMAL, tables 56 and 57
+//!           priority 15  request of the source, the host, outside   NORMAL
+//!           priority 14  any other request from the shared MAC      tables 54 and 55
+//! table 54  RESOLVER_LEASE, if it is held                           set the mark
+//! table 55  priority 2   the mark is set                            packet-in, and nothing else
+//!           priority 1   all else                                   learn the reply's way, packet-in, NORMAL
+//! table 56  BROADCAST_LEASE, if it is held                          set the mark
+//! table 57  the mark is set                                         packet-in
+//! table 58  a packet-out of the agent                               learn a lease
+//! ```
+//!
+//! No flow names a follower, so their number does not depend on the networks.
+
+use std::collections::BTreeSet;
+
+use super::{
+    flows::{
+        ARP_REQUEST, BROADCAST_METER, NEIGHBOR_SOLICITATION, RELAYED_BYTES, REPLIES_TABLE, arp,
+        arriving, flow, icmpv6, packet_in,
+    },
+    host_port,
+};
+use crate::{
+    ids::Mac,
+    model::topology::BridgeGroup,
+    openflow::{Action, Cookie, Flow, LearnReply, Lease, Match, Port, Request},
+};
+
+/// The priority of the flows for the followers' requests: directly above the flows that shadow the
+/// fan-out.
+const FOLLOWER_PRIORITY: u16 = 14;
+const EXEMPT_PRIORITY: u16 = 15;
+const BROADCAST_PRIORITY: u16 = 16;
+
+/// Controller ID for copies of the followers' requests that the bridge sends itself, while the
+/// agent has no lease.
+pub const CONTROLLER_ID: u16 = 0x6e73;
+/// Controller ID for the followers' requests that go to the agent alone.
+#[doc(hidden)]
+pub const RESOLVER_CONTROLLER_ID: u16 = 0x6e75;
+/// The hard timeout of a learnt flow for replies, in seconds. It exceeds the datapath's `max-idle`
+/// (10 s), because a repeated request renews the flow only if the datapath has forgotten the last
+/// request.
+const REPLY_TIMEOUT: u16 = 12;
+/// The cookie of the learnt flows for replies: `neig` in ASCII, like the upper half of all our cookies.
+const REPLIES_COOKIE: Cookie = Cookie(0x6e65_6967 << 32);
+
+/// Seconds that a lease outlasts the agent.
+const LEASE_TIMEOUT: u16 = 2;
+/// While the agent holds this lease, the followers' requests go to the agent alone.
+#[doc(hidden)]
+pub const RESOLVER_LEASE: Lease = Lease {
+    table: 54,
+    // `neigrslv`
+    cookie: Cookie(0x6e65_6967_7273_6c76),
+    hard_timeout: LEASE_TIMEOUT,
+};
+/// While the agent holds this lease, broadcast ARP requests from the uplink make packet-ins. The agent needs them only if no
+/// eBPF program reports changed MACs.
+#[doc(hidden)]
+pub const BROADCAST_LEASE: Lease = Lease {
+    table: 56,
+    // `neigbcst`
+    cookie: Cookie(0x6e65_6967_6263_7374),
+    hard_timeout: LEASE_TIMEOUT,
+};
+const REQUESTS_TABLE: u8 = 55;
+const BROADCASTS_TABLE: u8 = 57;
+/// The table whose flows learn the leases. So no lease exists on a bridge without our flows, on which it would keep
+/// a starting ovnkube-node from installing its port security.
+const RENEWAL_TABLE: u8 = 58;
+
+/// The table and the frame of the packet-out that takes or renews a lease.
+#[doc(hidden)]
+#[must_use]
+pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
+    let mut frame = [0; 42];
+    // ARP for Ethernet and IPv4, whose operation selects the lease.
+    frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, lease.table]);
+    (RENEWAL_TABLE, frame)
+}
+
+/// The flows for a group's ARP requests and NS, and for renewing the leases.
+pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {
+    let mut flows = vec![renewal_flow(RESOLVER_LEASE)];
+    if group.ipv4 {
+        let request = Match {
+            arp_op: Some(ARP_REQUEST),
+            ..arp(&Match::default())
+        };
+        flows.extend(from_node(group, Request::Arp, &request));
+        flows.extend(broadcasts(group));
+    }
+    if group.ipv6 {
+        let request = icmpv6(&Match::default(), NEIGHBOR_SOLICITATION);
+        flows.extend(from_node(group, Request::Ndp, &request));
+    }
+    flows
+}
+
+/// The flows for one IP family's requests from the shared MAC. Hosts outside can forge that MAC, so
+/// the ingress ports are exempt, like the source and the host.
+fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow> {
+    let from = |in_port| Match {
+        in_port,
+        dl_src: Some(group.bridge_mac),
+        ..matches.clone()
+    };
+    let to_tables = [RESOLVER_LEASE.table, REQUESTS_TABLE].map(Action::Resubmit);
+    let to_agent = |id| Action::Controller {
+        id,
+        max_len: RELAYED_BYTES,
+    };
+    let learn = Action::Learn(LearnReply {
+        request,
+        table: REPLIES_TABLE,
+        cookie: REPLIES_COOKIE,
+        hard_timeout: REPLY_TIMEOUT,
+    });
+    // An agent without the lease still hands the reply to all waiting followers; the learnt flow
+    // serves only the last one.
+    let by_itself = vec![learn, to_agent(CONTROLLER_ID), Action::Normal];
+    let mut flows = vec![
+        flow(FOLLOWER_PRIORITY, from(None), to_tables.into()),
+        in_table(
+            REQUESTS_TABLE,
+            2,
+            Lease::held(matches.clone()),
+            vec![to_agent(RESOLVER_CONTROLLER_ID)],
+        ),
+        in_table(REQUESTS_TABLE, 1, matches.clone(), by_itself),
+    ];
+    let exempt = exempt_ports(group).into_iter();
+    flows.extend(exempt.map(|port| flow(EXEMPT_PRIORITY, from(Some(port)), vec![Action::Normal])));
+    flows
+}
+
+/// The ports whose requests never depend on the agent.
+fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
+    let ingress = group.ingress_ports().map(|port| port.ofport.into());
+    let node = [
+        group.source.ofport.into(),
+        host_port(&group.host),
+        Port::Local,
+    ];
+    ingress.chain(node).collect()
+}
+
+/// The flows for broadcast ARP requests from the uplink. These make packet-ins only under
+/// [`BROADCAST_LEASE`]: most are between other hosts, and each packet-in is an upcall.
+fn broadcasts(group: &BridgeGroup) -> [Flow; 3] {
+    let request = Match {
+        arp_op: Some(ARP_REQUEST),
+        ..arp(&arriving(group, &group.uplink, Mac::BROADCAST))
+    };
+    // `NORMAL` comes first, so that no receiver gets the lease's mark.
+    let actions = vec![
+        Action::Normal,
+        Action::Resubmit(BROADCAST_LEASE.table),
+        Action::Resubmit(BROADCASTS_TABLE),
+    ];
+    let held = Lease::held(arp(&Match::default()));
+    [
+        flow(BROADCAST_PRIORITY, request, actions),
+        in_table(BROADCASTS_TABLE, 1, held, vec![packet_in(BROADCAST_METER)]),
+        renewal_flow(BROADCAST_LEASE),
+    ]
+}
+
+fn renewal_flow(lease: Lease) -> Flow {
+    let matches = Match {
+        arp_op: Some(lease.table.into()),
+        ..arp(&Match::default())
+    };
+    in_table(RENEWAL_TABLE, 1, matches, vec![lease.into()])
+}
+
+fn in_table(table: u8, priority: u16, matches: Match, actions: Vec<Action>) -> Flow {
+    Flow {
+        table,
+        ..flow(priority, matches, actions)
+    }
+}

@@ -1,0 +1,70 @@
+//! Plans on nodes of OVN-Kubernetes that were recorded.
+
+use super::{golden::render, *};
+use crate::fixtures::Recorded;
+
+#[test]
+fn plans_on_recorded_nodes_are_as_they_were_reviewed() {
+    for (name, node) in Recorded::ALL {
+        assert!(node.rows().unreadable.is_empty());
+        let mut text = String::new();
+        for group in &node.topology().groups {
+            for (what, install) in [
+                ("overlay", Install::Overlay),
+                ("complete", Install::Complete),
+            ] {
+                let title = format!("{}, {what}", group.bridge);
+                render(&mut text, &title, &plan(group, on(), install));
+            }
+        }
+        insta::assert_snapshot!(format!("recorded_{name}"), text);
+    }
+}
+
+#[test]
+fn an_overlay_fits_ovnkube_beside_egress_ips_in_local_mode_and_on_a_vlan() {
+    for (node, vlan) in [
+        (Recorded::EGRESS_IP, 0),
+        (Recorded::LOCAL_GATEWAY, 0),
+        (Recorded::VLAN, 100),
+        (Recorded::SCAN_LIMIT, 0),
+    ] {
+        let group = &node.topology().groups[0];
+        let plan = plan(group, on(), Install::Overlay);
+        let observed = node.observed(&plan);
+        assert!(crate::steering::plan::manager_flows(&observed.flows).is_some());
+        assert_eq!(
+            crate::steering::plan::foreign_gate(&plan, &observed.flows),
+            [""; 0]
+        );
+        assert!(!crate::steering::plan::is_steered_by_others(
+            &observed.flows
+        ));
+        let no_flood = observed.ports.iter().filter(|port| port.no_flood);
+        assert_eq!(plan.no_flood, no_flood.map(|port| port.ofport).collect());
+        assert_eq!(plan.static_fdb.unwrap().vlan, vlan);
+        for port in group.ingress_ports() {
+            let from = format!("in_port={},", port.ofport);
+            let mut steering = plan.flows.iter().filter(|flow| is_steering(flow));
+            assert!(
+                steering.any(|flow| flow.to_string().contains(&from)),
+                "{from}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_upgrade_replaces_the_flows_from_outside_in_place_and_deletes_those_of_each_follower() {
+    for (node, released) in Recorded::UPGRADED {
+        let group = &node.topology().groups[0];
+        let plan = plan(group, on(), Install::Overlay);
+        let mut installed = node.observed(&plan).flows;
+        let released = crate::openflow::parse_dump(released).unwrap();
+        installed.extend(released);
+        let changes = crate::steering::plan::diff(&plan.flows, &installed);
+        assert_eq!(changes.foreign, []);
+        assert_eq!(changes.delete.len(), 2 * group.followers.len());
+        assert!(changes.delete.iter().all(|flow| flow.priority == 14));
+    }
+}

@@ -1,0 +1,176 @@
+//! The flows of redirects.
+//!
+//! A packet to an old MAC takes a flow in table 0 once. That flow looks it up in [`TABLE`], which may rewrite the MAC, and
+//! then in table 0 again, so that the manager's flows handle it as usual.
+//!
+//! Packets that are not a router's must not reach [`TABLE`]. A lookup there makes Open vSwitch match their destination
+//! address in the datapath flow, so the host's tunnels would need one for each other node.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv6Addr},
+};
+
+use super::Redirect;
+use crate::{
+    ids::Mac,
+    model::topology::{BridgeGroup, Prefix},
+    openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
+    steering::plan::host_port,
+};
+
+/// The cookie of redirect flows: `neigrdir` in ASCII. Its upper half is that of all our cookies.
+pub const COOKIE: Cookie = Cookie(0x6e65_6967_7264_6972);
+/// The OpenFlow table whose flows rewrite the destination MAC.
+pub const TABLE: u8 = 53;
+/// The interval at which the agent rewrites redirect flows so that they do not time out, ms.
+pub const RENEW_MS: u64 = 1_000;
+/// The hard timeout of a redirect's flows, s. It is short, because a dead agent would not notice
+/// that the address moves back.
+const HARD_TIMEOUT: u16 = 5;
+/// The hard timeout of the flows that exempt packets from a rewrite, s. Flows expire one by one,
+/// and no rewrite may outlive its exemptions.
+const EXEMPTION_TIMEOUT: u16 = HARD_TIMEOUT + 1;
+
+/// The priority of the flows in table 0 that lead to [`TABLE`]: above all flows of OVN-Kubernetes
+/// (700 at most).
+const ENTRY_PRIORITY: u16 = 1_000;
+/// The priority of the flows in table 0 that keep other senders than routers out of [`TABLE`].
+const BYPASS_PRIORITY: u16 = ENTRY_PRIORITY + 1;
+const NDP_PRIORITY: u16 = 40;
+const ADDRESS_PRIORITY: u16 = 30;
+/// The priority of the flows that exempt on-link destinations from a next hop's rewrite.
+const ON_LINK_PRIORITY: u16 = 20;
+const ROUTED_PRIORITY: u16 = 10;
+
+const LINK_LOCAL: Prefix = Prefix {
+    address: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)),
+    length: 10,
+};
+/// The ICMPv6 types NS and NA. Like ARP they are not rewritten: they are meant for the MAC that
+/// they are sent to.
+const NDP_TYPES: [u8; 2] = [135, 136];
+
+/// The flows that implement a bridge's redirects; empty without redirects.
+#[must_use]
+pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlow> {
+    let mut flows = BTreeSet::new();
+    for redirect in redirects {
+        let protocol = match redirect.ip {
+            IpAddr::V4(_) => Protocol::Ip,
+            IpAddr::V6(_) => Protocol::Ipv6,
+        };
+        let rewrite = Rewrite::Destination(redirect.to);
+        for old in &redirect.from {
+            let to_old = Match {
+                dl_dst: Some(*old),
+                protocol: Some(protocol),
+                ..Match::default()
+            };
+            let from_router = Match {
+                dl_src: Some(group.bridge_mac),
+                dl_vlan: group.gateway_vlan,
+                ..to_old.clone()
+            };
+            flows.insert(RewriteFlow {
+                table: 0,
+                ..flow(ENTRY_PRIORITY, &from_router, None, Rewrite::Once(TABLE))
+            });
+            flows.extend(bypasses(group, protocol));
+            let address = Some(host(redirect.ip));
+            flows.insert(flow(ADDRESS_PRIORITY, &to_old, address, rewrite));
+            if redirect.routed.contains(old) {
+                flows.insert(flow(ROUTED_PRIORITY, &to_old, None, rewrite));
+                let exempt = not_routed(group, redirect.ip);
+                flows
+                    .extend(exempt.map(|prefix| {
+                        flow(ON_LINK_PRIORITY, &to_old, Some(prefix), Rewrite::Keep)
+                    }));
+            }
+        }
+    }
+    if !flows.is_empty() {
+        flows.extend(ndp().map(|matches| flow(NDP_PRIORITY, &matches, None, Rewrite::Keep)));
+    }
+    flows
+}
+
+impl Redirect {
+    /// The old MACs that this redirect rewrites in packets to `address`, if routers send those
+    /// packets to the redirected neighbour.
+    #[must_use]
+    pub fn rewritten(&self, group: &BridgeGroup, address: IpAddr) -> BTreeSet<Mac> {
+        let is_exempt = not_routed(group, self.ip).any(|prefix| prefix.contains(address));
+        if address == self.ip {
+            self.from.clone()
+        } else if is_exempt || address.is_ipv4() != self.ip.is_ipv4() {
+            BTreeSet::new()
+        } else {
+            self.routed.clone()
+        }
+    }
+}
+
+/// The destinations in the IP family of `next_hop` that routers reach directly.
+fn not_routed(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item = Prefix> {
+    let on_link = &group.on_link;
+    let subnets = || {
+        on_link
+            .networks()
+            .chain(on_link.masquerade())
+            .chain([LINK_LOCAL])
+    };
+    let outside = on_link.next_hops();
+    let outside = outside.filter(move |hop| !subnets().any(|subnet| subnet.contains(*hop)));
+    let all = subnets().chain(outside.map(host));
+    all.filter(move |prefix| prefix.address.is_ipv4() == next_hop.is_ipv4())
+}
+
+/// The flows that exempt packets from the host and from outside. The host shares the routers' MAC
+/// but has its own neighbour table, and hosts outside can forge that MAC.
+fn bypasses(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = RewriteFlow> {
+    let ports = group.ingress_ports().map(|port| port.ofport.into());
+    let ports = ports.chain([host_port(&group.host)]);
+    ports.map(move |port| RewriteFlow {
+        table: 0,
+        priority: BYPASS_PRIORITY,
+        // Without the old MAC, so that the number of these flows does not grow with the redirects.
+        matches: Match {
+            in_port: Some(port),
+            dl_src: Some(group.bridge_mac),
+            dl_vlan: group.gateway_vlan,
+            protocol: Some(protocol),
+            ..Match::default()
+        },
+        destination: None,
+        action: Rewrite::Once(0),
+        hard_timeout: EXEMPTION_TIMEOUT,
+    })
+}
+
+fn ndp() -> [Match; 2] {
+    NDP_TYPES.map(|kind| Match {
+        protocol: Some(Protocol::Icmp6),
+        icmpv6_type: Some(kind),
+        ..Match::default()
+    })
+}
+
+const fn host(address: IpAddr) -> Prefix {
+    let length = if address.is_ipv4() { 32 } else { 128 };
+    Prefix { address, length }
+}
+
+fn flow(priority: u16, matches: &Match, to: Option<Prefix>, action: Rewrite) -> RewriteFlow {
+    RewriteFlow {
+        table: TABLE,
+        priority,
+        matches: matches.clone(),
+        destination: to.map(|prefix| (prefix.network().address, prefix.length)),
+        action,
+        hard_timeout: match action {
+            Rewrite::Keep => EXEMPTION_TIMEOUT,
+            _ => HARD_TIMEOUT,
+        },
+    }
+}

@@ -1,0 +1,411 @@
+//! Redirects of a recorded node, judged by where their flows send packets.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    sync::{Arc, LazyLock},
+};
+
+use super::{machine::*, *};
+use crate::{
+    base::time::Millis,
+    fixtures::Recorded,
+    ids::Mac,
+    model::{
+        frames::{Message, Neighbour},
+        topology::{BridgeGroup, OnLink, Prefix},
+    },
+    openflow::{Port, Protocol, Rewrite, RewriteFlow},
+};
+
+pub(super) const GATEWAY: &str = "172.18.0.1";
+pub(super) const SECOND_GATEWAY: &str = "172.18.0.2";
+pub(super) const HOST: &str = "172.18.0.9";
+pub(super) const OTHER_HOST: &str = "172.18.0.10";
+pub(super) const REMOTE: &str = "198.51.100.7";
+const GATEWAY6: &str = "fe80::1";
+pub(super) const HOST6: &str = "fd00:172:18::9";
+/// A next hop outside the port's networks.
+const FAR_GATEWAY: &str = "10.0.0.1";
+const A: Mac = mac(1);
+const B: Mac = mac(2);
+const C: Mac = mac(3);
+
+pub(super) static GROUP: LazyLock<BridgeGroup> = LazyLock::new(|| {
+    let networks = ["172.18.0.3/16", "fd00:172:18::3/64"].map(|it| it.parse().unwrap());
+    let hops = [
+        GATEWAY,
+        SECOND_GATEWAY,
+        GATEWAY6,
+        FAR_GATEWAY,
+        "169.254.0.4",
+    ]
+    .map(ip);
+    let on_link = OnLink::new(networks, hops).with_masquerade(["169.254.0.0/17".parse().unwrap()]);
+    BridgeGroup {
+        on_link: Arc::new(on_link),
+        ..Recorded::VLAN.topology().groups.remove(0)
+    }
+});
+
+pub(super) const fn mac(last: u8) -> Mac {
+    Mac([2, 0xaa, 0, 0, 0, last])
+}
+
+pub(super) fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+fn frame(address: &str, mac: Mac) -> Vec<u8> {
+    Neighbour::answer(&GROUP, ip(address), mac)
+        .to_frame()
+        .unwrap()
+}
+
+/// A source and a follower with their rows, and the redirects.
+#[derive(Default)]
+pub(super) struct Node {
+    pub(super) rows: BTreeMap<IpAddr, [Option<Mac>; 2]>,
+    statics: BTreeSet<IpAddr>,
+    pub(super) redirects: Redirects,
+    pub(super) routing: Routing,
+    now: Millis,
+    ends: Vec<End>,
+}
+
+impl Node {
+    pub(super) fn with(rows: &[(&str, Mac)]) -> Self {
+        Self {
+            rows: rows
+                .iter()
+                .map(|(at, mac)| (ip(at), [Some(*mac); 2]))
+                .collect(),
+            // As on every node.
+            statics: [ip("169.254.0.4")].into(),
+            ..Self::default()
+        }
+    }
+
+    fn update(&mut self, announcements: &[Announcement]) {
+        let rows = |ip| {
+            let rows = self.rows.get(&ip).copied().unwrap_or_default();
+            Bindings {
+                source: rows[0],
+                macs: rows.into_iter().flatten().collect(),
+                is_static: self.statics.contains(&ip),
+            }
+        };
+        let events = self
+            .redirects
+            .update(&GROUP, &self.routing, announcements, rows, self.now);
+        self.ends.extend(events.iter().filter_map(|it| it.end));
+    }
+
+    fn receive(&mut self, frame: &[u8]) {
+        self.update(Announcement::parse(frame).as_slice());
+    }
+
+    pub(super) fn announce(&mut self, address: &str, mac: Mac) {
+        self.receive(&frame(address, mac));
+    }
+
+    pub(super) fn set_rows(&mut self, address: &str, rows: [Option<Mac>; 2]) {
+        self.rows.insert(ip(address), rows);
+        self.update(&[]);
+    }
+
+    pub(super) fn wait(&mut self, ms: u64) {
+        self.now = self.now.after(ms);
+        self.update(&[]);
+    }
+
+    pub(super) fn read_counters(&mut self, in_use: &[Mac]) {
+        self.redirects
+            .count_packets(&in_use.iter().copied().collect());
+        self.wait(RENEW_MS);
+    }
+
+    pub(super) fn flows(&self) -> BTreeSet<RewriteFlow> {
+        flows(&GROUP, &self.redirects.active())
+    }
+
+    /// The MAC with which a router's packet reaches the manager's flows.
+    pub(super) fn send(&self, to: &str, mac: Mac) -> Mac {
+        self.send_from(GROUP.source.ofport.into(), to, mac)
+    }
+
+    fn send_from(&self, port: Port, to: &str, mut mac: Mac) -> Mac {
+        let (flows, to) = (self.flows(), ip(to));
+        let protocol = if to.is_ipv4() {
+            Protocol::Ip
+        } else {
+            Protocol::Ipv6
+        };
+        let lookup = |table, mac| {
+            let matching = flows.iter().filter(|flow| {
+                let it = &flow.matches;
+                let is_in = |(address, length)| Prefix { address, length }.contains(to);
+                flow.table == table
+                    && it.in_port.is_none_or(|it| it == port)
+                    && it.dl_dst.is_none_or(|it| it == mac)
+                    && it.protocol.is_none_or(|it| it == protocol)
+                    && flow.destination.is_none_or(is_in)
+            });
+            let highest = matching.clone().map(|it| it.priority).max()?;
+            let actions = matching
+                .filter(|it| it.priority == highest)
+                .map(|it| it.action);
+            let actions = BTreeSet::from_iter(actions);
+            assert_eq!(actions.len(), 1, "the switch may choose any of {actions:?}");
+            actions.first().copied()
+        };
+        match lookup(0, mac) {
+            None | Some(Rewrite::Once(0)) => {}
+            Some(Rewrite::Once(TABLE)) => match lookup(TABLE, mac) {
+                Some(Rewrite::Destination(new)) => mac = new,
+                Some(Rewrite::Keep) | None => {}
+                Some(Rewrite::Once(_)) => panic!("a resubmit from table {TABLE} may loop"),
+            },
+            Some(other) => panic!("{other:?} in table 0 keeps the packet from the manager's flows"),
+        }
+        mac
+    }
+}
+
+#[test]
+fn only_packets_for_the_address_that_has_moved_are_redirected() {
+    let mut node = Node::with(&[(HOST, A), (OTHER_HOST, A), (GATEWAY, A), (HOST6, A)]);
+    node.announce(HOST, B);
+    assert_eq!(node.send(HOST, A), B);
+    for stays in [OTHER_HOST, GATEWAY, REMOTE, HOST6] {
+        assert_eq!(node.send(stays, A), A, "{stays}");
+    }
+    assert_eq!(node.send(HOST, C), C);
+    for port in [Port::Local, GROUP.uplink.ofport.into()] {
+        assert_eq!(node.send_from(port, HOST, A), A, "{port}");
+    }
+}
+
+#[test]
+fn a_next_hop_takes_along_what_is_routed_in_its_family_and_nothing_on_link() {
+    let mut node = Node::with(&[(GATEWAY, A), (GATEWAY6, A), (HOST, A), (SECOND_GATEWAY, C)]);
+    node.announce(GATEWAY, B);
+    assert_eq!([GATEWAY, REMOTE].map(|it| node.send(it, A)), [B; 2]);
+    for stays in [HOST, "169.254.0.2", FAR_GATEWAY, "2001:db8::7"] {
+        assert_eq!(node.send(stays, A), A, "{stays}");
+    }
+    node.announce(GATEWAY6, B);
+    assert_eq!([GATEWAY6, "2001:db8::7"].map(|it| node.send(it, A)), [B; 2]);
+    assert_eq!([HOST6, "fe80::2"].map(|it| node.send(it, A)), [A; 2]);
+}
+
+#[test]
+fn a_redirect_names_the_packets_that_its_flows_rewrite() {
+    let mut node = Node::with(&[(GATEWAY, A)]);
+    node.announce(GATEWAY, B);
+    let [redirect] = node.redirects.active().try_into().unwrap();
+    for address in [GATEWAY, REMOTE, HOST, FAR_GATEWAY, "2001:db8::7"] {
+        let is_named = redirect.rewritten(&GROUP, ip(address)).contains(&A);
+        assert_eq!(is_named, node.send(address, A) == B, "{address}");
+    }
+}
+
+#[test]
+fn routed_packets_stay_while_another_next_hop_may_be_at_the_old_mac() {
+    let mut node = Node::with(&[(GATEWAY, A), (SECOND_GATEWAY, A)]);
+    node.announce(GATEWAY, B);
+    assert_eq!([GATEWAY, REMOTE].map(|it| node.send(it, A)), [B, A]);
+    node.announce(SECOND_GATEWAY, B);
+    assert_eq!(node.send(REMOTE, A), B, "both have moved to one MAC");
+    node.announce(SECOND_GATEWAY, C);
+    assert_eq!(node.send(REMOTE, A), A);
+
+    let mut node = Node::with(&[(GATEWAY, A)]);
+    node.announce(GATEWAY, B);
+    node.announce(SECOND_GATEWAY, A);
+    assert_eq!(node.send(REMOTE, A), A, "routers are about to learn it");
+
+    let mut node = Node::with(&[(GATEWAY, A)]);
+    node.statics.insert(ip(SECOND_GATEWAY));
+    node.announce(GATEWAY, B);
+    assert_eq!(node.send(REMOTE, A), A, "its static MAC is not known");
+}
+
+#[test]
+fn addresses_may_swap_their_macs_move_on_and_move_back() {
+    let mut node = Node::with(&[(HOST, A), (OTHER_HOST, B)]);
+    node.announce(HOST, B);
+    node.announce(OTHER_HOST, A);
+    assert_eq!([A, B].map(|it| node.send(HOST, it)), [B; 2]);
+    assert_eq!([A, B].map(|it| node.send(OTHER_HOST, it)), [A; 2]);
+    for next in [C, A] {
+        node.announce(HOST, next);
+        node.set_rows(HOST, [Some(B), Some(A)]);
+        assert_eq!([A, B, next].map(|it| node.send(HOST, it)), [next; 3]);
+    }
+    assert_eq!(node.ends, []);
+}
+
+#[test]
+fn a_redirect_ends_once_all_rows_have_followed_and_no_packet_needs_it() {
+    let mut node = Node::with(&[(HOST, A)]);
+    node.announce(HOST, B);
+    node.set_rows(HOST, [Some(B), Some(A)]);
+    (0..20).for_each(|_| node.read_counters(&[]));
+    node.set_rows(HOST, [Some(B); 2]);
+    // ovn-controller is behind.
+    (0..20).for_each(|_| node.read_counters(&[A]));
+    (0..2).for_each(|_| node.read_counters(&[C]));
+    assert_eq!(node.send(HOST, A), B);
+    node.read_counters(&[]);
+    assert_eq!((node.flows().len(), &*node.ends), (0, &[End::Followed][..]));
+    assert_eq!(node.redirects.next_deadline(), None);
+}
+
+#[test]
+fn a_redirect_times_out_soon_if_ovn_does_not_learn_the_mac_and_later_in_any_case() {
+    for (source, life) in [(A, UNCONFIRMED_MS), (B, MAX_LIFE_MS)] {
+        let mut node = Node::with(&[(HOST, A)]);
+        node.announce(HOST, B);
+        node.set_rows(HOST, [Some(source), Some(A)]);
+        assert_eq!(node.redirects.next_deadline(), Some(Millis(life)));
+        node.wait(life - 1);
+        assert_eq!(node.send(HOST, A), B);
+        node.wait(1);
+        assert_eq!(node.ends, [End::Timeout]);
+    }
+}
+
+#[test]
+fn a_move_that_only_ovn_has_seen_ends_the_redirect() {
+    for rows in [[Some(A); 2], [Some(C), Some(A)], [None, Some(C)]] {
+        let mut node = Node::with(&[(HOST, A)]);
+        node.announce(HOST, B);
+        node.set_rows(HOST, [Some(B), Some(A)]);
+        node.set_rows(HOST, rows);
+        assert_eq!(node.ends, [End::Superseded], "{rows:?}");
+    }
+}
+
+#[test]
+fn a_disputed_address_is_left_to_the_rows_until_it_is_steady() {
+    let mut node = Node::with(&[(HOST, A)]);
+    for turn in 0..1_000 {
+        let mac = [B, A][turn % 2];
+        node.announce(HOST, mac);
+        node.set_rows(HOST, [Some(mac); 2]);
+        assert_eq!(node.flows().is_empty(), turn >= 3, "{turn}");
+        node.wait(250);
+    }
+    assert_eq!(node.ends, [End::Flapping]);
+    let status = node.redirects.status();
+    assert_eq!((status.started, status.skipped), (3, 997));
+    node.wait(60_000);
+    node.announce(HOST, B);
+    assert_eq!(node.send(HOST, A), B);
+}
+
+#[test]
+fn hosts_cannot_take_the_room_of_a_next_hop_or_grow_the_tables() {
+    let mut node = Node::with(&[(GATEWAY, A)]);
+    let hosts = (0..2_000).map(|it| Ipv4Addr::from_bits(0xac12_1000 + it));
+    let frames = hosts.map(|host| {
+        node.rows.insert(host.into(), [Some(C); 2]);
+        Announcement::parse(&frame(&host.to_string(), B)).unwrap()
+    });
+    let frames: Vec<_> = frames.collect();
+    node.update(&frames);
+    assert_eq!(node.redirects.active().len(), MAX_HOST_REDIRECTS);
+    assert_eq!(node.redirects.movers(), MAX_MOVERS);
+    node.announce(GATEWAY, B);
+    assert_eq!(node.send(REMOTE, A), B);
+}
+
+#[test]
+fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
+    let request = |address| {
+        let request = Neighbour {
+            message: Message::ArpRequest,
+            ..Neighbour::answer(&GROUP, ip(address), B)
+        };
+        request.to_frame().unwrap()
+    };
+    let with = |address, at: usize, bytes: &[u8]| {
+        let mut frame = frame(address, B);
+        frame[at..at + bytes.len()].copy_from_slice(bytes);
+        frame
+    };
+    let starts = |frame: &[u8]| {
+        let addresses = [
+            HOST,
+            HOST6,
+            FAR_GATEWAY,
+            REMOTE,
+            "172.18.0.3",
+            "169.254.0.4",
+        ];
+        let mut node = Node::with(&addresses.map(|it| (it, A)));
+        node.receive(frame);
+        !node.flows().is_empty()
+    };
+    for good in [request(HOST), frame(HOST6, B), frame(FAR_GATEWAY, B)] {
+        assert!(starts(&good), "{good:x?}");
+    }
+    for (what, bad) in [
+        ("another VLAN", with(HOST, 15, &[7])),
+        ("another destination", with(HOST, 0, &C.0)),
+        ("a multicast source", with(HOST, 6, &[3])),
+        (
+            "the routers' MAC as source",
+            with(HOST, 6, &GROUP.bridge_mac.0),
+        ),
+        ("another hardware type", with(HOST, 19, &[6])),
+        ("a request from outside the network", request(FAR_GATEWAY)),
+        ("hop limit 254", with(HOST6, 25, &[254])),
+        ("ICMPv6 code 1", with(HOST6, 59, &[1])),
+        ("the option of an NS in an NA", with(HOST6, 82, &[1])),
+        ("a cut frame", frame(HOST6, B)[..86].to_vec()),
+        ("a remote address", frame(REMOTE, B)),
+        ("the node's address", frame("172.18.0.3", B)),
+        ("a masquerade address", frame("169.254.0.4", B)),
+        ("an address without a row", frame(OTHER_HOST, B)),
+        ("the known MAC", frame(HOST, A)),
+    ] {
+        assert!(!starts(&bad), "{what}");
+    }
+}
+
+#[test]
+fn no_redirect_leads_from_or_to_a_mac_that_is_no_hosts_or_past_a_static_binding() {
+    for odd in [Mac([3, 0, 0, 0, 0, 1]), Mac([0; 6]), GROUP.bridge_mac] {
+        let mut node = Node::with(&[(HOST, A), (GATEWAY, odd)]);
+        node.announce(GATEWAY, B);
+        node.announce(HOST, B);
+        let mut claim = frame(HOST, odd);
+        claim[6..12].copy_from_slice(&C.0);
+        node.receive(&claim);
+        assert_eq!(node.redirects.active(), [], "{odd}");
+    }
+    let mut node = Node::with(&[(HOST, A)]);
+    node.statics.insert(ip(HOST));
+    node.announce(HOST, B);
+    assert_eq!(node.redirects.active(), []);
+}
+
+#[test]
+fn an_event_is_a_sentence_and_one_of_a_newer_agent_is_read() {
+    let mut node = Node::with(&[(GATEWAY, A)]);
+    node.announce(GATEWAY, B);
+    assert_eq!(
+        node.redirects.active()[0].to_string(),
+        "packets to 172.18.0.1 and through it go to 02:aa:00:00:00:02 instead of 02:aa:00:00:00:01"
+    );
+    let mut json = serde_json::to_value(&node.redirects.withdraw()[0]).unwrap();
+    assert_eq!(
+        (&json["ip"], &json["end"]),
+        (&GATEWAY.into(), &"withdrawn".into())
+    );
+    json["end"] = "new".into();
+    let event: Event = serde_json::from_value(json).unwrap();
+    assert_eq!(event.end, Some(End::Unknown));
+}
