@@ -10,13 +10,13 @@ use std::{
 use serde::Serialize;
 
 use super::{
-    batch::{RowOperation, RowWrite},
-    clock::ServerClock,
+    binding_row::BindingRow,
+    binding_write::{RowOperation, RowWrite},
     decide::{Ages, Need, Times, decide},
-    group::{GroupMembers, Member},
     machine::Settings,
-    rows::BindingRow,
-    types::{Reason, Skip, SourceBinding, StoredRow},
+    members::{GroupMembers, Member},
+    reasons::{Reason, Skip, SourceBinding, StoredRow},
+    server_clock::ServerClock,
 };
 use crate::{base::time::Now, ids::Mac};
 

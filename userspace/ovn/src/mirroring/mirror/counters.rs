@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
-use super::types::{Reason, Skip};
+use super::reasons::{Reason, Skip};
 use crate::mirroring::writer::Errors;
 
 /// A counter for each value of `K`.

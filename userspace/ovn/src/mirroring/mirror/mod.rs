@@ -13,40 +13,40 @@
 //!    enough, with [`Mirror::remove`]) and [`Mirror::synced`].
 
 mod admission;
-mod batch;
-mod clock;
+mod awaited_rows;
+mod binding_row;
+mod binding_store;
+mod binding_write;
 mod compare;
 mod counters;
 mod decide;
-mod group;
-mod holds;
+mod mac_flaps;
 mod machine;
+mod members;
 mod mode;
-mod moves;
 mod pace;
 mod queue;
-mod requests;
+mod reasons;
+mod repair_holds;
 mod router_rows;
-mod rows;
-mod table;
-mod types;
+mod server_clock;
 
 #[cfg(test)]
 mod proptests;
 
-pub use batch::{Batch, RowOperation, RowWrite};
-pub use clock::{ClockState, ServerClock};
+pub(crate) use binding_row::logical_port;
+pub use binding_row::{BindingRow, COLUMNS, RowSkip, TABLE};
+pub(crate) use binding_store::Table;
+pub use binding_write::{Batch, RowOperation, RowWrite};
 pub use compare::{Compared, RowState, compare, recompute};
 pub use counters::{BadRows, Counters, Counts, Histogram};
-pub use group::{GroupMembers, Member, Recipients};
+pub use mac_flaps::Moving;
 pub use machine::{Mirror, NextHopMoved, Settings, Status};
+pub use members::{GroupMembers, Member, Recipients};
 pub use mode::{AUTO_MAX_ROWS, MirrorTo, Mode, ModeStatus, RequestDrops};
-pub use moves::Moving;
 pub use queue::QueueDepth;
+pub use reasons::{Reason, Skip};
 pub(crate) use router_rows::RouterRows;
-pub(crate) use rows::logical_port;
-pub use rows::{BindingRow, COLUMNS, RowSkip, TABLE};
-pub(crate) use table::Table;
-pub use types::{Reason, Skip};
+pub use server_clock::{ClockState, ServerClock};
 
 pub use crate::released::mirror::*;

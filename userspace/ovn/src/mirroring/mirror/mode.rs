@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::group::Recipients;
+use super::members::Recipients;
 use crate::base::time::Millis;
 
 /// `--mirror auto` gives every follower every neighbour up to so many rows.

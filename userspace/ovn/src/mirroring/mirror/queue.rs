@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::types::{Reason, Slot};
+use super::reasons::{Reason, Slot};
 use crate::base::time::Millis;
 
 /// Why a neighbour's rows are to be evaluated.

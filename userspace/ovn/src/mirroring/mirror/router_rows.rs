@@ -3,8 +3,8 @@
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use super::{
-    table::Table,
-    types::{Key, Slot},
+    binding_store::Table,
+    reasons::{Key, Slot},
 };
 use crate::{ids::Mac, ovsdb::Uuid};
 

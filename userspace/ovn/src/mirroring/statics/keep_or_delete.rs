@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use super::{
     Mode, Owner, Reason, RowWrite, StaticRow, Treatment,
-    claims::Wanted,
-    ports::{Key, PortId},
+    address_claims::Wanted,
+    known_ports::{Key, PortId},
     wanted::BridgeBindings,
 };
 use crate::{

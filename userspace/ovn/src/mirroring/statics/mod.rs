@@ -18,46 +18,46 @@
 //! 5. A lost connection is [`StaticBindings::disconnected`]; then again rows (what differs from before
 //!    is enough) and [`StaticBindings::synced`].
 
-mod batch;
-mod claims;
+mod address_claims;
 mod confirm;
-mod counters;
-mod earlier;
-mod failover;
 mod keep_or_delete;
+mod known_ports;
 mod machine;
 mod mark;
 mod masquerade;
-mod ports;
+mod node_failover;
 mod recompute;
-mod rows;
+mod static_row;
+mod static_write;
 mod strategy;
 mod targets;
+mod unmarked_rows;
 mod wanted;
 mod warning;
+mod write_counters;
 
 #[cfg(test)]
 mod proptests;
 #[cfg(test)]
 mod tests;
 
-pub use batch::{Batch, Reason, RowOperation, RowWrite};
-pub use claims::Wanted;
+pub use address_claims::Wanted;
 #[doc(hidden)]
 pub use confirm::Confirmations;
-pub use counters::{Counters, Writes};
-pub use earlier::claim_earlier;
-pub use failover::{Failover, Failovers, Probe, Step};
 #[cfg(test)]
 pub(crate) use keep_or_delete::Known;
 pub use machine::{InTheWay, Mode, Settings, StaticBindings, Status};
 pub use mark::{Owner, marked_mac, marked_uuid};
 pub use masquerade::Masquerade;
+pub use node_failover::{Failover, Failovers, Probe, Step};
 pub use recompute::{in_the_way, recompute};
-pub use rows::{COLUMNS, StaticRow, TABLE};
+pub use static_row::{COLUMNS, StaticRow, TABLE};
+pub use static_write::{Batch, Reason, RowOperation, RowWrite};
 pub use strategy::{BOUND, Strategy, Why, northd_version, rows_wanted, strategy};
 pub use targets::{Target, Treatment, targets};
+pub use unmarked_rows::claim_earlier;
 pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, wanted};
 pub use warning::Warning;
+pub use write_counters::{Counters, Writes};
 
 pub use crate::released::statics::*;

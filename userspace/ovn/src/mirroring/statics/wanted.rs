@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     Masquerade, Strategy,
-    claims::{Claims, Wanted},
+    address_claims::{Claims, Wanted},
     warning::Warning,
 };
 use crate::{

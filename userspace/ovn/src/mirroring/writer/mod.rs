@@ -8,13 +8,15 @@
 //! shown yet, and which rows the server refuses. A refused transaction that names no row is halved until
 //! the row at fault is alone.
 
-mod batch;
-mod holds;
+mod backoff;
 mod in_flight;
-mod table;
+mod row_index;
+mod transaction;
 
-pub use batch::{Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation};
-pub use holds::Retry;
-pub(crate) use holds::{Holds, MEMORY_MS, Wakes};
+pub use backoff::Retry;
+pub(crate) use backoff::{Holds, MEMORY_MS, Wakes};
 pub(crate) use in_flight::{Origin, Writer};
-pub(crate) use table::{Identified, Table};
+pub(crate) use row_index::{Identified, Table};
+pub use transaction::{
+    Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation,
+};

@@ -5,19 +5,19 @@
 //! * [`Northbound::path`]: where a pod's packet goes, by routes and policies.
 //! * [`network_name`], [`network_of_router`]: networks by their names in Kubernetes.
 
-mod addresses;
+mod address_roles;
 mod learning;
-mod names;
-mod routing;
+mod network_names;
+mod pod_path;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-pub(crate) use self::routing::Unused;
+pub(crate) use self::pod_path::Unused;
 pub use self::{
-    addresses::Role,
+    address_roles::Role,
     learning::{Form, Learning, Received, Rejection},
-    names::{is_network_named, network_name, network_of_router},
-    routing::{Northbound, Path, Pod},
+    network_names::{is_network_named, network_name, network_of_router},
+    pod_path::{Northbound, Path, Pod},
 };
 #[doc(hidden)]
 pub use crate::model::routes::NextHops;

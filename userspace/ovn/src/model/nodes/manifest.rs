@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{Node, ObjectError, UplinkState, fields::name};
+use super::{Node, ObjectError, UplinkState, json_fields::name};
 
 /// The group and version of `UplinkState`.
 pub const UPLINK_STATE_VERSION: &str = "k8s.ovn.org/v1alpha1";

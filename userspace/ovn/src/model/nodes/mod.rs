@@ -4,15 +4,15 @@
 //! A node with an unreadable field stays in the inventory with its other fields: the plan does not treat it
 //! as a node that is gone.
 
-mod fields;
+mod annotations;
+mod json_fields;
 pub mod manifest;
-mod node;
 #[cfg(test)]
 mod proptests;
 #[cfg(test)]
 mod tests;
 
-pub use fields::ObjectError;
+pub use json_fields::ObjectError;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

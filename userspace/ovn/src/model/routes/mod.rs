@@ -8,7 +8,7 @@
 //! | [`Northbound`](crate::model::gateway::Northbound) | one read of the whole zone | `why` |
 
 mod next_hops;
-mod rows;
+mod route_rows;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 pub use self::next_hops::NextHops;
 pub(crate) use self::{
     next_hops::{NextHop, Outage},
-    rows::{Policy, Route, Router, RouterPort, Session, Snat},
+    route_rows::{Policy, Route, Router, RouterPort, Session, Snat},
 };
 use crate::ovsdb::{Row, Uuid};
 
@@ -74,8 +74,12 @@ impl Routes {
             POLICY => put(&mut self.policies, uuid, row.map(Policy::read)),
             NAT => put(&mut self.snat, uuid, row.and_then(Snat::read)),
             BFD => put(&mut self.sessions, uuid, row.and_then(Session::read)),
-            ADDRESS_SET => put(&mut self.nodes, uuid, row.and_then(rows::node_set)),
-            ENCAP => put(&mut self.nodes, uuid, row.and_then(rows::tunnel_endpoint)),
+            ADDRESS_SET => put(&mut self.nodes, uuid, row.and_then(route_rows::node_set)),
+            ENCAP => put(
+                &mut self.nodes,
+                uuid,
+                row.and_then(route_rows::tunnel_endpoint),
+            ),
             _ => false,
         }
     }

@@ -2,7 +2,7 @@
 
 mod monitored;
 mod store;
-mod types;
+mod typed_rows;
 mod vlans;
 
 #[cfg(test)]
@@ -10,7 +10,7 @@ mod tests;
 
 pub use monitored::{Database, Table, monitored};
 pub use store::{Applied, Rows};
-pub use types::{
+pub use typed_rows::{
     Bridge, DatapathBinding, Interface, LogicalRouter, LogicalRouterPort, LogicalSwitch,
     LogicalSwitchPort, NbGlobal, OpenVSwitch, Port, PortBinding, StaticRoute, StringMap,
 };

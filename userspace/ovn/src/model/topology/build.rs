@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     AgeThreshold, Dpu, GatewayRouter, Incumbents, Prefix, SkipReason, Skipped, Topology,
-    bridge::BridgeView,
+    bridge_ports::BridgeView,
 };
 use crate::{
     model::rows::{

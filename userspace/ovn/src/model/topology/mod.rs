@@ -7,12 +7,12 @@
 //! group of the egress-gateway bridge.
 
 mod address;
-mod age;
-mod bridge;
+mod age_threshold;
+mod bridge_ports;
 mod build;
-mod group;
-mod host;
-mod northbound;
+mod choose_source;
+mod host_endpoint;
+mod local_routers;
 mod on_link;
 mod skip;
 #[cfg(test)]
@@ -23,10 +23,10 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 pub use crate::released::topology::*;
 pub use address::{ParsePrefixError, Prefix};
-pub use age::AgeThreshold;
+pub use age_threshold::AgeThreshold;
 pub use build::{build, build_on_dpu, is_mapped};
-pub use host::{Dpu, HostEndpoint};
-pub use northbound::{LocalRouter, local_routers};
+pub use host_endpoint::{Dpu, HostEndpoint};
+pub use local_routers::{LocalRouter, local_routers};
 pub use on_link::OnLink;
 pub use skip::{SkipReason, Skipped};
 pub use uplink::{UplinkInterface, UplinkPath};

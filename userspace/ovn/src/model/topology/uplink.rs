@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use neighsteer_common::Policy;
 use serde::Serialize;
 
-use super::{BridgeGroup, IngressPort, SkipReason, bridge::BridgeView};
+use super::{BridgeGroup, IngressPort, SkipReason, bridge_ports::BridgeView};
 use crate::{
     base::text::names,
     model::rows::{Interface, Port, PortVlans, Rows},

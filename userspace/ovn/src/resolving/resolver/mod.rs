@@ -29,15 +29,15 @@
 //! The resolver knows no rows, and needs none to serve a request. Its [`Report`] takes the requests and the senders' MACs
 //! to the mirror, which corrects rows.
 
-mod machine;
-mod order;
-mod pending;
-mod report;
+mod frame_order;
+mod pending_requests;
+mod report_to_mirror;
 #[cfg(test)]
 mod tests;
+mod transitions;
 
-pub use machine::{Counters, PacketOut, Resolver, RowEvent};
-pub use report::Report;
+pub use report_to_mirror::Report;
+pub use transitions::{Counters, PacketOut, Resolver, RowEvent};
 
 /// For how long OVN buffers a packet that waits for a binding, ms.
 pub(crate) const BUFFER_TIMEOUT_MS: u64 = 10_000;

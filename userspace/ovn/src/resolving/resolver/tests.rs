@@ -7,8 +7,8 @@ use super::{
     BUFFER_TIMEOUT_MS, Frame,
     PacketOut::{self, Reply, Request},
     RETRY_MS, Resolver, RowEvent,
-    machine::{FRESH_MS, MAX_FRESH, REPEAT_MS},
-    pending::MAX_PER_PORT,
+    pending_requests::MAX_PER_PORT,
+    transitions::{FRESH_MS, MAX_FRESH, REPEAT_MS},
 };
 use crate::{
     base::time::Millis,

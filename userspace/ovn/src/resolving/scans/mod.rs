@@ -4,7 +4,7 @@
 //! that is not there takes one. A router that uses them up gets a limit of its own: see [`policy`]. NS have no meter
 //! there, so they neither count nor get one.
 
-mod next_hops;
+mod next_hop_requests;
 pub mod policy;
 #[cfg(test)]
 mod tests;
@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-pub use next_hops::next_hop_requests;
+pub use next_hop_requests::next_hop_requests;
 
 /// ARP requests a second that a limited router may send.
 pub const RATE: u8 = 5;

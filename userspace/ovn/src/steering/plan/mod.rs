@@ -1,12 +1,12 @@
 //! The desired state of a bridge, with the gate `disable-udn-arp-ndp-flood` of OKEP-6691 on or off.
 //! Pure: a group and the gates in; flows, port flags and a static FDB entry out.
 
-mod flows;
-mod legacy;
-mod others;
-mod ports;
+mod fan_out;
+mod no_flood;
+mod other_programs;
 mod request_flows;
-mod services;
+mod service_flows;
+mod steering_flows;
 #[cfg(test)]
 mod tests;
 
@@ -15,17 +15,17 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-pub use flows::{INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
-pub(crate) use flows::{REPLIES_TABLE, is_for_followers};
-pub use others::{
+pub use no_flood::{PortChanges, StaticFdb, host_port, port_changes};
+pub use other_programs::{
     MANAGER_COOKIE, awaits_manager, foreign_gate, is_steered_by_others, manager_flows,
 };
-pub use ports::{PortChanges, StaticFdb, host_port, port_changes};
 pub use request_flows::CONTROLLER_ID;
 #[doc(hidden)]
 pub use request_flows::{BROADCAST_LEASE, RESOLVER_CONTROLLER_ID, RESOLVER_LEASE, renewal};
-pub(crate) use services::{BYPASS_PRIORITY, is_service_priority};
-pub use services::{MAX_SERVICE_ADDRESSES, ServiceFlows, ServiceScope};
+pub(crate) use service_flows::{BYPASS_PRIORITY, is_service_priority};
+pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows, ServiceScope};
+pub use steering_flows::{INGRESS_CONTROLLER_ID, METERS, STEERING_PRIORITY};
+pub(crate) use steering_flows::{REPLIES_TABLE, is_for_followers};
 
 use crate::{
     ids::OfPort,
@@ -138,7 +138,7 @@ impl BridgePlan {
 /// With the gate off and [`Install::Overlay`], the plan is empty.
 #[must_use]
 pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
-    let is_default = legacy::is_default(group);
+    let is_default = fan_out::is_default(group);
     let is_steered = gates.steering();
     let empty = BridgePlan {
         shares_no_flood: is_default,
@@ -152,21 +152,21 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     let ingress = ingress_ports(group);
     let ingress = || ingress.iter().copied();
     let mut flows: Vec<Flow> = if is_steered {
-        let steering = ingress().flat_map(|ingress| flows::steering(group, ingress));
+        let steering = ingress().flat_map(|ingress| steering_flows::steering(group, ingress));
         steering
-            .chain(flows::from_inside(group))
+            .chain(steering_flows::from_inside(group))
             .chain(request_flows::request_flows(group))
             .collect()
     } else {
-        legacy::fan_out(group, &followers)
+        fan_out::fan_out(group, &followers)
     };
     if is_steered {
-        flows.extend(ingress().flat_map(|ingress| flows::shadows(group, ingress)));
+        flows.extend(ingress().flat_map(|ingress| steering_flows::shadows(group, ingress)));
     }
     if install == Install::Complete {
         let patch_ports = std::iter::once(source).chain(followers.iter().copied());
-        flows.extend(flows::egress_validation(group, patch_ports));
-        flows.push(flows::catch_all());
+        flows.extend(steering_flows::egress_validation(group, patch_ports));
+        flows.push(steering_flows::catch_all());
     }
     // Without steering, the routers of an uplink's own bridge get multicast by the flood.
     let (no_flood, flood) = if is_steered || is_default {
@@ -211,7 +211,7 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     let mut changes = openflow::diff(COOKIE, desired, installed.iter().map(|entry| &entry.flow));
     // A new bridge has a catch-all.
-    let catch_all = flows::catch_all();
+    let catch_all = steering_flows::catch_all();
     let is_catch_all =
         |flow: &Flow| flow.key() == catch_all.key() && flow.actions == catch_all.actions;
     changes.foreign.retain(|flow| !is_catch_all(flow));

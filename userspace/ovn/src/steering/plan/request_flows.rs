@@ -17,11 +17,11 @@
 use std::collections::BTreeSet;
 
 use super::{
-    flows::{
+    host_port,
+    steering_flows::{
         ARP_REQUEST, BROADCAST_METER, NEIGHBOR_SOLICITATION, RELAYED_BYTES, REPLIES_TABLE, arp,
         arriving, flow, icmpv6, packet_in,
     },
-    host_port,
 };
 use crate::{
     ids::Mac,

@@ -8,19 +8,19 @@
 //! * [`flows()`]: their flows.
 
 mod announcement;
-mod flows;
-mod machine;
+mod lifecycle;
 #[cfg(test)]
 mod proptests;
-mod report;
+mod redirect_status;
+mod rewrite_flows;
 mod routing;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
     announcement::Announcement,
-    flows::{COOKIE, RENEW_MS, TABLE, flows},
-    machine::{Bindings, Redirects},
-    report::{End, Event, Redirect, Status},
+    lifecycle::{Bindings, Redirects},
+    redirect_status::{End, Event, Redirect, Status},
+    rewrite_flows::{COOKIE, RENEW_MS, TABLE, flows},
     routing::Routing,
 };

@@ -73,7 +73,7 @@ proptest! {
                 }
             }
         }
-        node.wait(super::machine::MAX_LIFE_MS);
+        node.wait(super::lifecycle::MAX_LIFE_MS);
         prop_assert!(node.flows().is_empty());
     }
 }

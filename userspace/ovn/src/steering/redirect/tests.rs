@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use super::{machine::*, *};
+use super::{lifecycle::*, *};
 use crate::{
     base::time::Millis,
     fixtures::Recorded,

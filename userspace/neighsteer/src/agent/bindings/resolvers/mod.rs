@@ -3,10 +3,10 @@
 //! A pod's first packet waits for the resolver, so it shares no thread with the driver, which answers queries and applies
 //! large database updates.
 
+mod bridge_task;
 mod leases;
-mod mac_changes;
-mod status;
-mod task;
+mod mac_change_reader;
+mod resolver_status;
 
 use std::{collections::BTreeMap, io, sync::Arc, thread, time::Duration};
 
@@ -18,8 +18,8 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::status::Status;
-use self::task::Task;
+use self::bridge_task::Task;
+pub(crate) use self::resolver_status::Status;
 use crate::{
     agent::{ebpf::attach::Reporting, tasks::pass_on_panic},
     openflow::Switch,

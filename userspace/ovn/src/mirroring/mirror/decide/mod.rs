@@ -5,9 +5,9 @@
 mod tests;
 
 use super::{
-    clock::{ServerClock, plausible_timestamp},
-    rows::is_elsewhere,
-    types::{Skip, SourceBinding, StoredRow},
+    binding_row::is_elsewhere,
+    reasons::{Skip, SourceBinding, StoredRow},
+    server_clock::{ServerClock, plausible_timestamp},
 };
 use crate::{base::time::Now, ovsdb::Uuid};
 

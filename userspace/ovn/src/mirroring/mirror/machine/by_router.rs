@@ -8,8 +8,8 @@ use crate::{
     ids::Mac,
     mirroring::mirror::{
         RouterRows, Table,
-        group::Recipients,
-        types::{Skip, Slot},
+        members::Recipients,
+        reasons::{Skip, Slot},
     },
 };
 

@@ -8,7 +8,7 @@ use crate::{
     mirroring::mirror::{
         decide::{Ages, Need, Times, decide},
         queue::Cause,
-        types::{Key, Reason, Skip, SourceBinding},
+        reasons::{Key, Reason, Skip, SourceBinding},
     },
     ovsdb::Uuid,
 };

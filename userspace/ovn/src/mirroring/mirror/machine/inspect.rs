@@ -6,8 +6,8 @@ use super::{Mirror, evaluate::Judgement};
 use crate::{
     base::time::Now,
     mirroring::mirror::{
-        clock::ServerClock,
-        types::{Key, Skip},
+        reasons::{Key, Skip},
+        server_clock::ServerClock,
     },
 };
 

@@ -3,41 +3,41 @@
 #[cfg(test)]
 mod tests;
 
+mod admit;
 mod bindings;
 mod by_router;
-mod claims;
+mod choose_recipients;
+mod commit_or_refusal;
 mod evaluate;
-mod events;
+mod follower_requests;
 #[cfg(test)]
 mod inspect;
-mod mode;
-mod neighbours;
-mod outcome;
-mod requests;
-mod transact;
-mod used;
+mod mac_claims;
+mod next_transaction;
+mod refresh_source;
+mod row_events;
 
-pub use neighbours::NextHopMoved;
+pub use admit::NextHopMoved;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use self::{claims::Claim, transact::Turns};
+use self::{mac_claims::Claim, next_transaction::Turns};
 use super::{
     admission::Admission,
-    batch::RowWrite,
-    clock::{ClockState, ServerClock},
+    awaited_rows::Requests,
+    binding_store::Table,
+    binding_write::RowWrite,
     counters::Counters,
-    group::{Group, Recipients},
-    holds::Holds,
+    mac_flaps::{Moves, Moving},
+    members::{Group, Recipients},
     mode::{Mode, ModeStatus},
-    moves::{Moves, Moving},
     pace::Pace,
     queue::{Cause, Lane, Queue, QueueDepth},
-    requests::Requests,
-    table::Table,
-    types::{Key, Reason},
+    reasons::{Key, Reason},
+    repair_holds::Holds,
+    server_clock::{ClockState, ServerClock},
 };
 use crate::{
     base::time::{Millis, Now},

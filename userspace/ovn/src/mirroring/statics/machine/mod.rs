@@ -1,9 +1,9 @@
 //! The state machine of static rows: targets, node IPs and rows in, transactions out.
 
-mod events;
-mod foreign;
+mod draft;
+mod in_the_way;
+mod inputs;
 mod outcome;
-mod plan;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,14 +13,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use self::foreign::InTheWay;
+pub use self::in_the_way::InTheWay;
 use super::{
     Owner, Reason, RowWrite, Treatment,
-    counters::Counters,
     keep_or_delete::Known,
+    known_ports::{Key, Port, PortId, Ports},
     masquerade::Masquerade,
-    ports::{Key, Port, PortId, Ports},
     wanted::BridgeBindings,
+    write_counters::Counters,
 };
 use crate::{
     base::time::Millis,

@@ -9,7 +9,7 @@ use crate::{
         statics::{
             Owner, RowWrite,
             keep_or_delete::shows,
-            ports::{Key, PortId},
+            known_ports::{Key, PortId},
         },
         writer::{BatchId, Failure, FailureKind, RowChange as _},
     },

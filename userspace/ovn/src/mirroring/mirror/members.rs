@@ -9,8 +9,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    table::Table,
-    types::{Skip, Slot},
+    binding_store::Table,
+    reasons::{Skip, Slot},
 };
 use crate::{
     ids::Mac,

@@ -6,10 +6,10 @@ use super::{Mirror, evaluate::View};
 use crate::{
     base::time::Now,
     mirroring::mirror::{
-        batch::{Batch, RowOperation, RowWrite},
+        binding_write::{Batch, RowOperation, RowWrite},
         decide::Need,
         queue::{Cause, Lane},
-        types::{Key, Slot},
+        reasons::{Key, Slot},
     },
 };
 

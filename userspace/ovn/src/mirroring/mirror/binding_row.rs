@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::group::Member;
+use super::members::Member;
 use crate::{
     ids::Mac,
     ovsdb::{Row, Uuid},

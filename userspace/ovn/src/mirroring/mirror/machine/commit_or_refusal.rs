@@ -7,9 +7,9 @@ use crate::{
     base::time::Now,
     mirroring::{
         mirror::{
-            batch::RowWrite,
+            binding_write::RowWrite,
             queue::Cause,
-            types::{Key, Reason, all},
+            reasons::{Key, Reason, all},
         },
         writer::{BatchId, Failure},
     },

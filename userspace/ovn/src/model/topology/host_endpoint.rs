@@ -5,7 +5,7 @@ use std::{net::Ipv4Addr, sync::Arc};
 
 use serde::Serialize;
 
-use super::{IngressPort, SkipReason, bridge::BridgeView};
+use super::{IngressPort, SkipReason, bridge_ports::BridgeView};
 use crate::{ids::OfPort, model::representor::Representors};
 
 /// The port of a bridge that the host is behind.

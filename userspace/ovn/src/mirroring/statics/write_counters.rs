@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::batch::{Reason, RowWrite};
+use super::static_write::{Reason, RowWrite};
 use crate::mirroring::writer::Errors;
 
 /// The numbers of committed writes of static rows, by kind.

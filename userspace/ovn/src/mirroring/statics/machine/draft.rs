@@ -13,7 +13,7 @@ use crate::{
         statics::{
             Batch, RowOperation, RowWrite, Target, Wanted,
             keep_or_delete::{Known, Rule, decide, rule, wanted_for},
-            ports::{Key, Port, PortId},
+            known_ports::{Key, Port, PortId},
         },
         writer::Guard,
     },

@@ -1,16 +1,16 @@
 //! The path that a pod's packet takes through its network's logical routers.
 
-mod choice;
-mod policy;
-mod rows;
+mod northbound;
+mod policy_match;
+mod route_choice;
 #[cfg(test)]
 mod tests;
 
 use std::{net::IpAddr, sync::Arc};
 
-pub(crate) use self::choice::Unused;
-use self::policy::Packet;
-pub use self::rows::{Northbound, Pod};
+pub use self::northbound::{Northbound, Pod};
+use self::policy_match::Packet;
+pub(crate) use self::route_choice::Unused;
 use crate::model::{
     routes::{Router, RouterPort},
     topology::{GatewayRouter, Prefix},

@@ -12,7 +12,7 @@ use tokio::{
 use super::{
     Bridge, ResolverEvent, Setup, Status,
     leases::{Holder, RENEW_INTERVAL},
-    mac_changes::Reader,
+    mac_change_reader::Reader,
 };
 use crate::{
     agent::{clock::Clock, errors::chain, tasks::if_any},

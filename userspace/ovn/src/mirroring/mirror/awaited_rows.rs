@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::types::{Key, Slot, all};
+use super::reasons::{Key, Slot, all};
 use crate::{base::time::Millis, resolving::resolver::BUFFER_TIMEOUT_MS};
 
 /// How long OVN may take to make a row of a reply, ms.

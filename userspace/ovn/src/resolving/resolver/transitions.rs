@@ -12,9 +12,9 @@ use serde::Serialize;
 
 use super::{
     Frame, RETRY_MS,
-    order::{Order, Origin},
-    pending::Pending,
-    report::Report,
+    frame_order::{Order, Origin},
+    pending_requests::Pending,
+    report_to_mirror::Report,
 };
 use crate::{
     base::time::Millis,

@@ -14,7 +14,7 @@ use crate::{
         statics::{
             Owner, StaticRow, Target, Treatment, WantedBindings,
             keep_or_delete::{Known, shows},
-            ports::{Key, Port, PortId},
+            known_ports::{Key, Port, PortId},
             wanted::BridgeBindings,
         },
         writer::Origin,

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     Gateway, Node, ObjectError, Problem, UplinkState,
-    fields::{
+    json_fields::{
         MAX_ENTRIES, address, entries, first_entries, json, mac, name, name_at, noted, prefix,
         quoted, shorten, text, unreadable,
     },

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
     decide::Need,
-    types::{Key, Reason, Slot, all},
+    reasons::{Key, Reason, Slot, all},
 };
 use crate::{base::time::Millis, mirroring::writer::MEMORY_MS};
 

@@ -7,10 +7,10 @@ use crate::{
     base::time::Now,
     ids::Mac,
     mirroring::mirror::{
-        group::Member,
-        moves::Moving,
+        mac_flaps::Moving,
+        members::Member,
         queue::Cause,
-        types::{Skip, Slot},
+        reasons::{Skip, Slot},
     },
 };
 

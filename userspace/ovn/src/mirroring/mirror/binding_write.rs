@@ -3,10 +3,10 @@
 use std::{net::IpAddr, sync::Arc};
 
 use super::{
+    binding_row::TABLE,
     decide::Need,
-    group::Member,
-    rows::TABLE,
-    types::{Reason, SourceBinding},
+    members::Member,
+    reasons::{Reason, SourceBinding},
 };
 use crate::{
     ids::Mac,

@@ -4,10 +4,10 @@ use super::{Mirror, evaluate::View};
 use crate::{
     base::time::Now,
     mirroring::mirror::{
-        batch::{RowOperation, RowWrite},
-        clock::plausible_timestamp,
-        rows::BindingRow,
-        types::{Key, Reason},
+        binding_row::BindingRow,
+        binding_write::{RowOperation, RowWrite},
+        reasons::{Key, Reason},
+        server_clock::plausible_timestamp,
     },
 };
 

@@ -7,10 +7,10 @@ use crate::{
     base::time::Now,
     mirroring::{
         mirror::{
-            group::GroupMembers,
+            binding_row::BindingRow,
+            members::GroupMembers,
             queue::Cause,
-            rows::BindingRow,
-            types::{Key, Slot, SourceBinding},
+            reasons::{Key, Slot, SourceBinding},
         },
         writer,
     },

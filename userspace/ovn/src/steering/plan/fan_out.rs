@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::flows::{
+use super::steering_flows::{
     self, ARP_REQUEST, NEIGHBOR_ADVERTISEMENT, NEIGHBOR_SOLICITATION, ROUTER_ADVERTISEMENT, arp,
     flow, icmpv6,
 };
@@ -69,7 +69,7 @@ fn all_routers(source: OfPort, followers: &BTreeSet<OfPort>) -> impl Iterator<It
 /// secondary localnet ports.
 fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item = Flow> {
     let actions = [&[Action::Normal], user_defined].concat();
-    let matches = flows::announcements(group, &group.uplink);
+    let matches = steering_flows::announcements(group, &group.uplink);
     matches
         .filter(|_| !user_defined.is_empty())
         .map(move |matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{
     mark::{marked_mac, marked_uuid, spelling},
-    rows::TABLE,
+    static_row::TABLE,
 };
 use crate::{
     ids::Mac,

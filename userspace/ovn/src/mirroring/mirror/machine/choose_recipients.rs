@@ -2,10 +2,10 @@
 
 use super::Mirror;
 use crate::mirroring::mirror::{
-    group::Recipients,
+    members::Recipients,
     mode::{Mode, ModeStatus},
     queue::Cause,
-    types::Slot,
+    reasons::Slot,
 };
 
 impl Mirror {

@@ -12,7 +12,9 @@ use std::{
 
 use super::{
     BridgePlan, COOKIE,
-    flows::{ARP_REQUEST, BROADCAST_METER, NEIGHBOR_SOLICITATION, arp, flow, icmpv6, packet_in},
+    steering_flows::{
+        ARP_REQUEST, BROADCAST_METER, NEIGHBOR_SOLICITATION, arp, flow, icmpv6, packet_in,
+    },
 };
 use crate::{
     ids::OfPort,

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use super::{Northbound, Path, policy::Packet};
+use super::{Northbound, Path, policy_match::Packet};
 use crate::model::{
     routes::{Exit, Policy, Router, RouterPort},
     topology::Prefix,

@@ -10,9 +10,9 @@ use crate::{
     base::time::{Millis, Now},
     ids::Mac,
     mirroring::mirror::{
-        group::Member,
+        members::Member,
         queue::Cause,
-        types::{Key, Slot, SourceBinding},
+        reasons::{Key, Slot, SourceBinding},
     },
 };
 

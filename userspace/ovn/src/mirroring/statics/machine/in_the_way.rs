@@ -5,7 +5,9 @@ use std::{net::IpAddr, sync::Arc};
 use super::{Mode, StaticBindings};
 use crate::{
     ids::Mac,
-    mirroring::statics::{Owner, Treatment, Wanted, ports::Port, rows::removal_command},
+    mirroring::statics::{
+        Owner, Treatment, Wanted, known_ports::Port, static_row::removal_command,
+    },
     ovsdb::Uuid,
 };
 

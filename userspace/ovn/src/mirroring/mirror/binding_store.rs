@@ -7,9 +7,9 @@ use std::{
 };
 
 use super::{
-    batch::RowWrite,
-    rows::{BindingRow, is_elsewhere},
-    types::{Key, Slot, SourceBinding, StoredRow},
+    binding_row::{BindingRow, is_elsewhere},
+    binding_write::RowWrite,
+    reasons::{Key, Slot, SourceBinding, StoredRow},
 };
 use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
 
