@@ -112,11 +112,24 @@ pub(crate) mod mirror {
     };
 }
 
+pub(crate) mod plan {
+    pub use crate::model::topology::host_endpoint::host_port;
+}
+
+pub(crate) mod redirect {
+    pub use crate::model::{
+        gateway::{announcement::Announcement, known_macs::Bindings},
+        routes::Routing,
+    };
+}
+
 pub(crate) mod statics {
     pub use crate::mirroring::writer::{BatchId, Errors, Failure, FailureKind, Guard};
+    pub use crate::model::masquerade::Masquerade;
 }
 
 pub(crate) mod topology {
+    pub use crate::model::prefix::{ParsePrefixError, Prefix};
     pub use crate::model::topology::{LocalRouter as Place, local_routers as places};
 }
 

@@ -15,9 +15,9 @@ use crate::{
     ids::Mac,
     mirroring::{
         mirror::{BindingRow, GroupMembers, RowState, ServerClock, Settings, compare},
-        statics::{Masquerade, StaticRow},
+        statics::StaticRow,
     },
-    model::topology::BridgeGroup,
+    model::{masquerade::Masquerade, topology::BridgeGroup},
     ovsdb::Uuid,
 };
 

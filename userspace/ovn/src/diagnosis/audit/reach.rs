@@ -15,9 +15,8 @@ use super::{
 };
 use crate::{
     ids::{Mac, OfPort},
-    model::topology::BridgeGroup,
+    model::topology::{BridgeGroup, host_endpoint::host_port},
     openflow::{Action, Flow, Match, Port, PortDescription, Protocol},
-    steering::plan::host_port,
 };
 
 /// A kind of neighbour or multicast traffic.

@@ -14,7 +14,8 @@ use crate::{
     model::{
         gateway::{Gateway, Role, network_name},
         nodes::Inventory,
-        topology::{BridgeGroup, HostEndpoint, Prefix},
+        prefix::Prefix,
+        topology::{BridgeGroup, HostEndpoint},
     },
 };
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{Bindings, NeighborTable, VlanAddress};
-pub(super) use crate::resolving::resolver::BUFFER_TIMEOUT_MS;
+pub(super) use crate::model::constants::BUFFER_TIMEOUT_MS;
 use crate::{
     base::time::Millis,
     model::gateway::{Gateway, Role},

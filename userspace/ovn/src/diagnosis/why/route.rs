@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use super::{Check, Part, joined, next_hops};
 use crate::model::{
     gateway::{Gateway, Northbound, Path, Role, network_name},
-    topology::{BridgeGroup, GatewayRouter, Prefix},
+    prefix::Prefix,
+    topology::{BridgeGroup, GatewayRouter},
 };
 
 /// The route to an address.

@@ -5,8 +5,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::reasons::{Key, Slot, all};
-use crate::{base::time::Millis, resolving::resolver::BUFFER_TIMEOUT_MS};
+use super::row_key::{Key, Slot, all};
+use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// How long OVN may take to make a row of a reply, ms.
 const LEARNING_MS: u64 = 2_000;

@@ -5,6 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use super::members::Member;
 use crate::{
     ids::Mac,
+    mirroring::writer,
     ovsdb::{Row, Uuid},
 };
 
@@ -83,6 +84,46 @@ pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
 /// Whether a row with this datapath belongs to another router than the one that has its port now.
 pub(super) fn is_elsewhere(row: Uuid, member: Uuid) -> bool {
     row != Uuid::NIL && row != member
+}
+
+/// The source's binding for a neighbour, which followers' rows are copied from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SourceBinding {
+    /// The source's row.
+    pub(super) row: Uuid,
+    pub(super) mac: Mac,
+    pub(super) timestamp: i64,
+    /// The address as the source spells it.
+    pub(super) text: Arc<str>,
+}
+
+/// The columns that the mirror keeps of each row. The datapath shows whether the row belongs to the
+/// port's current router.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct StoredRow {
+    pub(super) uuid: Uuid,
+    /// ms since the epoch, 0 if there is none.
+    pub(super) timestamp: i64,
+    /// `None` if the row holds none that can be read.
+    pub(super) mac: Option<Mac>,
+    pub(super) datapath: Uuid,
+}
+
+impl From<&BindingRow> for StoredRow {
+    fn from(row: &BindingRow) -> Self {
+        Self {
+            uuid: row.uuid,
+            timestamp: row.timestamp,
+            mac: row.mac,
+            datapath: row.datapath,
+        }
+    }
+}
+
+impl writer::Identified for StoredRow {
+    fn uuid(&self) -> Uuid {
+        self.uuid
+    }
 }
 
 #[cfg(test)]

@@ -7,28 +7,11 @@ use std::{
 };
 
 use super::{
-    binding_row::{BindingRow, is_elsewhere},
+    binding_row::{BindingRow, SourceBinding, StoredRow, is_elsewhere},
     binding_write::RowWrite,
-    reasons::{Key, Slot, SourceBinding, StoredRow},
+    row_key::{Key, Slot},
 };
 use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
-
-impl From<&BindingRow> for StoredRow {
-    fn from(row: &BindingRow) -> Self {
-        Self {
-            uuid: row.uuid,
-            timestamp: row.timestamp,
-            mac: row.mac,
-            datapath: row.datapath,
-        }
-    }
-}
-
-impl writer::Identified for StoredRow {
-    fn uuid(&self) -> Uuid {
-        self.uuid
-    }
-}
 
 /// All rows that the monitor shows, of members or not. A port has one about a neighbour, but for a table that
 /// spells the same address in two ways.

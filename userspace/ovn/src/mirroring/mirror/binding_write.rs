@@ -3,10 +3,10 @@
 use std::{net::IpAddr, sync::Arc};
 
 use super::{
-    binding_row::TABLE,
+    binding_row::{SourceBinding, TABLE},
     decide::Need,
     members::Member,
-    reasons::{Reason, SourceBinding},
+    reasons::Reason,
 };
 use crate::{
     ids::Mac,

@@ -10,12 +10,12 @@ use std::{
 use serde::Serialize;
 
 use super::{
-    binding_row::BindingRow,
+    binding_row::{BindingRow, SourceBinding, StoredRow},
     binding_write::{RowOperation, RowWrite},
     decide::{Ages, Need, Times, decide},
-    machine::Settings,
     members::{GroupMembers, Member},
-    reasons::{Reason, Skip, SourceBinding, StoredRow},
+    mirror_settings::Settings,
+    reasons::{Reason, Skip},
     server_clock::ServerClock,
 };
 use crate::{base::time::Now, ids::Mac};

@@ -157,6 +157,15 @@ impl Mover {
     }
 }
 
+/// A next hop whose MAC has changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NextHopMoved {
+    /// The next hop's address.
+    pub ip: IpAddr,
+    /// The former MAC and the current one.
+    pub macs: [Mac; 2],
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

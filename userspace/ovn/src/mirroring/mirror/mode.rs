@@ -5,13 +5,9 @@ use std::{ops::Range, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::members::Recipients;
-use crate::base::time::Millis;
 
 /// `--mirror auto` gives every follower every neighbour up to so many rows.
 pub const AUTO_MAX_ROWS: usize = 5_000;
-
-/// For how long requests count as dropped after the last drop, ms.
-const DROPS_HOLD_MS: u64 = 60_000;
 
 /// OVN probes such a row every 3/16 of its age threshold, for one threshold.
 const PROBES_FOR_A_ROW: usize = 5;
@@ -69,25 +65,6 @@ pub struct Mode {
     pub has_packet_ins: bool,
     /// Whether OVN's shared meter drops ARP requests, so that followers cannot resolve neighbours themselves.
     pub drops_requests: bool,
-}
-
-/// Distinguishes a lasting overload of OVN's `arp-resolve` meter, as in a scan, from a burst.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RequestDrops {
-    /// Whether the last reading had drops.
-    had_drops: bool,
-    until: Millis,
-}
-
-impl RequestDrops {
-    /// Takes the meters that have dropped packets since the last reading. Returns whether requests count as dropped now.
-    pub fn read<'a>(&mut self, meters: impl IntoIterator<Item = &'a str>, now: Millis) -> bool {
-        let has_drops = meters.into_iter().any(|it| it.starts_with("arp-resolve"));
-        if std::mem::replace(&mut self.had_drops, has_drops) && has_drops {
-            self.until = now.after(DROPS_HOLD_MS);
-        }
-        now < self.until
-    }
 }
 
 /// The mode in use, for people.
@@ -266,23 +243,6 @@ mod tests {
     }
 
     #[test]
-    fn auto_is_all_within_its_bound_while_ovn_drops_requests_but_not_for_one_burst() {
-        let (shared, other) = ("arp-resolve-rate-limiter", "arp-rate-limiter");
-        let mut meter = RequestDrops::default();
-        let readings = [shared, other, shared, shared, other];
-        let found = readings.map(|name| meter.read([name], Millis(1)));
-        assert_eq!(found, [false, false, false, true, true]);
-        assert!(!meter.read([], Millis(1 + DROPS_HOLD_MS)));
-        let mode = Mode {
-            drops_requests: true,
-            ..mode(MirrorTo::Auto, "26.03.1")
-        };
-        let of = |rows| mode.recipients(rows, Recipients::Askers);
-        assert_eq!(of(AUTO_MAX_ROWS), Recipients::AskersFirst);
-        assert_eq!(of(AUTO_MAX_ROWS + 1), Recipients::Askers);
-    }
-
-    #[test]
     fn a_bridge_without_packet_ins_gets_no_more_rows_than_one_with_them() {
         for setting in [MirrorTo::Asked, MirrorTo::Auto] {
             let mode = Mode {
@@ -304,5 +264,16 @@ mod tests {
                 .contains("5000 for the 50")
         );
         assert_eq!(status("26.09.0").warning, None);
+    }
+
+    #[test]
+    fn auto_is_all_within_its_bound_while_ovn_drops_requests() {
+        let mode = Mode {
+            drops_requests: true,
+            ..mode(MirrorTo::Auto, "26.03.1")
+        };
+        let of = |rows| mode.recipients(rows, Recipients::Askers);
+        assert_eq!(of(AUTO_MAX_ROWS), Recipients::AskersFirst);
+        assert_eq!(of(AUTO_MAX_ROWS + 1), Recipients::Askers);
     }
 }

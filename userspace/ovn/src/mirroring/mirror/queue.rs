@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::reasons::{Reason, Slot};
+use super::{reasons::Reason, row_key::Slot};
 use crate::base::time::Millis;
 
 /// Why a neighbour's rows are to be evaluated.
@@ -191,6 +191,38 @@ impl Queue {
             && let Some(lane) = self.lanes.get_mut(&lane)
         {
             lane.remove(&turn);
+        }
+    }
+}
+
+/// Schedules the lanes, so that a lane that is never empty starves no other.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Turns {
+    /// The number of consecutive transactions for the urgent lane.
+    urgent: u8,
+    /// The number of turns that the other lanes have had.
+    others: u8,
+}
+
+impl Turns {
+    /// Whether the urgent lane gets the next transaction. It goes first, but yields one in sixteen
+    /// to other lanes that wait.
+    pub(super) const fn is_urgents(&mut self, urgent_waits: bool, others_wait: bool) -> bool {
+        if !urgent_waits || others_wait && self.urgent >= 15 {
+            self.urgent = 0;
+            return false;
+        }
+        self.urgent = self.urgent.saturating_add(1);
+        true
+    }
+
+    /// The order in which to try the other lanes. It rotates, so that each is first at times.
+    pub(super) const fn next_order(&mut self) -> [Lane; 3] {
+        self.others = self.others.wrapping_add(1);
+        match self.others % 4 {
+            2 => [Lane::Repair, Lane::Refresh, Lane::Backfill],
+            0 => [Lane::Refresh, Lane::Backfill, Lane::Repair],
+            _ => [Lane::Backfill, Lane::Repair, Lane::Refresh],
         }
     }
 }

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
     decide::Need,
-    reasons::{Key, Reason, Slot, all},
+    reasons::Reason,
+    row_key::{Key, Slot, all},
 };
 use crate::{base::time::Millis, mirroring::writer::MEMORY_MS};
 

@@ -4,7 +4,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use super::{
     binding_store::Table,
-    reasons::{Key, Slot},
+    row_key::{Key, Slot},
 };
 use crate::{ids::Mac, ovsdb::Uuid};
 

@@ -3,11 +3,10 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{
-    InTheWay, Masquerade, Mode, RowOperation, Settings, StaticBindings, StaticRow, Target,
-    WantedBindings,
+    InTheWay, Mode, RowOperation, Settings, StaticBindings, StaticRow, Target, WantedBindings,
     keep_or_delete::{Known, decide, rule, wanted_for},
 };
-use crate::base::time::Millis;
+use crate::{base::time::Millis, model::masquerade::Masquerade};
 
 /// The operations that would make the rows of all targets what they should be, in order of ports and
 /// addresses.

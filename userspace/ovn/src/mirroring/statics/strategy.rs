@@ -4,7 +4,6 @@ use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Target, Treatment, wanted::WantedBindings};
 use crate::model::rows::Rows;
 
 /// How followers know node IPs.
@@ -80,17 +79,6 @@ fn version_text(version: Option<&str>) -> String {
 pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
     let mut roots = rows.nb_global.values();
     roots.find_map(|root| root.options.get("northd_internal_version"))
-}
-
-/// How many static rows are wanted. [`Treatment::Held`] routers count too: they are followers again
-/// once ovs-vswitchd has their ports, and its restarts should not change the strategy.
-#[must_use]
-pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
-    let followers = targets
-        .iter()
-        .filter(|target| matches!(target.treatment, Treatment::Follower | Treatment::Held));
-    let bridges = followers.filter_map(|target| wanted.bridges.get(target.bridge.as_ref()?));
-    bridges.map(super::BridgeBindings::rows).sum()
 }
 
 /// Which strategy to follow, and why.

@@ -6,8 +6,11 @@ use std::{
     sync::Arc,
 };
 
-use super::{Masquerade, Owner, StaticRow};
-use crate::{ids::Mac, model::topology::LocalRouter};
+use super::{Owner, StaticRow};
+use crate::{
+    ids::Mac,
+    model::{masquerade::Masquerade, topology::LocalRouter},
+};
 
 /// Gives [`Owner::Earlier`] to the unmarked rows that an earlier release wrote. All of this must hold:
 ///

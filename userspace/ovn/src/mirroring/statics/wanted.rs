@@ -7,15 +7,17 @@ use std::{
 };
 
 use super::{
-    Masquerade, Strategy,
+    Strategy, Target, Treatment,
     address_claims::{Claims, Wanted},
     warning::Warning,
 };
 use crate::{
     ids::Mac,
     model::{
+        masquerade::Masquerade,
         nodes::{Inventory, Node, Problem, UplinkState},
-        topology::{LocalRouter, Prefix, Topology},
+        prefix::Prefix,
+        topology::{LocalRouter, Topology},
     },
 };
 
@@ -364,4 +366,15 @@ impl<'a> Planner<'a> {
             None
         }
     }
+}
+
+/// How many static rows are wanted. [`Treatment::Held`] routers count too: they are followers again
+/// once ovs-vswitchd has their ports, and its restarts should not change the strategy.
+#[must_use]
+pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
+    let followers = targets
+        .iter()
+        .filter(|target| matches!(target.treatment, Treatment::Follower | Treatment::Held));
+    let bridges = followers.filter_map(|target| wanted.bridges.get(target.bridge.as_ref()?));
+    bridges.map(BridgeBindings::rows).sum()
 }

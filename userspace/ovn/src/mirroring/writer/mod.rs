@@ -12,11 +12,13 @@ mod backoff;
 mod in_flight;
 mod row_index;
 mod transaction;
+mod wakes;
 
 pub use backoff::Retry;
-pub(crate) use backoff::{Holds, MEMORY_MS, Wakes};
+pub(crate) use backoff::{Holds, MEMORY_MS};
 pub(crate) use in_flight::{Origin, Writer};
 pub(crate) use row_index::{Identified, Table};
 pub use transaction::{
     Batch, BatchId, Errors, Failure, FailureKind, Guard, RowChange, RowOperation,
 };
+pub(crate) use wakes::Wakes;

@@ -6,18 +6,21 @@
 //! * [`network_name`], [`network_of_router`]: networks by their names in Kubernetes.
 
 mod address_roles;
+pub(crate) mod announcement;
+pub(crate) mod known_macs;
 mod learning;
 mod network_names;
 mod pod_path;
+mod role;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 pub(crate) use self::pod_path::Unused;
 pub use self::{
-    address_roles::Role,
     learning::{Form, Learning, Received, Rejection},
     network_names::{is_network_named, network_name, network_of_router},
     pod_path::{Northbound, Path, Pod},
+    role::Role,
 };
 #[doc(hidden)]
 pub use crate::model::routes::NextHops;

@@ -11,7 +11,7 @@ use super::{
         quoted, shorten, text, unreadable,
     },
 };
-use crate::model::topology::Prefix;
+use crate::model::prefix::Prefix;
 
 const CHASSIS: &str = "k8s.ovn.org/node-chassis-id";
 const GATEWAY: &str = "k8s.ovn.org/l3-gateway-config";

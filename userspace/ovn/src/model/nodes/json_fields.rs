@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use serde_json::Value;
 
 use super::Problem;
-use crate::{ids::Mac, model::topology::Prefix};
+use crate::{ids::Mac, model::prefix::Prefix};
 
 /// How many characters of an unreadable text are repeated: an annotation may hold 256 KiB.
 const QUOTED: usize = 80;

@@ -20,7 +20,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{ids::Mac, model::topology::Prefix};
+use crate::{ids::Mac, model::prefix::Prefix};
 
 /// The nodes and uplinks of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,23 +3,27 @@
 //! | view | filled from | for |
 //! | --- | --- | --- |
 //! | [`OnLink`](crate::model::topology::OnLink) | the routes that name an external port | the mirror and the resolver |
-//! | [`Routing`](crate::steering::redirect::Routing) | the agent's monitors | the redirect |
+//! | [`Routing`](crate::model::routes::Routing) | the agent's monitors | the redirect |
 //! | [`NextHops`] | the same | incidents and `neighbors` |
 //! | [`Northbound`](crate::model::gateway::Northbound) | one read of the whole zone | `why` |
 
 mod next_hops;
+mod route_monitor;
 mod route_rows;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-pub use self::next_hops::NextHops;
+pub use self::{next_hops::NextHops, route_monitor::Routing};
 pub(crate) use self::{
     next_hops::{NextHop, Outage},
-    route_rows::{Policy, Route, Router, RouterPort, Session, Snat},
+    route_rows::{Policy, Router, RouterPort, Session, Snat},
 };
-use crate::ovsdb::{Row, Uuid};
+use crate::{
+    model::static_route::Route,
+    ovsdb::{Row, Uuid},
+};
 
 pub(crate) const ROUTER: &str = "Logical_Router";
 pub(crate) const PORT: &str = "Logical_Router_Port";
@@ -30,15 +34,6 @@ pub(crate) const BFD: &str = "BFD";
 pub(crate) const ADDRESS_SET: &str = "Address_Set";
 /// The only southbound table: the tunnel endpoints of all chassis.
 pub(crate) const ENCAP: &str = "Encap";
-
-/// The `external_ids` of OVN-Kubernetes' address sets of all node IPs, in newer and in older releases. The name alone
-/// would also match the set of a namespace.
-pub(crate) const NODE_SETS: [[(&str, &str); 2]; 2] = [
-    [(OWNER_TYPE, "ClusterNodeIPs"), NODE_SET_NAME],
-    [(OWNER_TYPE, "EgressIP"), NODE_SET_NAME],
-];
-const OWNER_TYPE: &str = "k8s.ovn.org/owner-type";
-const NODE_SET_NAME: (&str, &str) = ("k8s.ovn.org/name", "node-ips");
 
 /// The rows that routing depends on.
 #[derive(Clone, Debug, Default)]

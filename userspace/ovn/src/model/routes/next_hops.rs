@@ -6,11 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use super::{Exit, Route, Router, Routes};
+use super::{Exit, Router, Routes};
 use crate::{
     base::time::Millis,
-    model::topology::{BridgeGroup, Prefix},
-    steering::redirect::Routing,
+    model::{prefix::Prefix, routes::Routing, static_route::Route, topology::BridgeGroup},
 };
 
 /// What routes make of an address. Of several routes, the last of these counts.

@@ -2,10 +2,8 @@
 
 use std::{fmt, net::IpAddr, str::FromStr, sync::Arc};
 
-use super::NODE_SETS;
 use crate::{
-    mirroring::statics::Masquerade,
-    model::{rows::StaticRoute, topology::Prefix},
+    model::{prefix::Prefix, rows::StaticRoute, static_route::Route},
     ovsdb::{Row, Uuid},
 };
 
@@ -25,23 +23,6 @@ pub(crate) struct Router {
 pub(crate) struct RouterPort {
     pub(crate) name: Arc<str>,
     pub(crate) networks: Vec<Prefix>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Route {
-    /// `None` for a form that we cannot read, such as one with a netmask.
-    pub(crate) prefix: Option<Prefix>,
-    pub(crate) is_ipv4: bool,
-    pub(crate) is_by_source: bool,
-    pub(crate) discards: bool,
-    /// `None` if it discards, or the router resolves each destination.
-    pub(crate) next_hop: Option<IpAddr>,
-    pub(crate) output_port: Option<Arc<str>>,
-    /// Empty for the main table.
-    pub(crate) table: Arc<str>,
-    /// The masquerade subnet, if the route is the one for it.
-    pub(crate) masquerade: Option<Prefix>,
-    pub(super) bfd: Option<Uuid>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,30 +83,6 @@ impl RouterPort {
 }
 
 impl Route {
-    /// The main table's route of a row, without BFD. `None` if northd cannot read its next hop either.
-    pub(crate) fn of(row: &StaticRoute) -> Option<Self> {
-        let next_hop = match &*row.next_hop {
-            "" | "discard" => None,
-            text => Some(
-                text.parse::<Prefix>()
-                    .ok()
-                    .filter(|hop| hop.is_host())?
-                    .address,
-            ),
-        };
-        Some(Self {
-            prefix: row.prefix.parse().ok(),
-            is_ipv4: !row.prefix.contains(':'),
-            is_by_source: row.is_by_source,
-            discards: &*row.next_hop == "discard",
-            next_hop,
-            output_port: row.output_port.clone(),
-            table: Arc::default(),
-            masquerade: Masquerade::of_route(&row.prefix, &row.next_hop),
-            bfd: None,
-        })
-    }
-
     pub(super) fn read(row: &Row) -> Option<Self> {
         let route = Self::of(&StaticRoute {
             prefix: text(row, "ip_prefix"),
@@ -201,21 +158,6 @@ pub(super) fn tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
     Some(parsed(row, "ip")).filter(|addresses| !addresses.is_empty())
 }
 
-impl fmt::Display for Route {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.discards {
-            "discard route"
-        } else {
-            "route"
-        };
-        let direction = if self.is_by_source { "from" } else { "for" };
-        match self.prefix {
-            Some(prefix) => write!(f, "the {kind} {direction} {prefix}"),
-            None => write!(f, "a {kind}"),
-        }
-    }
-}
-
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (action, matches, priority) = (&self.action, &self.matches, self.priority);
@@ -237,3 +179,14 @@ fn parsed<T: FromStr>(row: &Row, column: &str) -> Vec<T> {
     let texts = row.strings(column).unwrap_or_default();
     texts.iter().filter_map(|text| text.parse().ok()).collect()
 }
+
+/// The `external_ids` of OVN-Kubernetes' address sets of all node IPs, in newer and in older releases. The name alone
+/// would also match the set of a namespace.
+pub(crate) const NODE_SETS: [[(&str, &str); 2]; 2] = [
+    [(OWNER_TYPE, "ClusterNodeIPs"), NODE_SET_NAME],
+    [(OWNER_TYPE, "EgressIP"), NODE_SET_NAME],
+];
+
+pub(super) const OWNER_TYPE: &str = "k8s.ovn.org/owner-type";
+
+pub(super) const NODE_SET_NAME: (&str, &str) = ("k8s.ovn.org/name", "node-ips");

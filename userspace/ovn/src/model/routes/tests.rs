@@ -2,16 +2,19 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::*;
+use super::{
+    route_rows::{NODE_SET_NAME, OWNER_TYPE},
+    *,
+};
 use crate::{
     base::time::Millis,
     fixtures::{Recorded, map, number, references, text, texts, uuid},
     model::{
         gateway::{Gateway, Northbound, Role},
+        routes::Routing,
         topology::BridgeGroup,
     },
     ovsdb::{Change, Datum},
-    steering::redirect::Routing,
 };
 
 /// The addresses of one family.

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, net::IpAddr, sync::Arc, time::Duration};
 
-use super::Prefix;
+use crate::model::prefix::Prefix;
 
 /// `Logical_Router.options:mac_binding_age_threshold` (ovn-nb(5)): seconds, or with OVN ≥ 24.03 a
 /// list `[CIDR:]seconds;…` in which the longest prefix wins and an entry without a prefix is for all

@@ -6,12 +6,15 @@ use std::{
 };
 
 use super::{
-    AgeThreshold, Dpu, GatewayRouter, Incumbents, Prefix, SkipReason, Skipped, Topology,
+    AgeThreshold, Dpu, GatewayRouter, Incumbents, SkipReason, Skipped, Topology,
     bridge_ports::BridgeView,
 };
 use crate::{
-    model::rows::{
-        LogicalRouter, LogicalRouterPort, LogicalSwitch, LogicalSwitchPort, OpenVSwitch, Rows,
+    model::{
+        prefix::Prefix,
+        rows::{
+            LogicalRouter, LogicalRouterPort, LogicalSwitch, LogicalSwitchPort, OpenVSwitch, Rows,
+        },
     },
     ovsdb::Uuid,
 };

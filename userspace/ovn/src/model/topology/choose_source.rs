@@ -7,11 +7,14 @@ use std::{
 };
 
 use super::{
-    BridgeGroup, HostEndpoint, Incumbents, OnLink, Prefix, SkipReason, Skipped,
+    BridgeGroup, HostEndpoint, Incumbents, OnLink, SkipReason, Skipped,
     build::{Builder, Member},
     uplink,
 };
-use crate::{ids::Mac, model::routes::Route};
+use crate::{
+    ids::Mac,
+    model::{prefix::Prefix, static_route::Route},
+};
 
 impl Builder<'_> {
     pub(super) fn groups(

@@ -1,12 +1,11 @@
 //! Where the host is on a bridge: behind the bridge's own port, or on a DPU behind the representor of
 //! one of its functions (OKEP-6691, "Generalizing for DPU mode").
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::{IngressPort, SkipReason, bridge_ports::BridgeView};
-use crate::{ids::OfPort, model::representor::Representors};
+use crate::{ids::OfPort, openflow::Port};
 
 /// The port of a bridge that the host is behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -35,36 +34,11 @@ impl HostEndpoint {
     }
 }
 
-/// What a DPU knows of its host.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Dpu {
-    /// The interfaces that lead to the host.
-    pub representors: Representors,
-    /// The host's address from its Node object (`k8s.ovn.org/primary-dpu-host-addr`). If `None`,
-    /// the IPv4 addresses of the source's external port are used.
-    pub address: Option<Ipv4Addr>,
-}
-
-impl Dpu {
-    /// A bridge's port that leads to the host, and the name of its uplink.
-    pub(super) fn ports<'a>(
-        &self,
-        view: &BridgeView<'a>,
-        is_default: bool,
-    ) -> Result<(HostEndpoint, &'a str), SkipReason> {
-        let outside = view.outside_ports();
-        let name = self
-            .representors
-            .host_of(&view.bridge.name, is_default, &outside)
-            .map_err(SkipReason::NoRepresentor)?;
-        let IngressPort { name, ofport } = view.numbered(name)?;
-        let uplink = view.uplink(|name| self.representors.faces_host(name))?;
-        if *uplink == *name {
-            return Err(SkipReason::NoUplink(format!(
-                "{name} is its uplink (by external_ids:bridge-uplink, or by the bridge's name) and the \
-                 host's representor (by --host-representor): one of them is another port"
-            )));
-        }
-        Ok((HostEndpoint::Representor { name, ofport }, uplink))
+/// The port of a bridge that the host is behind.
+#[must_use]
+pub const fn host_port(host: &HostEndpoint) -> Port {
+    match host {
+        HostEndpoint::Local => Port::Local,
+        HostEndpoint::Representor { ofport, .. } => Port::Number(*ofport),
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{
-    Prefix,
-    build::{self, Builder},
+use super::build::{self, Builder};
+use crate::{
+    model::{prefix::Prefix, rows::Rows},
+    ovsdb::Uuid,
 };
-use crate::{model::rows::Rows, ovsdb::Uuid};
 
 /// A gateway router of this chassis, whether or not it is in a group or has a patch port.
 #[derive(Clone, Debug, PartialEq, Eq)]

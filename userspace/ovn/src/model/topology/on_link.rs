@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::Prefix;
-use crate::model::routes::Route;
+use crate::model::{prefix::Prefix, static_route::Route};
 
 /// The neighbours of a gateway router on its external network: the hosts of its
 /// port's networks, link-local addresses, and the next hops of its static routes, wherever they are.

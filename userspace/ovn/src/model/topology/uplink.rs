@@ -6,91 +6,19 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_common::Policy;
-use serde::Serialize;
 
-use super::{BridgeGroup, IngressPort, SkipReason, bridge_ports::BridgeView};
+use super::{
+    BridgeGroup, IngressPort, SkipReason,
+    bridge_ports::BridgeView,
+    uplink_path::{MAX_MEMBERS, UplinkPath},
+};
 use crate::{
     base::text::names,
-    model::rows::{Interface, Port, PortVlans, Rows},
+    model::rows::{Interface, Port, Rows},
 };
-
-/// Members of a bond beyond this number are ignored.
-const MAX_MEMBERS: usize = 16;
-
-/// The bridge, bond and interfaces between a group's uplink port and the physical network.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct UplinkPath {
-    /// The bridge that the uplink, a patch port, leads to.
-    pub bridge: Option<Arc<str>>,
-    /// The Open vSwitch bond that the interfaces are members of.
-    pub bond: Option<Arc<str>>,
-    /// The network interfaces, sorted by name.
-    pub interfaces: Vec<UplinkInterface>,
-    /// Why no eBPF program counts this group's frames; `None` if one does. Steering needs no
-    /// program.
-    pub not_counted: Option<String>,
-    /// The members other than the active one, if the bond is on the group's own bridge.
-    #[serde(skip)]
-    pub(super) other_members: Vec<IngressPort>,
-    /// The VLAN settings of the patch port's peer on the other bridge.
-    #[serde(skip)]
-    inner: PortVlans,
-    /// The VLAN settings of the other bridge's uplink.
-    #[serde(skip)]
-    outer: PortVlans,
-}
-
-/// A network interface of an uplink.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct UplinkInterface {
-    /// The interface's name.
-    pub name: Arc<str>,
-    /// Whether Open vSwitch has found the device, and given it an OpenFlow number.
-    pub exists: bool,
-    /// Whether it exists, and its link is up.
-    pub has_carrier: bool,
-}
 
 /// A group's uplink, and its path unless it is one network interface.
 pub(super) type Uplink = (IngressPort, Option<UplinkPath>);
-
-impl UplinkInterface {
-    fn of(interface: &Interface) -> Self {
-        let exists = interface.ofport.is_some();
-        Self {
-            name: Arc::clone(&interface.name),
-            exists,
-            has_carrier: exists && !interface.is_link_down,
-        }
-    }
-}
-
-impl UplinkPath {
-    /// The path through a port's interfaces.
-    fn through(port: &Port, interfaces: &[&Interface]) -> Self {
-        let members = interfaces.iter().take(MAX_MEMBERS);
-        Self {
-            bond: (interfaces.len() > 1).then(|| Arc::clone(&port.name)),
-            interfaces: members.map(|member| UplinkInterface::of(member)).collect(),
-            ..Self::default()
-        }
-    }
-
-    /// The interfaces that have no carrier.
-    pub fn failed(&self) -> impl Iterator<Item = &Arc<str>> {
-        let failed = self
-            .interfaces
-            .iter()
-            .filter(|interface| !interface.has_carrier);
-        failed.map(|interface| &interface.name)
-    }
-
-    /// The VLAN tag on the wire of a frame that leaves the group's bridge with `tag` (0 for none).
-    /// `None` if the other bridge drops the frame, or its VLAN mode is not understood.
-    fn wire_tag(&self, tag: u16) -> Option<u16> {
-        self.outer.tag_of(self.inner.vlan_of(tag)?)
-    }
-}
 
 /// Describes the bridge's port `name` as an uplink: a bond, a patch port or a plain interface.
 pub(super) fn of_port(

@@ -13,8 +13,10 @@ use crate::{
     base::time::Millis,
     ids::Mac,
     mirroring::mirror::Mirror,
-    model::{gateway::Gateway, topology::BridgeGroup},
-    steering::redirect::Announcement,
+    model::{
+        gateway::{Gateway, announcement::Announcement},
+        topology::BridgeGroup,
+    },
 };
 
 /// For how long a correction may overtake a later frame of the same address, ms.

@@ -13,8 +13,8 @@ use super::recipients::{Frame, Relay};
 use crate::{
     base::time::Millis,
     ids::{Mac, OfPort},
+    model::gateway::announcement::Announcement,
     openflow::{FrameCopy, Port},
-    steering::redirect::Announcement,
 };
 
 /// Addresses that one port can request until the driver takes them, which is within milliseconds.

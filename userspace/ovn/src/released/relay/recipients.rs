@@ -7,8 +7,7 @@ use std::{
 };
 
 use crate::{
-    base::time::Millis, ids::OfPort, openflow::PACKET_IN_RATE,
-    resolving::resolver::BUFFER_TIMEOUT_MS,
+    base::time::Millis, ids::OfPort, model::constants::BUFFER_TIMEOUT_MS, openflow::PACKET_IN_RATE,
 };
 
 /// Addresses that one port waits for. A tenant that scans displaces its own requests only.

@@ -11,12 +11,12 @@ use crate::{
     mirroring::mirror::{BindingRow, GroupMembers, Mirror, Settings},
     model::{
         frames::{Message, Neighbour},
+        gateway::announcement::Announcement,
         topology::{BridgeGroup, GatewayRouter},
     },
     openflow::{FrameCopy, PACKET_IN_RATE, Port},
     ovsdb::Uuid,
     resolving::scans::Scanners,
-    steering::redirect::Announcement,
 };
 
 const NOW: Now = Now {

@@ -39,9 +39,6 @@ mod transitions;
 pub use report_to_mirror::Report;
 pub use transitions::{Counters, PacketOut, Resolver, RowEvent};
 
-/// For how long OVN buffers a packet that waits for a binding, ms.
-pub(crate) const BUFFER_TIMEOUT_MS: u64 = 10_000;
-
 /// Within this time, equal requests go out only once and a router gets a reply only once, ms. So a
 /// lost frame delays a packet by no more than this.
 const RETRY_MS: u64 = 100;

@@ -6,8 +6,8 @@ use std::{
     sync::Arc,
 };
 
-use super::{BUFFER_TIMEOUT_MS, Frame, RETRY_MS};
-use crate::{base::time::Millis, ids::OfPort};
+use super::{Frame, RETRY_MS};
+use crate::{base::time::Millis, ids::OfPort, model::constants::BUFFER_TIMEOUT_MS};
 
 /// The most addresses that one port waits for. So a tenant that scans displaces only its own
 /// requests.

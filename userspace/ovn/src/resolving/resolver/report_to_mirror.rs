@@ -6,9 +6,8 @@ use crate::{
     base::time::Now,
     ids::{Mac, OfPort},
     mirroring::mirror::Mirror,
-    model::topology::BridgeGroup,
+    model::{gateway::announcement::Announcement, topology::BridgeGroup},
     resolving::scans::Scanners,
-    steering::redirect::Announcement,
 };
 
 /// The most requested addresses of one port in a report. A report is taken within milliseconds.

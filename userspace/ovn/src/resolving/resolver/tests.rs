@@ -4,7 +4,7 @@ use std::{
 };
 
 use super::{
-    BUFFER_TIMEOUT_MS, Frame,
+    Frame,
     PacketOut::{self, Reply, Request},
     RETRY_MS, Resolver, RowEvent,
     pending_requests::MAX_PER_PORT,
@@ -15,6 +15,7 @@ use crate::{
     fixtures::Node,
     ids::{Mac, OfPort},
     model::{
+        constants::BUFFER_TIMEOUT_MS,
         frames::{Message, Neighbour},
         topology::BridgeGroup,
     },

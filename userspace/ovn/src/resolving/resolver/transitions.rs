@@ -19,9 +19,12 @@ use super::{
 use crate::{
     base::time::Millis,
     ids::{Mac, OfPort},
-    model::{frames::Neighbour, gateway::Gateway, topology::BridgeGroup},
+    model::{
+        frames::Neighbour,
+        gateway::{Gateway, announcement::Announcement},
+        topology::BridgeGroup,
+    },
     openflow::{PACKET_IN_RATE, Port},
-    steering::redirect::Announcement,
 };
 
 /// For how long a cached reply answers the followers' requests, ms.

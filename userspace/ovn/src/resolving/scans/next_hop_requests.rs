@@ -5,12 +5,10 @@
 //! the requests itself, past all meters. The reply makes the source's row, or keeps it from ageing, and the mirror gives
 //! next hops to every follower.
 
-use crate::{
-    mirroring::statics::Masquerade,
-    model::{
-        frames::{Message, Neighbour},
-        topology::BridgeGroup,
-    },
+use crate::model::{
+    frames::{Message, Neighbour},
+    masquerade::Masquerade,
+    topology::BridgeGroup,
 };
 
 /// How many next hops of a bridge are resolved at most.

@@ -1,8 +1,10 @@
 use super::*;
 use crate::{
     fixtures::{Network, Node},
-    mirroring::statics::Masquerade,
-    model::topology::{Incumbents, OnLink, build},
+    model::{
+        masquerade::Masquerade,
+        topology::{Incumbents, OnLink, build},
+    },
 };
 
 const THERE: [u8; 4] = [10, 0, 0, 1];

@@ -1,35 +1,9 @@
-//! No-flood flags and the static FDB entry.
+//! Compares the ports' no-flood flags with a plan.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use super::BridgePlan;
-use crate::{
-    ids::{Mac, OfPort},
-    model::topology::HostEndpoint,
-    openflow::{Port, PortDescription, unixctl::FdbEntry},
-};
-
-/// A static FDB entry, as `ovs-appctl fdb/add` makes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StaticFdb {
-    /// The port's name; the bridge's name stands for LOCAL.
-    pub port: Arc<str>,
-    /// The same port, as an entry of the FDB identifies it.
-    pub leads_to: Port,
-    /// The VLAN, 0 for none.
-    pub vlan: u16,
-    /// The entry's MAC.
-    pub mac: Mac,
-}
-
-/// The port of a bridge that the host is behind.
-#[must_use]
-pub const fn host_port(host: &HostEndpoint) -> Port {
-    match host {
-        HostEndpoint::Local => Port::Local,
-        HostEndpoint::Representor { ofport, .. } => Port::Number(*ofport),
-    }
-}
+use crate::{ids::OfPort, openflow::PortDescription};
 
 /// No-flood flags to write, and ports that were not found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,19 +35,4 @@ pub fn port_changes(plan: &BridgePlan, ports: &[PortDescription]) -> PortChanges
         }
     }
     changes
-}
-
-impl BridgePlan {
-    /// The plan's static FDB entry, if `entries` lacks it. An entry for that MAC that was learnt,
-    /// or that leads to another port, does not count.
-    #[must_use]
-    pub fn missing_fdb(&self, entries: &[FdbEntry]) -> Option<&StaticFdb> {
-        self.static_fdb.as_ref().filter(|wanted| {
-            !entries.iter().any(|entry| {
-                entry.is_static
-                    && entry.port == Some(wanted.leads_to)
-                    && (entry.vlan, entry.mac) == (wanted.vlan, wanted.mac)
-            })
-        })
-    }
 }

@@ -2,20 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{BridgePlan, COOKIE, diff, is_steering};
-use crate::openflow::{Cookie, InstalledFlow};
-
-/// The cookie of ovnkube-node's usual flows.
-pub const MANAGER_COOKIE: Cookie = Cookie(0xdef_f105);
-
-/// The cookies of ovnkube-node's own flows on external bridges: the usual one, path MTU discovery,
-/// gratuitous ARP and services with a local traffic policy. Those of other services are hashes.
-const MANAGER_COOKIES: [Cookie; 4] = [
-    MANAGER_COOKIE,
-    Cookie(0x0304),
-    Cookie(0x0305),
-    Cookie(0xe7_45ec_f105),
-];
+use super::{BridgePlan, COOKIE, cookies::MANAGER_COOKIES, diff, is_steering};
+use crate::openflow::InstalledFlow;
 
 /// A summary of OVN-Kubernetes' flows on a bridge, such as `130 flows with cookie 0xdeff105, 2 with
 /// 0x304`; `None` if there are none. A bridge with such flows has a manager, so

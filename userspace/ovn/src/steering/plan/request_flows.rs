@@ -17,15 +17,16 @@
 use std::collections::BTreeSet;
 
 use super::{
-    host_port,
+    packet_in_meters::{
+        BROADCAST_METER, CONTROLLER_ID, RELAYED_BYTES, RESOLVER_CONTROLLER_ID, packet_in,
+    },
     steering_flows::{
-        ARP_REQUEST, BROADCAST_METER, NEIGHBOR_SOLICITATION, RELAYED_BYTES, REPLIES_TABLE, arp,
-        arriving, flow, icmpv6, packet_in,
+        ARP_REQUEST, NEIGHBOR_SOLICITATION, REPLIES_TABLE, arp, arriving, flow, icmpv6,
     },
 };
 use crate::{
     ids::Mac,
-    model::topology::BridgeGroup,
+    model::topology::{BridgeGroup, host_endpoint::host_port},
     openflow::{Action, Cookie, Flow, LearnReply, Lease, Match, Port, Request},
 };
 
@@ -35,12 +36,6 @@ const FOLLOWER_PRIORITY: u16 = 14;
 const EXEMPT_PRIORITY: u16 = 15;
 const BROADCAST_PRIORITY: u16 = 16;
 
-/// Controller ID for copies of the followers' requests that the bridge sends itself, while the
-/// agent has no lease.
-pub const CONTROLLER_ID: u16 = 0x6e73;
-/// Controller ID for the followers' requests that go to the agent alone.
-#[doc(hidden)]
-pub const RESOLVER_CONTROLLER_ID: u16 = 0x6e75;
 /// The hard timeout of a learnt flow for replies, in seconds. It exceeds the datapath's `max-idle`
 /// (10 s), because a repeated request renews the flow only if the datapath has forgotten the last
 /// request.

@@ -1,6 +1,9 @@
 //! The steering flows of OKEP-6691, for when the gate is on.
 
-use super::COOKIE;
+use super::{
+    COOKIE,
+    packet_in_meters::{BROADCAST_METER, UNICAST_METER, packet_in},
+};
 use crate::{
     ids::{Mac, OfPort},
     model::topology::{BridgeGroup, IngressPort},
@@ -18,20 +21,6 @@ const SHADOW_PRIORITY: u16 = 13;
 /// The priority of [`from_inside`]. It is above the flows for requests, which would keep the host's
 /// unicast requests from the source.
 const INSIDE_PRIORITY: u16 = 16;
-
-/// Controller ID for packet-ins of frames that the bridge also forwards. With an ID of their own, no host outside can
-/// fill the queue of the followers' requests.
-pub const INGRESS_CONTROLLER_ID: u16 = 0x6e74;
-/// The `max_len` of packet-ins: a whole Ethernet frame, so that it can be handed on with all its
-/// options.
-pub(super) const RELAYED_BYTES: u16 = 1_522;
-/// The ID of the meter for packet-ins of frames to the shared MAC.
-const UNICAST_METER: u32 = 0x6e73;
-/// The ID of the meter for packet-ins of broadcast and multicast frames. It is separate, so that a
-/// broadcast storm displaces no unicast reply.
-pub(super) const BROADCAST_METER: u32 = 0x6e74;
-/// The IDs of the OpenFlow meters that our flows use.
-pub const METERS: [u32; 2] = [UNICAST_METER, BROADCAST_METER];
 
 /// The table of the learnt flows, which lead a reply to the router that sent the request. OVN-Kubernetes uses no table beyond 11.
 pub(crate) const REPLIES_TABLE: u8 = 52;
@@ -98,15 +87,6 @@ pub(super) fn arriving(group: &BridgeGroup, ingress: &IngressPort, dl_dst: Mac) 
 /// agent runs.
 fn to_followers(meter: u32) -> Vec<Action> {
     vec![packet_in(meter), Action::Resubmit(REPLIES_TABLE)]
-}
-
-/// The action that sends the agent a copy of a frame, limited by `meter`.
-pub(super) const fn packet_in(meter: u32) -> Action {
-    Action::MeteredController {
-        id: INGRESS_CONTROLLER_ID,
-        max_len: RELAYED_BYTES,
-        meter,
-    }
 }
 
 /// Whether an action is a packet-in or a lookup of the learnt flows. neighsteer adds these to the

@@ -6,11 +6,15 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Announcement, End, Event, Redirect, Routing, Status};
+use super::{End, Event, Redirect, Status};
 use crate::{
     base::time::Millis,
     ids::Mac,
-    model::{gateway::Gateway, topology::BridgeGroup},
+    model::{
+        gateway::{Gateway, announcement::Announcement, known_macs::Bindings},
+        routes::Routing,
+        topology::BridgeGroup,
+    },
 };
 
 /// The most redirects that a bridge has at once.
@@ -32,17 +36,6 @@ pub(super) const MAX_LIFE_MS: u64 = 60_000;
 /// After this many counter readings in a row without a packet to an old MAC, ovn-controller is
 /// taken to have applied the new rows.
 const IDLE_READINGS: u8 = 3;
-
-/// The bindings that the routers of a bridge have for one IP address.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Bindings {
-    /// The MAC in the source's row.
-    pub source: Option<Mac>,
-    /// The MACs in all routers' rows.
-    pub macs: BTreeSet<Mac>,
-    /// Whether a router has a static binding, which no announcement changes.
-    pub is_static: bool,
-}
 
 #[derive(Debug)]
 struct Active {

@@ -7,20 +7,19 @@
 //! * [`Routing`]: where else routers send packets for off-link addresses.
 //! * [`flows()`]: their flows.
 
-mod announcement;
 mod lifecycle;
 #[cfg(test)]
 mod proptests;
 mod redirect_status;
 mod rewrite_flows;
-mod routing;
+#[cfg(test)]
+mod route_tests;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
-    announcement::Announcement,
-    lifecycle::{Bindings, Redirects},
+    lifecycle::Redirects,
     redirect_status::{End, Event, Redirect, Status},
     rewrite_flows::{COOKIE, RENEW_MS, TABLE, flows},
-    routing::Routing,
 };
+pub use crate::released::redirect::*;

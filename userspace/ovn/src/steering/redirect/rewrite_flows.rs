@@ -14,9 +14,11 @@ use std::{
 use super::Redirect;
 use crate::{
     ids::Mac,
-    model::topology::{BridgeGroup, Prefix},
+    model::{
+        prefix::Prefix,
+        topology::{BridgeGroup, host_endpoint::host_port},
+    },
     openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
-    steering::plan::host_port,
 };
 
 /// The cookie of redirect flows: `neigrdir` in ASCII. Its upper half is that of all our cookies.

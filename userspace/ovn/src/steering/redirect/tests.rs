@@ -13,7 +13,10 @@ use crate::{
     ids::Mac,
     model::{
         frames::{Message, Neighbour},
-        topology::{BridgeGroup, OnLink, Prefix},
+        gateway::{announcement::Announcement, known_macs::Bindings},
+        prefix::Prefix,
+        routes::Routing,
+        topology::{BridgeGroup, OnLink},
     },
     openflow::{Port, Protocol, Rewrite, RewriteFlow},
 };

@@ -10,7 +10,8 @@ use tokio::{
 };
 
 use super::{
-    Bridge, ResolverEvent, Setup, Status,
+    Status,
+    channels::{Bridge, ResolverEvent, Setup},
     leases::{Holder, RENEW_INTERVAL},
     mac_change_reader::Reader,
 };

@@ -4,13 +4,14 @@
 //! large database updates.
 
 mod bridge_task;
+mod channels;
 mod leases;
 mod mac_change_reader;
 mod resolver_status;
 
 use std::{collections::BTreeMap, io, sync::Arc, thread, time::Duration};
 
-use neighsteer_ovn::resolver::{Report, RowEvent};
+use neighsteer_ovn::resolver::RowEvent;
 use tokio::{
     runtime::{self, Handle},
     sync::{mpsc, oneshot, watch},
@@ -18,8 +19,11 @@ use tokio::{
     time::timeout,
 };
 
-use self::bridge_task::Task;
-pub(crate) use self::resolver_status::Status;
+use self::{
+    bridge_task::Task,
+    channels::{Bridge, Setup},
+};
+pub(crate) use self::{channels::ResolverEvent, resolver_status::Status};
 use crate::{
     agent::{ebpf::attach::Reporting, tasks::pass_on_panic},
     openflow::Switch,
@@ -32,35 +36,6 @@ const MAX_ROW_EVENTS: usize = 4_096;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping agent waits for its leases to be deleted. They time out in any case.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// What the resolvers report.
-#[derive(Debug)]
-pub(crate) enum ResolverEvent {
-    /// The requests and senders on a bridge since its last report.
-    Report(Arc<str>, Report),
-    /// A bridge's OpenFlow connections have been down for long, or are up again after that.
-    Connection,
-}
-
-/// What a bridge's resolver needs of the rest of the agent. The leases are renewed after each change.
-#[derive(Clone, Debug, PartialEq)]
-struct Setup {
-    group: Arc<BridgeGroup>,
-    /// Whether the mirror has its connection and its lock.
-    can_write: bool,
-    reporting: Option<Reporting>,
-    /// How many flows were added to the bridge. A change renews the leases at once, because they
-    /// vanish together with our flows, as at each `replace-flows`.
-    flows_added: u64,
-}
-
-#[derive(Debug)]
-struct Bridge {
-    /// Dropping this sender ends the bridge's task.
-    setup: watch::Sender<Setup>,
-    row_events: mpsc::Sender<RowEvent>,
-    status: watch::Sender<Status>,
-}
 
 /// The resolvers of all bridges.
 #[derive(Debug)]

@@ -5,8 +5,8 @@
 mod tests;
 
 use super::{
-    binding_row::is_elsewhere,
-    reasons::{Skip, SourceBinding, StoredRow},
+    binding_row::{SourceBinding, StoredRow, is_elsewhere},
+    reasons::Skip,
     server_clock::{ServerClock, plausible_timestamp},
 };
 use crate::{base::time::Now, ovsdb::Uuid};

@@ -7,10 +7,11 @@ use crate::{
     base::time::Now,
     ids::Mac,
     mirroring::mirror::{
-        mac_flaps::Moving,
+        mac_flaps::{Moving, NextHopMoved},
         members::Member,
         queue::Cause,
-        reasons::{Skip, Slot},
+        reasons::Skip,
+        row_key::Slot,
     },
 };
 
@@ -20,15 +21,6 @@ const LIFE_WITHOUT_AGING_MS: u64 = 300_000;
 const MAX_LISTED_MOVERS: usize = 10;
 /// The most moves that are kept for [`Mirror::take_next_hop_moves`].
 const MAX_NEXT_HOP_MOVES: usize = 64;
-
-/// A next hop whose MAC has changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NextHopMoved {
-    /// The next hop's address.
-    pub ip: IpAddr,
-    /// The former MAC and the current one.
-    pub macs: [Mac; 2],
-}
 
 impl Mirror {
     /// The next hops that have moved since the last call.

@@ -6,11 +6,8 @@ use super::Mirror;
 use crate::{
     base::time::Now,
     ids::Mac,
-    mirroring::mirror::{
-        RouterRows, Table,
-        members::Recipients,
-        reasons::{Skip, Slot},
-    },
+    mirroring::mirror::{RouterRows, Table, members::Recipients, reasons::Skip, row_key::Slot},
+    model::gateway::known_macs::Bindings,
 };
 
 impl Mirror {
@@ -28,6 +25,20 @@ impl Mirror {
             &self.table,
             routers.map(|member| (&member.port, Some(member.datapath))),
         )
+    }
+
+    /// The MACs that the source and the followers have for a neighbour.
+    #[must_use]
+    pub fn bindings(&self, ip: IpAddr) -> Bindings {
+        let source = self.table.source_binding(ip).map(|binding| binding.mac);
+        // Nearly every row has the source's MAC, and needs no lookup.
+        let others = self.table.rows_for(ip).filter(|(_, mac)| *mac != source);
+        let others = others.filter(|(slot, _)| self.group.followers.contains_key(slot));
+        Bindings {
+            source,
+            macs: others.filter_map(|(_, mac)| mac).chain(source).collect(),
+            is_static: false,
+        }
     }
 
     /// The neighbours for which any router has a row.

@@ -5,7 +5,7 @@ use crate::mirroring::mirror::{
     members::Recipients,
     mode::{Mode, ModeStatus},
     queue::Cause,
-    reasons::Slot,
+    row_key::Slot,
 };
 
 impl Mirror {

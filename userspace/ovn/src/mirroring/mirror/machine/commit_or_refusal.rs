@@ -9,7 +9,8 @@ use crate::{
         mirror::{
             binding_write::RowWrite,
             queue::Cause,
-            reasons::{Key, Reason, all},
+            reasons::Reason,
+            row_key::{Key, all},
         },
         writer::{BatchId, Failure},
     },

@@ -6,9 +6,11 @@ use super::Mirror;
 use crate::{
     base::time::{Millis, Now},
     mirroring::mirror::{
+        binding_row::SourceBinding,
         decide::{Ages, Need, Times, decide},
         queue::Cause,
-        reasons::{Key, Reason, Skip, SourceBinding},
+        reasons::{Reason, Skip},
+        row_key::Key,
     },
     ovsdb::Uuid,
 };

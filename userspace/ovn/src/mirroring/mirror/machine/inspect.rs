@@ -5,10 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use super::{Mirror, evaluate::Judgement};
 use crate::{
     base::time::Now,
-    mirroring::mirror::{
-        reasons::{Key, Skip},
-        server_clock::ServerClock,
-    },
+    mirroring::mirror::{reasons::Skip, row_key::Key, server_clock::ServerClock},
 };
 
 impl Mirror {

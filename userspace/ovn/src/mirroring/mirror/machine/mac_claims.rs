@@ -5,28 +5,20 @@
 
 use std::net::IpAddr;
 
-use super::Mirror;
+use super::{Claim, Mirror};
 use crate::{
     base::time::{Millis, Now},
     ids::Mac,
     mirroring::mirror::{
+        binding_row::SourceBinding,
         members::Member,
         queue::Cause,
-        reasons::{Key, Slot, SourceBinding},
+        row_key::{Key, Slot},
     },
 };
 
 /// For how long OVN may still write the MAC of an earlier frame into the source's row, ms.
 const LATE_WRITE_MS: u64 = 1_000;
-
-/// The last MAC that a frame has named for an address with rows.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Claim {
-    pub(super) mac: Mac,
-    at: Millis,
-    /// The MAC of a later frame that only the source may learn from.
-    later: Option<Mac>,
-}
 
 impl Mirror {
     /// Records that a frame which OVN learns from has named `mac` for its sender `ip`, at time

@@ -4,7 +4,6 @@
 mod tests;
 
 mod admit;
-mod bindings;
 mod by_router;
 mod choose_recipients;
 mod commit_or_refusal;
@@ -17,105 +16,31 @@ mod next_transaction;
 mod refresh_source;
 mod row_events;
 
-pub use admit::NextHopMoved;
+use std::{collections::BTreeMap, net::IpAddr};
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
-
-use serde::{Deserialize, Serialize};
-
-use self::{mac_claims::Claim, next_transaction::Turns};
 use super::{
     admission::Admission,
     awaited_rows::Requests,
     binding_store::Table,
     binding_write::RowWrite,
     counters::Counters,
-    mac_flaps::{Moves, Moving},
-    members::{Group, Recipients},
-    mode::{Mode, ModeStatus},
+    mac_flaps::{Moves, NextHopMoved},
+    mirror_settings::Settings,
+    mirror_status::Status,
+    mode::Mode,
     pace::Pace,
-    queue::{Cause, Lane, Queue, QueueDepth},
-    reasons::{Key, Reason},
+    queue::{Cause, Lane, Queue, QueueDepth, Turns},
+    reasons::Reason,
+    regrouping::Group,
     repair_holds::Holds,
-    server_clock::{ClockState, ServerClock},
+    row_key::Key,
+    server_clock::ServerClock,
 };
 use crate::{
     base::time::{Millis, Now},
     ids::Mac,
-    mirroring::writer::{Retry, Wakes, Writer},
+    mirroring::writer::{Wakes, Writer},
 };
-
-/// How the mirror behaves. All times in ms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// The most rows in one transaction. ovsdb-server's time for a row grows with the transaction.
-    /// With 500 followers, 25,000 rows take a fifth longer by 100 a transaction than by 25 to 50,
-    /// and twice as long by 1,000. Smaller ones gain nothing.
-    pub rows: usize,
-    /// The most transactions under way at the same time.
-    pub in_flight: usize,
-    /// The least time between two corrections of a row that another client keeps changing.
-    pub correction_ms: u64,
-    /// The backoff after the server has refused a write.
-    pub retry: Retry,
-    /// The pauses for a neighbour that keeps moving between MACs.
-    pub moving: Retry,
-    /// A correct row is refreshed no sooner than this after its timestamp. `None` means half of the
-    /// follower's age threshold. It is capped at three quarters of that threshold.
-    pub cooldown_ms: Option<u64>,
-    /// How long refreshes of the source's row are collected before the followers' rows are
-    /// evaluated.
-    pub coalesce_ms: u64,
-    /// The interval between full comparisons of all rows.
-    pub compare_ms: u64,
-    /// The time over which the refreshes that are due after a start or a reconnection are spread.
-    pub spread_ms: u64,
-    /// How many neighbours are mirrored at most, next hops aside. `None`: 4,000, or as many as
-    /// followers can have 250,000 rows for, but 100 at least.
-    pub neighbours: Option<usize>,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            rows: 40,
-            in_flight: 2,
-            correction_ms: 5_000,
-            retry: Retry::new(100, 300_000),
-            moving: Retry::new(10_000, 60_000),
-            cooldown_ms: None,
-            coalesce_ms: 100,
-            compare_ms: 60_000,
-            spread_ms: 30_000,
-            neighbours: None,
-        }
-    }
-}
-
-/// The default cooldown of rows that do not age: the least time between two inserts of a row that
-/// keeps being deleted.
-const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
-
-/// The default bound on all followers' rows together. An ovn-controller with this many bindings
-/// takes more than a gigabyte.
-const MAX_ROWS: usize = 250_000;
-
-impl Settings {
-    /// The most neighbours that are mirrored, given the number of followers.
-    pub(super) fn neighbours(&self, followers: usize) -> usize {
-        let max = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);
-        self.neighbours.unwrap_or(max)
-    }
-
-    /// The cooldown of rows with this age threshold.
-    pub(super) fn cooldown(&self, age: Option<u64>) -> u64 {
-        let configured = self.cooldown_ms;
-        match age {
-            Some(age) => configured.unwrap_or(age / 2).min(age / 4 * 3),
-            None => configured.unwrap_or(COOLDOWN_WITHOUT_AGING_MS),
-        }
-    }
-}
 
 /// Mirrors the bindings of a group's source to its followers.
 ///
@@ -168,50 +93,6 @@ pub struct Mirror {
     last_was_suspect: bool,
     turns: Turns,
     counters: Counters,
-}
-
-/// The state of the mirror, for people and metrics.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Status {
-    /// Whether the mirror has a complete, current copy of the server's rows.
-    pub synced: bool,
-    /// The source's port.
-    pub source: Option<String>,
-    /// The number of followers.
-    pub followers: usize,
-    /// The number of the source's bindings.
-    pub bindings: usize,
-    /// How many neighbours are mirrored at most, next hops aside.
-    pub most_neighbours: usize,
-    /// How many neighbours are not mirrored because of that limit.
-    pub left_out: usize,
-    /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
-    /// late.
-    pub moving: Vec<Moving>,
-    /// The number of known rows, including those of other bridges.
-    pub rows: usize,
-    /// Which followers get rows.
-    #[serde(deserialize_with = "crate::base::lenient::or_default")]
-    pub recipients: Recipients,
-    /// Why these recipients were chosen.
-    pub mode: Option<ModeStatus>,
-    /// The number of routers' requests that have not led to a row yet.
-    pub unanswered: usize,
-    /// Routers that exceed their request budget, with the number of their requests that were
-    /// ignored.
-    pub ask_too_much: BTreeMap<Arc<str>, u64>,
-    /// The neighbours that wait to be evaluated, by lane.
-    pub queued: QueueDepth,
-    /// Transactions under way.
-    pub in_flight: usize,
-    /// How long the oldest new or changed source row has waited for the followers' rows, ms.
-    pub lag_ms: Option<u64>,
-    /// How the node's clock compares with the database's timestamps.
-    #[serde(deserialize_with = "crate::base::lenient::or_default")]
-    pub clock: ClockState,
-    /// The counters since the mirror's start.
-    pub counters: Counters,
 }
 
 impl Mirror {
@@ -297,4 +178,13 @@ impl Mirror {
             counters: self.counters.clone(),
         }
     }
+}
+
+/// The last MAC that a frame has named for an address with rows.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    mac: Mac,
+    at: Millis,
+    /// The MAC of a later frame that only the source may learn from.
+    later: Option<Mac>,
 }

@@ -9,7 +9,7 @@ use crate::{
         binding_write::{Batch, RowOperation, RowWrite},
         decide::Need,
         queue::{Cause, Lane},
-        reasons::{Key, Slot},
+        row_key::{Key, Slot},
     },
 };
 
@@ -22,38 +22,6 @@ const MANY_ROWS: usize = 2_000;
 
 /// The most rows in a transaction of rows that were refused before.
 const SUSPECT_ROWS: usize = 40;
-
-/// Schedules the lanes, so that a lane that is never empty starves no other.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Turns {
-    /// The number of consecutive transactions for the urgent lane.
-    urgent: u8,
-    /// The number of turns that the other lanes have had.
-    others: u8,
-}
-
-impl Turns {
-    /// Whether the urgent lane gets the next transaction. It goes first, but yields one in sixteen
-    /// to other lanes that wait.
-    const fn is_urgents(&mut self, urgent_waits: bool, others_wait: bool) -> bool {
-        if !urgent_waits || others_wait && self.urgent >= 15 {
-            self.urgent = 0;
-            return false;
-        }
-        self.urgent = self.urgent.saturating_add(1);
-        true
-    }
-
-    /// The order in which to try the other lanes. It rotates, so that each is first at times.
-    const fn next_order(&mut self) -> [Lane; 3] {
-        self.others = self.others.wrapping_add(1);
-        match self.others % 4 {
-            2 => [Lane::Repair, Lane::Refresh, Lane::Backfill],
-            0 => [Lane::Refresh, Lane::Backfill, Lane::Repair],
-            _ => [Lane::Backfill, Lane::Repair, Lane::Refresh],
-        }
-    }
-}
 
 /// The rows collected for a transaction.
 #[derive(Default)]

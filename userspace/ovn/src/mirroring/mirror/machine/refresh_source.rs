@@ -6,7 +6,8 @@ use crate::{
     mirroring::mirror::{
         binding_row::BindingRow,
         binding_write::{RowOperation, RowWrite},
-        reasons::{Key, Reason},
+        reasons::Reason,
+        row_key::Key,
         server_clock::plausible_timestamp,
     },
 };

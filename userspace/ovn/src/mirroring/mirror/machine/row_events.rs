@@ -7,10 +7,10 @@ use crate::{
     base::time::Now,
     mirroring::{
         mirror::{
-            binding_row::BindingRow,
+            binding_row::{BindingRow, SourceBinding},
             members::GroupMembers,
             queue::Cause,
-            reasons::{Key, Slot, SourceBinding},
+            row_key::{Key, Slot},
         },
         writer,
     },

@@ -2,11 +2,12 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::{Mode, StaticBindings};
+use super::StaticBindings;
 use crate::{
     ids::Mac,
     mirroring::statics::{
         Owner, Treatment, Wanted, known_ports::Port, static_row::removal_command,
+        static_settings::Mode,
     },
     ovsdb::Uuid,
 };

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Mode, StaticBindings, Window};
+use super::{StaticBindings, Window};
 use crate::{
     base::time::Millis,
     ids::Mac,
@@ -15,6 +15,7 @@ use crate::{
             Owner, StaticRow, Target, Treatment, WantedBindings,
             keep_or_delete::{Known, shows},
             known_ports::{Key, Port, PortId},
+            static_settings::Mode,
             wanted::BridgeBindings,
         },
         writer::Origin,

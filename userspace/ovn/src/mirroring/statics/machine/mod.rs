@@ -11,68 +11,22 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
-
 pub use self::in_the_way::InTheWay;
 use super::{
     Owner, Reason, RowWrite, Treatment,
     keep_or_delete::Known,
     known_ports::{Key, Port, PortId, Ports},
-    masquerade::Masquerade,
+    static_settings::{Mode, Settings},
+    static_status::Status,
     wanted::BridgeBindings,
     write_counters::Counters,
 };
 use crate::{
     base::time::Millis,
     ids::Mac,
-    mirroring::writer::{Holds, Retry, Table, Wakes, Writer},
+    mirroring::writer::{Holds, Table, Wakes, Writer},
     ovsdb::Uuid,
 };
-
-/// How static bindings are written. All times in ms.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// Changes are written once no further one has come for this long.
-    pub gather_ms: u64,
-    /// The longest time from the first gathered change to the write.
-    pub most_gather_ms: u64,
-    /// The most rows in one transaction.
-    pub chunk_rows: usize,
-    /// How long to wait for the monitor to show a commit before its rows are evaluated again. A
-    /// little is added for each row.
-    pub unseen_ms: u64,
-    /// The backoff after the server has refused a write.
-    pub retry: Retry,
-    /// The gateway's masquerade addresses, whose rows are never touched.
-    pub masquerade: Masquerade,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            gather_ms: 1_000,
-            most_gather_ms: 5_000,
-            chunk_rows: 5_000,
-            unseen_ms: 10_000,
-            retry: Retry::new(1_000, 300_000),
-            masquerade: Masquerade::default(),
-        }
-    }
-}
-
-/// How static bindings are treated.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mode {
-    /// Rows are inserted, corrected and deleted.
-    #[default]
-    Write,
-    /// Existing rows are corrected and deleted, and none is inserted. The agent uses this until
-    /// it knows the nodes.
-    Retain,
-    /// All our rows are deleted.
-    Withdraw,
-}
 
 /// The gathering window: the times of the first and the last change that wait to be written
 /// together.
@@ -120,41 +74,6 @@ pub struct StaticBindings {
     synced: bool,
     targets_known: bool,
     pub(super) counters: Counters,
-}
-
-/// The state of static rows, for `status` and the metrics.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Status {
-    /// Whether the agent has a complete, current copy of the server's rows.
-    pub synced: bool,
-    /// Whether the nodes are known.
-    pub nodes_known: bool,
-    /// How static bindings are treated.
-    #[serde(deserialize_with = "crate::base::lenient::or_default")]
-    pub mode: Mode,
-    /// The number of target ports, by treatment.
-    #[serde(deserialize_with = "crate::base::lenient::known_keys")]
-    pub targets: BTreeMap<Treatment, usize>,
-    /// The number of known rows, including the gateway's own.
-    pub rows: usize,
-    /// The number of rows that neighsteer wrote.
-    pub ours: usize,
-    /// Rows of our ports whose address cannot be read: they are left alone.
-    pub unreadable: usize,
-    /// Rows of other programs that give a follower another MAC for a node: they stay.
-    pub in_the_way: usize,
-    /// Whether changes wait for their window to end, or to be written.
-    pub waiting: bool,
-    /// Transactions under way.
-    pub in_flight: usize,
-    /// Rows in backoff, because the server refused them or another client keeps changing them.
-    pub held: usize,
-    /// Ports that get no new rows for a while, because they were gone when the last inserts were
-    /// sent.
-    pub barred_ports: usize,
-    /// The counters since the agent's start.
-    pub counters: Counters,
 }
 
 impl StaticBindings {

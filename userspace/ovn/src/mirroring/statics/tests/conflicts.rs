@@ -7,10 +7,11 @@ use crate::{
     fixtures::{Network, Node as Rows},
     ids::Mac,
     mirroring::statics::{
-        BridgeBindings, Masquerade, OwnNode, Settings, Strategy, Wanted, WantedBindings, Warning,
-        targets, wanted,
+        BridgeBindings, OwnNode, Settings, Strategy, Wanted, WantedBindings, Warning, targets,
+        wanted,
     },
     model::{
+        masquerade::Masquerade,
         nodes::{Gateway, Inventory, Node, Problem, UplinkState},
         topology::local_routers,
     },

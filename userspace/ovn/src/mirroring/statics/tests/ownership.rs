@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use super::{Bench, MAC_A, MAC_B};
 use crate::{
     fixtures::{Network, Node as Rows},
-    mirroring::statics::{Masquerade, Mode, OwnNode, Owner, Settings, targets, wanted},
+    mirroring::statics::{Mode, OwnNode, Owner, Settings, targets, wanted},
     model::{
+        masquerade::Masquerade,
         nodes::{Gateway, Inventory, Node, UplinkState},
         topology::local_routers,
     },

@@ -1,5 +1,6 @@
 //! The path that a pod's packet takes through its network's logical routers.
 
+mod follow;
 mod northbound;
 mod policy_match;
 mod route_choice;
@@ -9,15 +10,8 @@ mod tests;
 use std::{net::IpAddr, sync::Arc};
 
 pub use self::northbound::{Northbound, Pod};
-use self::policy_match::Packet;
 pub(crate) use self::route_choice::Unused;
-use crate::model::{
-    routes::{Router, RouterPort},
-    topology::{GatewayRouter, Prefix},
-};
-
-/// A packet passes the cluster router and the gateway router.
-const MAX_ROUTERS: usize = 3;
+use crate::model::prefix::Prefix;
 
 /// Where a packet ends up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,100 +47,4 @@ pub enum Path {
         /// The policy.
         rule: String,
     },
-}
-
-impl Northbound {
-    /// The path from a network's pods on this node, or from the pod with these addresses, to `destination`.
-    #[must_use]
-    pub fn path(&self, gateway: &GatewayRouter, pod: &[IpAddr], destination: IpAddr) -> Path {
-        self.follow(gateway, pod, destination, &mut Vec::new())
-    }
-
-    /// The same, and adds to `unused` the routes and policies that would have changed it.
-    pub(crate) fn follow(
-        &self,
-        gateway: &GatewayRouter,
-        pod: &[IpAddr],
-        destination: IpAddr,
-        unused: &mut Vec<Unused>,
-    ) -> Path {
-        let no_route = || Path::NoRoute(Arc::clone(&gateway.name));
-        let Some(own) = self.routes.router(&gateway.name) else {
-            return no_route();
-        };
-        let is_external = |port: &RouterPort| port.name == gateway.external_port;
-        let is_own = |port: &RouterPort| port.has(destination);
-        if let Some((_, service)) = self.service(destination, &gateway.network)
-            && !self.routes.ports_of(own).any(is_own)
-        {
-            return Path::Service(Arc::clone(service));
-        }
-        let is_of_family = |ip: &IpAddr| ip.is_ipv4() == destination.is_ipv4();
-        let management = self.management_addresses(&gateway.name);
-        // With an egress-gateway bridge, a router has two external ports.
-        let external = format!("rtoe-{}", gateway.name);
-        let inner = self.routes.ports_of(own);
-        let inner = inner.filter(|port| !is_external(port) && !port.name.ends_with(&external));
-        let inner = inner.flat_map(|port| &port.networks).map(|it| it.address);
-        // The management port is in the subnet of this node's pods, and has no policies of a pod's own.
-        let sources = pod.iter().chain(management).copied().chain(inner);
-        let Some(source) = { sources }.find(is_of_family) else {
-            return no_route();
-        };
-        let is_cluster_router = |it: &&Router| it.is_cluster_router && it.network == own.network;
-        let mut router = self
-            .routes
-            .routers
-            .values()
-            .find(is_cluster_router)
-            .unwrap_or(own);
-        let mut previous = source;
-        for _ in 0..MAX_ROUTERS {
-            let inport = self.routes.port_towards(router, previous);
-            let packet = Packet {
-                inport: inport.map(|port| &*port.name),
-                source,
-                destination,
-            };
-            let forwarding = match self.forward(router, &packet, unused) {
-                Ok(forwarding) => forwarding,
-                Err(path) => return path,
-            };
-            let hops = forwarding.next_hops;
-            if forwarding.port.is_some_and(is_external) {
-                return Path::External {
-                    next_hops: match hops.is_empty() {
-                        true => vec![destination],
-                        false => hops.into_iter().collect(),
-                    },
-                    source: self.snat(router, source),
-                };
-            }
-            let is_gateway = |hop: &IpAddr| self.routes.ports_of(own).any(|port| port.has(*hop));
-            match (forwarding.subnet, hops.iter().copied().find(is_gateway)) {
-                _ if hops.iter().any(|hop| management.contains(hop)) => return Path::Host,
-                (_, Some(hop)) if router.name != own.name => (router, previous) = (own, hop),
-                (Some(subnet), _) => return Path::Internal(subnet),
-                (None, _) => {
-                    return hops
-                        .first()
-                        .map_or_else(no_route, |it| Path::OtherNode(*it));
-                }
-            }
-        }
-        no_route()
-    }
-
-    fn snat(&self, router: &Router, source: IpAddr) -> Option<IpAddr> {
-        let rules = self.routes.snat_of(router);
-        let rules = rules.filter(|rule| !rule.has_match && rule.inside.contains(source));
-        Some(rules.max_by_key(|rule| rule.inside.length)?.outside)
-    }
-
-    /// The management port is `k8s-SUFFIX` if the gateway router is `GR_SUFFIX`.
-    fn management_addresses(&self, gateway: &str) -> &[IpAddr] {
-        let suffix = gateway.strip_prefix("GR_");
-        let addresses = suffix.and_then(|suffix| self.management.get(suffix));
-        addresses.map_or(&[], Vec::as_slice)
-    }
 }

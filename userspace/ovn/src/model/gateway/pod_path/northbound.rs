@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, net::IpAddr, net::SocketAddr, sync::Arc};
 
 use crate::{
     model::{
+        prefix::Prefix,
         routes::{self, Routes},
         rows::StringMap,
-        topology::Prefix,
     },
     ovsdb::{MonitorRequest, Row, TableRequest, Uuid},
 };

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use crate::model::topology::Prefix;
+use crate::model::prefix::Prefix;
 
 /// Matches that are nested deeper are undecided.
 const MAX_DEPTH: usize = 16;

@@ -4,8 +4,8 @@ use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use super::{Northbound, Path, policy_match::Packet};
 use crate::model::{
+    prefix::Prefix,
     routes::{Exit, Policy, Router, RouterPort},
-    topology::Prefix,
 };
 
 /// Where a router sends a packet.

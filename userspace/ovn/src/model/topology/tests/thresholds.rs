@@ -1,6 +1,6 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use crate::model::topology::{AgeThreshold, Prefix};
+use crate::model::{prefix::Prefix, topology::AgeThreshold};
 
 fn seconds(option: &str, address: &str) -> Option<u64> {
     let option: Arc<str> = option.into();

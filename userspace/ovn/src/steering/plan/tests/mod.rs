@@ -10,7 +10,7 @@ use clap::ValueEnum as _;
 use super::*;
 use crate::{
     fixtures::{Network, Node},
-    openflow::{Port, PortDescription, unixctl::FdbEntry},
+    openflow::{Cookie, Port, PortDescription, unixctl::FdbEntry},
 };
 
 pub(super) fn on() -> Gates {

@@ -1,6 +1,7 @@
 //! Timestamps: refreshes, cooldowns, rows that vanish, clocks that differ.
 
 use super::*;
+use crate::mirroring::mirror::ClockState;
 
 #[test]
 fn a_refresh_of_the_source_is_coalesced_and_skipped_within_the_cooldown() {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::model::topology::Prefix;
+use crate::model::prefix::Prefix;
 
 /// The subnets that OVN-Kubernetes has by default, with and without user-defined networks
 /// (`fd69::/125` is inside the larger one).

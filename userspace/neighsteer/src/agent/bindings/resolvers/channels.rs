@@ -1,0 +1,38 @@
+//! What the driver and a bridge's resolver send each other.
+
+use std::sync::Arc;
+
+use neighsteer_ovn::resolver::{Report, RowEvent};
+use tokio::sync::{mpsc, watch};
+
+use super::resolver_status::Status;
+use crate::{agent::ebpf::attach::Reporting, topology::BridgeGroup};
+
+/// What the resolvers report.
+#[derive(Debug)]
+pub(crate) enum ResolverEvent {
+    /// The requests and senders on a bridge since its last report.
+    Report(Arc<str>, Report),
+    /// A bridge's OpenFlow connections have been down for long, or are up again after that.
+    Connection,
+}
+
+/// What a bridge's resolver needs of the rest of the agent. The leases are renewed after each change.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Setup {
+    pub(super) group: Arc<BridgeGroup>,
+    /// Whether the mirror has its connection and its lock.
+    pub(super) can_write: bool,
+    pub(super) reporting: Option<Reporting>,
+    /// How many flows were added to the bridge. A change renews the leases at once, because they
+    /// vanish together with our flows, as at each `replace-flows`.
+    pub(super) flows_added: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Bridge {
+    /// Dropping this sender ends the bridge's task.
+    pub(super) setup: watch::Sender<Setup>,
+    pub(super) row_events: mpsc::Sender<RowEvent>,
+    pub(super) status: watch::Sender<Status>,
+}

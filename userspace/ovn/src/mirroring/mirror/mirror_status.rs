@@ -1,0 +1,54 @@
+//! The mirror's state, as `status` and the metrics show it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    counters::Counters, mac_flaps::Moving, members::Recipients, mode::ModeStatus,
+    queue::QueueDepth, server_clock::ClockState,
+};
+
+/// The state of the mirror, for people and metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// Whether the mirror has a complete, current copy of the server's rows.
+    pub synced: bool,
+    /// The source's port.
+    pub source: Option<String>,
+    /// The number of followers.
+    pub followers: usize,
+    /// The number of the source's bindings.
+    pub bindings: usize,
+    /// How many neighbours are mirrored at most, next hops aside.
+    pub most_neighbours: usize,
+    /// How many neighbours are not mirrored because of that limit.
+    pub left_out: usize,
+    /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
+    /// late.
+    pub moving: Vec<Moving>,
+    /// The number of known rows, including those of other bridges.
+    pub rows: usize,
+    /// Which followers get rows.
+    #[serde(deserialize_with = "crate::base::lenient::or_default")]
+    pub recipients: Recipients,
+    /// Why these recipients were chosen.
+    pub mode: Option<ModeStatus>,
+    /// The number of routers' requests that have not led to a row yet.
+    pub unanswered: usize,
+    /// Routers that exceed their request budget, with the number of their requests that were
+    /// ignored.
+    pub ask_too_much: BTreeMap<Arc<str>, u64>,
+    /// The neighbours that wait to be evaluated, by lane.
+    pub queued: QueueDepth,
+    /// Transactions under way.
+    pub in_flight: usize,
+    /// How long the oldest new or changed source row has waited for the followers' rows, ms.
+    pub lag_ms: Option<u64>,
+    /// How the node's clock compares with the database's timestamps.
+    #[serde(deserialize_with = "crate::base::lenient::or_default")]
+    pub clock: ClockState,
+    /// The counters since the mirror's start.
+    pub counters: Counters,
+}

@@ -1,0 +1,40 @@
+//! Whether OVN's shared meter drops the routers' ARP requests.
+
+use crate::base::time::Millis;
+
+/// For how long requests count as dropped after the last drop, ms.
+const DROPS_HOLD_MS: u64 = 60_000;
+
+/// Distinguishes a lasting overload of OVN's `arp-resolve` meter, as in a scan, from a burst.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestDrops {
+    /// Whether the last reading had drops.
+    had_drops: bool,
+    until: Millis,
+}
+
+impl RequestDrops {
+    /// Takes the meters that have dropped packets since the last reading. Returns whether requests count as dropped now.
+    pub fn read<'a>(&mut self, meters: impl IntoIterator<Item = &'a str>, now: Millis) -> bool {
+        let has_drops = meters.into_iter().any(|it| it.starts_with("arp-resolve"));
+        if std::mem::replace(&mut self.had_drops, has_drops) && has_drops {
+            self.until = now.after(DROPS_HOLD_MS);
+        }
+        now < self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lasting_drops_count_for_a_minute_and_one_burst_does_not() {
+        let (shared, other) = ("arp-resolve-rate-limiter", "arp-rate-limiter");
+        let mut meter = RequestDrops::default();
+        let readings = [shared, other, shared, shared, other];
+        let found = readings.map(|name| meter.read([name], Millis(1)));
+        assert_eq!(found, [false, false, false, true, true]);
+        assert!(!meter.read([], Millis(1 + DROPS_HOLD_MS)));
+    }
+}

@@ -1,0 +1,29 @@
+//! How the mirror addresses a row: by neighbour and router port.
+
+use std::{net::IpAddr, ops::RangeInclusive};
+
+/// A number that stands for a router port in the mirror. It is never reused for another port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Slot(u32);
+
+impl Slot {
+    pub(super) const FIRST: Self = Self(0);
+    pub(super) const LAST: Self = Self(u32::MAX);
+
+    pub(super) const fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+}
+
+/// Identifies one router's row for one neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Key {
+    pub(super) ip: IpAddr,
+    pub(super) slot: Slot,
+}
+
+/// The range of keys of all routers' rows for a neighbour.
+pub(super) const fn all(ip: IpAddr) -> RangeInclusive<Key> {
+    let [first, last] = [Slot::FIRST, Slot::LAST];
+    Key { ip, slot: first }..=Key { ip, slot: last }
+}

@@ -1,0 +1,50 @@
+//! The settings and the mode of static rows.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{mirroring::writer::Retry, model::masquerade::Masquerade};
+
+/// How static bindings are written. All times in ms.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Changes are written once no further one has come for this long.
+    pub gather_ms: u64,
+    /// The longest time from the first gathered change to the write.
+    pub most_gather_ms: u64,
+    /// The most rows in one transaction.
+    pub chunk_rows: usize,
+    /// How long to wait for the monitor to show a commit before its rows are evaluated again. A
+    /// little is added for each row.
+    pub unseen_ms: u64,
+    /// The backoff after the server has refused a write.
+    pub retry: Retry,
+    /// The gateway's masquerade addresses, whose rows are never touched.
+    pub masquerade: Masquerade,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            gather_ms: 1_000,
+            most_gather_ms: 5_000,
+            chunk_rows: 5_000,
+            unseen_ms: 10_000,
+            retry: Retry::new(1_000, 300_000),
+            masquerade: Masquerade::default(),
+        }
+    }
+}
+
+/// How static bindings are treated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// Rows are inserted, corrected and deleted.
+    #[default]
+    Write,
+    /// Existing rows are corrected and deleted, and none is inserted. The agent uses this until
+    /// it knows the nodes.
+    Retain,
+    /// All our rows are deleted.
+    Withdraw,
+}

@@ -1,0 +1,42 @@
+//! The state of static rows, as `status` and the metrics show it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Treatment, static_settings::Mode, write_counters::Counters};
+
+/// The state of static rows, for `status` and the metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// Whether the agent has a complete, current copy of the server's rows.
+    pub synced: bool,
+    /// Whether the nodes are known.
+    pub nodes_known: bool,
+    /// How static bindings are treated.
+    #[serde(deserialize_with = "crate::base::lenient::or_default")]
+    pub mode: Mode,
+    /// The number of target ports, by treatment.
+    #[serde(deserialize_with = "crate::base::lenient::known_keys")]
+    pub targets: BTreeMap<Treatment, usize>,
+    /// The number of known rows, including the gateway's own.
+    pub rows: usize,
+    /// The number of rows that neighsteer wrote.
+    pub ours: usize,
+    /// Rows of our ports whose address cannot be read: they are left alone.
+    pub unreadable: usize,
+    /// Rows of other programs that give a follower another MAC for a node: they stay.
+    pub in_the_way: usize,
+    /// Whether changes wait for their window to end, or to be written.
+    pub waiting: bool,
+    /// Transactions under way.
+    pub in_flight: usize,
+    /// Rows in backoff, because the server refused them or another client keeps changing them.
+    pub held: usize,
+    /// Ports that get no new rows for a while, because they were gone when the last inserts were
+    /// sent.
+    pub barred_ports: usize,
+    /// The counters since the agent's start.
+    pub counters: Counters,
+}

@@ -1,0 +1,52 @@
+//! Timers for evaluating rows again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::time::Millis;
+
+/// Timers for evaluating rows again: at most one for each key.
+#[derive(Clone, Debug)]
+pub(crate) struct Wakes<K> {
+    order: BTreeSet<(Millis, K)>,
+    at: BTreeMap<K, Millis>,
+}
+
+impl<K> Default for Wakes<K> {
+    fn default() -> Self {
+        Self {
+            order: BTreeSet::new(),
+            at: BTreeMap::new(),
+        }
+    }
+}
+
+impl<K: Copy + Ord> Wakes<K> {
+    /// Sets a key's timer to `at`, unless it is already set to an earlier time.
+    pub(crate) fn no_later(&mut self, key: K, at: Millis) {
+        if self.at.get(&key).is_none_or(|known| at < *known) {
+            self.cancel(key);
+            self.at.insert(key, at);
+            self.order.insert((at, key));
+        }
+    }
+
+    pub(crate) fn cancel(&mut self, key: K) {
+        if let Some(at) = self.at.remove(&key) {
+            self.order.remove(&(at, key));
+        }
+    }
+
+    pub(crate) fn next(&self) -> Option<Millis> {
+        self.order.first().map(|(at, _)| *at)
+    }
+
+    /// Removes and returns the next key whose timer is due.
+    pub(crate) fn pop(&mut self, now: Millis) -> Option<K> {
+        let (at, key) = self.order.first().copied()?;
+        if at > now {
+            return None;
+        }
+        self.cancel(key);
+        Some(key)
+    }
+}

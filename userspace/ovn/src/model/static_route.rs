@@ -1,0 +1,64 @@
+//! A static route of a logical router, parsed from its row.
+
+use std::{fmt, net::IpAddr, sync::Arc};
+
+use super::{masquerade::Masquerade, prefix::Prefix, rows::StaticRoute};
+use crate::ovsdb::Uuid;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Route {
+    /// `None` for a form that we cannot read, such as one with a netmask.
+    pub(crate) prefix: Option<Prefix>,
+    pub(crate) is_ipv4: bool,
+    pub(crate) is_by_source: bool,
+    pub(crate) discards: bool,
+    /// `None` if it discards, or the router resolves each destination.
+    pub(crate) next_hop: Option<IpAddr>,
+    pub(crate) output_port: Option<Arc<str>>,
+    /// Empty for the main table.
+    pub(crate) table: Arc<str>,
+    /// The masquerade subnet, if the route is the one for it.
+    pub(crate) masquerade: Option<Prefix>,
+    pub(crate) bfd: Option<Uuid>,
+}
+
+impl Route {
+    /// The main table's route of a row, without BFD. `None` if northd cannot read its next hop either.
+    pub(crate) fn of(row: &StaticRoute) -> Option<Self> {
+        let next_hop = match &*row.next_hop {
+            "" | "discard" => None,
+            text => Some(
+                text.parse::<Prefix>()
+                    .ok()
+                    .filter(|hop| hop.is_host())?
+                    .address,
+            ),
+        };
+        Some(Self {
+            prefix: row.prefix.parse().ok(),
+            is_ipv4: !row.prefix.contains(':'),
+            is_by_source: row.is_by_source,
+            discards: &*row.next_hop == "discard",
+            next_hop,
+            output_port: row.output_port.clone(),
+            table: Arc::default(),
+            masquerade: Masquerade::of_route(&row.prefix, &row.next_hop),
+            bfd: None,
+        })
+    }
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.discards {
+            "discard route"
+        } else {
+            "route"
+        };
+        let direction = if self.is_by_source { "from" } else { "for" };
+        match self.prefix {
+            Some(prefix) => write!(f, "the {kind} {direction} {prefix}"),
+            None => write!(f, "a {kind}"),
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! The cookies of our flows, and those of ovnkube-node's.
+
+use crate::openflow::Cookie;
+
+/// The cookie of the planned flows: `neighstr` in ASCII. It differs from OVN-Kubernetes' cookies
+/// (0xdeff105, 0x0304, 0x0305, 0xe745ecf105 and hashes of services), and a comparison with the plan
+/// deletes no flow with another cookie.
+pub const COOKIE: Cookie = Cookie(0x6e65_6967_6873_7472);
+
+/// The cookie of ovnkube-node's usual flows.
+pub const MANAGER_COOKIE: Cookie = Cookie(0xdef_f105);
+
+/// The cookies of ovnkube-node's own flows on external bridges: the usual one, path MTU discovery,
+/// gratuitous ARP and services with a local traffic policy. Those of other services are hashes.
+pub(super) const MANAGER_COOKIES: [Cookie; 4] = [
+    MANAGER_COOKIE,
+    Cookie(0x0304),
+    Cookie(0x0305),
+    Cookie(0xe7_45ec_f105),
+];

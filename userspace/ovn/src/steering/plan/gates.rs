@@ -1,0 +1,62 @@
+//! The settings that choose a plan: OVN-Kubernetes' feature gates, and `--flows`.
+
+use std::fmt;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+/// Which feature gates are on, named as OVN-Kubernetes names them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gates {
+    disable_udn_arp_ndp_flood: bool,
+}
+
+/// The gate for steering is on, but network segmentation is off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("disable-udn-arp-ndp-flood needs enable-network-segmentation: turn on both or neither")]
+pub struct GateError;
+
+impl Gates {
+    /// Checks the values of `enable-network-segmentation` and `disable-udn-arp-ndp-flood`.
+    ///
+    /// # Errors
+    /// If the second is on without the first.
+    pub const fn new(
+        network_segmentation: bool,
+        disable_udn_arp_ndp_flood: bool,
+    ) -> Result<Self, GateError> {
+        if disable_udn_arp_ndp_flood && !network_segmentation {
+            return Err(GateError);
+        }
+        Ok(Self {
+            disable_udn_arp_ndp_flood,
+        })
+    }
+
+    /// Whether unicast ARP and NDP are steered to the source and its bindings mirrored.
+    #[must_use]
+    pub const fn steering(self) -> bool {
+        self.disable_udn_arp_ndp_flood
+    }
+}
+
+/// Which flows are installed, always under our own cookie.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Install {
+    /// Flows above those of a manager that keeps its own, as ovnkube-node does: the steering flows, and
+    /// flows that shadow the fan-out of broadcast ARP and multicast NA, which is not ours to delete. With
+    /// the gate off, nothing.
+    #[default]
+    Overlay,
+    /// The whole ARP and NDP part of the design, for bridges without another manager: with the gate on
+    /// steering, validation of what comes from OVN, and the catch-all; with the gate off today's fan-out.
+    Complete,
+}
+
+impl fmt::Display for Install {
+    /// The same name as in JSON.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}

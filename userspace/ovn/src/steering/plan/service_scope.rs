@@ -1,0 +1,98 @@
+//! Which flows of a bridge concern the addresses of services.
+
+use std::net::IpAddr;
+
+use super::COOKIE;
+use crate::{
+    ids::OfPort,
+    model::topology::BridgeGroup,
+    openflow::{Flow, Match, Protocol},
+};
+
+/// The priority of ovnkube-node's ARP bypass flows.
+pub(crate) const BYPASS_PRIORITY: u16 = 110;
+
+/// The priority of our flows for requests for a service address. ovnkube-node has no flow in table
+/// 0 between 110 and 115.
+pub(super) const REQUEST_PRIORITY: u16 = 111;
+
+/// The priority of our flows for gratuitous ARP requests for a service address.
+pub(super) const ANNOUNCEMENT_PRIORITY: u16 = 112;
+
+/// Whether our flows for service addresses have this priority.
+pub(crate) const fn is_service_priority(priority: u16) -> bool {
+    matches!(priority, REQUEST_PRIORITY | ANNOUNCEMENT_PRIORITY)
+}
+
+/// The ports, VLAN and IP families of a group that its flows for service addresses depend on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ServiceScope {
+    pub(super) uplink: OfPort,
+    pub(super) source: OfPort,
+    pub(super) vlan: Option<u16>,
+    ipv4: bool,
+    ipv6: bool,
+}
+
+impl ServiceScope {
+    /// The scope of a group, whether or not it is steered.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn of(group: &BridgeGroup) -> Self {
+        Self {
+            uplink: group.uplink.ofport,
+            source: group.source.ofport,
+            vlan: group.gateway_vlan,
+            ipv4: group.ipv4,
+            ipv6: group.ipv6,
+        }
+    }
+
+    /// Matches that select the flows which [`service_flows`](super::BridgePlan::service_flows) needs: ARP and ICMPv6 from
+    /// the uplink. An entry is `None` if the group lacks that IP family.
+    #[must_use]
+    pub fn matches(self) -> [Option<Match>; 2] {
+        self.protocols().map(|protocol| {
+            Some(Match {
+                in_port: Some(self.uplink.into()),
+                protocol: Some(protocol?),
+                ..Match::default()
+            })
+        })
+    }
+
+    /// Whether a change of this flow of another program can change our flows.
+    #[must_use]
+    pub fn depends_on(self, flow: &Flow) -> bool {
+        flow.cookie != COOKIE
+            && self.contains(flow)
+            && (self.service_address(flow).is_some() || is_service_priority(flow.priority))
+    }
+
+    /// The address of a service, if this is ovnkube-node's ARP bypass flow for one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn service_address(self, flow: &Flow) -> Option<IpAddr> {
+        target(&flow.matches).filter(|_| flow.priority == BYPASS_PRIORITY && self.contains(flow))
+    }
+
+    fn protocols(self) -> [Option<Protocol>; 2] {
+        [
+            self.ipv4.then_some(Protocol::Arp),
+            self.ipv6.then_some(Protocol::Icmp6),
+        ]
+    }
+
+    pub(super) fn contains(self, flow: &Flow) -> bool {
+        flow.table == 0
+            && flow.matches.in_port == Some(self.uplink.into())
+            && flow.matches.protocol.is_some()
+            && self.protocols().contains(&flow.matches.protocol)
+    }
+}
+
+/// The target address of the ARP requests or NS that a match selects, if it names one.
+pub(super) fn target(matches: &Match) -> Option<IpAddr> {
+    let ipv4 = matches.arp_tpa.map(IpAddr::V4);
+    ipv4.or(matches.nd_target.map(IpAddr::V6))
+}
