@@ -14,7 +14,7 @@ impl Millis {
         Self(self.0.saturating_add(ms))
     }
 
-    /// The milliseconds since an earlier instant; zero if that one is later.
+    /// The milliseconds since `earlier`; zero if `earlier` is in the future.
     #[must_use]
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)

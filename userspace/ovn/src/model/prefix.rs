@@ -7,7 +7,7 @@ use std::{fmt, net::IpAddr, str::FromStr};
 pub struct Prefix {
     /// The address.
     pub address: IpAddr,
-    /// How many of its leading bits name the network.
+    /// The prefix length: how many leading bits of the address name the network.
     pub length: u8,
 }
 

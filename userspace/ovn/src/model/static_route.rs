@@ -7,23 +7,24 @@ use crate::ovsdb::Uuid;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
-    /// `None` for a form that we cannot read, such as one with a netmask.
+    /// The addresses that the route matches; `None` if they cannot be parsed, as with a netmask.
     pub(crate) prefix: Option<Prefix>,
     pub(crate) is_ipv4: bool,
     pub(crate) is_by_source: bool,
     pub(crate) discards: bool,
-    /// `None` if it discards, or the router resolves each destination.
+    /// The next hop; `None` for a discard route, and if the router resolves each destination itself.
     pub(crate) next_hop: Option<IpAddr>,
     pub(crate) output_port: Option<Arc<str>>,
-    /// Empty for the main table.
+    /// The name of the routing table; empty for the main table.
     pub(crate) table: Arc<str>,
-    /// The masquerade subnet, if the route is the one for it.
+    /// The masquerade subnet, if this is OVN-Kubernetes' route for that subnet.
     pub(crate) masquerade: Option<Prefix>,
     pub(crate) bfd: Option<Uuid>,
 }
 
 impl Route {
-    /// The main table's route of a row, without BFD. `None` if northd cannot read its next hop either.
+    /// Parses a row as a route of the main table, without BFD. `None` if the next hop is invalid: northd ignores such a
+    /// route too.
     pub(crate) fn of(row: &StaticRoute) -> Option<Self> {
         let next_hop = match &*row.next_hop {
             "" | "discard" => None,

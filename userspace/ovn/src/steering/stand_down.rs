@@ -94,18 +94,18 @@ mod tests {
             install: Install::Complete,
             paused,
             steerers: steerers
-                .map(|(it, checks, down)| (it.into(), Steerer::of(checks, down)))
+                .map(|(bridge, checks, down)| (bridge.into(), Steerer::of(checks, down)))
                 .into(),
         }
     }
 
     /// For each bridge: may change rows, mirrors, expects steering.
     fn decisions(duties: &Duties) -> [[bool; 3]; 3] {
-        ["new", "ours", "theirs"].map(|it| {
+        ["new", "ours", "theirs"].map(|bridge| {
             [
-                duties.may_change_rows(it),
-                duties.mirrors(it),
-                duties.expects_steering(it),
+                duties.may_change_rows(bridge),
+                duties.mirrors(bridge),
+                duties.expects_steering(bridge),
             ]
         })
     }

@@ -48,7 +48,7 @@ pub struct NodeBindings {
     config: NodeConfig,
     /// `None` if no source of nodes is configured: then rows of earlier runs are withdrawn.
     feed: Option<NodeFeed>,
-    /// The northbound rows.
+    /// The northbound `Static_MAC_Binding` rows.
     pub rows: StaticRows,
     /// The probes of nodes whose address another MAC claims.
     pub(crate) probes: Probes,
@@ -70,7 +70,7 @@ pub struct NodeBindings {
     survey: JoinSet<Option<Inherited>>,
 }
 
-/// The node IPs of a bridge, as far as its mirror is concerned.
+/// The nodes' addresses on a bridge that its mirror does not copy to all followers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIps {
     /// The addresses that the mirror leaves alone: this node's, and those for which every follower
@@ -91,7 +91,7 @@ pub struct NodeBindingsStatus {
     pub strategy: Option<Strategy>,
     /// Why this strategy is in force.
     pub why: Option<String>,
-    /// What is wrong with the objects, and the first rows of other programs that are in the way.
+    /// What is wrong with the Node and `UplinkState` objects, and the first rows of other programs that block ours.
     pub warnings: Vec<String>,
     /// Whether our rows stay although the gate is off.
     pub keep_rows: bool,
@@ -100,7 +100,7 @@ pub struct NodeBindingsStatus {
     /// The lock under which static rows are written for this chassis.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub lock: LockState,
-    /// The northbound rows.
+    /// The northbound `Static_MAC_Binding` rows.
     pub static_rows: statics::Status,
     /// Always `None`: static rows no longer depend on the state file.
     pub state_error: Option<String>,

@@ -29,7 +29,7 @@ use crate::{
 /// How long a bridge may take for a packet-out.
 const PACKET_OUT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The probes under way, and what earlier ones have found.
+/// The running probes of nodes, and the MACs that finished probes have found.
 #[derive(Debug)]
 pub(crate) struct Probes {
     pub(crate) failovers: Failovers,

@@ -183,8 +183,8 @@ async fn keep(
     }
 }
 
-/// Limits exactly these routers of a chassis. Returns how many limits were removed, or with
-/// `dry_run` would be.
+/// Gives a scan limit to exactly the `routers` of a chassis. Returns how many limits were removed, or with `dry_run`
+/// would be.
 ///
 /// # Errors
 /// If the northbound database does not answer, or refuses.

@@ -35,7 +35,7 @@ pub struct BindingRow {
     pub timestamp: i64,
 }
 
-/// Why a row is unusable.
+/// Why a `MAC_Binding` or `Static_MAC_Binding` row is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowSkip {
     /// No `logical_port`.
@@ -81,7 +81,8 @@ pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
     port.filter(|port| !port.is_empty()).ok_or(RowSkip::NoPort)
 }
 
-/// Whether a row with this datapath belongs to another router than the one that has its port now.
+/// Whether a row with the datapath `row` was left by a former router. `member` is the datapath of the router that has
+/// the row's port now.
 pub(super) fn is_elsewhere(row: Uuid, member: Uuid) -> bool {
     row != Uuid::NIL && row != member
 }
@@ -102,9 +103,9 @@ pub(super) struct SourceBinding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredRow {
     pub(super) uuid: Uuid,
-    /// ms since the epoch, 0 if there is none.
+    /// The row's timestamp, ms since the epoch; 0 if it has none.
     pub(super) timestamp: i64,
-    /// `None` if the row holds none that can be read.
+    /// The row's MAC; `None` if the column cannot be parsed.
     pub(super) mac: Option<Mac>,
     pub(super) datapath: Uuid,
 }

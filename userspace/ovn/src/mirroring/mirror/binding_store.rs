@@ -13,22 +13,22 @@ use super::{
 };
 use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
 
-/// All rows that the monitor shows, of members or not. A port has one about a neighbour, but for a table that
-/// spells the same address in two ways.
+/// `MAC_Binding` rows, by neighbour and by UUID. A port has one row for a neighbour, unless its rows spell the address
+/// in several ways.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     rows: writer::Table<Slot, StoredRow>,
     /// The numbers of the ports that have rows or are members.
     ports: HashMap<Arc<str>, Slot>,
     next_slot: Slot,
-    /// Addresses that are not spelt as usual, by row.
+    /// The column `ip` of the rows that do not spell their address canonically, by the row's UUID.
     texts: BTreeMap<Uuid, Arc<str>>,
-    /// The port of the source, and its datapath.
+    /// The slot of the source's port, and the source's datapath.
     pub(super) source: Option<(Slot, Uuid)>,
 }
 
 impl Table {
-    /// A port's number, which is new if the port was not known.
+    /// A port's slot. An unknown port gets a new one.
     pub(super) fn slot(&mut self, port: &Arc<str>) -> Slot {
         if let Some(slot) = self.slot_of(port) {
             return slot;
@@ -39,7 +39,7 @@ impl Table {
         slot
     }
 
-    /// A port's number, if it has one.
+    /// A port's slot; `None` if the port is unknown.
     pub(super) fn slot_of(&self, port: &str) -> Option<Slot> {
         self.ports.get(port).copied()
     }
@@ -59,7 +59,7 @@ impl Table {
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))
     }
 
-    /// The source's binding.
+    /// The source's binding for a neighbour: its newest row with a valid MAC.
     pub(super) fn source_binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let (slot, datapath) = self.source?;
         let (row, mac) = self.binding(Key { ip, slot }, Some(datapath))?;
@@ -72,20 +72,19 @@ impl Table {
         })
     }
 
-    /// Where a row is kept.
+    /// The port and the address of the row with this UUID.
     pub(super) fn find(&self, uuid: Uuid) -> Option<(Slot, IpAddr)> {
         let (slot, ip, _) = self.rows.find(uuid)?;
         Some((slot, ip))
     }
 
-    /// The follower's row about a neighbour that needs most: of two, one with a wrong MAC or else the
-    /// older one.
+    /// A follower's row for a neighbour. Of several, it is one with another MAC than `mac`, or else the oldest.
     pub(super) fn follower_row(&self, key: Key, mac: Mac) -> Option<&StoredRow> {
         let rows = self.rows.rows_at(key.slot, key.ip);
         rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
     }
 
-    /// Whether the rows show a write.
+    /// Whether the stored rows already have the result of a write.
     pub(super) fn shows(&self, key: Key, write: &RowWrite) -> bool {
         match write {
             RowWrite::Insert { .. } => self.has(key),
@@ -110,7 +109,7 @@ impl Table {
         rows.map(|row| row.timestamp).max()
     }
 
-    /// The first port from this one on that has a row about a neighbour.
+    /// The first slot, starting at `from`, whose port has a row for a neighbour.
     pub(super) fn next_slot(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
         let rows = self.rows.rows_for(ip);
         let first = rows.partition_point(|(slot, _)| *slot < from);
@@ -123,7 +122,7 @@ impl Table {
         rows.map(|(slot, row)| (*slot, row.mac))
     }
 
-    /// The neighbours about which anything is known.
+    /// The neighbours for which any port has a row.
     pub(crate) fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.rows.ips()
     }
@@ -135,7 +134,7 @@ impl Table {
         rows.filter_map(move |(slot, mac)| (Some(slot) != source).then_some(mac))
     }
 
-    /// The port of each row.
+    /// The slot of each row's port, once for each row.
     fn slots(&self) -> impl Iterator<Item = Slot> {
         let rows = self.ips().flat_map(|ip| self.rows.rows_for(ip));
         rows.map(|(slot, _)| *slot)
@@ -165,7 +164,7 @@ impl Table {
         self.rows.len()
     }
 
-    /// Puts a row in, or renews it.
+    /// Inserts or replaces a row of the port with this slot.
     pub(super) fn put(&mut self, slot: Slot, row: &BindingRow) {
         if row.ip.to_string() == *row.ip_text {
             self.texts.remove(&row.uuid);
@@ -175,7 +174,8 @@ impl Table {
         self.rows.put(slot, row.ip, row.into());
     }
 
-    /// The same in a table that belongs to no mirror, and so has no members.
+    /// Inserts or replaces a row. Only for a table outside a mirror, because it may forget the slots of ports without
+    /// rows.
     pub(crate) fn upsert(&mut self, row: &BindingRow) {
         // The pass over all rows is paid for by as many ports that have gone.
         if self.ports.len() > 2 * self.len() {
@@ -185,7 +185,7 @@ impl Table {
         self.put(slot, row);
     }
 
-    /// Takes a row out, if it is here.
+    /// Removes the row with this UUID, if the table has it.
     pub(crate) fn remove(&mut self, uuid: Uuid) {
         self.texts.remove(&uuid);
         self.rows.remove(uuid);

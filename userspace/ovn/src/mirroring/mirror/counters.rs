@@ -106,7 +106,13 @@ mod tests {
         let mut json = serde_json::to_value(&histogram).unwrap();
         assert_eq!(Histogram::deserialize(&json).unwrap(), histogram);
         json.as_object_mut().unwrap().remove("buckets");
-        let summary = |it: &Histogram| (it.count(), it.percentile(50), it.percentile(99));
+        let summary = |histogram: &Histogram| {
+            (
+                histogram.count(),
+                histogram.percentile(50),
+                histogram.percentile(99),
+            )
+        };
         let read = Histogram::deserialize(&json).unwrap();
         assert_eq!(summary(&read), summary(&histogram));
     }

@@ -11,11 +11,11 @@ const STEADY_MS: u64 = 60_000;
 /// A neighbour with more MAC changes than this in a minute is listed as moving. This many allow for
 /// a failover and its way back.
 const FREE_MOVES: u32 = 3;
-/// This many MAC changes in a row are written at once; after that, one in each [`SETTLED_MS`].
+/// How many MAC changes of a neighbour in a row are written at once. After that, one is written in each [`SETTLED_MS`].
 const BURST: u64 = 10;
 /// A dispute is over if the MAC has not changed for this long, ms. Followers then get the last MAC.
 const SETTLED_MS: u64 = 500;
-/// The most MACs of a neighbour for which the time at the source is summed up. A forger may use any
+/// The most MACs of one neighbour for which the mirror adds up how long the source had them. A forger may use any
 /// number.
 const MAX_MACS: usize = 4;
 

@@ -131,7 +131,7 @@ mod tests {
         let group = topology.group("breth0").unwrap();
         let other: IpAddr = "172.18.0.4".parse().unwrap();
         let members = GroupMembers::of(group, Arc::new([other].into()));
-        let wanted = ["172.18.0.3", "172.18.0.4", "fd00::3"].map(|it| it.parse().unwrap());
+        let wanted = ["172.18.0.3", "172.18.0.4", "fd00::3"].map(|text| text.parse().unwrap());
         assert_eq!(*members.node_ips, BTreeSet::from(wanted));
     }
 }

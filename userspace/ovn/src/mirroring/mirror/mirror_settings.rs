@@ -5,9 +5,8 @@ use crate::mirroring::writer::Retry;
 /// How the mirror behaves. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The most rows in one transaction. ovsdb-server's time for a row grows with the transaction.
-    /// With 500 followers, 25,000 rows take a fifth longer by 100 a transaction than by 25 to 50,
-    /// and twice as long by 1,000. Smaller ones gain nothing.
+    /// The most rows in one transaction. ovsdb-server's time for a row grows with the transaction: with 500 followers,
+    /// transactions of 100 rows are a fifth slower than those of 25 to 50, and those of 1,000 half as fast.
     pub rows: usize,
     /// The most transactions under way at the same time.
     pub in_flight: usize,

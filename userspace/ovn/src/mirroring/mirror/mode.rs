@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::members::Recipients;
 
-/// `--mirror auto` gives every follower every neighbour up to so many rows.
+/// The most rows for which `--mirror auto` gives every follower a row for every neighbour.
 pub const AUTO_MAX_ROWS: usize = 5_000;
 
-/// OVN probes such a row every 3/16 of its age threshold, for one threshold.
+/// How often OVN probes a row that no packet uses: every 3/16 of the age threshold, until the row expires.
 const PROBES_FOR_A_ROW: usize = 5;
 
-/// Year, month and patch level.
+/// An OVN release as year, month and patch level.
 type Release = (u32, u32, u32);
 
 /// The releases whose ovn-controller probes rows that no packet has used. Each range begins with the first release of a
@@ -42,8 +42,8 @@ pub enum MirrorTo {
 }
 
 impl MirrorTo {
-    /// The recipients on an OVN of which nothing is known. Without packet-ins, no row waits for a follower's
-    /// request.
+    /// The recipients for this setting if OVN's version is unknown. Without packet-ins, the mirror does not see the
+    /// followers' requests, so no write waits for one.
     #[must_use]
     pub const fn recipients(self, has_packet_ins: bool) -> Recipients {
         match self {
@@ -57,7 +57,7 @@ impl MirrorTo {
 /// What the choice of recipients depends on, besides the number of rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mode {
-    /// `--mirror`.
+    /// The value of `--mirror`.
     pub setting: MirrorTo,
     /// `northd_internal_version`, if it is known.
     pub ovn_version: Option<Arc<str>>,
@@ -67,29 +67,30 @@ pub struct Mode {
     pub drops_requests: bool,
 }
 
-/// The mode in use, for people.
+/// Which mode of `--mirror` is in use and why, as `status` shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ModeStatus {
-    /// `--mirror`.
+    /// The value of `--mirror`.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub setting: MirrorTo,
-    /// `all` or `asked`.
+    /// The mode in effect: `all` or `asked`, never `auto`.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub in_use: MirrorTo,
-    /// The reason.
+    /// Why this mode is in use, as text.
     pub why: String,
     /// Whether the bridge sends packet-ins.
     pub packet_ins: bool,
-    /// The probes of unused rows that OVN sends for the present neighbours at most, if it sends any.
+    /// The most probes that OVN sends for the unused rows of the present neighbours; `None` if it sends none.
     pub expected_probes: Option<usize>,
-    /// The same as a sentence.
+    /// A warning about [`expected_probes`](Self::expected_probes), as a sentence.
     pub warning: Option<String>,
 }
 
 impl Mode {
-    /// The recipients, if a row for every follower makes so many rows. `auto` goes back to all at half of its bound,
-    /// so that one neighbour more or less does not change the mode.
+    /// Chooses the recipients. `rows` is the number of rows if every follower got every neighbour, and `before` the
+    /// current choice. `auto` goes back to `all` only at half of [`AUTO_MAX_ROWS`], so that one neighbour more or less
+    /// does not change the mode.
     #[must_use]
     pub fn recipients(&self, rows: usize, before: Recipients) -> Recipients {
         let max_rows = match before {
@@ -125,7 +126,7 @@ impl Mode {
         Some(PROBING.iter().any(|range| range.contains(&release)))
     }
 
-    /// A sentence, if OVN is newer than all tested releases.
+    /// A warning if OVN is newer than all tested releases.
     #[doc(hidden)]
     #[must_use]
     pub fn untested(&self) -> Option<String> {
@@ -135,7 +136,7 @@ impl Mode {
         })
     }
 
-    /// Says why these are the recipients.
+    /// Explains the choice of `recipients` for `status`.
     #[must_use]
     pub fn status(
         &self,

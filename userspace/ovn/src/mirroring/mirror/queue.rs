@@ -207,7 +207,7 @@ pub(super) struct Turns {
 impl Turns {
     /// Whether the urgent lane gets the next transaction. It goes first, but yields one in sixteen
     /// to other lanes that wait.
-    pub(super) const fn is_urgents(&mut self, urgent_waits: bool, others_wait: bool) -> bool {
+    pub(super) const fn is_urgent_next(&mut self, urgent_waits: bool, others_wait: bool) -> bool {
         if !urgent_waits || others_wait && self.urgent >= 15 {
             self.urgent = 0;
             return false;

@@ -14,9 +14,12 @@ pub struct RequestDrops {
 }
 
 impl RequestDrops {
-    /// Takes the meters that have dropped packets since the last reading. Returns whether requests count as dropped now.
+    /// Records the names of the meters that have dropped packets since the last call. Returns whether `arp-resolve` has
+    /// dropped requests in two calls in a row within the last minute.
     pub fn read<'a>(&mut self, meters: impl IntoIterator<Item = &'a str>, now: Millis) -> bool {
-        let has_drops = meters.into_iter().any(|it| it.starts_with("arp-resolve"));
+        let has_drops = meters
+            .into_iter()
+            .any(|meter| meter.starts_with("arp-resolve"));
         if std::mem::replace(&mut self.had_drops, has_drops) && has_drops {
             self.until = now.after(DROPS_HOLD_MS);
         }

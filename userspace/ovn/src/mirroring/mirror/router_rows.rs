@@ -8,7 +8,8 @@ use super::{
 };
 use crate::{ids::Mac, ovsdb::Uuid};
 
-/// A lookup by address. It is made once for many addresses, since that takes a pass over the routers.
+/// Looks up the MAC bindings of some routers by address. Build it once for many lookups: that takes a pass over the
+/// routers.
 #[derive(Debug)]
 pub(crate) struct RouterRows<'a> {
     table: &'a Table,
@@ -23,7 +24,8 @@ struct Router<'a> {
 }
 
 impl<'a> RouterRows<'a> {
-    /// Takes the routers' external ports with their datapaths, the source first.
+    /// A lookup in `table` for these routers, each given as its external port and its datapath. The source must be
+    /// first.
     pub(crate) fn new(
         table: &'a Table,
         routers: impl IntoIterator<Item = (&'a Arc<str>, Option<Uuid>)>,

@@ -27,13 +27,13 @@ pub(super) struct Claims(BTreeMap<IpAddr, Claim>);
 
 #[derive(Debug, Default)]
 struct Claim {
-    /// `None` for a MAC that is not known.
+    /// The MACs that nodes report for the address; `None` for a node whose MAC is unknown.
     macs: BTreeSet<Option<Mac>>,
     claimants: BTreeSet<Arc<str>>,
 }
 
 impl Claims {
-    /// A node claims an address, with its MAC if that is known.
+    /// Records that the node `claimant` reports an address, with its MAC if that is known.
     pub(super) fn add(&mut self, ip: IpAddr, mac: Option<Mac>, claimant: &Arc<str>) {
         let claim = self.0.entry(ip).or_default();
         claim.macs.insert(mac);

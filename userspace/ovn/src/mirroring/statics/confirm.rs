@@ -195,10 +195,10 @@ mod tests {
             node,
             wire: FABRIC,
         }));
-        let mac = |ip: IpAddr| resolved.iter().find(|it| it.0 == ip.to_string());
+        let mac = |ip: IpAddr| resolved.iter().find(|entry| entry.0 == ip.to_string());
         let next_hops = NEXT_HOP.parse().into_iter();
         confirmations.observe("breth0", next_hops, &failovers, |ip| {
-            [mac(ip).map(|it| it.1), None]
+            [mac(ip).map(|entry| entry.1), None]
         });
         let planned = confirmations.plan(&wanted, |_| true);
         let bindings = planned.bridges["breth0"].bindings.iter();

@@ -136,7 +136,9 @@ impl World {
             target.port_row = target.port_row.map(|Uuid(row)| uuid(row.as_u128() + made));
             target
         });
-        let known = |it: &Target| it.treatment != Treatment::Gone || remembered.contains(&it.port);
+        let known = |target: &Target| {
+            target.treatment != Treatment::Gone || remembered.contains(&target.port)
+        };
         targets.filter(known).collect()
     }
 
@@ -284,7 +286,7 @@ impl World {
         for (port, treatment) in PORTS.iter().zip(self.treatments) {
             if treatment != Treatment::Gone && !self.bench.server.ports.contains_key(*port) {
                 // The port was lost: it is recreated.
-                let index = PORTS.iter().position(|it| it == port).unwrap();
+                let index = PORTS.iter().position(|name| name == port).unwrap();
                 self.made[index] += 1;
             }
         }

@@ -22,8 +22,7 @@ pub enum Reason {
     Missing,
     /// The row has another MAC than the node.
     WrongMac,
-    /// The row does not override what the router has learnt. No longer used: such a row is not
-    /// ours.
+    /// The row has `override_dynamic_mac` false. No longer used: such a row is not ours.
     NoOverride,
     /// Another row is for the same address, spelt differently.
     Double,
@@ -47,20 +46,20 @@ pub enum Reason {
 pub enum RowWrite {
     /// A new row, with `override_dynamic_mac` true.
     Insert {
-        /// `mac`.
+        /// The value for the column `mac`.
         mac: Mac,
     },
     /// Sets a row's `mac`, and `override_dynamic_mac` to true. No longer used: our mark holds the
     /// MAC, so a row is deleted and inserted in one transaction.
     Update {
-        /// The row.
+        /// The row's UUID.
         uuid: Uuid,
-        /// `mac`.
+        /// The value for the column `mac`.
         mac: Mac,
     },
     /// Deletes a row.
     Delete {
-        /// The row.
+        /// The row's UUID.
         uuid: Uuid,
     },
 }

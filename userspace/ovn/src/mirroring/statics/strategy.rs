@@ -13,7 +13,7 @@ pub enum Strategy {
     /// Northbound `Static_MAC_Binding` rows, which never age.
     #[default]
     Static,
-    /// None: each gateway router resolves a node when it needs it.
+    /// No static rows: each gateway router resolves a node when it needs it.
     Asked,
 }
 

@@ -98,7 +98,7 @@ mod tests {
             owner: Owner::Foreign,
         };
         let mut rows: Vec<_> = rows.iter().map(row).collect();
-        let recorded = ["blue", "green", "gone"].map(|it| port(it.to_owned()));
+        let recorded = ["blue", "green", "gone"].map(|network| port(network.to_owned()));
         let masquerade = Masquerade::new(["172.18.128.0/17".parse().unwrap()]);
         let local_routers = local_routers(&node.rows());
         claim_earlier(
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_row_that_the_recorded_ports_share_is_claimed_unless_ovn_kubernetes_may_steer() {
-        let rows = ["blue", "green", "gone", "new"].map(|it| (it, "172.18.0.4"));
+        let rows = ["blue", "green", "gone", "new"].map(|network| (network, "172.18.0.4"));
         assert_eq!(claimed(&rows, true), [true, true, true, false]);
         assert_eq!(claimed(&rows, false), [false, false, true, false]);
     }
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn masquerade_rows_and_a_row_at_one_port_are_never_claimed() {
         for ip in ["169.254.0.4", "100.254.0.4", "172.18.128.4"] {
-            let rows = ["blue", "green", "gone"].map(|it| (it, ip));
+            let rows = ["blue", "green", "gone"].map(|network| (network, ip));
             assert_eq!(claimed(&rows, true), [false; 3], "{ip}");
         }
         assert_eq!(claimed(&[("blue", "172.18.0.4")], true), [false]);

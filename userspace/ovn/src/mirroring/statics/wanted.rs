@@ -344,7 +344,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Why an address that another node reports gets no binding, if so.
+    /// The reason why an address that another node reports gets no static binding; `None` if it gets one.
     fn refuse(
         &self,
         ip: IpAddr,

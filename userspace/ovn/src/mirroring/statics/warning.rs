@@ -90,7 +90,7 @@ pub enum Warning {
 }
 
 impl Warning {
-    /// A short name of its kind, for the log.
+    /// A short name for the kind of warning, for the log.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {

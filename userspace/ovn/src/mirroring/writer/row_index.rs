@@ -185,7 +185,7 @@ mod tests {
         let rows = table
             .addresses
             .values()
-            .map(|it| it.rows.capacity() * size_of::<(u32, Known)>());
+            .map(|address| address.rows.capacity() * size_of::<(u32, Known)>());
         let bytes = index + rows.sum::<usize>() + table.addresses.len() * 100;
         assert!(bytes / 250_000 <= 50, "{bytes}");
     }

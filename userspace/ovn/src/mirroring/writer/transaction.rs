@@ -36,7 +36,7 @@ pub trait RowChange: Clone {
 pub struct RowOperation<W, R> {
     /// The router port, `logical_port`.
     pub port: Arc<str>,
-    /// The address.
+    /// The neighbour's address, `ip`.
     pub ip: IpAddr,
     /// The change to make.
     pub write: W,
@@ -67,7 +67,7 @@ impl<W: RowChange, R> RowOperation<W, R> {
 pub struct Guard {
     /// The row of `Logical_Router_Port`.
     pub port_row: Uuid,
-    /// Its `name`.
+    /// The router port's name.
     pub port: Arc<str>,
 }
 

@@ -1,4 +1,4 @@
-//! Whose an address is.
+//! Finds the [`Role`] of an address: the node's own, a next hop, another neighbor, or remote.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -11,11 +11,11 @@ use crate::{
     model::{masquerade::Masquerade, routes::NextHop},
 };
 
-/// Frames of other nodes can have these, whatever this node's subnet is.
+/// OVN-Kubernetes' default masquerade subnets. Other nodes may use them, whatever this node's subnet is.
 static DEFAULT_MASQUERADE: LazyLock<Masquerade> = LazyLock::new(Masquerade::default);
 
 impl Gateway {
-    /// What an address is to the routers.
+    /// Classifies an address as the gateway routers see it: their own, a next hop, another neighbor, or remote.
     #[must_use]
     pub fn role(&self, ip: IpAddr) -> Role {
         let is_broadcast = ip == Ipv4Addr::BROADCAST;
@@ -48,7 +48,8 @@ impl Gateway {
         macs.any(|mac| ip == link_local(mac))
     }
 
-    /// Some clouds have a real next hop in a default masquerade subnet.
+    /// Whether an address is in this node's masquerade subnet or in a default one. An on-link address in a default
+    /// subnet does not count: some clouds have a real next hop there.
     fn is_masquerade(&self, ip: IpAddr) -> bool {
         self.on_link.is_masquerade(ip)
             || (DEFAULT_MASQUERADE.contains(ip) && !self.on_link.contains(ip))
@@ -71,7 +72,7 @@ mod tests {
         let node = Recorded::EGRESS_IP;
         let gateway = Gateway::of(&node.topology().groups[0])
             .with_nat_addresses(&node.rows())
-            .with_host_addresses(["172.18.0.60", "169.254.0.2"].map(|it| it.parse().unwrap()));
+            .with_host_addresses(["172.18.0.60", "169.254.0.2"].map(|text| text.parse().unwrap()));
         for (ip, role) in [
             ("0.0.0.0", Role::NoHost),
             ("ff02::1", Role::NoHost),
@@ -90,7 +91,7 @@ mod tests {
         ] {
             assert_eq!(gateway.role(ip.parse().unwrap()), role, "{ip}");
         }
-        let hops: Vec<_> = gateway.next_hops().map(|it| it.to_string()).collect();
+        let hops: Vec<_> = gateway.next_hops().map(|hop| hop.to_string()).collect();
         assert_eq!(hops, ["172.18.0.1", "fd00:172:18::1"]);
     }
 }

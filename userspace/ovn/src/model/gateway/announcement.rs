@@ -1,4 +1,4 @@
-//! The frames that may start a redirect: only those that OVN certainly learns from.
+//! The ARP and NDP frames that OVN certainly learns from. Only these may correct rows or start a redirect.
 
 use std::net::IpAddr;
 
@@ -22,7 +22,7 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Reads a frame. `None` if OVN would drop it, or might read another MAC from it.
+    /// Parses an Ethernet frame. `None` if OVN would drop the frame, or might read another sender MAC from it.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let received = Received::parse(frame)?;

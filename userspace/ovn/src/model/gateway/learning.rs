@@ -13,60 +13,60 @@ use neighsteer_common::{Bytes, Kind, Recognised};
 use super::{Gateway, Role};
 use crate::ids::Mac;
 
-/// An ARP or NDP frame, as far as learning depends on it.
+/// The fields of a received ARP or NDP frame that decide whether OVN learns a MAC binding from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {
-    /// Its VLAN, 0 for none.
+    /// The frame's VLAN, 0 for none.
     pub vlan: u16,
-    /// Its Ethernet source, which a bridge learns.
+    /// The Ethernet source address, which a bridge puts into its FDB.
     pub source: Mac,
-    /// Its Ethernet destination.
+    /// The Ethernet destination address.
     pub destination: Mac,
-    /// What kind of message it is.
+    /// The kind of ARP or NDP message.
     pub form: Form,
-    /// The address that the sender claims.
+    /// The IP address that the sender claims.
     pub address: IpAddr,
-    /// The MAC that it claims the address for.
+    /// The MAC that the message gives for [`address`](Self::address). It may differ from the Ethernet source.
     pub mac: Mac,
 }
 
-/// The kinds of messages that OVN tells apart.
+/// The kinds of ARP and NDP messages for which OVN has different rules of learning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// An ARP reply, gratuitous or not, or a neighbor advertisement other than the next kind.
+    /// An ARP reply, gratuitous or not, or a neighbor advertisement that is no [`Form::UnsolicitedAdvertisement`].
     Reply,
     /// A neighbor advertisement from a link-local address to a multicast group.
     UnsolicitedAdvertisement,
     /// An ARP request for the sender's own address.
     GratuitousRequest,
-    /// An ARP request for this address.
+    /// An ARP request that is not gratuitous, with its target address.
     Request(Ipv4Addr),
     /// A neighbor solicitation.
     Solicitation,
 }
 
-/// What a frame does to the binding of a router that it reaches.
+/// What an ARP or NDP frame does to a router's MAC binding for the frame's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Learning {
-    /// It creates the binding or updates it: it resolves the address.
+    /// The frame creates the binding, or updates an existing one.
     Creates,
-    /// It updates a binding that exists, and creates none.
+    /// The frame updates an existing binding, but creates none.
     Updates,
 }
 
-/// Why a frame gives no router a binding that it would use.
+/// Why an ARP or NDP frame gives the gateway routers no usable MAC binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// The frame is on this VLAN, 0 for none, and the routers are on another.
+    /// The frame is on another VLAN than the routers. Holds the frame's VLAN, 0 for none.
     OtherVlan(u16),
-    /// It is addressed to this MAC, which is not the routers'.
+    /// The frame is unicast to another MAC than the routers'. Holds that destination MAC.
     OtherDestination(Mac),
-    /// The address that it claims is no neighbor's.
+    /// The sender's IP address is no neighbor's. Holds the role that the address has instead.
     NoNeighbor(Role),
 }
 
 impl Received {
-    /// Reads a frame. `None` if it is of no kind that OVN learns from.
+    /// Parses an Ethernet frame. `None` unless it is ARP, an NS or an NA that names its sender.
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let bytes = Bytes::from(frame);
@@ -83,9 +83,10 @@ impl Received {
             Kind::NeighborSolicitation => Form::Solicitation,
             Kind::NeighborAdvertisement => {
                 let address = |at: usize| Some(Ipv6Addr::from(*body.get(at..)?.first_chunk()?));
-                match address(8)?.is_unicast_link_local() && address(24)?.is_multicast() {
-                    true => Form::UnsolicitedAdvertisement,
-                    false => Form::Reply,
+                if address(8)?.is_unicast_link_local() && address(24)?.is_multicast() {
+                    Form::UnsolicitedAdvertisement
+                } else {
+                    Form::Reply
                 }
             }
             _ => return None,
@@ -114,10 +115,10 @@ impl fmt::Display for Form {
 }
 
 impl Gateway {
-    /// Checks that a claim of an address on a VLAN (0 for none) concerns the routers' bindings, whatever its form.
+    /// Checks that the routers can have a MAC binding for a sender with this address in this VLAN (0 for none).
     ///
     /// # Errors
-    /// If the VLAN is not the routers', or the address no neighbor's.
+    /// If the routers are in another VLAN, or the address is no neighbor's.
     pub fn accepts(&self, vlan: u16, address: IpAddr) -> Result<(), Rejection> {
         match self.role(address) {
             role if !role.is_neighbor() => Err(Rejection::NoNeighbor(role)),
@@ -126,16 +127,16 @@ impl Gateway {
         }
     }
 
-    /// Whether a frame resolves its sender's address for a router that it reaches.
+    /// Whether a router that receives this frame creates a MAC binding for the frame's sender.
     #[must_use]
     pub fn is_resolved_by(&self, frame: &Received) -> bool {
         self.learns_from(frame) == Ok(Learning::Creates)
     }
 
-    /// What a frame does to the binding of a router that it reaches.
+    /// Whether a router that receives this frame creates a MAC binding for its sender, or only updates one.
     ///
     /// # Errors
-    /// If it does nothing.
+    /// If the frame neither creates nor updates a binding.
     pub fn learns_from(&self, frame: &Received) -> Result<Learning, Rejection> {
         self.accepts(frame.vlan, frame.address)?;
         if frame.destination != self.mac && !frame.destination.is_multicast() {

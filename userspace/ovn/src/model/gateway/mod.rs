@@ -1,6 +1,6 @@
-//! One model of what OVN's gateway routers do on a bridge, for `why` and for the incidents. Pure.
+//! What OVN's gateway routers do on a bridge: their addresses, what they learn, and where they send a pod's packets.
 //!
-//! * [`Gateway::role`]: whose an address is.
+//! * [`Gateway::role`]: whether an address is the node's, a neighbor's or remote.
 //! * [`Gateway::accepts`], [`Gateway::learns_from`]: which ARP and NDP frames make a MAC binding.
 //! * [`Northbound::path`]: where a pod's packet goes, by routes and policies.
 //! * [`network_name`], [`network_of_router`]: networks by their names in Kubernetes.
@@ -32,15 +32,15 @@ use crate::{
     },
 };
 
-/// The gateway routers of one bridge, as hosts on the wire meet them.
+/// The MAC, VLAN, addresses and next hops that the gateway routers of one bridge have on the external network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gateway {
     mac: Mac,
-    /// The host's MAC, if it is not the routers'.
+    /// The host's MAC, if that differs from the routers' MAC.
     host_mac: Option<Mac>,
     vlan: u16,
     on_link: Arc<OnLink>,
-    /// What the routes make of each next hop. Without this, each one that `on_link` has is a gateway.
+    /// The kind of each next hop. A next hop of `on_link` that is missing here counts as a gateway.
     pub(crate) routes: NextHops,
     node_addresses: Vec<IpAddr>,
     nat_addresses: BTreeSet<IpAddr>,
@@ -49,7 +49,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// The model of a group, without NAT and host addresses.
+    /// The gateway of a bridge's routers. It knows no NAT, host or service addresses until the `with_…` methods add
+    /// them.
     #[must_use]
     pub fn of(group: &BridgeGroup) -> Self {
         Self {
@@ -89,13 +90,13 @@ impl Gateway {
         self
     }
 
-    /// Whether an address is a service's. No host has to answer for it: only pods of the service's network reach it
-    /// from inside the cluster, and they send no request.
+    /// Whether an address is the external or load-balancer address of a Service, and no next hop. Unanswered requests
+    /// for such an address are normal: pods of the Service's network reach it without ARP or NDP.
     pub(crate) fn is_service(&self, ip: IpAddr) -> bool {
         self.service_addresses.contains(&ip) && self.role(ip) != Role::NextHop
     }
 
-    /// Adds what the routes make of each next hop.
+    /// Sets the kind of each next hop, such as a gateway, one of an ECMP group, or another node.
     #[doc(hidden)]
     #[must_use]
     pub fn with_routes(mut self, next_hops: &NextHops) -> Self {
@@ -113,7 +114,8 @@ impl Gateway {
         self.vlan
     }
 
-    /// The next hops that are real hosts: all but the made-up one of the masquerade subnet.
+    /// The next hops that the routers depend on. The made-up next hop of the masquerade subnet, other nodes, and next
+    /// hops that BFD has replaced are left out.
     pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
         let hops = self.on_link.next_hops().chain(self.routes.addresses());
         BTreeSet::from_iter(hops)

@@ -6,26 +6,27 @@
 
 use crate::model::topology::Topology;
 
-/// The name in Kubernetes of a network that OVN has in `k8s.ovn.org/network`: `namespace/name` of a UDN, the name of
-/// a cluster UDN, `default` for `None`. Any other network keeps its name.
+/// Translates a network's name in OVN (`k8s.ovn.org/network`) into its name in Kubernetes: `namespace/name` for a UDN,
+/// `name` for a cluster UDN, and `default` for `None`. Any other network keeps its name.
 #[must_use]
 pub fn network_name(network: Option<&str>) -> String {
     let Some(network) = network else {
         return "default".to_owned();
     };
     match (network.strip_prefix("cluster_udn_"), udn(network)) {
-        // It must not pass for the default network.
+        // A cluster UDN named `default` must not look like the default network.
         (Some("default"), _) | (None, None) => network.to_owned(),
         (Some(name), _) => name.to_owned(),
         (None, Some((namespace, name))) => format!("{namespace}/{name}"),
     }
 }
 
-/// The [`network_name`] of a gateway router, by its name or by that of its external port.
+/// The [`network_name`] of the network that a gateway router belongs to. `router` is the name of the router or of its
+/// external port.
 #[must_use]
 pub fn network_of_router(topology: &Topology, router: &str) -> Option<String> {
     let mut routers = topology.groups.iter().flat_map(|group| group.routers());
-    let router = routers.find(|it| *it.name == *router || *it.external_port == *router)?;
+    let router = routers.find(|known| *known.name == *router || *known.external_port == *router)?;
     Some(network_name(router.network.as_deref()))
 }
 

@@ -3,21 +3,21 @@
 /// What an address is to the gateway routers of a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// No host can have it: unspecified, loopback, multicast or broadcast.
+    /// An address that no host can have: unspecified, loopback, multicast or broadcast.
     NoHost,
-    /// The node's address, which all routers share, or the link-local address of their MAC or the host's.
+    /// The node's address, which all routers share, or the IPv6 link-local address of the routers or the host.
     Node,
     /// An EgressIP, another NAT address or a load balancer's VIP, for which a router replies.
     Nat,
     /// A further address of the bridge's own interface, such as a VIP.
     Host,
-    /// Of a masquerade subnet. Every node has the same ones, with made-up MACs.
+    /// An address in a masquerade subnet. Every node uses the same masquerade addresses, with made-up MACs.
     Masquerade,
     /// A host that routes lead through.
     NextHop,
     /// Another host of the external network.
     Neighbor,
-    /// Not on the external network: no router resolves it.
+    /// An address outside the external network, which no router resolves.
     Remote,
 }
 
@@ -28,7 +28,7 @@ impl Role {
         matches!(self, Self::Node | Self::Nat | Self::Host | Self::Masquerade)
     }
 
-    /// Whether it is another host's, which the routers resolve with ARP or NDP.
+    /// Whether the address belongs to another host on the external network, which routers resolve with ARP or NDP.
     #[must_use]
     pub const fn is_neighbor(self) -> bool {
         matches!(self, Self::NextHop | Self::Neighbor)

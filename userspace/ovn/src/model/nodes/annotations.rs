@@ -1,4 +1,4 @@
-//! The fields of Node and `UplinkState` objects.
+//! Reads Node objects with OVN-Kubernetes' annotations, and `UplinkState` objects.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -30,7 +30,7 @@ impl Node {
     /// unreadable field does not affect the other fields.
     ///
     /// # Errors
-    /// When it has no name.
+    /// If the object has no name.
     pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
         let name = name(object)?;
         let mut problems = Vec::new();
@@ -66,7 +66,7 @@ impl UplinkState {
     /// lists. An unreadable field does not affect the other fields.
     ///
     /// # Errors
-    /// When it has no name, or names no uplink or node.
+    /// If the object has no name, or names no uplink or node.
     pub fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError> {
         let name = name(object)?;
         let missing = |field| ObjectError::Missing {

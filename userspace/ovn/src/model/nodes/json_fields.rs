@@ -1,4 +1,4 @@
-//! Fields of objects as JSON has them.
+//! Parses single fields of Kubernetes objects from JSON.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -7,34 +7,34 @@ use serde_json::Value;
 use super::Problem;
 use crate::{ids::Mac, model::prefix::Prefix};
 
-/// How many characters of an unreadable text are repeated: an annotation may hold 256 KiB.
+/// The most characters of an invalid value that a message quotes: an annotation may hold 256 KiB.
 const QUOTED: usize = 80;
 
-/// How many addresses of one list count: OVN-Kubernetes writes one of each family.
+/// The most addresses that are read from one list. OVN-Kubernetes writes one of each IP family.
 pub(super) const MAX_ENTRIES: usize = 8;
 
-/// An object without an identity, which counts for nothing.
+/// Why a whole Node or `UplinkState` object is ignored: a field that identifies it is missing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectError {
     /// No `metadata.name`, or one that no object of Kubernetes can have (RFC 1123).
     #[error("it has no valid metadata.name")]
     NoName,
-    /// A field without which the object means nothing.
+    /// A required field is missing.
     #[error("{name} has no {field}")]
     Missing {
         /// The object's name.
         name: Arc<str>,
-        /// What is missing.
+        /// The missing field.
         field: &'static str,
     },
 }
 
-/// `metadata.name`.
+/// Reads an object's `metadata.name`.
 pub(super) fn name(object: &Value) -> Result<Arc<str>, ObjectError> {
     name_at(object, "/metadata/name").ok_or(ObjectError::NoName)
 }
 
-/// The name of an object. Only valid ones are repeated in a log or on a terminal.
+/// Reads the name at a JSON pointer; `None` unless it is a valid Kubernetes name, so that it is safe to print.
 pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
     let name = object.pointer(pointer)?.as_str()?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
@@ -42,7 +42,7 @@ pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
     is_name.then(|| name.into())
 }
 
-/// A text, if there is one.
+/// Reads a string field; `None` if the field is missing or null. `what` names the field in errors.
 pub(super) fn text<'a>(
     value: Option<&'a Value>,
     what: &'static str,
@@ -57,7 +57,7 @@ pub(super) fn text<'a>(
     }
 }
 
-/// The JSON that an annotation holds, if there is one.
+/// Parses the JSON in an annotation; `None` if the annotation is missing.
 pub(super) fn json(value: Option<&Value>, what: &'static str) -> Result<Option<Value>, Problem> {
     let parse = |text| {
         serde_json::from_str(text)
@@ -66,7 +66,7 @@ pub(super) fn json(value: Option<&Value>, what: &'static str) -> Result<Option<V
     text(value, what)?.map(parse).transpose()
 }
 
-/// The entries of a list; a missing one is empty, as OVN-Kubernetes means it.
+/// The entries of a list field. A missing list counts as empty, as in OVN-Kubernetes.
 pub(super) fn entries<'a>(
     value: Option<&'a Value>,
     what: &'static str,
@@ -82,7 +82,7 @@ pub(super) fn entries<'a>(
     }
 }
 
-/// The first entries of a list, each read by itself.
+/// Parses up to [`MAX_ENTRIES`] entries of a list with `read`. An invalid entry is skipped, and added to `problems`.
 pub(super) fn first_entries<T>(
     value: Option<&Value>,
     what: &'static str,
@@ -102,12 +102,12 @@ pub(super) fn first_entries<T>(
     read.filter_map(|entry| noted(entry, problems)).collect()
 }
 
-/// What was read; otherwise the problem is noted.
+/// Returns the value of `Ok`, or adds the error to `problems`.
 pub(super) fn noted<T>(read: Result<T, Problem>, problems: &mut Vec<Problem>) -> Option<T> {
     read.map_err(|problem| problems.push(problem)).ok()
 }
 
-/// A MAC that a node can have.
+/// Parses a node's MAC, which must be unicast and not zero.
 pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Problem> {
     let text = text(value, what)?.filter(|text| !text.is_empty());
     let text = text.ok_or(Problem::Missing(what))?;
@@ -121,7 +121,7 @@ pub(super) fn mac(value: Option<&Value>, what: &'static str) -> Result<Mac, Prob
     Ok(mac)
 }
 
-/// An address with its prefix length.
+/// Parses a node's address with its prefix length, such as `172.18.0.3/16`.
 pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Problem> {
     // A missing length would be taken as that of a single address.
     let text = entry.as_str().filter(|text| text.contains('/'));
@@ -136,7 +136,7 @@ pub(super) fn prefix(entry: &Value, what: &'static str) -> Result<Prefix, Proble
         .ok_or_else(|| unreadable(what, problem()))
 }
 
-/// An address that a node can have.
+/// Parses a node's IP address, which must be unicast and no loopback address.
 pub(super) fn address(entry: &Value, what: &'static str) -> Result<IpAddr, Problem> {
     let address = entry
         .as_str()
@@ -169,7 +169,7 @@ pub(super) fn quoted(value: &Value) -> String {
     }
 }
 
-/// In quotes, and not longer than a line.
+/// Quotes a text for a message, and cuts it after [`QUOTED`] characters.
 pub(super) fn shorten(text: &str) -> String {
     match text.char_indices().nth(QUOTED) {
         Some((end, _)) => format!("{:?}…", text.get(..end).unwrap_or_default()),

@@ -25,7 +25,7 @@ pub struct Manifest {
     pub not_objects: usize,
 }
 
-/// The kinds that are read.
+/// The kinds of Kubernetes objects that the agent reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// `Node` of `v1`.

@@ -95,7 +95,7 @@ pub enum Problem {
     Unreadable {
         /// The annotation or field.
         what: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the annotation or field.
         problem: String,
     },
     /// A MAC that no node can have.

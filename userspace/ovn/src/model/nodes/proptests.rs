@@ -97,7 +97,7 @@ proptest! {
             let (_, node) = Node::read(&object).unwrap();
             if let Ok(gateway) = node.gateway {
                 prop_assert!(!gateway.mac.is_zero() && !gateway.mac.is_multicast());
-                let known = |ip: &IpAddr| gateway.networks.iter().any(|it| it.address == *ip);
+                let known = |ip: &IpAddr| gateway.networks.iter().any(|network| network.address == *ip);
                 prop_assert!(node.internal_ips.iter().all(known));
             }
             for problem in node.problems {

@@ -83,9 +83,9 @@ fn the_address_of_a_dpus_host_is_ipv4_or_a_problem() {
         let annotations = json!({"k8s.ovn.org/primary-dpu-host-addr": text});
         let node = node(annotations, json!([]));
         let problems = node.problems.iter().map(ToString::to_string);
-        let about = problems.filter(|it| it.contains("primary-dpu-host-addr"));
+        let about = problems.filter(|problem| problem.contains("primary-dpu-host-addr"));
         (
-            node.dpu_host.map(|it| it.to_string()),
+            node.dpu_host.map(|host| host.to_string()),
             about.collect::<Vec<_>>(),
         )
     };
@@ -183,7 +183,8 @@ fn an_address_that_a_nodes_gateway_does_not_have_is_refused_and_named() {
 #[test]
 fn of_ten_thousand_addresses_of_a_node_a_handful_counts() {
     let many = |prefix: &str| -> Vec<String> {
-        let all = (0..10_000).map(|it| format!("172.18.{}.{}{prefix}", 1 + it / 250, 1 + it % 250));
+        let all = (0..10_000)
+            .map(|number| format!("172.18.{}.{}{prefix}", 1 + number / 250, 1 + number % 250));
         all.collect()
     };
     let greedy = with_addresses(&many("/16"), &many(""));

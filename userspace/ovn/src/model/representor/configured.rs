@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, str::FromStr, sync::Arc};
 pub struct HostRepresentor {
     /// The bridge; `None` for the default network's.
     pub bridge: Option<Arc<str>>,
-    /// The interface.
+    /// The name of the representor's interface.
     pub name: Arc<str>,
 }
 

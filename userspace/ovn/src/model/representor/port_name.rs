@@ -131,7 +131,7 @@ mod tests {
             ("12", "VF 12"),
             ("rep0-3", "simulated function 3 of PF 0"),
         ] {
-            let read = PortName::parse(text).map(|it| it.to_string());
+            let read = PortName::parse(text).map(|name| name.to_string());
             assert_eq!(read.as_deref(), Some(shown), "{text}");
         }
         for text in [

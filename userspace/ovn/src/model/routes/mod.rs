@@ -3,8 +3,8 @@
 //! | view | filled from | for |
 //! | --- | --- | --- |
 //! | [`OnLink`](crate::model::topology::OnLink) | the routes that name an external port | the mirror and the resolver |
-//! | [`Routing`](crate::model::routes::Routing) | the agent's monitors | the redirect |
-//! | [`NextHops`] | the same | incidents and `neighbors` |
+//! | [`Routing`] | the agent's monitors | the redirect |
+//! | [`NextHops`] | the agent's monitors | incidents and `neighbors` |
 //! | [`Northbound`](crate::model::gateway::Northbound) | one read of the whole zone | `why` |
 
 mod next_hops;
@@ -32,10 +32,10 @@ pub(crate) const POLICY: &str = "Logical_Router_Policy";
 pub(crate) const NAT: &str = "NAT";
 pub(crate) const BFD: &str = "BFD";
 pub(crate) const ADDRESS_SET: &str = "Address_Set";
-/// The only southbound table: the tunnel endpoints of all chassis.
+/// The southbound table with the tunnel endpoints of all chassis. All other tables here are northbound.
 pub(crate) const ENCAP: &str = "Encap";
 
-/// The rows that routing depends on.
+/// The routers with their ports, routes, policies, SNAT rules and BFD sessions, each by the UUID of its row.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Routes {
     pub(crate) routers: BTreeMap<Uuid, Router>,
@@ -44,23 +44,23 @@ pub(crate) struct Routes {
     pub(crate) policies: BTreeMap<Uuid, Policy>,
     snat: BTreeMap<Uuid, Snat>,
     sessions: BTreeMap<Uuid, Session>,
-    /// Addresses of the cluster's nodes, by the address set or tunnel endpoint that has them.
+    /// The addresses of the cluster's nodes, by the UUID of the `Address_Set` or `Encap` row that lists them.
     nodes: BTreeMap<Uuid, Vec<IpAddr>>,
 }
 
-/// One next hop of a route or reroute policy, and whether northd uses it.
+/// The router port that leads to one next hop of a route or reroute policy, and whether northd uses that next hop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit<'a> {
-    /// Packets leave by this port.
+    /// northd uses the next hop, and packets leave by this port.
     Used(&'a RouterPort),
-    /// They would, but the BFD session to the next hop is down.
+    /// The next hop is behind this port, but northd does not use it because its BFD session is down.
     BfdDown(&'a RouterPort),
-    /// The router lacks the port that is named, or any port in the next hop's network.
+    /// The router lacks the rule's `output_port`, or has no port in the next hop's network.
     NoPort,
 }
 
 impl Routes {
-    /// Takes a row as it is now, or `None` if it was deleted. Returns whether the model has changed.
+    /// Stores a new or changed row, or removes it if `row` is `None`. Returns whether any stored value has changed.
     pub(crate) fn apply(&mut self, table: &str, uuid: Uuid, row: Option<&Row>) -> bool {
         match table {
             ROUTER => put(&mut self.routers, uuid, row.map(Router::read)),
@@ -114,7 +114,7 @@ impl Routes {
         ports.find(|port| port.networks.iter().any(|network| network.contains(ip)))
     }
 
-    /// Where a route that does not discard leads.
+    /// The port that leads to a route's next hop, and whether northd uses the route. Not for discard routes.
     pub(crate) fn exit_of_route<'a>(&'a self, router: &'a Router, route: &Route) -> Exit<'a> {
         let port = match (&route.output_port, route.next_hop) {
             (Some(name), _) => self.ports_of(router).find(|port| port.name == *name),
@@ -127,7 +127,7 @@ impl Routes {
         exit(port, is_down)
     }
 
-    /// Where one next hop of a reroute policy leads.
+    /// The port that leads to one next hop of a reroute policy, and whether northd uses that next hop.
     pub(crate) fn exit_of_policy<'a>(
         &'a self,
         router: &'a Router,
@@ -152,7 +152,7 @@ impl Routes {
         sessions.find(|session| *session.port == *port && session.peer == hop)
     }
 
-    /// The addresses that the databases show to be those of nodes.
+    /// The addresses of the cluster's nodes, from OVN-Kubernetes' address sets and the tunnel endpoints.
     fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.nodes.values().flatten().copied()
     }
@@ -173,7 +173,7 @@ fn referred<'a, T>(
     references.iter().filter_map(|uuid| rows.get(uuid))
 }
 
-/// Puts or removes a row. Returns whether that made a difference.
+/// Stores a row, or removes it if `row` is `None`. Returns whether `rows` has changed.
 fn put<T: PartialEq>(rows: &mut BTreeMap<Uuid, T>, uuid: Uuid, row: Option<T>) -> bool {
     let has_changed = rows.get(&uuid) != row.as_ref();
     match row {

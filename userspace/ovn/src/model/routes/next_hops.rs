@@ -12,51 +12,53 @@ use crate::{
     model::{prefix::Prefix, routes::Routing, static_route::Route, topology::BridgeGroup},
 };
 
-/// What routes make of an address. Of several routes, the last of these counts.
+/// The kind of a next hop. If its routes give it several kinds, the greatest variant counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NextHop {
-    /// BFD has taken it out, and other next hops of the same routes get its packets.
+    /// The next hop's BFD session is down, and other next hops of the same routes get the packets.
     Withdrawn,
-    /// Another node of the cluster, as with BGP and no overlay. Only its own pods are behind it.
+    /// The next hop is another node of the cluster, as with BGP and no overlay. Only that node's pods are behind it.
     Node,
-    /// BFD has taken it out, and all other next hops of its route too.
+    /// The BFD sessions to this next hop and to all other next hops of its route are down.
     Lost,
     /// One of several next hops that share the packets of a route.
     Ecmp,
-    /// Some route has no other next hop that OVN uses.
+    /// The only next hop that OVN uses for some route.
     Gateway,
 }
 
 /// Routes and policies that OVN has taken out, because the BFD sessions to all their next hops are down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
-    /// The first of them, in words.
+    /// A description of the first such route or policy, for messages.
     pub(crate) example: String,
-    /// How many there are.
+    /// The number of such routes and policies.
     pub(crate) count: usize,
-    /// The external ports of their routers.
+    /// The external ports of the routers that have these routes and policies.
     pub(crate) ports: BTreeSet<Arc<str>>,
     pub(crate) since: Millis,
 }
 
-/// The next hops behind the external ports of a bridge's routers.
+/// The kind of each next hop on a bridge's external network, and the routes that have lost all their next hops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NextHops {
     hops: BTreeMap<IpAddr, NextHop>,
-    /// By their next hops.
+    /// The routes and policies without a working next hop, by their set of next hops.
     outages: BTreeMap<BTreeSet<IpAddr>, Outage>,
 }
 
 /// The next hops that share the packets of equal routes, or of a policy.
 struct Choice<'a> {
     rule: &'a dyn ToString,
-    /// Whether a node among them stands for its own pods. A default route or a pod's external gateway does not.
+    /// Whether a next hop that is a node may lead only to that node's pods. False for default routes and for routes by
+    /// source address.
     may_be_for_pods: bool,
     exits: Vec<(IpAddr, Exit<'a>)>,
 }
 
 impl NextHops {
-    /// Follows the rows. `nodes` are the addresses that Node objects have, if these are known.
+    /// Recomputes the next hops of a group's routers from the routes. `nodes` are the addresses in the Node objects;
+    /// empty if those are not known.
     pub fn update(
         &mut self,
         routing: &Routing,
@@ -162,8 +164,8 @@ impl Routes {
         equal.into_values().chain(policies)
     }
 
-    /// The next hops that have one route, for a part of the subnet that the router masquerades: a node's pod subnet.
-    /// This also finds a node by its link-local address. A router between nodes has a route for each of them.
+    /// The next hops that look like nodes: each has exactly one route, for a part of the pod network that the router
+    /// SNATs. This also finds a node by its link-local address. A real router between nodes has several such routes.
     fn hops_of_one_pod_subnet<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = IpAddr> {
         let is_pod_subnet = |prefix: Prefix| {
             let mut subnets = self.snat_of(router).map(|rule| rule.inside);

@@ -31,16 +31,16 @@ pub(crate) type NextHop = (IpAddr, bool);
 pub struct Routing {
     routes: Routes,
     has_changed: bool,
-    /// What the monitor covers, by table.
+    /// The monitor conditions that [`update`](Self::update) has last returned, by table.
     conditions: BTreeMap<&'static str, MonitorCondition>,
-    /// Also those that BFD has taken out: they may be back at any time.
+    /// All next hops, including those whose BFD session is down: they may be back at any time.
     next_hops: BTreeSet<NextHop>,
-    /// Whether it is for IPv4, and the port, of each route or policy whose next hops are not known.
+    /// For each route or policy with unknown next hops: whether it is for IPv4, and its output port.
     untraceable: BTreeSet<(bool, Option<Arc<str>>)>,
 }
 
 impl Routing {
-    /// Adds the columns and the tables that are needed to a request for the northbound database.
+    /// Extends a northbound monitor request by the tables and columns that [`Routing`] needs.
     #[must_use]
     pub fn monitored(mut request: MonitorRequest) -> MonitorRequest {
         let with = |table, columns: &str| {
@@ -72,14 +72,14 @@ impl Routing {
             .table(TableRequest::new(BFD, ["logical_port", "dst_ip", "status"]))
     }
 
-    /// The same for the southbound database, whose tunnel endpoints are addresses of nodes.
+    /// Extends a southbound monitor request by the tunnel endpoints, which are addresses of nodes.
     #[doc(hidden)]
     #[must_use]
     pub fn monitored_in_southbound(request: MonitorRequest) -> MonitorRequest {
         request.table(TableRequest::new(ENCAP, ["ip"]))
     }
 
-    /// Takes changes of the databases.
+    /// Stores changed northbound and southbound rows. Call [`update`](Self::update) afterwards.
     pub fn apply(&mut self, changes: &[Change]) {
         for change in changes {
             self.has_changed |=
@@ -87,7 +87,8 @@ impl Routing {
         }
     }
 
-    /// Follows those changes. Returns the northbound monitor conditions that must change, by table.
+    /// Recomputes the next hops after [`apply`](Self::apply). Returns the northbound monitor conditions that must
+    /// change, by table.
     pub fn update(&mut self, _rows: &Rows) -> Vec<(&'static str, MonitorCondition)> {
         if !mem::take(&mut self.has_changed) {
             return Vec::new();
@@ -129,8 +130,8 @@ impl Routing {
         wanted.into_iter().filter(is_new).collect()
     }
 
-    /// Other routers of a zone have routes for every node and network, so these name the rows. All clauses are `==`:
-    /// only then does ovsdb-server look a row up, instead of trying each clause on it.
+    /// The monitor clauses that select the gateway routers' routes, by port or by UUID. Other routers have routes for
+    /// every node and network, which are not wanted. All clauses are `==`: only then does ovsdb-server use an index.
     fn route_clauses(&self) -> Vec<Clause> {
         let routers = self.routes.routers.values();
         let ports = routers
@@ -169,7 +170,8 @@ impl Routing {
 
     /// Whether a router of the group may send off-link packets of this family to a MAC that no known next hop has.
     pub(crate) fn has_untraceable_route(&self, group: &BridgeGroup, is_ipv4: bool) -> bool {
-        let is_external = |port: &Arc<str>| group.routers().any(|it| it.external_port == *port);
+        let is_external =
+            |port: &Arc<str>| group.routers().any(|router| router.external_port == *port);
         let mut routes = self.untraceable.iter();
         routes.any(|(family, port)| *family == is_ipv4 && port.as_ref().is_none_or(is_external))
     }

@@ -1,4 +1,5 @@
-//! Reads the rows of the model. A column that the schema or a bundle lacks counts as empty.
+//! Parses the rows of routers, ports, policies, SNAT rules and BFD sessions. A column that the schema or a bundle lacks
+//! counts as empty.
 
 use std::{fmt, net::IpAddr, str::FromStr, sync::Arc};
 
@@ -11,7 +12,8 @@ use crate::{
 pub(crate) struct Router {
     pub(crate) name: Arc<str>,
     pub(crate) network: Option<Arc<str>>,
-    /// Whether pods' switches are attached to it: the cluster router, or the transit router of a layer-2 network.
+    /// Whether the pods' switches are attached to this router: the cluster router, or the transit router of a layer-2
+    /// network.
     pub(crate) is_cluster_router: bool,
     pub(crate) ports: Vec<Uuid>,
     pub(crate) routes: Vec<Uuid>,
@@ -30,10 +32,10 @@ pub(crate) struct Policy {
     pub(crate) priority: i64,
     pub(crate) matches: Arc<str>,
     pub(crate) action: Arc<str>,
-    /// Empty unless it reroutes.
+    /// The next hops of a reroute policy; empty for other actions.
     pub(crate) next_hops: Vec<IpAddr>,
     pub(crate) output_port: Option<Uuid>,
-    /// Whether only a `jump` leads to it.
+    /// Whether the policy is in a named chain, which packets reach only by a `jump`.
     pub(crate) is_in_chain: bool,
     pub(super) bfd: Vec<Uuid>,
 }
@@ -50,7 +52,7 @@ pub(crate) struct Snat {
 pub(crate) struct Session {
     pub(super) port: Arc<str>,
     pub(super) peer: IpAddr,
-    /// Whether northd takes its routes out. It keeps them in the states `init` and `up`.
+    /// Whether northd leaves out the routes that depend on this session: in any state but `init` and `up`.
     pub(crate) is_down: bool,
 }
 
@@ -114,7 +116,8 @@ impl Policy {
         }
     }
 
-    /// Whether packets of this family can match: OVN can route them through an address of the other one.
+    /// Whether the policy may match packets of this IP family. The next hops do not show that: OVN can route IPv4
+    /// through an IPv6 address, and the reverse.
     pub(crate) fn may_match(&self, is_ipv4: bool) -> bool {
         let (own, other) = if is_ipv4 {
             ("ip4", "ip6")
@@ -146,7 +149,7 @@ impl Session {
     }
 }
 
-/// The addresses of a set, if they are those of all nodes.
+/// The addresses in an `Address_Set` row, if the row is OVN-Kubernetes' set of all node IPs.
 pub(super) fn node_set(row: &Row) -> Option<Vec<IpAddr>> {
     let ids = row.string_map("external_ids").ok()?;
     let has = |(key, value): &(&str, &str)| ids.get(*key).is_some_and(|found| **found == **value);
@@ -174,7 +177,7 @@ fn references(row: &Row, column: &str) -> Vec<Uuid> {
     row.uuids(column).unwrap_or_default()
 }
 
-/// The values of a column that can be read.
+/// Parses each string in a column, and leaves out the invalid ones.
 fn parsed<T: FromStr>(row: &Row, column: &str) -> Vec<T> {
     let texts = row.strings(column).unwrap_or_default();
     texts.iter().filter_map(|text| text.parse().ok()).collect()

@@ -16,7 +16,7 @@ pub enum Database {
 }
 
 impl Database {
-    /// The name of its schema.
+    /// The name of the database's schema, such as `OVN_Northbound`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

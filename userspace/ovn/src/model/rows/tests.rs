@@ -88,7 +88,9 @@ fn a_tag_goes_before_the_requested_one_and_zero_is_none() {
 fn each_database_is_monitored_only_for_its_own_tables() {
     let tables = |database| {
         let monitored = monitored(database, "node-1").tables.into_iter();
-        monitored.map(|it| it.table.to_string()).collect::<Vec<_>>()
+        monitored
+            .map(|request| request.table.to_string())
+            .collect::<Vec<_>>()
     };
     assert_eq!(
         tables(Database::OpenVSwitch),

@@ -14,7 +14,7 @@ pub type StringMap = BTreeMap<Arc<str>, Arc<str>>;
 /// Open_vSwitch: the root of the node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenVSwitch {
-    /// The agent reads `system-id` and `ovn-bridge-mappings`.
+    /// The column `external_ids`, from which the agent reads `system-id` and `ovn-bridge-mappings`.
     pub external_ids: StringMap,
     /// `hw-offload` turns hardware offload on.
     pub other_config: StringMap,
@@ -44,7 +44,7 @@ pub struct Port {
     pub interfaces: Vec<Uuid>,
     /// Whether the port has a nonzero `tag`, and so is in a VLAN of its own.
     pub is_tagged: bool,
-    /// Which VLANs it carries, and with which tags.
+    /// Which VLANs the port carries, and with which tags.
     pub vlans: PortVlans,
     /// The Ethernet address of a bond's active member.
     pub active_member: Option<Mac>,

@@ -119,9 +119,9 @@ impl BridgeGroup {
 /// A gateway router of this node.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct GatewayRouter {
-    /// Its northbound name, `GR_…`.
+    /// The router's northbound name, `GR_…`.
     pub name: Arc<str>,
-    /// Its user-defined network, `None` for the default network.
+    /// The router's user-defined network, `None` for the default network.
     pub network: Option<Arc<str>>,
     /// The router port that faces the bridge, `rtoe-…` or `exgw-rtoe-…`: the `logical_port` of its bindings.
     pub external_port: Arc<str>,

@@ -1,4 +1,4 @@
-//! The Open vSwitch side of a group.
+//! Finds the uplink, the patch ports and the MAC of a bridge in Open vSwitch's rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

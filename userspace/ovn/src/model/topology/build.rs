@@ -309,8 +309,8 @@ impl<'a> Builder<'a> {
         Ok((bridge, member))
     }
 
-    /// The southbound datapath of a port of this router, once northd has made it. An error: the port still
-    /// belongs to a former router of the same name, which northd has not yet removed.
+    /// The southbound datapath of a router's port; `None` until northd has made it. `Err` if the port still belongs to
+    /// a former router of the same name, which northd has not yet removed.
     pub(super) fn datapath(&self, router: Uuid, port: &str) -> Result<Option<Uuid>, ()> {
         match self.datapaths.get(port) {
             Some((_, Some(of))) if *of != router => Err(()),

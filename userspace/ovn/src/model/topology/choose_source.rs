@@ -1,4 +1,4 @@
-//! Makes the group of a bridge from its routers.
+//! Makes the group of each bridge from its routers, and chooses the source.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ impl Builder<'_> {
         for (bridge, members) in members {
             let mut members = self.without_shared_ports(members);
             let is_default = members.first().is_some_and(Member::is_default);
-            let incumbent = |it: &Member| incumbents.get(&bridge) == Some(&it.router.name);
+            let incumbent = |member: &Member| incumbents.get(&bridge) == Some(&member.router.name);
             let incumbent = members.iter().position(incumbent);
             let source = members.remove(incumbent.filter(|_| !is_default).unwrap_or(0));
             if source.is_egress_gateway && !is_default {
@@ -61,8 +61,8 @@ impl Builder<'_> {
         groups
     }
 
-    /// Two routers on one external switch have one patch port: the first of them keeps it. The default
-    /// network's router goes before the others, which are in order of their names.
+    /// Leaves out the routers that use the patch port of an earlier one, as happens on a shared external switch. The
+    /// default network's router goes first, then the others by name.
     fn without_shared_ports(&mut self, mut members: Vec<Member>) -> Vec<Member> {
         members.sort_by_key(|member| !member.is_default());
         let mut owners = BTreeMap::new();
@@ -180,7 +180,7 @@ impl Builder<'_> {
         rows.filter_map(Route::of)
     }
 
-    /// Names the patch ports of mapped bridges that belong to no router and no network of a group.
+    /// Adds to `skipped` the patch ports of mapped bridges that belong to no gateway router and no secondary network.
     fn note_other_patch_ports(&mut self, has_default: &BTreeSet<Arc<str>>) {
         for (bridge, view) in &self.bridges {
             for (localnet, names) in &view.by_localnet {
@@ -212,12 +212,13 @@ impl Member {
         self.router.network.is_none()
     }
 
-    /// What to call it if it is left out. On the egress-gateway bridge that is its port: the router itself stays in
-    /// its first group.
+    /// The name under which this member is listed if it is skipped: the router's, or on the egress-gateway bridge its
+    /// port's, since the router itself stays in its first group.
     pub(super) fn name(&self) -> &str {
-        match self.is_egress_gateway {
-            true => &self.router.external_port,
-            false => &self.router.name,
+        if self.is_egress_gateway {
+            &self.router.external_port
+        } else {
+            &self.router.name
         }
     }
 }

@@ -14,17 +14,17 @@ pub enum HostEndpoint {
     /// The bridge's own port.
     #[default]
     Local,
-    /// A representor. Its frames do not come from outside the node: it is no external-ingress port.
+    /// On a DPU, the representor of the host. It is no ingress port, because its frames come from this node.
     Representor {
-        /// The interface.
+        /// The name of the representor's interface.
         name: Arc<str>,
-        /// Its number on the bridge.
+        /// The representor's OpenFlow number on the bridge.
         ofport: OfPort,
     },
 }
 
 impl HostEndpoint {
-    /// The representor's name, if it is one.
+    /// The representor's name; `None` if the host is behind the bridge's own port.
     #[must_use]
     pub const fn representor(&self) -> Option<&Arc<str>> {
         match self {

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use crate::ids::OfPort;
 
-/// An external-ingress port.
+/// A bridge port by which ARP and NDP arrive from outside the gateway routers: the uplink, or the patch port of a
+/// secondary localnet network.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct IngressPort {
     /// The name of the interface.
     pub name: Arc<str>,
-    /// Its number on the bridge.
+    /// The port's OpenFlow number on the bridge.
     pub ofport: OfPort,
 }

@@ -13,9 +13,9 @@ use crate::{
 pub struct LocalRouter {
     /// The router's name.
     pub router: Arc<str>,
-    /// Its user-defined network, `None` for the default network.
+    /// The router's user-defined network, `None` for the default network.
     pub network: Option<Arc<str>>,
-    /// The name of its external port, `rtoe-…`.
+    /// The name of the router's external port, `rtoe-…`.
     pub port: Arc<str>,
     /// The UUID of the external port's `Logical_Router_Port` row.
     pub port_row: Uuid,
@@ -24,7 +24,7 @@ pub struct LocalRouter {
     pub is_former_in_southbound: bool,
     /// The external port's addresses, sorted; those that cannot be parsed are left out.
     pub networks: Vec<Prefix>,
-    /// The bridge that its physical network is mapped to.
+    /// The bridge that `ovn-bridge-mappings` names for the router's physical network.
     pub bridge: Option<Arc<str>>,
     /// Whether the router's network has an uplink of its own (OKEP-6019), instead of the default
     /// network's bridge.

@@ -32,7 +32,8 @@ impl OnLink {
         }
     }
 
-    /// The same for the routes that leave by the port.
+    /// Like [`new`](Self::new), with the next hops and masquerade subnets of the routes that leave by the external
+    /// port.
     pub(super) fn of_routes(
         networks: impl IntoIterator<Item = Prefix>,
         routes: impl Iterator<Item = Route>,
@@ -43,7 +44,7 @@ impl OnLink {
         })
     }
 
-    /// The same with the masquerade subnets that the routers have routes for.
+    /// Adds the masquerade subnets that the routers have routes for.
     #[must_use]
     pub fn with_masquerade(mut self, subnets: impl IntoIterator<Item = Prefix>) -> Self {
         for subnet in subnets {
@@ -54,13 +55,13 @@ impl OnLink {
         self
     }
 
-    /// Whether an address is of a masquerade subnet: each node has the same ones, with made-up MACs.
+    /// Whether an address is in a masquerade subnet. Every node uses the same masquerade addresses, with made-up MACs.
     #[must_use]
     pub fn is_masquerade(&self, ip: IpAddr) -> bool {
         self.masquerade.iter().any(|subnet| subnet.contains(ip))
     }
 
-    /// Whether an address is a neighbour's.
+    /// Whether routers resolve an address with ARP or NDP: it is in their networks, link-local, or a next hop.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
         let is_link_local = match ip {

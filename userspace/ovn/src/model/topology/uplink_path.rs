@@ -40,7 +40,7 @@ pub struct UplinkInterface {
     pub name: Arc<str>,
     /// Whether Open vSwitch has found the device, and given it an OpenFlow number.
     pub exists: bool,
-    /// Whether it exists, and its link is up.
+    /// Whether the device exists, and its link is up.
     pub has_carrier: bool,
 }
 

@@ -52,17 +52,19 @@ impl SourceCorrections {
         }
         let gateway = Gateway::of(group);
         let accepted = announcements.iter();
-        let accepted = accepted.filter(|it| it.is_accepted(group, &gateway));
-        let last: BTreeMap<_, _> = accepted.map(|it| (it.sender().0, it)).collect();
+        let accepted = accepted.filter(|frame| frame.is_accepted(group, &gateway));
+        let last: BTreeMap<_, _> = accepted.map(|frame| (frame.sender().0, frame)).collect();
         let offers = last.into_values().filter_map(|frame| {
             let (ip, mac) = frame.sender();
             let key = (Arc::clone(&group.bridge), ip);
-            let former = self.0.get(&key).map(|it| it.mac);
+            let former = self.0.get(&key).map(|correction| correction.mac);
             let is_needed = match former {
                 Some(former) => former != mac,
                 None => {
                     self.0.len() < MAX_CORRECTIONS
-                        && frame.target().is_some_and(|it| bypassed.contains(&it))
+                        && frame
+                            .target()
+                            .is_some_and(|target| bypassed.contains(&target))
                         && is_wrong(mirror, ip, mac)
                 }
             };
@@ -89,7 +91,8 @@ impl SourceCorrections {
         routers: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,
         now: Millis,
     ) -> Vec<(Arc<str>, Offer)> {
-        let arrived = (self.0).extract_if(.., |_, it| now.since(it.at) >= IN_FLIGHT_MS);
+        let arrived =
+            (self.0).extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
         let offers = arrived.filter_map(|((bridge, ip), last)| {
             let (group, mirror) = routers(&bridge)?;
             let is_needed = last.is_contested && is_wrong(mirror, ip, last.mac);
@@ -100,7 +103,7 @@ impl SourceCorrections {
 }
 
 fn is_wrong(mirror: &Mirror, ip: IpAddr, mac: Mac) -> bool {
-    mirror.bindings(ip).source.is_some_and(|it| it != mac)
+    mirror.bindings(ip).source.is_some_and(|known| known != mac)
 }
 
 fn offer(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Offer> {

@@ -61,8 +61,9 @@ pub fn corrections(
         let routers = group
             .followers
             .iter()
-            .filter(|it| wrong.contains(&it.external_port));
-        (!wrong.is_empty()).then(|| Offer::Forward(routers.map(|it| it.ofport).collect(), frame))
+            .filter(|router| wrong.contains(&router.external_port));
+        (!wrong.is_empty())
+            .then(|| Offer::Forward(routers.map(|router| router.ofport).collect(), frame))
     })
 }
 

@@ -63,11 +63,13 @@ impl Relay {
             self.purge(now);
         }
         let mut recent = self.recent.iter_mut().rev();
-        let early = recent.find(|it| it.ip == ip && now.since(it.at) < REORDER_MS);
-        let early = early.filter(|it| !it.sent_to.contains(&port)).map(|reply| {
-            reply.sent_to.push(port);
-            Arc::clone(&reply.frame)
-        });
+        let early = recent.find(|reply| reply.ip == ip && now.since(reply.at) < REORDER_MS);
+        let early = early
+            .filter(|reply| !reply.sent_to.contains(&port))
+            .map(|reply| {
+                reply.sent_to.push(port);
+                Arc::clone(&reply.frame)
+            });
         let request = Request {
             at: now,
             reply: early.clone(),
@@ -76,7 +78,7 @@ impl Relay {
         let ips = self.by_port.entry(port).or_default();
         let ports = self.requests.entry(ip).or_default();
         if ports.insert(port, request).is_some() {
-            ips.retain(|it| *it != ip);
+            ips.retain(|other| *other != ip);
         }
         ips.push_back(ip);
         if ips.len() > MAX_REQUESTS
@@ -93,7 +95,9 @@ impl Relay {
 
     /// A reply or an announcement for an address has come. Returns the ports that are to get it.
     pub fn reply(&mut self, ip: IpAddr, frame: &Frame, now: Millis) -> Vec<OfPort> {
-        let wanted = |it: &Request| it.replies < MAX_REPLIES && it.reply.as_ref() != Some(frame);
+        let wanted = |request: &Request| {
+            request.replies < MAX_REPLIES && request.reply.as_ref() != Some(frame)
+        };
         let sent_to = self.serve(ip, frame, now, wanted);
         if self.recent.len() >= MAX_RECENT {
             self.recent.pop_front();
@@ -121,7 +125,8 @@ impl Relay {
         wanted: impl Fn(&Request) -> bool,
     ) -> Vec<OfPort> {
         let requests = self.requests.get_mut(&ip).into_iter().flatten();
-        let waiting = requests.filter(|(_, it)| now.since(it.at) < BUFFER_TIMEOUT_MS && wanted(it));
+        let waiting = requests
+            .filter(|(_, request)| now.since(request.at) < BUFFER_TIMEOUT_MS && wanted(request));
         let served = waiting.map(|(port, request)| {
             request.reply = Some(Arc::clone(frame));
             request.replies += 1;
@@ -164,7 +169,7 @@ impl Relay {
             ips.retain(|ip| {
                 self.requests
                     .get(ip)
-                    .is_some_and(|it| it.contains_key(port))
+                    .is_some_and(|waiting| waiting.contains_key(port))
             });
             !ips.is_empty()
         });
@@ -209,7 +214,8 @@ mod tests {
     fn a_bad_reply_does_not_keep_the_good_one_away_and_a_flood_is_not_relayed() {
         let mut relay = Relay::default();
         relay.request(port(1), ip(1), NOW);
-        let relayed = (0..=255).filter(|it| !relay.reply(ip(1), &frame(*it), NOW).is_empty());
+        let relayed =
+            (0..=255).filter(|number| !relay.reply(ip(1), &frame(*number), NOW).is_empty());
         assert_eq!(Vec::from_iter(relayed), [0, 1, 2]);
     }
 
@@ -249,7 +255,7 @@ mod tests {
     #[test]
     fn announcements_are_forwarded_at_a_bounded_rate() {
         let mut relay = Relay::default();
-        let forwarded = (0..30_000).filter(|it| relay.may_forward(NOW.after(it / 10)));
+        let forwarded = (0..30_000).filter(|number| relay.may_forward(NOW.after(number / 10)));
         assert_eq!(forwarded.count(), 3 * MAX_FORWARDS);
     }
 
@@ -258,7 +264,7 @@ mod tests {
         let mut relay = Relay::default();
         for (step, is_flood) in [(10, false), (2, true)] {
             let start = NOW.after(100_000 / step);
-            (0..1_000).for_each(|it| relay.count_unicast(start.after(it * step)));
+            (0..1_000).for_each(|number| relay.count_unicast(start.after(number * step)));
             let end = start.after(1_000 * step);
             assert_eq!(relay.is_flooded(end), is_flood);
             assert!(!relay.is_flooded(end.after(1_000)));

@@ -15,7 +15,7 @@ pub(super) const MAX_PER_PORT: usize = 256;
 /// The most different requests for one address that others can be merged with, such as a broadcast
 /// and a probe of each MAC.
 const MAX_FORMS: usize = 4;
-/// Longer requests are not merged. An NS with a VLAN tag and its option has 90 bytes.
+/// The longest request that others are merged with, in bytes. An NS with a VLAN tag and its option has 90.
 const MAX_REQUEST_BYTES: usize = 128;
 /// The most replies that OVN may discard which a follower gets for one request.
 const MAX_DOUBTFUL_REPLIES: u8 = 3;

@@ -78,7 +78,7 @@ pub struct Counters {
     pub unreported_claims: u64,
 }
 
-///  A cached reply.
+/// A neighbour's recent reply, which answers further requests for that neighbour.
 #[derive(Debug)]
 struct Fresh {
     frame: Frame,
@@ -88,7 +88,7 @@ struct Fresh {
     served: BTreeMap<OfPort, Millis>,
 }
 
-/// When a request gets its reply.
+/// When a follower's request gets its reply.
 enum Served {
     Now(Frame),
     Already,

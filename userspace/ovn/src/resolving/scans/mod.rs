@@ -144,7 +144,7 @@ impl Scanners {
         left.is_some_and(|left| HOLD_S - left <= PAUSE_S)
     }
 
-    /// Forgets all routers but these.
+    /// Forgets the requests and limits of all routers that are not in `routers`.
     pub fn retain(&mut self, routers: &Routers) {
         let history = self.history.iter_mut().map(|(requests, _)| requests);
         for requests in history.chain([&mut self.current]) {

@@ -115,7 +115,7 @@ fn only_real_ipv4_next_hops_are_resolved_by_broadcast_from_the_nodes_address() {
     node.bridge("breth0", "eth0", &[]);
     node.network(&Network::default_network());
     let mut group = build(&node.rows(), &Incumbents::new()).groups.remove(0);
-    let next_hops = ["10.0.0.1", "169.254.0.4", "fd00::1"].map(|it| it.parse().unwrap());
+    let next_hops = ["10.0.0.1", "169.254.0.4", "fd00::1"].map(|text| text.parse().unwrap());
     group.on_link = Arc::new(OnLink::new([], next_hops));
     group.node_addresses = vec![[10, 0, 0, 3].into()];
     let [request] = &*next_hop_requests(&group, &Masquerade::default()) else {

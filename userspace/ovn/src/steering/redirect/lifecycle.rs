@@ -349,7 +349,7 @@ impl Redirects {
     }
 }
 
-/// What an announcement does.
+/// The effect of an announcement on the redirect of its sender's address.
 enum Outcome {
     Unchanged,
     Started,

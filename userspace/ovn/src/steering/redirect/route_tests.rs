@@ -31,12 +31,12 @@ impl Northbound {
             old: None,
             new: Row::new(names, values).ok().filter(|_| !columns.is_empty()),
         };
-        if let Some(table) = Table::ALL.into_iter().find(|it| it.name() == table) {
+        if let Some(table) = Table::ALL.into_iter().find(|known| known.name() == table) {
             self.1.apply(table, change.uuid, change.new.as_ref());
         }
         self.0.routing.apply(&[change]);
         let conditions = self.0.routing.update(&self.1).into_iter();
-        Vec::from_iter(conditions.map(|(_, it)| serde_json::to_string(&it).unwrap()))
+        Vec::from_iter(conditions.map(|(_, condition)| serde_json::to_string(&condition).unwrap()))
     }
 
     fn route(&mut self, id: u128, prefix: &str, next_hop: &str, port: &[&str]) -> Vec<String> {

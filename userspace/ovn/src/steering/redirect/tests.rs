@@ -35,7 +35,7 @@ const B: Mac = mac(2);
 const C: Mac = mac(3);
 
 pub(super) static GROUP: LazyLock<BridgeGroup> = LazyLock::new(|| {
-    let networks = ["172.18.0.3/16", "fd00:172:18::3/64"].map(|it| it.parse().unwrap());
+    let networks = ["172.18.0.3/16", "fd00:172:18::3/64"].map(|text| text.parse().unwrap());
     let hops = [
         GATEWAY,
         SECOND_GATEWAY,
@@ -101,7 +101,8 @@ impl Node {
         let events = self
             .redirects
             .update(&GROUP, &self.routing, announcements, rows, self.now);
-        self.ends.extend(events.iter().filter_map(|it| it.end));
+        self.ends
+            .extend(events.iter().filter_map(|event| event.end));
     }
 
     fn receive(&mut self, frame: &[u8]) {
@@ -146,18 +147,18 @@ impl Node {
         };
         let lookup = |table, mac| {
             let matching = flows.iter().filter(|flow| {
-                let it = &flow.matches;
+                let matches = &flow.matches;
                 let is_in = |(address, length)| Prefix { address, length }.contains(to);
                 flow.table == table
-                    && it.in_port.is_none_or(|it| it == port)
-                    && it.dl_dst.is_none_or(|it| it == mac)
-                    && it.protocol.is_none_or(|it| it == protocol)
+                    && matches.in_port.is_none_or(|wanted| wanted == port)
+                    && matches.dl_dst.is_none_or(|wanted| wanted == mac)
+                    && matches.protocol.is_none_or(|wanted| wanted == protocol)
                     && flow.destination.is_none_or(is_in)
             });
-            let highest = matching.clone().map(|it| it.priority).max()?;
+            let highest = matching.clone().map(|flow| flow.priority).max()?;
             let actions = matching
-                .filter(|it| it.priority == highest)
-                .map(|it| it.action);
+                .filter(|flow| flow.priority == highest)
+                .map(|flow| flow.action);
             let actions = BTreeSet::from_iter(actions);
             assert_eq!(actions.len(), 1, "the switch may choose any of {actions:?}");
             actions.first().copied()
@@ -193,13 +194,13 @@ fn only_packets_for_the_address_that_has_moved_are_redirected() {
 fn a_next_hop_takes_along_what_is_routed_in_its_family_and_nothing_on_link() {
     let mut node = Node::with(&[(GATEWAY, A), (GATEWAY6, A), (HOST, A), (SECOND_GATEWAY, C)]);
     node.announce(GATEWAY, B);
-    assert_eq!([GATEWAY, REMOTE].map(|it| node.send(it, A)), [B; 2]);
+    assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B; 2]);
     for stays in [HOST, "169.254.0.2", FAR_GATEWAY, "2001:db8::7"] {
         assert_eq!(node.send(stays, A), A, "{stays}");
     }
     node.announce(GATEWAY6, B);
-    assert_eq!([GATEWAY6, "2001:db8::7"].map(|it| node.send(it, A)), [B; 2]);
-    assert_eq!([HOST6, "fe80::2"].map(|it| node.send(it, A)), [A; 2]);
+    assert_eq!([GATEWAY6, "2001:db8::7"].map(|to| node.send(to, A)), [B; 2]);
+    assert_eq!([HOST6, "fe80::2"].map(|to| node.send(to, A)), [A; 2]);
 }
 
 #[test]
@@ -217,7 +218,7 @@ fn a_redirect_names_the_packets_that_its_flows_rewrite() {
 fn routed_packets_stay_while_another_next_hop_may_be_at_the_old_mac() {
     let mut node = Node::with(&[(GATEWAY, A), (SECOND_GATEWAY, A)]);
     node.announce(GATEWAY, B);
-    assert_eq!([GATEWAY, REMOTE].map(|it| node.send(it, A)), [B, A]);
+    assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B, A]);
     node.announce(SECOND_GATEWAY, B);
     assert_eq!(node.send(REMOTE, A), B, "both have moved to one MAC");
     node.announce(SECOND_GATEWAY, C);
@@ -239,12 +240,12 @@ fn addresses_may_swap_their_macs_move_on_and_move_back() {
     let mut node = Node::with(&[(HOST, A), (OTHER_HOST, B)]);
     node.announce(HOST, B);
     node.announce(OTHER_HOST, A);
-    assert_eq!([A, B].map(|it| node.send(HOST, it)), [B; 2]);
-    assert_eq!([A, B].map(|it| node.send(OTHER_HOST, it)), [A; 2]);
+    assert_eq!([A, B].map(|old| node.send(HOST, old)), [B; 2]);
+    assert_eq!([A, B].map(|old| node.send(OTHER_HOST, old)), [A; 2]);
     for next in [C, A] {
         node.announce(HOST, next);
         node.set_rows(HOST, [Some(B), Some(A)]);
-        assert_eq!([A, B, next].map(|it| node.send(HOST, it)), [next; 3]);
+        assert_eq!([A, B, next].map(|old| node.send(HOST, old)), [next; 3]);
     }
     assert_eq!(node.ends, []);
 }
@@ -311,7 +312,7 @@ fn a_disputed_address_is_left_to_the_rows_until_it_is_steady() {
 #[test]
 fn hosts_cannot_take_the_room_of_a_next_hop_or_grow_the_tables() {
     let mut node = Node::with(&[(GATEWAY, A)]);
-    let hosts = (0..2_000).map(|it| Ipv4Addr::from_bits(0xac12_1000 + it));
+    let hosts = (0..2_000).map(|number| Ipv4Addr::from_bits(0xac12_1000 + number));
     let frames = hosts.map(|host| {
         node.rows.insert(host.into(), [Some(C); 2]);
         Announcement::parse(&frame(&host.to_string(), B)).unwrap()
@@ -347,7 +348,7 @@ fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
             "172.18.0.3",
             "169.254.0.4",
         ];
-        let mut node = Node::with(&addresses.map(|it| (it, A)));
+        let mut node = Node::with(&addresses.map(|address| (address, A)));
         node.receive(frame);
         !node.flows().is_empty()
     };

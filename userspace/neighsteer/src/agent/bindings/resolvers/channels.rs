@@ -24,8 +24,8 @@ pub(super) struct Setup {
     /// Whether the mirror has its connection and its lock.
     pub(super) can_write: bool,
     pub(super) reporting: Option<Reporting>,
-    /// How many flows were added to the bridge. A change renews the leases at once, because they
-    /// vanish together with our flows, as at each `replace-flows`.
+    /// How many flows the agent has added to the bridge so far. A change renews the leases at once, because they vanish
+    /// together with our flows, as at each `replace-flows`.
     pub(super) flows_added: u64,
 }
 

@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Mirror {
-    /// All rows that the monitor shows.
+    /// The `MAC_Binding` rows that this mirror stores.
     pub(crate) const fn table(&self) -> &Table {
         &self.table
     }

@@ -55,7 +55,8 @@ impl Mirror {
         others.filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
     }
 
-    /// The neighbours that only followers have rows for, each with the newest timestamp of these.
+    /// The neighbours that only followers have rows for, each with the newest timestamp of those rows, ms since the
+    /// epoch.
     pub fn unknown_to_source(&self) -> impl Iterator<Item = (IpAddr, i64)> {
         let ips = self
             .table

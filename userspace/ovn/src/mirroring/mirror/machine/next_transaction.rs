@@ -98,7 +98,7 @@ impl Mirror {
         let has_suspects = !self.suspects.is_empty();
         let mut others = [Lane::Backfill, Lane::Repair, Lane::Refresh].into_iter();
         let others = others.any(|lane| self.queue.len(lane) > 0) || has_suspects;
-        if self.turns.is_urgents(urgent, others) {
+        if self.turns.is_urgent_next(urgent, others) {
             self.take_lane(Lane::Urgent, now, taken);
             return true;
         }

@@ -12,8 +12,7 @@ use crate::{
     },
 };
 
-/// The source's row is refreshed when a follower's is newer by more than the age threshold divided
-/// by this.
+/// The source's row is refreshed once a follower's row is newer by more than a tenth of the age threshold.
 const PART_OF_AGE: u64 = 10;
 
 impl Mirror {

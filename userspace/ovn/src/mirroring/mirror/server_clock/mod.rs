@@ -15,14 +15,14 @@ use crate::base::time::{Millis, Now};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state", content = "ms")]
 pub enum ClockState {
-    /// No timestamp was seen while it was fresh.
+    /// The clocks cannot be compared: no row was seen just after it was written.
     #[default]
     Unknown,
     /// The clocks differ by no more than the tolerance.
     Agrees,
-    /// This node's clock is ahead by so many ms.
+    /// This node's clock is ahead of the server's, by this many ms.
     Ahead(i64),
-    /// This node's clock is behind by so many ms.
+    /// This node's clock is behind the server's, by this many ms.
     Behind(i64),
 }
 

@@ -367,7 +367,7 @@ fn this_node_is_the_one_on_its_chassis_else_the_one_of_its_name() {
     // Its addresses on the bridge are known from the routers all the same.
     let bound = text(&unknown.bridges["breth0"]);
     assert!(
-        !bound.iter().any(|it| it.starts_with("172.18.0.3 ")),
+        !bound.iter().any(|line| line.starts_with("172.18.0.3 ")),
         "{bound:?}"
     );
     // The chassis goes before a name that is another's.

@@ -201,7 +201,7 @@ fn a_row_that_another_program_takes_over_stays_and_is_in_the_way_with_another_ma
     server.put_as(Owner::Foreign, BLUE, FOUR, Some(MAC_A), true);
     let wrong = server.put_as(Owner::Foreign, GREEN, FOUR, Some(MAC_B), true);
     bench.run(2_000);
-    let in_the_way = bench.machine.in_the_way().map(|it| it.row);
+    let in_the_way = bench.machine.in_the_way().map(|foreign| foreign.row);
     assert_eq!(in_the_way.collect::<Vec<_>>(), [wrong]);
     assert_eq!(bench.machine.status(bench.now).ours, 0);
     bench.set_mode(Mode::Withdraw);
@@ -279,7 +279,7 @@ fn a_row_is_read_whatever_the_case_of_its_mac() {
     assert_eq!(read, row(BLUE, "fd00:0::4", "02:00:00:00:00:0a").unwrap());
     assert_eq!((read.mac, read.override_dynamic_mac), (Some(MAC_A), true));
     assert_eq!(
-        row(BLUE, "fd00::4/64", "router").map(|it| (it.ip, it.mac)),
+        row(BLUE, "fd00::4/64", "router").map(|parsed| (parsed.ip, parsed.mac)),
         Ok((None, None))
     );
     assert_eq!(

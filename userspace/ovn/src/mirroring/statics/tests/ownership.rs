@@ -204,7 +204,7 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     for (name, port, addresses) in PORTS {
         let cells = addresses.iter().enumerate();
         let cells: Vec<&str> = cells
-            .map(|(column, it)| become_of(port, it, column))
+            .map(|(column, case)| become_of(port, case, column))
             .collect();
         table += &format!("{name}: {}\n", cells.join(" "));
     }

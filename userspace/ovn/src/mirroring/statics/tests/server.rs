@@ -68,9 +68,10 @@ impl Server {
         mac: Option<Mac>,
         overrides: bool,
     ) -> Uuid {
-        let owner = match overrides && mac.is_some() {
-            true => Owner::Ours,
-            false => Owner::Foreign,
+        let owner = if overrides && mac.is_some() {
+            Owner::Ours
+        } else {
+            Owner::Foreign
         };
         self.put_as(owner, port, text, mac, overrides)
     }
@@ -144,7 +145,7 @@ impl Server {
             return failure(FailureKind::GuardFailed, named(position));
         }
         let is_deleted = |uuid| {
-            let mut writes = batch.operations.iter().map(|it| it.write);
+            let mut writes = batch.operations.iter().map(|operation| operation.write);
             self.is_ours(uuid) && writes.any(|write| write == RowWrite::Delete { uuid })
         };
         let double = batch.operations.iter().position(|operation| {

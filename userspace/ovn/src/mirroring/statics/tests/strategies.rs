@@ -13,7 +13,7 @@ fn the_version_is_that_of_the_northd_that_was_last_active() {
     let root = rows::row(Table::NbGlobal, &[("options", options)]);
     known.apply(Table::NbGlobal, rows::uuid(1), Some(&root));
     assert_eq!(
-        northd_version(&known).map(|it| &**it),
+        northd_version(&known).map(|version| &**version),
         Some("25.03.0-20.41.0-76.8")
     );
 }

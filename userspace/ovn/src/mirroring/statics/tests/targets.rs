@@ -150,7 +150,9 @@ fn a_router_that_was_made_again_has_no_datapath_until_northd_has_seen_that() {
     let blue = router_of(&rows, "GR_blue_node-1");
     let port = "rtoe-GR_blue_node-1";
     let mut bindings = rows.port_bindings.values();
-    let datapath = bindings.find(|it| &*it.logical_port == port).unwrap();
+    let datapath = bindings
+        .find(|binding| &*binding.logical_port == port)
+        .unwrap();
     let datapath = datapath.datapath;
     let made_for = |router| DatapathBinding {
         router: Some(router),
@@ -270,6 +272,9 @@ fn only_a_port_that_leaves_or_is_gone_is_urgent() {
         Recreated,
         Gone,
     ];
-    let urgent: Vec<_> = all.into_iter().filter(|it| it.is_urgent()).collect();
+    let urgent: Vec<_> = all
+        .into_iter()
+        .filter(|treatment| treatment.is_urgent())
+        .collect();
     assert_eq!(urgent, [Leaving, Recreated, Gone]);
 }

@@ -100,7 +100,7 @@ fn a_port_that_is_gone_and_clean_is_forgotten_with_whatever_comes_there_later() 
     bench.run(0);
     let remembered = bench.machine.remembered();
     assert_eq!(
-        remembered.iter().map(|it| &**it).collect::<Vec<_>>(),
+        remembered.iter().map(|port| &**port).collect::<Vec<_>>(),
         ["rtoe-GR_green"]
     );
     // It came back on another chassis, where another agent writes.

@@ -8,17 +8,20 @@ use crate::model::{
     topology::GatewayRouter,
 };
 
-/// A packet passes the cluster router and the gateway router.
+/// The most routers that a packet is followed through. Normally it passes two: the cluster router and the gateway
+/// router.
 const MAX_ROUTERS: usize = 3;
 
 impl Northbound {
-    /// The path from a network's pods on this node, or from the pod with these addresses, to `destination`.
+    /// The path of a packet to `destination` from a pod in the network of `gateway`. `pod` holds that pod's addresses;
+    /// if it is empty, the path is that of any pod on this node.
     #[must_use]
     pub fn path(&self, gateway: &GatewayRouter, pod: &[IpAddr], destination: IpAddr) -> Path {
         self.follow(gateway, pod, destination, &mut Vec::new())
     }
 
-    /// The same, and adds to `unused` the routes and policies that would have changed it.
+    /// Like [`path`](Self::path), and adds to `unused` the next hops that match the packet but that northd does not
+    /// use.
     pub(crate) fn follow(
         &self,
         gateway: &GatewayRouter,
@@ -43,13 +46,16 @@ impl Northbound {
         let external = format!("rtoe-{}", gateway.name);
         let inner = self.routes.ports_of(own);
         let inner = inner.filter(|port| !is_external(port) && !port.name.ends_with(&external));
-        let inner = inner.flat_map(|port| &port.networks).map(|it| it.address);
+        let inner = inner
+            .flat_map(|port| &port.networks)
+            .map(|network| network.address);
         // The management port is in the subnet of this node's pods, and has no policies of a pod's own.
         let sources = pod.iter().chain(management).copied().chain(inner);
         let Some(source) = { sources }.find(is_of_family) else {
             return no_route();
         };
-        let is_cluster_router = |it: &&Router| it.is_cluster_router && it.network == own.network;
+        let is_cluster_router =
+            |router: &&Router| router.is_cluster_router && router.network == own.network;
         let mut router = self
             .routes
             .routers
@@ -71,9 +77,10 @@ impl Northbound {
             let hops = forwarding.next_hops;
             if forwarding.port.is_some_and(is_external) {
                 return Path::External {
-                    next_hops: match hops.is_empty() {
-                        true => vec![destination],
-                        false => hops.into_iter().collect(),
+                    next_hops: if hops.is_empty() {
+                        vec![destination]
+                    } else {
+                        hops.into_iter().collect()
                     },
                     source: self.snat(router, source),
                 };
@@ -86,7 +93,7 @@ impl Northbound {
                 (None, _) => {
                     return hops
                         .first()
-                        .map_or_else(no_route, |it| Path::OtherNode(*it));
+                        .map_or_else(no_route, |hop| Path::OtherNode(*hop));
                 }
             }
         }
@@ -99,7 +106,7 @@ impl Northbound {
         Some(rules.max_by_key(|rule| rule.inside.length)?.outside)
     }
 
-    /// The management port is `k8s-SUFFIX` if the gateway router is `GR_SUFFIX`.
+    /// The addresses of the management port in a gateway router's network: `k8s-SUFFIX` for the router `GR_SUFFIX`.
     fn management_addresses(&self, gateway: &str) -> &[IpAddr] {
         let suffix = gateway.strip_prefix("GR_");
         let addresses = suffix.and_then(|suffix| self.management.get(suffix));

@@ -13,38 +13,39 @@ pub use self::northbound::{Northbound, Pod};
 pub(crate) use self::route_choice::Unused;
 use crate::model::prefix::Prefix;
 
-/// Where a packet ends up.
+/// Where a pod's packet goes, according to the routes and policies of its network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// It leaves by the gateway router's external port.
+    /// The packet leaves by the gateway router's external port.
     External {
-        /// The neighbors that it is sent to: the address itself, or all next hops of the best routes.
+        /// The neighbors that may get the packet: its destination if that is on-link, else all next hops of the best
+        /// routes.
         next_hops: Vec<IpAddr>,
-        /// Its source address after the router's SNAT, if that is known.
+        /// The packet's source address after the router's SNAT, if that is known.
         source: Option<IpAddr>,
     },
-    /// It is handed to the host by the management port, as in gateway mode local.
+    /// The packet goes to the host through the management port, as in gateway mode `local`.
     Host,
-    /// It is for a pod subnet or another internal subnet of the network.
+    /// The destination is in this pod subnet, or other internal subnet, of the pod's network.
     Internal(Prefix),
-    /// It is for this Service, as `namespace/name`.
+    /// The destination is the address of a Service, named here as `namespace/name`.
     Service(Arc<str>),
-    /// It is rerouted to this address of another node, as for an EgressIP there.
+    /// The packet is rerouted to this address of another node, such as the node that has the pod's EgressIP.
     OtherNode(IpAddr),
-    /// This router has no route for it.
+    /// The router with this name has no route for the packet.
     NoRoute(Arc<str>),
-    /// A router drops it by a route or policy.
+    /// A route or policy drops the packet.
     Dropped {
-        /// The router.
+        /// The name of the router that has the rule.
         router: Arc<str>,
-        /// The route or policy.
+        /// A description of the route or policy, for messages.
         rule: String,
     },
-    /// It depends on a policy whose match cannot be evaluated from the addresses alone.
+    /// The path is unknown, because it depends on a policy that matches on more than addresses.
     Undecided {
-        /// The router.
+        /// The name of the router that has the rule.
         router: Arc<str>,
-        /// The policy.
+        /// A description of the policy, for messages.
         rule: String,
     },
 }

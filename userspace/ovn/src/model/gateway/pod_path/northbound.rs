@@ -14,7 +14,7 @@ use crate::{
 
 const NETWORK: &str = "k8s.ovn.org/network";
 
-/// The tables and their columns.
+/// The northbound tables to read, each with its columns, separated by spaces.
 const TABLES: [(&str, &str); 9] = [
     (
         routes::ROUTER,
@@ -36,13 +36,13 @@ const TABLES: [(&str, &str); 9] = [
     ("Load_Balancer", "name vips external_ids"),
 ];
 
-/// The logical networks of a zone.
+/// A snapshot of a zone's northbound database: routers, routes, policies, pods and Services.
 #[derive(Clone, Debug, Default)]
 pub struct Northbound {
     pub(crate) routes: Routes,
-    /// The addresses of management ports, by their names without `k8s-`.
+    /// The addresses of each management port, by the port's name without the prefix `k8s-`.
     pub(super) management: BTreeMap<String, Vec<IpAddr>>,
-    /// For each address, a Service as `namespace/name` by its network.
+    /// The Services as `namespace/name`, by their address and then by their network.
     services: BTreeMap<IpAddr, BTreeMap<Network, Arc<str>>>,
     pub(super) address_sets: BTreeMap<Arc<str>, Vec<Prefix>>,
     pods: Vec<Pod>,
@@ -58,12 +58,13 @@ pub struct Pod {
     port: Arc<str>,
     /// The network's name in OVN, `None` for the default network.
     pub network: Option<Arc<str>>,
-    /// Its addresses there.
+    /// The pod's addresses on this network.
     pub addresses: Vec<IpAddr>,
 }
 
 impl Northbound {
-    /// What to read. Columns that an older schema lacks count as empty.
+    /// The request for the tables and columns that [`insert`](Self::insert) needs. Columns that an older schema lacks
+    /// count as empty.
     #[must_use]
     pub fn request() -> MonitorRequest {
         let tables = TABLES.into_iter().map(|(table, columns)| {
@@ -74,7 +75,7 @@ impl Northbound {
         tables.fold(MonitorRequest::new(), MonitorRequest::table)
     }
 
-    /// Adds a row. One with an address that cannot be read is ignored, as northd ignores it.
+    /// Adds a northbound row. Addresses that cannot be parsed are ignored, as northd ignores them.
     pub fn insert(&mut self, table: &str, uuid: Uuid, row: &Row) {
         self.routes.apply(table, uuid, Some(row));
         let texts = |column| row.strings(column).unwrap_or_default();
@@ -119,12 +120,12 @@ impl Northbound {
         }
     }
 
-    /// The ports that have addresses, and so belong to pods.
+    /// The pods: all switch ports with IP addresses, except management ports.
     pub fn pods(&self) -> impl Iterator<Item = &Pod> {
         self.pods.iter().filter(|pod| !pod.addresses.is_empty())
     }
 
-    /// The network and the name of a Service with this address: one of `network` if there is one.
+    /// The network and the name of a Service that has `address`. A Service in `network` is preferred.
     pub(crate) fn service(
         &self,
         address: IpAddr,
@@ -136,7 +137,7 @@ impl Northbound {
 }
 
 impl Pod {
-    /// Its namespace and name. Neither can have an underscore.
+    /// The pod's namespace and name, from the name of its port; `None` if that has another form.
     #[must_use]
     pub fn name(&self) -> Option<(&str, &str)> {
         let mut parts = self.port.rsplit('_');

@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use crate::model::prefix::Prefix;
 
-/// Matches that are nested deeper are undecided.
+/// The deepest nesting of a policy's match that is evaluated. The result of a deeper one is unknown.
 const MAX_DEPTH: usize = 16;
 
 type AddressSets = BTreeMap<Arc<str>, Vec<Prefix>>;
 
-/// A pod's packet, which has no mark yet.
+/// The fields of a pod's packet that router policies can match. Its `pkt.mark` is taken to be 0.
 pub(super) struct Packet<'a> {
     pub(super) inport: Option<&'a str>,
     pub(super) source: IpAddr,
@@ -17,7 +17,7 @@ pub(super) struct Packet<'a> {
 }
 
 impl Packet<'_> {
-    /// Whether the packet matches; `None` if that depends on other fields.
+    /// Whether the packet matches the expression `text`; `None` if that depends on fields which [`Packet`] lacks.
     pub(super) fn matches(&self, text: &str, sets: &AddressSets) -> Option<bool> {
         let mut parts = text.split("/*");
         let first = parts.next().unwrap_or_default();
@@ -31,18 +31,24 @@ impl Packet<'_> {
         for (operator, decisive) in [("||", true), ("&&", false)] {
             let operands = operands(text, operator);
             if operands.len() > 1 {
-                let values = operands.iter().map(|it| self.expression(it, sets, depth));
+                let values = operands
+                    .iter()
+                    .map(|operand| self.expression(operand, sets, depth));
                 let values: Vec<_> = values.collect();
-                return match values.contains(&Some(decisive)) {
-                    true => Some(decisive),
-                    false => (!values.contains(&None)).then_some(!decisive),
+                return if values.contains(&Some(decisive)) {
+                    Some(decisive)
+                } else {
+                    (!values.contains(&None)).then_some(!decisive)
                 };
             }
         }
         if let Some(negated) = text.strip_prefix('!') {
             return self.expression(negated, sets, depth).map(|value| !value);
         }
-        match text.strip_prefix('(').and_then(|it| it.strip_suffix(')')) {
+        match text
+            .strip_prefix('(')
+            .and_then(|rest| rest.strip_suffix(')'))
+        {
             Some(inner) => self.expression(inner, sets, depth),
             None => self.comparison(text, sets),
         }
@@ -61,7 +67,7 @@ impl Packet<'_> {
         };
         let values = value
             .split([',', ' ', '{', '}'])
-            .filter(|it| !it.is_empty());
+            .filter(|value| !value.is_empty());
         let is_equal = |value: &str| match field.trim() {
             "inport" => Some(value.trim_matches('"') == self.inport?),
             "pkt.mark" => Some(value.parse::<u32>().ok()? == 0),
@@ -84,12 +90,12 @@ impl Packet<'_> {
 
 fn contains(value: &str, ip: IpAddr, sets: &AddressSets) -> Option<bool> {
     match value.strip_prefix('$') {
-        Some(name) => Some(sets.get(name)?.iter().any(|it| it.contains(ip))),
+        Some(name) => Some(sets.get(name)?.iter().any(|prefix| prefix.contains(ip))),
         None => Some(value.parse::<Prefix>().ok()?.contains(ip)),
     }
 }
 
-/// Splits at an operator outside of parentheses.
+/// Splits an expression at each `operator` that is outside of parentheses.
 fn operands(text: &str, operator: &str) -> Vec<String> {
     let (mut operands, mut open): (Vec<String>, _) = (Vec::new(), 0_usize);
     for part in text.split(operator) {

@@ -12,19 +12,19 @@ use crate::model::{
 pub(super) struct Forwarding<'a> {
     /// The prefix of the route, if it was chosen by destination and no policy overrides it.
     pub(super) subnet: Option<Prefix>,
-    /// None if the destination is directly connected.
+    /// The next hops that may get the packet; empty if the destination is directly connected.
     pub(super) next_hops: BTreeSet<IpAddr>,
     pub(super) port: Option<&'a RouterPort>,
 }
 
-/// A next hop of a route or policy that would get the packet, if northd used it.
+/// A next hop that northd does not use, although its route or policy matches the packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unused {
     pub(crate) router: Arc<str>,
-    /// The route or policy, in words.
+    /// A description of the route or policy, for messages.
     pub(crate) rule: String,
     pub(crate) next_hop: IpAddr,
-    /// Whether its BFD session is down. Otherwise no port of the router leads to it.
+    /// Whether the next hop is unused because its BFD session is down. If not, no port of the router leads to it.
     pub(crate) is_bfd_down: bool,
     /// Whether another next hop of the same route or policy gets the packet.
     pub(crate) is_replaced: bool,
@@ -58,7 +58,8 @@ impl Unused {
 }
 
 impl Northbound {
-    /// Adds to `unused` what would have changed the choice.
+    /// Applies a router's routes and then its policies to a packet. `Err` holds the end of the packet's path, if the
+    /// router does not forward it. Matching next hops that northd does not use are added to `unused`.
     pub(super) fn forward<'a>(
         &'a self,
         router: &'a Router,
@@ -105,7 +106,7 @@ impl Northbound {
         Ok(routed)
     }
 
-    /// `None` unless the policy has a next hop that northd uses.
+    /// Where a reroute policy sends packets; `None` if northd uses none of the policy's next hops.
     fn reroute<'a>(&'a self, router: &'a Router, policy: &Policy) -> Option<Forwarding<'a>> {
         let used = policy.next_hops.iter().filter_map(|&hop| {
             match self.routes.exit_of_policy(router, policy, hop) {
@@ -121,7 +122,8 @@ impl Northbound {
         })
     }
 
-    /// The longest prefix wins. Of equal ones a connected network goes first, and a route by source last.
+    /// Looks a packet up in a router's main routing table. The longest prefix wins. Among equally long prefixes, a
+    /// connected network goes first, and a route by source address last.
     fn route<'a>(
         &'a self,
         router: &'a Router,

@@ -5,8 +5,8 @@ use crate::{fixtures::Recorded, model::gateway::is_network_named};
 fn path(node: Recorded, network: &str, pod: Option<&str>, destination: &str) -> String {
     let topology = node.topology();
     let mut routers = topology.groups[0].routers();
-    let router = routers.find(|it| is_network_named(it.network.as_deref(), network));
-    let pod = Vec::from_iter(pod.map(|it| it.parse().unwrap()));
+    let router = routers.find(|router| is_network_named(router.network.as_deref(), network));
+    let pod = Vec::from_iter(pod.map(|text| text.parse().unwrap()));
     let northbound = node.northbound().unwrap();
     match northbound.path(router.unwrap(), &pod, destination.parse().unwrap()) {
         Path::External { next_hops, source } => format!("{next_hops:?} from {}", source.unwrap()),

@@ -20,7 +20,11 @@ fn node(bridge: &str, ofports: [i64; 2]) -> Topology {
 }
 
 fn left_out(topology: &Topology) -> Vec<&str> {
-    topology.skipped.iter().map(|it| &*it.object).collect()
+    topology
+        .skipped
+        .iter()
+        .map(|skipped| &*skipped.object)
+        .collect()
 }
 
 #[test]
@@ -32,7 +36,7 @@ fn the_egress_gateway_bridge_is_a_group_of_the_routers_second_ports() {
     let ports = Vec::from_iter(
         group
             .routers()
-            .map(|it| (&*it.external_port, it.ofport.get())),
+            .map(|router| (&*router.external_port, router.ofport.get())),
     );
     assert_eq!(
         ports,

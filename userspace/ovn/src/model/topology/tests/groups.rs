@@ -11,7 +11,7 @@ use crate::{
 };
 
 fn names(group: &BridgeGroup) -> (String, Vec<String>) {
-    let followers = group.followers.iter().map(|it| it.name.to_string());
+    let followers = group.followers.iter().map(|router| router.name.to_string());
     (group.source.name.to_string(), followers.collect())
 }
 
@@ -107,8 +107,8 @@ proptest! {
             store.apply(*table, *identity, Some(row));
         }
         for group in build(&store, &Incumbents::new()).groups {
-            let followers = group.followers.iter().map(|it| it.ofport);
-            let ingress = group.ingress_ports().map(|it| it.ofport);
+            let followers = group.followers.iter().map(|router| router.ofport);
+            let ingress = group.ingress_ports().map(|port| port.ofport);
             let all: Vec<_> = followers.chain(ingress).chain([group.source.ofport]).collect();
             let distinct: BTreeSet<_> = all.iter().collect();
             prop_assert_eq!(distinct.len(), all.len(), "{:?}", group);
@@ -125,7 +125,7 @@ fn an_uplink_bridge_gets_a_group_of_its_own_with_a_designated_source() {
     node.network(&Network::user_defined("coral", 6).on_uplink("br-up"));
     let topology = node.topology();
     assert_eq!(topology.skipped, []);
-    let bridges: Vec<_> = topology.groups.iter().map(|it| &*it.bridge).collect();
+    let bridges: Vec<_> = topology.groups.iter().map(|group| &*group.bridge).collect();
     assert_eq!(bridges, ["br-up", "breth0"]);
     assert_eq!(
         names(topology.group("br-up").unwrap()),

@@ -7,7 +7,7 @@ fn seconds(option: &str, address: &str) -> Option<u64> {
     let address: IpAddr = address.parse().unwrap();
     let threshold = AgeThreshold::from_option(Some(&option));
     assert_eq!(serde_json::to_value(&threshold).unwrap(), *option);
-    threshold.of(address).map(|it: Duration| it.as_secs())
+    threshold.of(address).map(|age: Duration| age.as_secs())
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn group(node: &Node) -> BridgeGroup {
 }
 
 fn counted(group: &BridgeGroup) -> Vec<&str> {
-    group.counted_interfaces().map(|it| &**it).collect()
+    group.counted_interfaces().map(|name| &**name).collect()
 }
 
 fn not_counted(group: &BridgeGroup) -> &str {
@@ -33,7 +33,7 @@ fn a_patch_port_is_steered_and_the_interfaces_behind_it_are_counted() {
     let mut node = Node::behind_patch_port(&MEMBERS, &[]);
     node.port("br-phy", "vnet0", "", number(30), &[]);
     let bonded = group(&node);
-    let ingress = Vec::from_iter(bonded.ingress_ports().map(|it| &*it.name));
+    let ingress = Vec::from_iter(bonded.ingress_ports().map(|port| &*port.name));
     assert_eq!(ingress, ["patch-ex-to-phy"]);
     assert_eq!(counted(&bonded), MEMBERS, "the only bond");
 }
@@ -53,7 +53,7 @@ fn a_member_without_a_carrier_keeps_its_program_and_a_missing_one_gets_none() {
 
 #[test]
 fn the_wire_has_the_tags_that_the_bridge_behind_the_patch_port_gives() {
-    let (tag, mode) = (|id| ("tag", number(id)), |it| ("vlan_mode", text(it)));
+    let (tag, mode) = (|id| ("tag", number(id)), |name| ("vlan_mode", text(name)));
     let check = |peer: &[(&str, Datum)], bond: &[(&str, Datum)], wire, from_wire| {
         let mut node = Node::behind_patch_port(&MEMBERS, peer);
         node.set(Table::Port, "bond0", bond);
@@ -100,7 +100,7 @@ fn each_member_of_a_bond_on_the_bridge_is_steered_and_the_active_one_is_the_upli
     node.bond("breth0", &MEMBERS);
     node.network(&Network::default_network());
     let ingress =
-        |node: &Node| Vec::from_iter(group(node).ingress_ports().map(|it| it.ofport.get()));
+        |node: &Node| Vec::from_iter(group(node).ingress_ports().map(|port| port.ofport.get()));
     assert_eq!(ingress(&node), [20, 21]);
     let active = [("bond_active_slave", text("02:00:00:00:00:21"))];
     node.set(Table::Port, "bond0", &active);

@@ -71,7 +71,10 @@ fn the_host_is_behind_the_representor_and_has_ipv4_alone() {
     };
     assert_eq!((&**name, i64::from(ofport.get())), ("pf0hpf", REPRESENTOR));
     assert_eq!(&*group.uplink.name, "eth0", "the other port of type system");
-    let ingress: Vec<u16> = group.ingress_ports().map(|it| it.ofport.get()).collect();
+    let ingress: Vec<u16> = group
+        .ingress_ports()
+        .map(|port| port.ofport.get())
+        .collect();
     assert_eq!(ingress, [1, 7], "what the host sends is not from outside");
     assert!(group.ipv4 && !group.ipv6);
     assert_eq!(
@@ -92,7 +95,7 @@ fn the_annotated_address_counts_instead_of_ovns() {
     let targets: Vec<_> = plan
         .flows
         .iter()
-        .filter_map(|it| it.matches.arp_tpa)
+        .filter_map(|flow| flow.matches.arp_tpa)
         .collect();
     assert_eq!(
         targets,
@@ -125,7 +128,10 @@ fn a_bridge_without_its_representor_is_left_out_with_the_reason() {
     let alone = Node::with_two_followers(|_| (), []);
     let without = topology(&alone, &on_dpu(None));
     assert_eq!(without.groups, []);
-    let bridge = without.skipped.iter().find(|it| &*it.object == "breth0");
+    let bridge = without
+        .skipped
+        .iter()
+        .find(|skipped| &*skipped.object == "breth0");
     let bridge = bridge.unwrap();
     assert!(matches!(bridge.reason, SkipReason::NoRepresentor(_)));
     let reason = bridge.reason.to_string();
@@ -157,7 +163,7 @@ fn an_uplink_that_is_taken_for_a_representor_is_named() {
         let topology = topology(node, &dpu);
         assert_eq!(topology.groups, []);
         let bridge = topology.skipped.into_iter();
-        let mut bridge = bridge.filter(|it| &*it.object == "breth0");
+        let mut bridge = bridge.filter(|skipped| &*skipped.object == "breth0");
         let reason = bridge.next().unwrap().reason;
         assert!(matches!(reason, SkipReason::NoUplink(_)), "{reason:?}");
         reason.to_string()

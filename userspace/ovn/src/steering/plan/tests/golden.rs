@@ -46,7 +46,7 @@ pub(super) fn render(text: &mut String, title: &str, plan: &BridgePlan) {
         shares_no_flood: _,
     } = plan;
     let numbers =
-        |ports: &BTreeSet<OfPort>| -> Vec<u16> { ports.iter().map(|it| it.get()).collect() };
+        |ports: &BTreeSet<OfPort>| -> Vec<u16> { ports.iter().map(|port| port.get()).collect() };
     writeln!(text, "# {title}").unwrap();
     for flow in flows {
         writeln!(text, "{flow}").unwrap();

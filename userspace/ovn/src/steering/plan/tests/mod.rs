@@ -56,7 +56,9 @@ fn a_bridge_that_gets_another_address_is_steered_by_that_of_its_routers() {
     let before = of_rows(&rows);
     assert_eq!(before.mac_trouble(), None);
     let mut interfaces = rows.interfaces.values_mut();
-    let own = interfaces.find(|it| &*it.name == "breth0").unwrap();
+    let own = interfaces
+        .find(|interface| &*interface.name == "breth0")
+        .unwrap();
     own.mac_in_use = "02:42:ac:12:00:77".parse().ok();
     let after = of_rows(&rows);
     assert_eq!(after.policy(), before.policy());

@@ -75,12 +75,13 @@ fn any_group() -> impl Strategy<Value = BridgeGroup> {
                     bridge_mac: Mac(mac),
                     other_mac: None,
                     datapath_type: "".into(),
-                    host: match on_dpu {
-                        true => HostEndpoint::Representor {
+                    host: if on_dpu {
+                        HostEndpoint::Representor {
                             name: "pf0hpf".into(),
                             ofport: next(),
-                        },
-                        false => HostEndpoint::Local,
+                        }
+                    } else {
+                        HostEndpoint::Local
                     },
                     uplink: ingress(next()),
                     source: router(network, next()),
@@ -143,7 +144,7 @@ proptest! {
         (gates, install) in any_set(),
     ) {
         let source = group.source.ofport;
-        let followers: BTreeSet<OfPort> = group.followers.iter().map(|it| it.ofport).collect();
+        let followers: BTreeSet<OfPort> = group.followers.iter().map(|router| router.ofport).collect();
         for flow in plan(&group, gates, install).flows {
             // Egress validation alone drops.
             let drops = flow.priority == 9 && flow.matches.in_port.is_some();
@@ -182,7 +183,7 @@ proptest! {
     ) {
         let plan = plan(&group, gates, install);
         let source = BTreeSet::from([group.source.ofport]);
-        let followers: BTreeSet<OfPort> = group.followers.iter().map(|it| it.ofport).collect();
+        let followers: BTreeSet<OfPort> = group.followers.iter().map(|router| router.ofport).collect();
         prop_assert!(plan.no_flood.is_subset(&followers));
         prop_assert!(plan.flood.is_subset(&source));
         if gates.steering() {

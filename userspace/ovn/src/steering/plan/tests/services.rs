@@ -58,7 +58,7 @@ fn on_a_gateway_vlan_the_host_gets_no_tag_and_the_source_gets_an_announcement_wi
     assert!(
         flows
             .iter()
-            .all(|it| it.contains("dl_vlan=100") && it.ends_with(",LOCAL"))
+            .all(|line| line.contains("dl_vlan=100") && line.ends_with(",LOCAL"))
     );
     assert!(request.contains(": strip_vlan,output:2,"), "{request}");
     assert!(
@@ -140,9 +140,9 @@ fn our_flows_are_the_same_for_500_followers_as_for_5() {
         let mut plan = plan(&group(|_| {}, &[]), on(), Install::Overlay);
         let ports = 10..10 + followers;
         plan.no_flood = ports
-            .filter_map(|it| OfPort::from_column(Some(it)))
+            .filter_map(|number| OfPort::from_column(Some(number)))
             .collect();
-        let outputs = Vec::from_iter(plan.no_flood.iter().map(|it| format!("output:{it}")));
+        let outputs = Vec::from_iter(plan.no_flood.iter().map(|port| format!("output:{port}")));
         let bypass = BYPASS.replace("output:3,output:4", &outputs.join(","));
         plan.service_flows(&parse_dump(&bypass).unwrap()).flows
     });

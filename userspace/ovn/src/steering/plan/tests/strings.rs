@@ -137,7 +137,7 @@ fn the_flows_with_the_gate_on_are_those_of_the_okep_and_the_resolvers() {
     designed.extend(resolvers.map(|flow| flow.to_string()));
     assert_eq!(lines(&plan(&group, on(), Install::Complete)), designed);
     let overlay = lines(&plan(&group, on(), Install::Overlay));
-    let steering = |it: &&String| it.contains("priority=52,");
+    let steering = |line: &&String| line.contains("priority=52,");
     let designed: BTreeSet<&String> = designed.iter().filter(steering).collect();
     assert_eq!(
         overlay.iter().filter(steering).collect::<BTreeSet<_>>(),

@@ -25,7 +25,7 @@ fn a_new_followers_own_rows_are_known_from_the_driver() {
     bench.settle();
     let bad = serde_json::to_value(bench.mirror.counters.bad_rows).unwrap();
     let counts = bad.as_object().unwrap().values();
-    assert_eq!(counts.filter(|it| **it != 0).count(), 0, "{bad}");
+    assert_eq!(counts.filter(|count| **count != 0).count(), 0, "{bad}");
     bench
         .mirror
         .set_group(members("src", &["a", "b"]), bench.now);

@@ -209,7 +209,7 @@ fn a_router_that_has_reached_a_neighbour_gets_no_row_for_another() {
 
 #[test]
 fn auto_ends_to_mirror_to_all_at_its_bound_and_begins_again_at_half_of_it() {
-    let names: Vec<_> = (0..500).map(|it| format!("r{it}")).collect();
+    let names: Vec<_> = (0..500).map(|number| format!("r{number}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let mut bench = with_recipients(Recipients::Askers, &names);
     bench.mirror.set_mode(Mode {
@@ -219,7 +219,7 @@ fn auto_ends_to_mirror_to_all_at_its_bound_and_begins_again_at_half_of_it() {
         drops_requests: false,
     });
     let in_use = |bench: &Bench| bench.mirror.status(bench.now).mode.unwrap().in_use;
-    let ips: Vec<_> = (1..=12).map(|it| format!("192.0.2.{it}")).collect();
+    let ips: Vec<_> = (1..=12).map(|number| format!("192.0.2.{number}")).collect();
     let mut written = 0;
     for ip in &ips {
         bench.learn("src", ip, MAC_A);

@@ -184,12 +184,19 @@ fn a_new_binding_does_not_wait_for_all_of_a_flood_that_came_before_it() {
     let next = bench.take().unwrap();
     let of = |ip: &str| {
         let ip: IpAddr = ip.parse().unwrap();
-        next.operations.iter().filter(|it| it.ip == ip).count()
+        next.operations
+            .iter()
+            .filter(|operation| operation.ip == ip)
+            .count()
     };
     assert_eq!(of("192.0.2.1"), 10);
     // What waits longest goes on as well.
     let second_half: IpAddr = "10.0.1.0".parse().unwrap();
-    assert!(next.operations.iter().any(|it| it.ip < second_half));
+    assert!(
+        next.operations
+            .iter()
+            .any(|operation| operation.ip < second_half)
+    );
     bench.commit(&next);
     bench.settle();
     assert_eq!(
