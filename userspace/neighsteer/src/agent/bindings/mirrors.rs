@@ -10,8 +10,8 @@ use crate::{
     },
     ids::Mac,
     mirror::{
-        BindingRow, GroupMembers, Mirror, Mode, NextHopMoved, Reason, RowWrite, Settings, Status,
-        TABLE,
+        BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason, RowWrite,
+        Settings, Status, TABLE,
     },
     ovsdb::{Change, Client, Lock, LockState},
     time::Now,
@@ -25,8 +25,7 @@ pub type Done = transact::Done<Arc<str>, RowWrite, Reason>;
 pub struct Mirrors {
     writing: Writing<Arc<str>, RowWrite, Reason>,
     clock: Clock,
-    settings: Settings,
-    mirrors: BTreeMap<Arc<str>, Mirror>,
+    set: MirrorSet,
     /// How many rows with an empty or unreadable address or MAC were seen since the start.
     pub(crate) bad_rows: u64,
     wanted: BTreeMap<Arc<str>, GroupMembers>,
@@ -47,8 +46,7 @@ impl Mirrors {
         Self {
             writing: Writing::new(client, lock, TABLE),
             clock,
-            settings,
-            mirrors: BTreeMap::new(),
+            set: MirrorSet::new(settings),
             bad_rows: 0,
             wanted: BTreeMap::new(),
             modes: BTreeMap::new(),
@@ -66,18 +64,18 @@ impl Mirrors {
     /// Whether the source of any bridge has a row for a neighbour.
     #[must_use]
     pub fn source_knows(&self, ip: IpAddr) -> bool {
-        let mut mirrors = self.mirrors.values();
+        let mut mirrors = self.set.mirrors.values();
         mirrors.any(|mirror| mirror.source_learnt(ip).is_some())
     }
 
     /// The mirror of a bridge.
     #[must_use]
     pub fn of_bridge(&self, bridge: &str) -> Option<&Mirror> {
-        self.mirrors.get(bridge)
+        self.set.mirrors.get(bridge)
     }
 
     pub(crate) fn of_bridge_mut(&mut self, bridge: &str) -> Option<&mut Mirror> {
-        self.mirrors.get_mut(bridge)
+        self.set.mirrors.get_mut(bridge)
     }
 
     /// The state of the southbound lock; `None` if no lock is used.
@@ -92,43 +90,37 @@ impl Mirrors {
     }
 
     /// Sets the groups to mirror, by bridge. The mirrors get them once the monitor covers their
-    /// ports. Each mirror knows all rows, because a port may move to another bridge.
+    /// ports.
     pub fn regroup(&mut self, wanted: BTreeMap<Arc<str>, GroupMembers>) {
         if wanted == self.wanted && self.grouped {
             return;
         }
         self.wanted = wanted;
-        for bridge in self.wanted.keys() {
-            if !self.mirrors.contains_key(bridge) {
-                let other = self.mirrors.values().next();
-                let mut new = other.map_or_else(|| Mirror::new(self.settings), Mirror::beside);
-                if let Some(mode) = self.modes.get(bridge) {
-                    new.set_mode(mode.clone());
-                }
-                self.mirrors.insert(Arc::clone(bridge), new);
-            }
-        }
-        let groups = self.wanted.values();
-        let ports = groups.flat_map(|members| members.source.iter().chain(&members.followers));
-        let ports = ports.map(|member| Arc::clone(&member.port)).collect();
-        if self.writing.cover(ports) {
+        self.set.announce_groups(&self.wanted);
+        self.apply_modes();
+        let ports = self.wanted.values().flat_map(GroupMembers::ports);
+        if self.writing.cover(ports.cloned().collect()) {
             self.apply_groups();
         }
     }
 
     /// Sets the input from which each bridge's mirror chooses its recipients.
     pub(crate) fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
-        for (bridge, mirror) in &mut self.mirrors {
-            if let Some(mode) = modes.get(bridge) {
+        self.modes = modes;
+        self.apply_modes();
+    }
+
+    fn apply_modes(&mut self) {
+        for (bridge, mirror) in &mut self.set.mirrors {
+            if let Some(mode) = self.modes.get(bridge) {
                 mirror.set_mode(mode.clone());
             }
         }
-        self.modes = modes;
     }
 
     /// The neighbours that sources have learnt since the last call while followers wait for them, with their bridges.
     pub(crate) fn take_resolved(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
-        let resolved = self.mirrors.iter_mut().flat_map(|(bridge, mirror)| {
+        let resolved = self.set.mirrors.iter_mut().flat_map(|(bridge, mirror)| {
             let resolved = mirror.take_resolved().into_iter();
             resolved.map(|(ip, mac)| (Arc::clone(bridge), ip, mac))
         });
@@ -137,13 +129,9 @@ impl Mirrors {
 
     fn apply_groups(&mut self) {
         let now = self.clock.now();
-        self.mirrors
-            .retain(|bridge, _| self.wanted.contains_key(bridge));
-        for (bridge, mirror) in &mut self.mirrors {
-            if let Some(members) = self.wanted.get(bridge) {
-                mirror.set_group(members.clone(), now);
-            }
-            if self.connected {
+        self.set.set_groups(&self.wanted, now);
+        if self.connected {
+            for mirror in self.set.mirrors.values_mut() {
                 mirror.synced(now);
             }
         }
@@ -170,11 +158,9 @@ impl Mirrors {
                 }
                 None => None,
             };
-            for mirror in self.mirrors.values_mut() {
-                match &row {
-                    Some(row) => mirror.upsert(row, now),
-                    None => mirror.remove(change.uuid, now),
-                }
+            match &row {
+                Some(row) => self.set.upsert(row, now),
+                None => self.set.remove(change.uuid, now),
             }
         }
         if self.writing.covered.reached(conditions) {
@@ -187,7 +173,7 @@ impl Mirrors {
         self.connected = true;
         let now = self.clock.now();
         if self.grouped {
-            for mirror in self.mirrors.values_mut() {
+            for mirror in self.set.mirrors.values_mut() {
                 mirror.synced(now);
             }
         }
@@ -196,7 +182,7 @@ impl Mirrors {
     /// Handles the loss of the southbound connection.
     pub fn disconnected(&mut self) {
         self.connected = false;
-        for mirror in self.mirrors.values_mut() {
+        for mirror in self.set.mirrors.values_mut() {
             mirror.disconnected();
         }
     }
@@ -204,7 +190,7 @@ impl Mirrors {
     /// Sends every transaction that is due; none without the lock.
     pub fn pump(&mut self) {
         let now = self.clock.now();
-        for (bridge, mirror) in &mut self.mirrors {
+        for (bridge, mirror) in &mut self.set.mirrors {
             for NextHopMoved { ip, macs } in mirror.take_next_hop_moves() {
                 let [from, to] = macs;
                 tracing::info!(%bridge, %ip, %from, %to, "a next hop has another MAC; every gateway router gets it");
@@ -213,7 +199,7 @@ impl Mirrors {
         if !self.writing.may_write() {
             return;
         }
-        for (bridge, mirror) in &mut self.mirrors {
+        for (bridge, mirror) in &mut self.set.mirrors {
             while let Some(batch) = mirror.take_batch(now) {
                 self.writing.send(Arc::clone(bridge), batch);
             }
@@ -223,7 +209,7 @@ impl Mirrors {
     /// When [`Mirrors::pump`] is due again, if nothing happens before.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        let next = self.mirrors.values().filter_map(Mirror::next_deadline);
+        let next = self.set.mirrors.values().filter_map(Mirror::next_deadline);
         let next = next.min().filter(|_| self.writing.may_write())?;
         Some(self.clock.instant(next))
     }
@@ -241,7 +227,7 @@ impl Mirrors {
             Done::Lock(state) => return self.writing.note_lock(state),
             Done::Batch(finished) => *finished,
         };
-        let Some(mirror) = self.mirrors.get_mut(&bridge) else {
+        let Some(mirror) = self.set.mirrors.get_mut(&bridge) else {
             return;
         };
         let rows = batch.operations.len();
@@ -262,7 +248,8 @@ impl Mirrors {
     #[must_use]
     pub fn status(&self) -> BTreeMap<String, Status> {
         let now = self.clock.now();
-        self.mirrors
+        self.set
+            .mirrors
             .iter()
             .map(|(bridge, mirror)| (bridge.to_string(), mirror.status(now)))
             .collect()

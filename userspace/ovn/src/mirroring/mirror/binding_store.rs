@@ -63,12 +63,11 @@ impl Table {
     pub(super) fn source_binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let (slot, datapath) = self.source?;
         let (row, mac) = self.binding(Key { ip, slot }, Some(datapath))?;
-        let text = self.texts.get(&row.uuid).cloned();
         Some(SourceBinding {
             row: row.uuid,
             mac,
             timestamp: row.timestamp,
-            text: text.unwrap_or_else(|| ip.to_string().into()),
+            text: self.spelling(row.uuid, ip),
         })
     }
 
@@ -183,6 +182,39 @@ impl Table {
         }
         let slot = self.slot(&row.port);
         self.put(slot, row);
+    }
+
+    /// Removes and returns the rows of the ports for which `is_taken` is true. Without such a port, it visits no row.
+    pub(super) fn take_rows(&mut self, is_taken: impl Fn(&str) -> bool) -> Vec<BindingRow> {
+        let ports = self.ports.iter().filter(|(port, _)| is_taken(port));
+        let ports: HashMap<Slot, &Arc<str>> = ports.map(|(port, slot)| (*slot, port)).collect();
+        if ports.is_empty() {
+            return Vec::new();
+        }
+        let mut taken = Vec::new();
+        for ip in self.ips() {
+            taken.extend(self.rows.rows_for(ip).iter().filter_map(|(slot, row)| {
+                Some(BindingRow {
+                    uuid: row.uuid,
+                    port: Arc::clone(ports.get(slot)?),
+                    datapath: row.datapath,
+                    ip,
+                    ip_text: self.spelling(row.uuid, ip),
+                    mac: row.mac,
+                    timestamp: row.timestamp,
+                })
+            }));
+        }
+        for row in &taken {
+            self.remove(row.uuid);
+        }
+        taken
+    }
+
+    /// An address as the row with this UUID spells it.
+    fn spelling(&self, row: Uuid, ip: IpAddr) -> Arc<str> {
+        let text = self.texts.get(&row).cloned();
+        text.unwrap_or_else(|| ip.to_string().into())
     }
 
     /// Removes the row with this UUID, if the table has it.

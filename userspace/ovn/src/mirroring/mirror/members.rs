@@ -96,6 +96,13 @@ impl GroupMembers {
         }
     }
 
+    /// The external ports of the source and the followers.
+    #[doc(hidden)]
+    pub fn ports(&self) -> impl Iterator<Item = &Arc<str>> {
+        let members = self.source.iter().chain(&self.followers);
+        members.map(|member| &member.port)
+    }
+
     /// Whether every follower gets a row for a neighbour.
     #[must_use]
     pub fn is_for_all(&self, ip: IpAddr) -> bool {

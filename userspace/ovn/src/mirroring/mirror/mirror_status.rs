@@ -28,7 +28,7 @@ pub struct Status {
     /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
     /// late.
     pub moving: Vec<Moving>,
-    /// The number of known rows, including those of other bridges.
+    /// The number of `MAC_Binding` rows of this bridge's routers.
     pub rows: usize,
     /// Which followers get rows.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]

@@ -49,6 +49,8 @@ pub use counters::{BadRows, Counters, Counts};
 pub use histogram::Histogram;
 pub use mac_flaps::{Moving, NextHopMoved};
 pub use machine::Mirror;
+#[doc(hidden)]
+pub use machine::MirrorSet;
 pub use members::{GroupMembers, Member, Recipients};
 pub use mirror_settings::Settings;
 pub use mirror_status::Status;

@@ -12,9 +12,12 @@ mod follower_requests;
 #[cfg(test)]
 mod inspect;
 mod mac_claims;
+mod mirror_set;
 mod next_transaction;
 mod refresh_source;
 mod row_events;
+
+pub use mirror_set::MirrorSet;
 
 use std::{collections::BTreeMap, net::IpAddr};
 

@@ -1,6 +1,7 @@
 //! The mirror's behaviour, event by event.
 
 mod aging;
+mod bridges;
 mod claims;
 mod learning;
 mod members;

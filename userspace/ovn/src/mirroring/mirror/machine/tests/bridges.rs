@@ -1,0 +1,132 @@
+//! The mirrors of several bridges, which share one monitor.
+
+use std::collections::BTreeMap;
+
+use super::*;
+
+const NOW: Now = Now {
+    at: Millis(1_000),
+    wall_ms: WALL,
+};
+
+/// Each bridge's name, followed by the ports of its source and its followers.
+fn groups(bridges: &[&[&str]]) -> BTreeMap<Arc<str>, GroupMembers> {
+    let group = |names: &&[&str]| (names[0].into(), members(names[1], &names[2..]));
+    bridges.iter().map(group).collect()
+}
+
+fn regroup(set: &mut MirrorSet, bridges: &[&[&str]]) {
+    set.set_groups(&groups(bridges), NOW);
+    for mirror in set.mirrors.values_mut() {
+        mirror.synced(NOW);
+    }
+}
+
+fn row(number: u128, port: &str, ip: &str, mac: Mac) -> BindingRow {
+    BindingRow {
+        uuid: uuid(number),
+        port: port.into(),
+        datapath: datapath(port),
+        ip: ip.parse().unwrap(),
+        ip_text: ip.into(),
+        mac: Some(mac),
+        timestamp: WALL,
+    }
+}
+
+/// How many rows each bridge's mirror stores.
+fn stored(set: &MirrorSet) -> Vec<usize> {
+    let mirrors = set.mirrors.values();
+    mirrors.map(|mirror| mirror.status(NOW).rows).collect()
+}
+
+/// The port and the change of each row that the mirrors write now.
+fn writes(set: &mut MirrorSet) -> Vec<(String, RowWrite)> {
+    let mirrors = set.mirrors.values_mut();
+    let batches = mirrors.flat_map(|mirror| std::iter::from_fn(move || mirror.take_batch(NOW)));
+    let operations = batches.flat_map(|batch| batch.operations);
+    let writes = operations.map(|operation| (operation.port.to_string(), operation.write));
+    writes.collect()
+}
+
+fn correction(port: &str, number: u128, mac: Mac) -> (String, RowWrite) {
+    let write = RowWrite::Update {
+        uuid: uuid(number),
+        mac: Some(mac),
+        timestamp: WALL,
+    };
+    (port.to_owned(), write)
+}
+
+#[test]
+fn each_of_ten_bridges_stores_only_the_rows_of_its_own_routers() {
+    let names = |bridge| ["br", "source", "follower"].map(|name| format!("{name}{bridge}"));
+    let names = Vec::from_iter((0..10).map(names));
+    let names = Vec::from_iter(
+        names
+            .iter()
+            .map(|names| names.each_ref().map(String::as_str)),
+    );
+    let bridges = Vec::from_iter(names.iter().map(|names| &names[..]));
+    let mut set = MirrorSet::default();
+    set.announce_groups(&groups(&bridges));
+    for (number, port) in (1..).zip(names.iter().flat_map(|names| &names[1..])) {
+        set.upsert(&row(number, port, "192.0.2.1", MAC_A), NOW);
+    }
+    assert_eq!(stored(&set), [2; 10]);
+    regroup(&mut set, &bridges);
+    assert_eq!((stored(&set), writes(&mut set)), (vec![2; 10], vec![]));
+    set.remove(uuid(20), NOW);
+    assert_eq!(stored(&set), [2, 2, 2, 2, 2, 2, 2, 2, 2, 1]);
+}
+
+#[test]
+fn a_router_that_appears_after_its_rows_gets_them_as_they_are_by_then() {
+    let mut set = MirrorSet::default();
+    set.upsert(&row(1, "a", "FD00::1", MAC_A), NOW);
+    set.upsert(&row(2, "b", "FD00::1", MAC_B), NOW);
+    set.upsert(&row(3, "c", "FD00::1", MAC_A), NOW);
+    let bridges: [&[&str]; 1] = [&["br", "a", "b", "c"]];
+    set.announce_groups(&groups(&bridges));
+    set.upsert(&row(2, "b", "FD00::1", MAC_A), NOW);
+    set.remove(uuid(3), NOW);
+    regroup(&mut set, &bridges);
+    let insert = RowWrite::Insert {
+        datapath: datapath("c"),
+        ip: "FD00::1".into(),
+        mac: MAC_A,
+        timestamp: WALL,
+    };
+    assert_eq!(writes(&mut set), [("c".to_owned(), insert)]);
+}
+
+#[test]
+fn a_router_takes_its_rows_to_another_bridge_also_by_way_of_no_group() {
+    let (before, after): ([&[&str]; 2], [&[&str]; 2]) = (
+        [&["br1", "a", "c"], &["br2", "b"]],
+        [&["br1", "a"], &["br2", "b", "c"]],
+    );
+    for between in [&before[..], &[&["br2", "b"][..]], &[]] {
+        let mut set = MirrorSet::default();
+        regroup(&mut set, &before);
+        set.upsert(&row(1, "c", "192.0.2.1", MAC_A), NOW);
+        set.upsert(&row(2, "a", "192.0.2.1", MAC_A), NOW);
+        set.upsert(&row(3, "b", "192.0.2.1", MAC_B), NOW);
+        set.announce_groups(&groups(&after));
+        assert_eq!((stored(&set), writes(&mut set)), (vec![2, 1], vec![]));
+        regroup(&mut set, between);
+        regroup(&mut set, &after);
+        assert_eq!(stored(&set), [1, 2]);
+        assert_eq!(writes(&mut set), [correction("c", 1, MAC_B)]);
+    }
+}
+
+#[test]
+fn a_row_that_gets_the_port_of_another_bridge_leaves_its_former_mirror() {
+    let mut set = MirrorSet::default();
+    regroup(&mut set, &[&["br1", "a"], &["br2", "b"]]);
+    for (port, expected) in [("a", [1, 0]), ("b", [0, 1]), ("c", [0, 0])] {
+        set.upsert(&row(1, port, "192.0.2.1", MAC_A), NOW);
+        assert_eq!(stored(&set), expected);
+    }
+}
