@@ -23,9 +23,9 @@ mod released;
 mod resolving;
 mod steering;
 
+#[doc(hidden)]
+pub use self::{model::constants, resolving::resolver};
 use neighsteer_common::ids;
 use neighsteer_openflow as openflow;
 use neighsteer_ovsdb as ovsdb;
 pub use released::root::*;
-#[doc(hidden)]
-pub use resolving::resolver;

@@ -1,6 +1,7 @@
 //! The model of the node: OVN's rows, the bridges and their gateway routers, routes, and the cluster's nodes.
 
-pub(crate) mod constants;
+#[doc(hidden)]
+pub mod constants;
 pub mod frames;
 pub mod gateway;
 pub(crate) mod masquerade;

@@ -1,6 +1,6 @@
 //! Whether OVN's shared meter drops the routers' ARP requests.
 
-use crate::base::time::Millis;
+use crate::{base::time::Millis, model::constants::ARP_RESOLVE};
 
 /// For how long requests count as dropped after the last drop, ms.
 const DROPS_HOLD_MS: u64 = 60_000;
@@ -19,7 +19,7 @@ impl RequestDrops {
     pub fn read<'a>(&mut self, meters: impl IntoIterator<Item = &'a str>, now: Millis) -> bool {
         let has_drops = meters
             .into_iter()
-            .any(|meter| meter.starts_with("arp-resolve"));
+            .any(|meter| meter.starts_with(ARP_RESOLVE));
         if std::mem::replace(&mut self.had_drops, has_drops) && has_drops {
             self.until = now.after(DROPS_HOLD_MS);
         }

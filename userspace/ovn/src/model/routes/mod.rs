@@ -21,13 +21,13 @@ pub(crate) use self::{
     route_rows::{Policy, Router, RouterPort, Session, Snat},
 };
 use crate::{
-    model::static_route::Route,
+    model::{rows::Table, static_route::Route},
     ovsdb::{Row, Uuid},
 };
 
-pub(crate) const ROUTER: &str = "Logical_Router";
-pub(crate) const PORT: &str = "Logical_Router_Port";
-pub(crate) const ROUTE: &str = "Logical_Router_Static_Route";
+pub(crate) const ROUTER: &str = Table::LogicalRouter.name();
+pub(crate) const PORT: &str = Table::LogicalRouterPort.name();
+pub(crate) const ROUTE: &str = Table::StaticRoute.name();
 pub(crate) const POLICY: &str = "Logical_Router_Policy";
 pub(crate) const NAT: &str = "NAT";
 pub(crate) const BFD: &str = "BFD";

@@ -4,7 +4,7 @@
 use std::{fmt, net::IpAddr, str::FromStr, sync::Arc};
 
 use crate::{
-    model::{prefix::Prefix, rows::StaticRoute, static_route::Route},
+    model::{constants::NETWORK_KEY, prefix::Prefix, rows::StaticRoute, static_route::Route},
     ovsdb::{Row, Uuid},
 };
 
@@ -61,7 +61,7 @@ impl Router {
         let ids = row.string_map("external_ids").unwrap_or_default();
         Self {
             name: text(row, "name"),
-            network: ids.get("k8s.ovn.org/network").cloned(),
+            network: ids.get(NETWORK_KEY).cloned(),
             is_cluster_router: ids.contains_key("k8s-cluster-router"),
             ports: references(row, "ports"),
             routes: references(row, "static_routes"),

@@ -8,7 +8,10 @@ use std::{
 use super::{IngressPort, SkipReason};
 use crate::{
     ids::Mac,
-    model::rows::{Bridge, Interface, Port, Rows},
+    model::{
+        constants::LOCALNET_PORT_KEY,
+        rows::{Bridge, Interface, Port, Rows},
+    },
 };
 
 /// The most ports that [`BridgeView::other_ports`] returns.
@@ -34,7 +37,7 @@ impl<'a> BridgeView<'a> {
             interfaces.sort_by_key(|interface| &interface.name);
             ports.insert(&*port.name, interfaces);
             port_rows.insert(&*port.name, port);
-            if let Some(localnet) = port.external_ids.get("ovn-localnet-port") {
+            if let Some(localnet) = port.external_ids.get(LOCALNET_PORT_KEY) {
                 by_localnet.entry(localnet).or_default().insert(&port.name);
             }
         }
@@ -143,7 +146,7 @@ impl<'a> BridgeView<'a> {
                 None => return no_uplink(format!("{key} no port of it")),
                 Some(port)
                     if *named == self.bridge.name
-                        || port.external_ids.contains_key("ovn-localnet-port") =>
+                        || port.external_ids.contains_key(LOCALNET_PORT_KEY) =>
                 {
                     return no_uplink(format!(
                         "{key} a patch port of OVN or the bridge's own port: it leads to no network outside"

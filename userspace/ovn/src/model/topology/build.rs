@@ -11,6 +11,10 @@ use super::{
 };
 use crate::{
     model::{
+        constants::{
+            AGE_THRESHOLD_OPTION, EXTERNAL_PORT_PREFIX, GATEWAY_ROUTER_PREFIX, NETWORK_KEY,
+            SYSTEM_ID_KEY,
+        },
         prefix::Prefix,
         rows::{
             LogicalRouter, LogicalRouterPort, LogicalSwitch, LogicalSwitchPort, OpenVSwitch, Rows,
@@ -50,7 +54,7 @@ pub fn is_mapped(rows: &Rows, bridge: &str) -> bool {
 }
 
 pub(super) fn chassis(rows: &Rows) -> Option<&Arc<str>> {
-    let id = (rows.open_vswitch.values()).find_map(|row| row.external_ids.get("system-id"));
+    let id = (rows.open_vswitch.values()).find_map(|row| row.external_ids.get(SYSTEM_ID_KEY));
     id.filter(|id| !id.is_empty())
 }
 
@@ -212,8 +216,8 @@ impl<'a> Builder<'a> {
             match self.member(*row, router, "") {
                 Ok((bridge, member)) => members.entry(bridge).or_default().push(member),
                 Err(reason) => {
-                    if router.name.starts_with("GR_")
-                        && !router.external_ids.contains_key("k8s.ovn.org/network")
+                    if router.name.starts_with(GATEWAY_ROUTER_PREFIX)
+                        && !router.external_ids.contains_key(NETWORK_KEY)
                     {
                         self.default_left_out = Some(Arc::clone(&router.name));
                     }
@@ -256,10 +260,10 @@ impl<'a> Builder<'a> {
         prefix: &str,
     ) -> Result<(Arc<str>, Member), SkipReason> {
         let other = |reason| Err(SkipReason::Other(reason));
-        if !router.name.starts_with("GR_") {
+        if !router.name.starts_with(GATEWAY_ROUTER_PREFIX) {
             return other("it is on this chassis and its name does not begin with GR_".to_owned());
         }
-        let network = router.external_ids.get("k8s.ovn.org/network");
+        let network = router.external_ids.get(NETWORK_KEY);
         let role = router.external_ids.get("k8s.ovn.org/role");
         if network.is_some() && role.map(|role| &**role) != Some("primary") {
             let role = role.cloned().unwrap_or_default();
@@ -298,7 +302,7 @@ impl<'a> Builder<'a> {
                 patch_port: patch.name,
                 ofport: patch.ofport,
                 mac_binding_age_threshold: AgeThreshold::from_option(
-                    router.options.get("mac_binding_age_threshold"),
+                    router.options.get(AGE_THRESHOLD_OPTION),
                 ),
             },
             vlan: localnet.tag,
@@ -330,7 +334,7 @@ impl<'a> Builder<'a> {
         router: &LogicalRouter,
         prefix: &str,
     ) -> Result<(Uuid, &'a LogicalRouterPort), SkipReason> {
-        let name = format!("{prefix}rtoe-{}", router.name);
+        let name = format!("{prefix}{EXTERNAL_PORT_PREFIX}{}", router.name);
         let ports = router.ports.iter();
         ports
             .filter_map(|uuid| Some((*uuid, self.rows.router_ports.get(uuid)?)))

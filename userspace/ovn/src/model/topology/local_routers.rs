@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use super::build::{self, Builder};
 use crate::{
-    model::{prefix::Prefix, rows::Rows},
+    model::{
+        constants::{GATEWAY_ROUTER_PREFIX, NETWORK_KEY},
+        prefix::Prefix,
+        rows::Rows,
+    },
     ovsdb::Uuid,
 };
 
@@ -40,7 +44,8 @@ pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {
     };
     builder.read_mappings();
     let routers = rows.routers.iter().filter(|(_, router)| {
-        router.name.starts_with("GR_") && router.options.get("chassis") == Some(chassis)
+        router.name.starts_with(GATEWAY_ROUTER_PREFIX)
+            && router.options.get("chassis") == Some(chassis)
     });
     let mut local_routers = Vec::new();
     for (row, router) in routers {
@@ -49,7 +54,7 @@ pub fn local_routers(rows: &Rows) -> Vec<LocalRouter> {
         };
         let localnet = builder.localnet_port(&port.name).ok();
         let physical = localnet.and_then(|localnet| localnet.options.get("network_name"));
-        let network = router.external_ids.get("k8s.ovn.org/network");
+        let network = router.external_ids.get(NETWORK_KEY);
         local_routers.push(LocalRouter {
             router: Arc::clone(&router.name),
             network: network.cloned(),

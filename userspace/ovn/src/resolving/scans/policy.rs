@@ -10,17 +10,18 @@ use std::{
 };
 
 use super::{RATE, Routers};
-use crate::ovsdb::{Clause, Datum, MonitorRequest, Operation, Row, Snapshot, TableRequest, Uuid};
+use crate::{
+    model::{constants::ARP_RESOLVE, rows::Table},
+    ovsdb::{Clause, Datum, MonitorRequest, Operation, Row, Snapshot, TableRequest, Uuid},
+};
 
-const ROUTER: &str = "Logical_Router";
+const ROUTER: &str = Table::LogicalRouter.name();
 const POLICY: &str = "Copp";
 const METER: &str = "Meter";
 /// The keys of `external_ids`.
 const CHASSIS: &str = "neighsteer-chassis";
 const LIMITED: &str = "neighsteer-router";
 const FORMER: &str = "neighsteer-former-copp";
-/// The key in `Copp.meters` for a router's ARP requests.
-const ARP_RESOLVE: &str = "arp-resolve";
 
 /// The monitor request for the northbound rows that [`difference`] needs.
 #[must_use]

@@ -20,6 +20,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 pub use crate::released::plan::*;
 pub use bridge_plan::BridgePlan;
+pub(crate) use cookies::own_cookie;
 pub use cookies::{COOKIE, MANAGER_COOKIE};
 pub use gates::{GateError, Gates, Install};
 pub use no_flood::{PortChanges, port_changes};

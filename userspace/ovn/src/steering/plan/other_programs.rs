@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{BridgePlan, COOKIE, cookies::MANAGER_COOKIES, diff, is_steering};
+use super::{
+    BridgePlan, COOKIE,
+    cookies::{MANAGER_COOKIES, is_own},
+    diff, is_steering,
+};
 use crate::openflow::InstalledFlow;
 
 /// A summary of OVN-Kubernetes' flows on a bridge, such as `130 flows with cookie 0xdeff105, 2 with
@@ -32,9 +36,8 @@ pub fn manager_flows(installed: &[InstalledFlow]) -> Option<String> {
 /// one flow (`bootstrapOVSFlows`). Any flow of ours would keep it from that.
 #[must_use]
 pub fn awaits_manager(installed: &[InstalledFlow]) -> bool {
-    // Flows that ours have learnt share the upper half of the cookie.
-    let is_ours = |entry: &&InstalledFlow| entry.flow.cookie.0 >> 32 == COOKIE.0 >> 32;
-    installed.iter().filter(|entry| !is_ours(entry)).count() <= 1
+    let others = installed.iter().filter(|entry| !is_own(entry.flow.cookie));
+    others.count() <= 1
 }
 
 /// Whether another program has steering flows on a bridge. Such a program also mirrors the

@@ -17,6 +17,7 @@
 use std::collections::BTreeSet;
 
 use super::{
+    cookies::own_cookie,
     packet_in_meters::{
         BROADCAST_METER, CONTROLLER_ID, RELAYED_BYTES, RESOLVER_CONTROLLER_ID, packet_in,
     },
@@ -40,8 +41,8 @@ const BROADCAST_PRIORITY: u16 = 16;
 /// (10 s), because a repeated request renews the flow only if the datapath has forgotten the last
 /// request.
 const REPLY_TIMEOUT: u16 = 12;
-/// The cookie of the learnt flows for replies: `neig` in ASCII, like the upper half of all our cookies.
-const REPLIES_COOKIE: Cookie = Cookie(0x6e65_6967 << 32);
+/// The cookie of the learnt flows for replies.
+const REPLIES_COOKIE: Cookie = own_cookie([0; 4]);
 
 /// Seconds that a lease outlasts the agent.
 const LEASE_TIMEOUT: u16 = 2;
@@ -49,8 +50,7 @@ const LEASE_TIMEOUT: u16 = 2;
 #[doc(hidden)]
 pub const RESOLVER_LEASE: Lease = Lease {
     table: 54,
-    // `neigrslv`
-    cookie: Cookie(0x6e65_6967_7273_6c76),
+    cookie: own_cookie(*b"rslv"),
     hard_timeout: LEASE_TIMEOUT,
 };
 /// While the agent holds this lease, broadcast ARP requests from the uplink make packet-ins. The agent needs them only if no
@@ -58,8 +58,7 @@ pub const RESOLVER_LEASE: Lease = Lease {
 #[doc(hidden)]
 pub const BROADCAST_LEASE: Lease = Lease {
     table: 56,
-    // `neigbcst`
-    cookie: Cookie(0x6e65_6967_6263_7374),
+    cookie: own_cookie(*b"bcst"),
     hard_timeout: LEASE_TIMEOUT,
 };
 const REQUESTS_TABLE: u8 = 55;

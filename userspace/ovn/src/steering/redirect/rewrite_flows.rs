@@ -19,10 +19,11 @@ use crate::{
         topology::{BridgeGroup, host_endpoint::host_port},
     },
     openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
+    steering::plan::own_cookie,
 };
 
 /// The cookie of redirect flows: `neigrdir` in ASCII. Its upper half is that of all our cookies.
-pub const COOKIE: Cookie = Cookie(0x6e65_6967_7264_6972);
+pub const COOKIE: Cookie = own_cookie(*b"rdir");
 /// The OpenFlow table whose flows rewrite the destination MAC.
 pub const TABLE: u8 = 53;
 /// The interval at which the agent rewrites redirect flows so that they do not time out, ms.

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use neighsteer_ovn::constants::is_external_port;
+
 use crate::{
     agent::{
         config::Connection,
@@ -27,6 +29,6 @@ pub async fn orphaned_ports(connection: &Connection) -> Result<BTreeSet<Arc<str>
     };
     let ports: BTreeSet<Arc<str>> = texts(Table::LogicalRouterPort.name(), "name").collect();
     let named = texts(STATIC_MAC_BINDING, "logical_port");
-    let orphaned = named.filter(|port| port.starts_with("rtoe-GR_") && !ports.contains(port));
+    let orphaned = named.filter(|port| is_external_port(port) && !ports.contains(port));
     Ok(orphaned.collect())
 }

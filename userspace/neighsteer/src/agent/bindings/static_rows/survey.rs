@@ -5,6 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_ovn::constants::is_external_port;
+
 use crate::{
     agent::{config::Connection, db::oneshot, model::Model},
     openflow::{Switch, SwitchError},
@@ -204,6 +206,6 @@ impl Ports {
 
     /// Whether a port is this node's, or was the external port of a gateway router that is gone.
     fn matters(&self, port: &str) -> bool {
-        self.here.contains(port) || (port.starts_with("rtoe-GR_") && !self.all.contains(port))
+        self.here.contains(port) || (is_external_port(port) && !self.all.contains(port))
     }
 }

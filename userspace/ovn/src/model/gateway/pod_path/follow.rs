@@ -4,6 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use super::{Path, northbound::Northbound, policy_match::Packet, route_choice::Unused};
 use crate::model::{
+    constants::{EXTERNAL_PORT_PREFIX, GATEWAY_ROUTER_PREFIX},
     routes::{Router, RouterPort},
     topology::GatewayRouter,
 };
@@ -43,7 +44,7 @@ impl Northbound {
         let is_of_family = |ip: &IpAddr| ip.is_ipv4() == destination.is_ipv4();
         let management = self.management_addresses(&gateway.name);
         // With an egress-gateway bridge, a router has two external ports.
-        let external = format!("rtoe-{}", gateway.name);
+        let external = format!("{EXTERNAL_PORT_PREFIX}{}", gateway.name);
         let inner = self.routes.ports_of(own);
         let inner = inner.filter(|port| !is_external(port) && !port.name.ends_with(&external));
         let inner = inner
@@ -108,7 +109,7 @@ impl Northbound {
 
     /// The addresses of the management port in a gateway router's network: `k8s-SUFFIX` for the router `GR_SUFFIX`.
     fn management_addresses(&self, gateway: &str) -> &[IpAddr] {
-        let suffix = gateway.strip_prefix("GR_");
+        let suffix = gateway.strip_prefix(GATEWAY_ROUTER_PREFIX);
         let addresses = suffix.and_then(|suffix| self.management.get(suffix));
         addresses.map_or(&[], Vec::as_slice)
     }

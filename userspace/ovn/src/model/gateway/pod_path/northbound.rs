@@ -5,14 +5,16 @@ use std::{collections::BTreeMap, net::IpAddr, net::SocketAddr, sync::Arc};
 
 use crate::{
     model::{
+        constants::NETWORK_KEY,
         prefix::Prefix,
         routes::{self, Routes},
-        rows::StringMap,
+        rows::{StringMap, Table},
     },
     ovsdb::{MonitorRequest, Row, TableRequest, Uuid},
 };
 
-const NETWORK: &str = "k8s.ovn.org/network";
+const SWITCH_PORT: &str = Table::LogicalSwitchPort.name();
+const LOAD_BALANCER: &str = "Load_Balancer";
 
 /// The northbound tables to read, each with its columns, separated by spaces.
 const TABLES: [(&str, &str); 9] = [
@@ -32,8 +34,8 @@ const TABLES: [(&str, &str); 9] = [
     (routes::NAT, "type logical_ip external_ip match"),
     (routes::BFD, "logical_port dst_ip status"),
     (routes::ADDRESS_SET, "name addresses"),
-    ("Logical_Switch_Port", "name addresses external_ids"),
-    ("Load_Balancer", "name vips external_ids"),
+    (SWITCH_PORT, "name addresses external_ids"),
+    (LOAD_BALANCER, "name vips external_ids"),
 ];
 
 /// A snapshot of a zone's northbound database: routers, routes, policies, pods and Services.
@@ -82,7 +84,7 @@ impl Northbound {
         let ids: StringMap = row.string_map("external_ids").unwrap_or_default();
         let name = texts("name").pop().unwrap_or_default();
         match table {
-            "Logical_Switch_Port" => {
+            SWITCH_PORT => {
                 let words = texts("addresses").join(" ");
                 let addresses = words
                     .split(' ')
@@ -95,14 +97,14 @@ impl Northbound {
                     Some(suffix) => drop(self.management.insert(suffix.to_owned(), addresses)),
                     None => self.pods.push(Pod {
                         port: name,
-                        network: ids.get(NETWORK).cloned(),
+                        network: ids.get(NETWORK_KEY).cloned(),
                         addresses,
                     }),
                 }
             }
-            "Load_Balancer" => {
+            LOAD_BALANCER => {
                 let service = ids.get("k8s.ovn.org/owner").unwrap_or(&name);
-                let network = ids.get(NETWORK).filter(|name| &***name != "default");
+                let network = ids.get(NETWORK_KEY).filter(|name| &***name != "default");
                 for vip in row.string_map("vips").unwrap_or_default().keys() {
                     let with_port = vip.parse().map(|socket: SocketAddr| socket.ip());
                     if let Ok(ip) = with_port.or_else(|_| vip.parse()) {
