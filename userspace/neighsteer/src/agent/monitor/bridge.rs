@@ -24,34 +24,34 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// How many rates are kept: one for each of the last hour's readings.
+/// Maximum number of stored rates: one for each reading of the last hour.
 const MAX_RATES: usize = 1_800;
 
-/// When, in ms since the epoch, how many frames a second came in.
+/// A history of incoming frames a second, each with its time in ms since the epoch.
 pub(super) type Rates = VecDeque<(i64, u64)>;
 
 #[derive(Debug)]
 pub(super) struct Bridge {
     pub(super) mode: AgentMode,
-    /// The model as the databases give it.
+    /// The gateway model from the databases alone.
     configured: Gateway,
-    /// The same with the host's addresses of the last reading.
+    /// The gateway model with the host's addresses, the services and the routes of the last reading.
     pub(super) gateway: Gateway,
     /// The addresses of services, as last read.
     pub(super) services: Arc<BTreeSet<IpAddr>>,
     pub(super) next_hops: NextHops,
     pub(super) neighbors: NeighborTable,
-    /// `None` if no program sees what leaves by the uplink.
+    /// This node's requests; `None` if no eBPF program sees frames leave by the uplink.
     pub(super) requests: Option<RequestTable>,
     destinations: Destinations,
-    /// The evidence that they give.
+    /// The unanswered attempts in `destinations` that no firewall explains.
     pub(super) attempts: Vec<Attempts>,
     pub(super) blind_spot: Option<BlindSpot>,
     pub(super) carrier: Carrier,
     pub(super) own: OwnAddresses,
-    /// Empty if the uplink is one network interface.
+    /// The merged counts of a bond or of a patch port's interfaces; empty for a plain uplink.
     uplink: UplinkCounts,
-    /// By interface.
+    /// The counts of the last reading, by interface.
     pub(super) counted: BTreeMap<Arc<str>, Counted>,
     pub(super) host: BTreeMap<IpAddr, Mac>,
     pub(super) forwarding: Forwarding,
@@ -120,19 +120,19 @@ impl Bridge {
                 std::mem::take(&mut new.events),
                 now,
             );
-            let is_uplink = group.counted_interfaces().any(|it| *it == interface);
+            let is_uplink = group.counted_interfaces().any(|name| *name == interface);
             if is_uplink && group.uplink_path.is_some() {
-                let senders = std::mem::take(&mut new.senders).into_iter().map(|it| {
+                let senders = std::mem::take(&mut new.senders).into_iter().map(|sender| {
                     claimed(
-                        &it,
-                        (it.direction == Direction::Ingress).then_some(&interface),
+                        &sender,
+                        (sender.direction == Direction::Ingress).then_some(&interface),
                     )
                 });
                 behind_uplink.push((Arc::clone(&interface), senders.collect()));
                 counted.insert(interface, new);
                 continue;
             }
-            // What leaves by another port has come in by one, or by a pod's.
+            // A frame that leaves by another port than the uplink was counted when it came in, or is a pod's.
             for sender in std::mem::take(&mut new.senders) {
                 match sender.direction {
                     Direction::Ingress => incoming.push(claimed(&sender, Some(&interface))),

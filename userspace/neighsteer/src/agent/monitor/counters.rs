@@ -17,11 +17,11 @@ use crate::{
     time::Millis,
 };
 
-/// The counters at one moment.
+/// One reading of the eBPF maps and the kernel's neighbour tables, for all bridges.
 #[derive(Debug)]
 pub struct Reading {
     pub(super) bridges: BTreeMap<Arc<str>, BridgeReading>,
-    /// The clock of the senders' times.
+    /// The time of the reading, by the eBPF programs' clock.
     pub(super) now_ns: u64,
     pub(super) kernel: Vec<KernelTableUse>,
 }
@@ -31,14 +31,14 @@ pub struct Reading {
 pub(super) struct Interfaces {
     pub(super) uplink: Vec<Arc<str>>,
     pub(super) others: Vec<Arc<str>>,
-    /// The uplink's, whether or not a program counts on them.
+    /// The uplink's interfaces, for the carrier check, whether or not a program counts on them.
     pub(super) links: Vec<Arc<str>>,
 }
 
-/// What was read of one bridge.
+/// One bridge's part of a [`Reading`].
 #[derive(Debug, Default)]
 pub(super) struct BridgeReading {
-    /// By interface, the uplink first.
+    /// The counts of each interface, the uplink first.
     pub(super) interfaces: Vec<(Arc<str>, Counted)>,
     /// The neighbour table of the host's kernel.
     pub(super) host: BTreeMap<IpAddr, Mac>,
@@ -48,7 +48,7 @@ pub(super) struct BridgeReading {
     pub(super) requests: Option<Vec<RequestCounts>>,
     /// Where TCP SYNs and echo requests have gone by the uplink; `None` if no program sees them all.
     pub(super) destinations: Option<Vec<Destination>>,
-    /// The uplink's interfaces; none if the kernel lacks one.
+    /// The carrier state of the uplink's interfaces; empty if the kernel lacks one of them.
     pub(super) links: BTreeMap<Arc<str>, LinkState>,
 }
 
@@ -62,14 +62,14 @@ pub(super) struct Counted {
 }
 
 impl Counted {
-    /// ARP and NDP frames that came in since the program was attached.
+    /// The number of incoming ARP and NDP frames since the program was attached.
     pub(super) fn frames(&self) -> u64 {
         let counters = self.counters.iter();
         let incoming = counters.filter(|counter| counter.direction == Direction::Ingress);
         incoming.map(|counter| counter.packets).sum()
     }
 
-    /// When the last of them did.
+    /// The time of the last incoming ARP or NDP frame.
     pub(super) fn last_frame(&self) -> Option<Millis> {
         let counters = self.counters.iter();
         let incoming = counters.filter(|counter| counter.direction == Direction::Ingress);
@@ -77,7 +77,7 @@ impl Counted {
     }
 }
 
-/// An instant of the programs' clock.
+/// Converts a timestamp of the eBPF programs from ns to ms.
 pub(super) const fn at(ns: u64) -> Millis {
     Millis(ns / 1_000_000)
 }
@@ -120,20 +120,22 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
     let now_ns = read::now_ns();
     let bridges = bridges.into_iter().zip(hosts);
     let bridges = bridges.map(|((bridge, interfaces), (host, links))| {
-        // Before the senders, so that the reply to each of them is there.
+        // Requests are read before the senders, so that each request's reply is in the reading.
         let Interfaces { uplink, others, .. } = interfaces;
-        let requests: Option<Vec<_>> = uplink.iter().map(|it| requests(it, bpffs)).collect();
-        let requests = requests.filter(|it| !it.is_empty()).map(|it| it.concat());
+        let requests: Option<Vec<_>> = uplink.iter().map(|name| requests(name, bpffs)).collect();
+        let requests = requests
+            .filter(|lists| !lists.is_empty())
+            .map(|lists| lists.concat());
         let destinations = match uplink.as_slice() {
             [only] => destinations(only, bpffs),
             _ => None,
         };
-        let interfaces = uplink.into_iter().chain(others).filter_map(|it| {
+        let interfaces = uplink.into_iter().chain(others).filter_map(|name| {
             // `status` says why nothing is attached.
-            let counted = read(&it).inspect_err(
-                |error| tracing::debug!(interface = %it, %error, "neighbours not read"),
+            let counted = read(&name).inspect_err(
+                |error| tracing::debug!(interface = %name, %error, "neighbours not read"),
             );
-            Some((it, counted.ok()?))
+            Some((name, counted.ok()?))
         });
         let reading = BridgeReading {
             interfaces: interfaces.collect(),
@@ -155,13 +157,13 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
 fn requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
     let requested = read::requested(uplink, bpffs)
         .inspect_err(|error| tracing::debug!(interface = uplink, %error, "requests not read"));
-    let counts = requested.ok()?.into_iter().map(|it| RequestCounts {
+    let counts = requested.ok()?.into_iter().map(|counted| RequestCounts {
         target: VlanAddress {
-            vlan: it.vlan,
-            address: it.address,
+            vlan: counted.vlan,
+            address: counted.address,
         },
-        requests: it.requests,
-        last: at(it.last_seen_ns),
+        requests: counted.requests,
+        last: at(counted.last_seen_ns),
     });
     Some(counts.collect())
 }

@@ -11,45 +11,45 @@ use crate::{
     time::{Millis, Now},
 };
 
-/// How many frames are kept.
+/// Maximum number of stored events.
 const MAX_EVENTS: usize = 2_000;
 
 /// An event, as `neighsteer events --output json` prints it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptEvent {
-    /// Its number, from 1 on since the agent's start.
+    /// The event's sequence number. The first after the agent's start is 1.
     pub number: u64,
-    /// When it came, ms since the epoch.
+    /// The event's time, in ms since the epoch.
     pub at_ms: i64,
     /// The bridge.
     pub bridge: Arc<str>,
     /// The interface.
     pub interface: Arc<str>,
-    /// Which way it went: `ingress` into the node, `egress` out of it.
+    /// The frame's direction: `ingress` into the node, `egress` out of it.
     #[serde(deserialize_with = "word::one")]
     pub direction: Word,
-    /// What it is.
+    /// The kind of frame, such as `arp-reply`; or `redirect-start` or `redirect-end`.
     #[serde(deserialize_with = "word::one")]
     pub kind: Word,
-    /// What the steering flows do with it.
+    /// What the steering flows do with the frame.
     #[serde(deserialize_with = "word::one")]
     pub decision: Word,
-    /// What is odd about it.
+    /// The classifier's notes on what is unusual about the frame.
     #[serde(deserialize_with = "word::list")]
     pub notes: Vec<Word>,
-    /// Its length on the wire, bytes.
+    /// The frame's length on the wire, in bytes.
     pub length: u32,
-    /// Events before it that were not kept: there were too many.
+    /// The number of events that were dropped before this one, because there were too many.
     pub lost: u32,
-    /// Its first bytes in hex, from the destination MAC on.
+    /// The frame's first bytes in hex, from the destination MAC on.
     pub frame: String,
     /// The start or end of a redirect. Such an event has no frame.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redirect: Option<redirect::Event>,
 }
 
-/// The last ones.
+/// The most recent events, at most [`MAX_EVENTS`].
 #[derive(Debug, Default)]
 pub(super) struct Events {
     kept: VecDeque<KeptEvent>,
@@ -57,7 +57,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Takes frames that an interface of a bridge has received or sent.
+    /// Stores the events that the eBPF program on a bridge's interface has reported.
     pub(super) fn take(
         &mut self,
         bridge: &Arc<str>,
@@ -82,7 +82,7 @@ impl Events {
         }
     }
 
-    /// Takes the start or end of a redirect.
+    /// Stores the start or end of a redirect.
     pub(super) fn take_redirect(&mut self, bridge: Arc<str>, event: redirect::Event, now: Now) {
         self.push(KeptEvent {
             at_ms: now.wall_ms,
@@ -107,14 +107,14 @@ impl Events {
         });
     }
 
-    /// Those after a number.
+    /// The events whose sequence number is above `number`.
     pub(super) fn after(&self, number: u64) -> impl Iterator<Item = &KeptEvent> {
         let first = self.kept.partition_point(|event| event.number <= number);
         self.kept.range(first..)
     }
 }
 
-/// The frame as it was on the wire, with the tag that the kernel took off.
+/// The frame in hex as it was on the wire, with the VLAN tag that the kernel took off.
 fn hex(event: &Event) -> String {
     let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(12));
     let tag = (event.outer_tag).map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());

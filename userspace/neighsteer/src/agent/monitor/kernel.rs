@@ -15,8 +15,8 @@ const FAMILIES: [(AddressFamily, &str, &str, &str); 2] = [
     (AddressFamily::Inet6, "IPv6", "ndisc_cache", "ipv6"),
 ];
 
-/// The tables with their overflows since the boot; none outside the first network namespace. This is cheap enough for
-/// each reading: netlink would list every interface, and entries are listed only from half of the limit on.
+/// The IPv4 and IPv6 neighbour tables with their overflows since the boot; empty outside the host's network namespace.
+/// This reads `/proc`, which is cheap enough for each reading. Entries are listed only if a table is half full.
 pub(super) fn tables() -> Vec<KernelTableUse> {
     let tables = FAMILIES
         .into_iter()
@@ -41,7 +41,8 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
     tables.collect()
 }
 
-/// The tables with what fills them, in any network namespace.
+/// The IPv4 and IPv6 neighbour tables with a breakdown of their entries. This uses netlink, and works in any network
+/// namespace.
 pub(crate) fn listed_tables() -> Vec<KernelTableUse> {
     let tables = FAMILIES.into_iter().filter_map(|(number, family, ..)| {
         let (entries, most) = neighbour_tables::size(number).ok()?;
@@ -83,7 +84,7 @@ fn host_entries(family: AddressFamily) -> Option<HostEntries> {
 pub(super) struct Overflows(BTreeMap<&'static str, u64>);
 
 impl Overflows {
-    /// The table with only the overflows since the last reading. At the first one, their age is unknown.
+    /// Reduces a table's overflows to those since the last call. The first call gives 0, because their age is unknown.
     pub(super) fn since_last(&mut self, mut table: KernelTableUse) -> KernelTableUse {
         let before = self.0.insert(table.table.family, table.overflows);
         table.overflows = before.map_or(0, |before| table.overflows.saturating_sub(before));
@@ -100,8 +101,12 @@ pub(crate) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
         let Some(address) = entry.address else {
             continue;
         };
-        let ipv4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
-        let ipv6 = address.as_sockaddr_in6().map(|it| IpAddr::from(it.ip()));
+        let ipv4 = address
+            .as_sockaddr_in()
+            .map(|socket| IpAddr::from(socket.ip()));
+        let ipv6 = address
+            .as_sockaddr_in6()
+            .map(|socket| IpAddr::from(socket.ip()));
         // An IPv4 address may have a label, such as `br-ex:vip`.
         let interface = entry.interface_name.split(':').next().unwrap_or_default();
         addresses

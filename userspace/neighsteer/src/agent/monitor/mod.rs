@@ -53,19 +53,20 @@ use crate::{
 
 pub use crate::released::monitor::*;
 
-/// Fewer routers never exceed Open vSwitch's limit of resubmits.
+/// Number of routers below which a fan-out never exceeds the resubmit limit, and is not traced.
 const FEW_ROUTERS: usize = 20;
-/// If ovs-vswitchd's last answer is older than this at a reading, it or the agent has stalled, ms. It is read every 2 s.
+/// Age of ovs-vswitchd's last answer from which it, or the agent, counts as stalled, in ms. The agent polls it every 2
+/// s.
 const STALL_MS: u64 = 4_000;
 
-/// What the databases say.
+/// The driver's state that the monitor reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Known<'a> {
     /// The bridges with their gateway routers.
     pub topology: &'a Topology,
-    /// What is mirrored.
+    /// The mirrors, if the agent steers.
     pub mirrors: Option<&'a Mirrors>,
-    /// What the Node objects say.
+    /// The nodes' addresses and MACs, if Node objects are read.
     pub nodes: Option<&'a NodeBindings>,
 }
 
@@ -88,7 +89,7 @@ pub(crate) struct Entry {
     /// How many routers count neither in `routers` nor in `others`, since their rows are not read.
     #[serde(default)]
     pub routers_not_read: usize,
-    /// The evidence, each kind apart.
+    /// The evidence about the neighbour, by kind.
     #[serde(default)]
     pub record: Record,
 }
@@ -101,7 +102,7 @@ impl std::ops::Deref for Entry {
     }
 }
 
-/// What the next update applies.
+/// A result or database event that waits for the next update.
 #[derive(Debug)]
 enum Pending {
     Poll(PollResult),
@@ -114,7 +115,7 @@ pub struct Neighbours {
     clock: Clock,
     pub(crate) poller: Poller,
     pending: Option<Pending>,
-    /// There is one while a bridge has no mirror.
+    /// The connection for read-only bindings. It exists while any bridge has no mirror.
     southbound: Option<Southbound>,
     tls: Option<TlsFiles>,
     /// Whether the programs see frames leave: XDP does not.
@@ -131,12 +132,12 @@ pub struct Neighbours {
     stalled: Millis,
     bridges: BTreeMap<Arc<str>, Bridge>,
     missed: Missed,
-    /// By bridge, as of this update.
+    /// The status of each bridge's redirects, as of this update.
     pub(super) redirects: BTreeMap<String, redirect::Status>,
     pub(super) incidents: Incidents,
     log: IncidentLog,
     events: Events,
-    /// By bridge, over the last hour.
+    /// Each bridge's rates of ARP and NDP frames over the last hour.
     pub(super) rates: BTreeMap<Arc<str>, Rates>,
 }
 
@@ -179,7 +180,8 @@ impl Neighbours {
         }
     }
 
-    /// Starts the reads that are due, or applies one that has finished. `southbound` is where that database is now.
+    /// Starts the reads that are due, or applies one that has finished. `southbound` has the current addresses of the
+    /// southbound database.
     pub(super) fn update(
         &mut self,
         known: Known<'_>,
@@ -243,10 +245,10 @@ impl Neighbours {
 
     /// The groups that this agent neither steers nor mirrors.
     fn unsteered<'a>(&self, topology: &'a Topology) -> Vec<&'a BridgeGroup> {
-        let is_steered = |it: &Bridge| matches!(it.mode, AgentMode::Steering { .. });
+        let is_steered = |bridge: &Bridge| matches!(bridge.mode, AgentMode::Steering { .. });
         let groups = topology.groups.iter();
         groups
-            .filter(|it| !self.bridges.get(&it.bridge).is_some_and(is_steered))
+            .filter(|group| !self.bridges.get(&group.bridge).is_some_and(is_steered))
             .collect()
     }
 
@@ -284,7 +286,7 @@ impl Neighbours {
             self.switch_answered = now;
         }
         for (name, (mut fdb, entries)) in stats.tables {
-            fdb.ports = entries.map(|it| switch::named(it, &PortNames::of(rows, &name)));
+            fdb.ports = entries.map(|entries| switch::named(entries, &PortNames::of(rows, &name)));
             if let Some(bridge) = self.bridges.get_mut(&name) {
                 bridge.forwarding.take(fdb, &bridge.neighbors, now);
             }
@@ -296,7 +298,7 @@ impl Neighbours {
         }
         self.drops_requests = self
             .request_drops
-            .read(stats.drops.iter().map(|it| &*it.meter), now);
+            .read(stats.drops.iter().map(|drops| &*drops.meter), now);
         if stats.dropped.is_some() {
             self.meters.read(&stats.drops, &stats.rates, now);
             self.dropped = stats.dropped;
@@ -349,27 +351,34 @@ impl Neighbours {
         let busiest = self
             .bridges
             .values()
-            .max_by_key(|it| it.neighbors.rate().frames);
-        let mode = busiest.map(|it| it.mode).unwrap_or_default();
-        findings.extend(self.meters.findings(mode, busiest.map(|it| &it.neighbors)));
-        findings.extend(self.inspections(known).flat_map(|mut it| {
+            .max_by_key(|bridge| bridge.neighbors.rate().frames);
+        let mode = busiest.map(|bridge| bridge.mode).unwrap_or_default();
+        findings.extend(
+            self.meters
+                .findings(mode, busiest.map(|bridge| &bridge.neighbors)),
+        );
+        findings.extend(self.inspections(known).flat_map(|mut inspection| {
             // A MAC that the wire has never confirmed is no old one: a fabric may answer for all nodes.
-            let bridge = &it.evidence.group.bridge;
-            it.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
-            it.findings()
+            let bridge = &inspection.evidence.group.bridge;
+            inspection.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
+            inspection.findings()
         }));
         findings.extend(self.binding_growth(known));
         // An inspection does not know that static rows have followed a node.
         let failovers = known
             .nodes
             .iter()
-            .flat_map(|it| it.probes.failovers.active())
+            .flat_map(|nodes| nodes.probes.failovers.active())
             .map(Diagnosis::from);
         let failovers: Vec<_> = failovers.collect();
         let is_same = |one: &Diagnosis, other: &Diagnosis| {
             (one.cause, &one.bridge, &one.subject) == (other.cause, &other.bridge, &other.subject)
         };
-        findings.retain(|found| !failovers.iter().any(|it| is_same(it, &found.diagnosis)));
+        findings.retain(|found| {
+            !failovers
+                .iter()
+                .any(|failover| is_same(failover, &found.diagnosis))
+        });
         findings.extend(failovers.into_iter().map(Finding::from));
         for group in &known.topology.groups {
             if let Some(bridge) = self.bridges.get(&group.bridge) {
@@ -382,7 +391,7 @@ impl Neighbours {
         changes
     }
 
-    /// The bridges with unanswered requests, which may be for the address of a service.
+    /// The service flows to read, for each bridge with unanswered requests: these may be for a service's address.
     fn service_scopes(&self, known: Known<'_>) -> services::Scopes {
         let inspections = self.inspections(known);
         let groups = inspections
@@ -418,7 +427,7 @@ impl Neighbours {
         groups.filter_map(of_group).flatten().collect()
     }
 
-    /// What cannot be found and why, by bridge.
+    /// For each bridge with a blind spot, a sentence that says which incidents cannot be found there, and why.
     pub(super) fn not_seen(&self) -> BTreeMap<Arc<str>, String> {
         let bridges = self.bridges.iter();
         bridges
@@ -434,11 +443,14 @@ impl Neighbours {
     ) -> impl Iterator<Item = (Mac, Millis)> {
         let vlan = group.gateway_vlan.unwrap_or_default();
         let bridge = self.bridges.get(&group.bridge);
-        let neighbour = bridge.and_then(|it| it.neighbors.get(VlanAddress { vlan, address }));
-        let claims = neighbour.into_iter().flat_map(|it| it.claims.iter().rev());
+        let neighbour =
+            bridge.and_then(|bridge| bridge.neighbors.get(VlanAddress { vlan, address }));
+        let claims = neighbour
+            .into_iter()
+            .flat_map(|neighbour| neighbour.claims.iter().rev());
         claims
-            .filter(|it| it.port.is_some())
-            .map(|it| (it.mac, it.last))
+            .filter(|claim| claim.port.is_some())
+            .map(|claim| (claim.mac, claim.last))
     }
 
     /// The MAC that the host's kernel sent to for an address at the last reading.
@@ -446,13 +458,13 @@ impl Neighbours {
         self.bridges.get(bridge)?.host.get(&address).copied()
     }
 
-    /// The last ARP and NDP events after the one with this number.
+    /// The stored ARP and NDP events whose number is above `number`.
     #[must_use]
     pub fn events(&self, number: u64) -> Vec<&KeptEvent> {
         self.events.after(number).collect()
     }
 
-    /// Keeps the start or end of a redirect among the events.
+    /// Adds the start or end of a redirect to the events.
     pub(crate) fn note_redirect(&mut self, bridge: Arc<str>, event: crate::redirect::Event) {
         self.events.take_redirect(bridge, event, self.clock.now());
     }
@@ -489,7 +501,7 @@ impl Neighbours {
         })
     }
 
-    /// All neighbours that hosts claim to be, or that routers know.
+    /// The neighbours of all bridges: each address that a host claims or a router has a row for.
     pub(crate) fn entries(&self, known: Known<'_>) -> Vec<Entry> {
         let entries = self.inspections(known).flat_map(|inspection| {
             let all = inspection.evidence.group.followers.len() + 1;
@@ -505,13 +517,15 @@ impl Neighbours {
     }
 }
 
-/// The bindings of a group's routers: the mirror's if there is one.
+/// The bindings of a group's routers: from the bridge's mirror, or else from the read-only copy.
 fn bindings<'a>(
     group: &'a BridgeGroup,
     known: Known<'a>,
     southbound: Option<&'a Southbound>,
 ) -> Option<Bindings<'a>> {
-    let mirror = known.mirrors.and_then(|it| it.of_bridge(&group.bridge));
+    let mirror = known
+        .mirrors
+        .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
     mirror
         .map(Bindings::from)
         .or_else(|| southbound?.table()?.of_group(group))

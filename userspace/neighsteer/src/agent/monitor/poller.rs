@@ -25,8 +25,8 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(2);
 /// A read that takes this many periods is logged.
 const MAX_SKIPPED: u32 = 15;
-/// The pause between two traces of the fan-out is 20 times as long as the last trace took, within these bounds:
-/// ovs-vswitchd does nothing else while it traces.
+/// Minimum and maximum pause between two traces of the fan-out. Within them, the pause is 20 times the last trace's
+/// duration, because ovs-vswitchd does nothing else while it traces.
 const TRACE_PAUSES: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(12)];
 
 /// The result of a background read.
@@ -34,15 +34,15 @@ const TRACE_PAUSES: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs
 pub enum PollResult {
     /// It is time to read again.
     Due,
-    /// The counters.
+    /// A reading of the eBPF maps.
     Reading(Reading),
     /// The FDBs and meters of Open vSwitch.
     Tables(SwitchStats),
-    /// The gateway routers that a frame for all of them misses.
+    /// The gateway routers that a fanned-out frame does not reach.
     Missed(Missed),
 }
 
-/// At most one read of each kind is in flight; none waits for another.
+/// Runs the periodic reads in the background. At most one read of each kind is in flight, and none waits for another.
 #[derive(Debug)]
 pub(crate) struct Poller {
     bpffs: PathBuf,
@@ -53,7 +53,7 @@ pub(crate) struct Poller {
     /// How many ticks have passed since the counters' read began.
     skipped: u32,
     switch: JoinSet<PollResult>,
-    /// Set by a reading of the counters, for the read of the switch that follows it.
+    /// The service flows that the next read of the switch dumps. Each reading of the counters sets them.
     pub(super) service_scopes: watch::Sender<services::Scopes>,
     trace: JoinSet<PollResult>,
     trace_began: Instant,
@@ -79,7 +79,7 @@ impl Poller {
         }
     }
 
-    /// The next result. Cancel-safe.
+    /// Waits for a finished read or the next tick. Cancel-safe.
     pub(crate) async fn next(&mut self) -> PollResult {
         loop {
             let done = tokio::select! {
@@ -121,7 +121,7 @@ impl Poller {
             .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));
     }
 
-    /// Reads the FDBs, and the meters, which had `dropped` so many packets at the last read.
+    /// Starts a read of the FDBs and the meters. `dropped` has the meters' drop counts of the last read.
     pub(super) fn read_switch(
         &mut self,
         bridges: Vec<Arc<str>>,

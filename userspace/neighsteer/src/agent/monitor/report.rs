@@ -40,7 +40,7 @@ impl IncidentLog {
     }
 }
 
-/// An incident in one line.
+/// Formats an incident as one line, with its effect, advice and link.
 fn sentence(incident: &Incident) -> String {
     let issue = &incident.issue;
     let (what, effect, advice) = (&issue.what, &issue.effect, &issue.advice);
@@ -62,9 +62,10 @@ pub fn event_of(incident: &Incident, node: &str) -> NodeEvent {
     NodeEvent {
         node: node.to_owned(),
         reason: if is_warning { reason } else { reason + "Over" },
-        message: match is_warning {
-            true => sentence(incident),
-            false => on_one_line(&format!("{}: it is over", issue.subject)).into_owned(),
+        message: if is_warning {
+            sentence(incident)
+        } else {
+            on_one_line(&format!("{}: it is over", issue.subject)).into_owned()
         },
         is_warning,
     }

@@ -1,4 +1,4 @@
-//! Reads a bridge, and has Open vSwitch say what it would do with a frame. Nothing is sent, learned or changed.
+//! Reads a bridge and traces frames on it with `ofproto/trace`. Nothing is sent, learned or changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// Has the output of `ofproto/trace`: ovs-vswitchd, or a recording of it.
+/// A source of `ofproto/trace` output: ovs-vswitchd, or a recording in a bundle.
 pub(crate) trait Tracing {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String>;
 }
@@ -32,12 +32,12 @@ impl Tracing for UnixCtlSession {
     }
 }
 
-/// A frame as `ofproto/trace` takes it.
+/// Formats a frame's ingress port and fields as the argument of `ofproto/trace`.
 pub(crate) fn flow(in_port: Port, fields: &Fields) -> String {
     format!("in_port={in_port}{}", fields.text)
 }
 
-/// Reads one bridge.
+/// Reads one bridge's flows, ports and FDB.
 pub(crate) async fn observe(
     group: &BridgeGroup,
     rows: &Rows,
@@ -53,7 +53,7 @@ pub(crate) async fn observe(
     })
 }
 
-/// Translates the frames that are measured, as if they came in by the uplink.
+/// Traces sample ARP and NDP frames from the uplink, and counts each frame's resubmits and routers.
 pub(crate) async fn measure(
     group: &BridgeGroup,
     names: &PortNames,
@@ -67,22 +67,22 @@ pub(crate) async fn measure(
         let translated = translate(group, names, in_port, &fields, &datapath, control).await;
         let (translation, deliveries) = translated?;
         // A flow may output to the source and also flood to it.
-        let routers = unrequested(&translation, &deliveries).map(|it| &it.router);
+        let routers = unrequested(&translation, &deliveries).map(|delivery| &delivery.router);
         measured.push(Lookups {
             frame: kind,
             lookups: translation.lookups,
             over_limit: translation.over_limit,
             routers: BTreeSet::from_iter(routers).len(),
-            source: deliveries.iter().any(|it| it.is_source),
+            source: deliveries.iter().any(|delivery| delivery.is_source),
         });
     }
     Ok(measured)
 }
 
-/// By bridge: the external ports of the gateway routers that a frame for all of them misses.
+/// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
 pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// Has Open vSwitch say which gateway routers a frame for all of them misses, where it gives up on the way.
+/// Traces sample frames, and returns the gateway routers that a frame misses because of the resubmit limit.
 pub(crate) async fn missed(
     groups: &[(BridgeGroup, PortNames)],
     run_directory: &Path,
@@ -96,11 +96,13 @@ pub(crate) async fn missed(
             let translated = translate(group, names, uplink, &fields, &datapath, &mut control);
             let (translation, deliveries) = translated.await?;
             if translation.over_limit {
-                let deliveries = deliveries.into_iter().filter(|it| !it.cut_off);
-                let seen: BTreeSet<_> = deliveries.filter_map(|it| it.router).collect();
+                let deliveries = deliveries.into_iter().filter(|delivery| !delivery.cut_off);
+                let seen: BTreeSet<_> = deliveries.filter_map(|delivery| delivery.router).collect();
                 let routers = std::iter::once(&group.source).chain(&group.followers);
-                let routers = routers.filter(|it| !seen.contains(&it.name));
-                let ports: Vec<_> = routers.map(|it| Arc::clone(&it.external_port)).collect();
+                let routers = routers.filter(|router| !seen.contains(&router.name));
+                let ports: Vec<_> = routers
+                    .map(|router| Arc::clone(&router.external_port))
+                    .collect();
                 if !ports.is_empty() {
                     missed.insert(Arc::clone(&group.bridge), ports);
                     // One such frame is enough: each takes long.
@@ -112,7 +114,7 @@ pub(crate) async fn missed(
     Ok(missed)
 }
 
-/// What Open vSwitch would do with a frame of these fields, and which gateway routers would see it.
+/// Traces a frame, and returns its translation and the gateway routers that would get it.
 pub(crate) async fn translate(
     group: &BridgeGroup,
     names: &PortNames,

@@ -7,12 +7,16 @@ use crate::{
 };
 
 impl Neighbours {
-    /// Adds the incidents, and what was counted at the last reading.
+    /// Adds the metrics of the incidents and of the last reading's frame counts.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub fn sample(&self, samples: &mut Samples) {
         for cause in AnyCause::all() {
             let name = cause.to_string();
-            let open = || self.incidents.open().filter(|it| it.cause() == cause);
+            let open = || {
+                self.incidents
+                    .open()
+                    .filter(|incident| incident.cause() == cause)
+            };
             samples.add(metrics::INCIDENTS, [&name], open().count() as f64);
             if [
                 Cause::AddressDisputed,
@@ -23,8 +27,8 @@ impl Neighbours {
             .map(AnyCause::from)
             .contains(&cause)
             {
-                let figures = open().filter_map(|it| it.figures.as_ref());
-                let hops = figures.filter(|it| it.is_next_hop).count();
+                let figures = open().filter_map(|incident| incident.figures.as_ref());
+                let hops = figures.filter(|figures| figures.is_next_hop).count();
                 samples.add(metrics::NEXT_HOP_INCIDENTS, [&name], hops as f64);
             }
             let opened = self.incidents.opened_of(cause);

@@ -19,7 +19,7 @@ pub(super) type Scopes = BTreeMap<Arc<str>, ServiceScope>;
 /// The external and load-balancer addresses of services, by bridge.
 pub(super) type Addresses = BTreeMap<Arc<str>, BTreeSet<IpAddr>>;
 
-/// A bridge that does not answer is left out.
+/// Reads the service addresses of the bridges in `scopes`. A bridge that does not answer is left out.
 pub(super) async fn read(run_directory: &Path, scopes: Scopes) -> Addresses {
     let switch = Switch::new(run_directory);
     let mut found = Addresses::new();

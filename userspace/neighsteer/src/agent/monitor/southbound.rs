@@ -1,6 +1,6 @@
 //! Reads the MAC bindings of bridges that have no mirror. It takes no lock and sends no transaction.
 //!
-//! The connection is its own, since the mirrors own the condition on `MAC_Binding` of the agent's.
+//! This needs a second connection, because the mirrors own the `MAC_Binding` condition of the agent's main one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// How many rows are kept. Beyond that, the rows of fewer routers are read.
+/// Maximum number of stored rows. Beyond it, the rows of fewer routers are read.
 const MAX_ROWS: usize = 20_000;
 /// After too many rows, no further routers are added for this long, ms: the time in which rows age out.
 const BACKOFF_MS: u64 = 300_000;
@@ -38,7 +38,7 @@ pub(super) struct Southbound {
     covered: CoveredPorts,
     /// The external ports, in the order in which they are covered: the sources first.
     ports: Vec<Arc<str>>,
-    /// Those that the monitor's condition names.
+    /// The external ports that the monitor's condition names.
     requested: BTreeSet<Arc<str>>,
     budget: Budget,
     table: BindingTable,
@@ -79,7 +79,7 @@ impl Southbound {
         self.is_connected.then_some(&self.table)
     }
 
-    /// How many rows each port had when there were too many; empty once further routers may be read again.
+    /// The number of rows that each port had when [`MAX_ROWS`] was exceeded; empty after the backoff.
     pub(super) const fn overflow(&self) -> &BTreeMap<Arc<str>, usize> {
         &self.overflow
     }
@@ -92,9 +92,11 @@ impl Southbound {
         }
         let routers = groups
             .iter()
-            .map(|it| &it.source)
-            .chain(groups.iter().flat_map(|it| &it.followers));
-        self.ports = routers.map(|it| Arc::clone(&it.external_port)).collect();
+            .map(|group| &group.source)
+            .chain(groups.iter().flat_map(|group| &group.followers));
+        self.ports = routers
+            .map(|router| Arc::clone(&router.external_port))
+            .collect();
         self.cover(now);
     }
 
@@ -158,7 +160,7 @@ impl Southbound {
     }
 }
 
-/// How many routers' rows fit.
+/// The number of routers whose rows fit into [`MAX_ROWS`].
 #[derive(Debug, Default)]
 struct Budget {
     routers: usize,
@@ -166,7 +168,7 @@ struct Budget {
 }
 
 impl Budget {
-    /// Takes how many rows the routers that are `read` have, and for how many addresses.
+    /// Recomputes the budget, given that `read` routers have `rows` rows for `addresses` addresses.
     fn adjust(&mut self, read: usize, rows: usize, addresses: usize, now: Millis) {
         // Each further router may have a row for each address. Half of the room is left for new neighbours.
         let fitting = MAX_ROWS / 2 / addresses.max(1);
@@ -184,7 +186,7 @@ impl Budget {
 mod tests {
     use super::*;
 
-    /// How many of 500 routers are read in the end, if each has so many rows.
+    /// The number of routers, out of 500, that are read in the end if each has rows for `addresses` addresses.
     fn settle(budget: &mut Budget, addresses: usize, now: Millis) -> usize {
         for _ in 0..10 {
             let read = budget.routers.min(500);

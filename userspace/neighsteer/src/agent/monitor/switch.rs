@@ -16,22 +16,22 @@ use crate::{
     rows::Rows,
 };
 
-/// Tables with more entries are not listed.
+/// Maximum size of an FDB whose entries are listed.
 const MAX_LISTED: u64 = 20_000;
 
 /// How many packets each meter has dropped, by its number.
 pub(super) type Dropped = BTreeMap<u32, u64>;
 
-/// The results of one read.
+/// One read of the bridges' FDBs and of ovn-controller's meters.
 #[derive(Debug, Default)]
 pub struct SwitchStats {
     /// The forwarding tables by bridge, and their entries if they were listed.
     pub(super) tables: BTreeMap<Arc<str>, (FdbSnapshot, Option<Vec<FdbEntry>>)>,
-    /// What each meter has dropped since it was made; `None` if the meters were not read.
+    /// Each meter's total of dropped packets; `None` if the meters were not read.
     pub(super) dropped: Option<Dropped>,
     /// The rates of the meters that have dropped packets, by name.
     pub(super) rates: BTreeMap<String, u32>,
-    /// What was dropped since the last read.
+    /// The meters' drops since the last read.
     pub(super) drops: Vec<MeterDrops>,
     /// The addresses of services, of the bridges on which they were read.
     pub(super) services: super::services::Addresses,
@@ -44,8 +44,8 @@ pub(super) fn integration_bridge(rows: &Rows) -> Arc<str> {
     named.cloned().unwrap_or_else(|| "br-int".into())
 }
 
-/// Reads the forwarding tables of `bridges`, and the meters on the integration bridge, which had `dropped`
-/// so much at the last read. What does not answer is left out.
+/// Reads the FDBs of `bridges` and the meters of the integration bridge. `dropped` has the meters' totals at the last
+/// read. A part that cannot be read is left out.
 pub(super) async fn read(
     run_directory: &Path,
     bridges: &[Arc<str>],
@@ -72,16 +72,17 @@ async fn tables(
         let Some(look) = fdb_size(&control.call("fdb/stats-show", &[bridge]).await?) else {
             continue;
         };
-        let entries = match look.entries <= MAX_LISTED {
-            true => Some(control.fdb_show(bridge).await?),
-            false => None,
+        let entries = if look.entries <= MAX_LISTED {
+            Some(control.fdb_show(bridge).await?)
+        } else {
+            None
         };
         found.tables.insert(Arc::clone(bridge), (look, entries));
     }
     Ok(())
 }
 
-/// The port of each address, by name.
+/// Maps FDB entries to the names of their ports.
 pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<FdbKey, Arc<str>> {
     let ports = entries.into_iter().filter_map(|entry| {
         let name = names.name(entry.port?);
@@ -112,7 +113,12 @@ async fn meters(
 ) -> anyhow::Result<()> {
     let switch = Switch::new(run_directory);
     let meters = switch.meters(bridge).await?;
-    found.dropped = Some(meters.iter().map(|it| (it.number, it.dropped)).collect());
+    found.dropped = Some(
+        meters
+            .iter()
+            .map(|meter| (meter.number, meter.dropped))
+            .collect(),
+    );
     // At the first read, drops are of unknown age. A meter that is new or was made anew has counted from zero.
     let Some(dropped) = dropped else {
         return Ok(());
@@ -142,7 +148,7 @@ async fn meters(
     Ok(())
 }
 
-/// The names that ovn-controller has for its meters.
+/// ovn-controller's names for its meters, by meter ID.
 async fn names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, String>> {
     let elsewhere = OVN_RUN_DIRECTORIES.into_iter();
     let elsewhere = elsewhere.chain([OPENSHIFT_RUN_DIRECTORY]).map(Path::new);
@@ -153,7 +159,7 @@ async fn names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, String>> {
     Ok(meter_names(&text))
 }
 
-/// Reads lines such as `arp-rate-limiter: 3`. A meter of which each flow has its own has more behind its name.
+/// Parses lines such as `arp-rate-limiter: 3`. A fair meter has a suffix behind `__`, which is cut off.
 fn meter_names(text: &str) -> BTreeMap<u32, String> {
     let names = text.lines().filter_map(|line| {
         let (name, number) = line.rsplit_once(':')?;

@@ -52,7 +52,7 @@ pub(crate) struct NeighborsArgs {
     state: StateArgs,
 }
 
-/// What a neighbour must have.
+/// The address or MAC by which the list is filtered.
 #[derive(Clone, Copy, Debug)]
 enum Wanted {
     Address(IpAddr),
@@ -70,7 +70,8 @@ impl Wanted {
         match self {
             Self::Address(address) => neighbour.address == address,
             Self::Mac(mac) => {
-                neighbour.source == Some(mac) || neighbour.claims.iter().any(|it| it.mac == mac)
+                neighbour.source == Some(mac)
+                    || neighbour.claims.iter().any(|claim| claim.mac == mac)
             }
         }
     }
@@ -84,7 +85,10 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
     let neighbours = fetch(args).await?;
     let now_ms = Clock::start().now().wall_ms;
     output.report(&neighbours, |output| {
-        let rows: Vec<_> = neighbours.iter().flat_map(|it| rows(it, now_ms)).collect();
+        let rows: Vec<_> = neighbours
+            .iter()
+            .flat_map(|neighbour| rows(neighbour, now_ms))
+            .collect();
         if rows.is_empty() {
             let is_filtered = args.only.is_some() || args.bridge.is_some();
             let such = if is_filtered { "such " } else { "" };
@@ -93,7 +97,11 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
         let header =
             "bridge|vlan|address|mac|port|requests|replies|announcements|last seen|routers|other|";
         output.table(header, rows, [1, 5, 6, 7, 9, 10])?;
-        match neighbours.iter().map(|it| it.routers_not_read).max() {
+        match neighbours
+            .iter()
+            .map(|neighbour| neighbour.routers_not_read)
+            .max()
+        {
             Some(routers @ 1..) => writeln!(
                 output,
                 "gateway routers whose rows are not read, and not counted here: {routers}"
@@ -107,9 +115,10 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
 async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Entry>>> {
     let mut neighbours: Vec<Answer<Entry>> =
         request_as(&args.state.state_dir, Command::Neighbours).await?;
-    neighbours.retain(|it| {
+    neighbours.retain(|neighbour| {
         let bridge = args.bridge.as_deref();
-        args.only.is_none_or(|only| only.is(it)) && bridge.is_none_or(|name| *it.bridge == *name)
+        args.only.is_none_or(|only| only.is(neighbour))
+            && bridge.is_none_or(|name| *neighbour.bridge == *name)
     });
     Ok(neighbours)
 }
@@ -132,14 +141,19 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
             }
             output.writer.flush()?;
         }
-        known = Some(neighbours.iter().map(|it| Seen::of(it)).collect());
+        known = Some(
+            neighbours
+                .iter()
+                .map(|neighbour| Seen::of(neighbour))
+                .collect(),
+        );
         if timeout(PERIOD, &mut dismissed).await.is_ok() {
             return Ok(Finding::Clean);
         }
     }
 }
 
-/// What a watcher remembers of a neighbour.
+/// The state of a neighbour that `--watch` compares between two polls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Seen {
     mac: Option<String>,
@@ -147,7 +161,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// The neighbour's bridge, VLAN and address, and what is to be remembered.
+    /// A neighbour's key (bridge, VLAN and address), and its state.
     fn of(neighbour: &Entry) -> ([String; 3], Self) {
         let last = neighbour.claims.first().map(|claim| claim.mac);
         // Routers that share load reply in turn, which is no move.
@@ -167,7 +181,7 @@ impl Seen {
         (place, seen)
     }
 
-    /// What is worth a line after what was known before.
+    /// The line that `--watch` prints for the change from `before`; `None` if nothing changed.
     fn change(&self, before: Option<&Self>) -> Option<String> {
         let mac = self.mac.as_deref()?;
         let former = before.and_then(|before| before.mac.as_deref());
@@ -183,9 +197,9 @@ impl Seen {
     }
 }
 
-/// A line for each MAC that claims the address; one without a claim if only routers know it.
+/// The table rows of a neighbour: one for each MAC that claims the address, or a single one if only routers know it.
 fn rows(neighbour: &Entry, now_ms: i64) -> Vec<[String; 12]> {
-    let role = neighbour.role.map(|it| role_name(it).to_owned());
+    let role = neighbour.role.map(|role| role_name(role).to_owned());
     let disputed = neighbour.is_disputed.then(|| "disputed".to_owned());
     let shared = (!neighbour.record.shared_by.is_empty()).then(|| "shared".to_owned());
     let networks = neighbour.asked_by.len();
@@ -198,16 +212,16 @@ fn rows(neighbour: &Entry, now_ms: i64) -> Vec<[String; 12]> {
         .collect();
     let row = |(position, claim): (usize, Option<&ListedClaim>)| {
         let once = |text| if position == 0 { text } else { String::new() };
-        let port = claim.map_or("-", |it| it.port.as_deref().unwrap_or("this node"));
+        let port = claim.map_or("-", |claim| claim.port.as_deref().unwrap_or("this node"));
         [
             once(neighbour.bridge.to_string()),
             once(neighbour.vlan.to_string()),
             once(neighbour.address.to_string()),
-            or_dash(claim.map(|it| it.mac).or(neighbour.source)),
+            or_dash(claim.map(|claim| claim.mac).or(neighbour.source)),
             port.to_owned(),
-            or_dash(claim.map(|it| it.asked)),
-            or_dash(claim.map(|it| it.answered)),
-            or_dash(claim.map(|it| it.announced)),
+            or_dash(claim.map(|claim| claim.asked)),
+            or_dash(claim.map(|claim| claim.answered)),
+            or_dash(claim.map(|claim| claim.announced)),
             last_seen(claim, now_ms),
             once(neighbour.routers.to_string()),
             once(neighbour.others.to_string()),
@@ -229,7 +243,7 @@ pub(crate) const fn role_name(role: Role) -> &'static str {
 
 /// A table cell: `-` if there is no value.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |it| it.to_string())
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// How long ago the last frame of a claim came.

@@ -19,20 +19,20 @@ use crate::{
 pub struct Delivery {
     /// The router; `None` behind a port that is no gateway router's.
     pub router: Option<Arc<str>>,
-    /// Whether it is the group's source.
+    /// Whether the router is the group's source.
     pub is_source: bool,
     /// The patch port on the bridge, or the port behind it.
     pub port: Arc<str>,
-    /// Lookups behind the port.
+    /// The number of flow table lookups behind the port.
     pub lookups: usize,
     /// Whether a binding is learned from the frame there.
     pub learns: bool,
-    /// Whether the limit of resubmits cut its way short.
+    /// Whether Open vSwitch reached its resubmit limit behind the port.
     pub cut_off: bool,
 }
 
-/// The routers and networks behind the patch ports that a frame went out by, in that order. Without a second
-/// lookup there the frame was dropped at once (another VLAN's, or by the limit of resubmits): not seen.
+/// The routers and networks that a traced frame reached by patch ports, in order. A port with a single lookup behind it
+/// is left out: the frame was dropped there, for its VLAN or at the resubmit limit.
 #[must_use]
 pub fn deliveries(
     group: &BridgeGroup,
@@ -62,8 +62,8 @@ pub fn deliveries(
         );
         let router = group.routers().find(|router| router.patch_port == port);
         deliveries.push(Delivery {
-            router: router.map(|it| Arc::clone(&it.name)),
-            is_source: router.is_some_and(|it| it.name == group.source.name),
+            router: router.map(|router| Arc::clone(&router.name)),
+            is_source: router.is_some_and(|router| router.name == group.source.name),
             port,
             lookups: visit.steps.len(),
             learns: visit.to_controller > 0,
@@ -73,19 +73,19 @@ pub fn deliveries(
     deliveries
 }
 
-/// The routers that see a frame by design, not only because they have just sent a request: a learnt flow hands a
-/// follower the replies for a while, and matches only some bits of the address.
+/// The deliveries to routers, except those by a `learn` flow. Such a flow gives a follower the replies for a while
+/// after its own request, and matches only some bits of the address.
 pub fn unrequested<'a>(
     translation: &'a Translation,
     deliveries: &'a [Delivery],
 ) -> impl Iterator<Item = &'a Delivery> {
     let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
     let learnt = visits
-        .flat_map(|it| &it.steps)
-        .filter(|it| it.table == REPLIES_TABLE);
+        .flat_map(|visit| &visit.steps)
+        .filter(|step| step.table == REPLIES_TABLE);
     let outputs = learnt.flat_map(|step| &step.actions);
     let mut ports: Vec<_> = outputs
-        .filter_map(|it| it.strip_prefix("output:"))
+        .filter_map(|action| action.strip_prefix("output:"))
         .collect();
     deliveries.iter().filter(move |delivery| {
         let requested = ports.iter().position(|port| **port == *delivery.port);
@@ -116,7 +116,7 @@ pub enum Disagreement {
     /// A frame that followers see, though it is to be steered or flooded.
     #[error("no follower should see the frame, and {followers} do")]
     SeenByFollowers {
-        /// How many do.
+        /// The number of followers that get the frame.
         followers: usize,
     },
     /// A steered frame that the source does not see.
@@ -132,7 +132,7 @@ fn taken_by(priority: Option<u16>, none_installed: bool) -> String {
     }
 }
 
-/// One frame, and the state of its bridge.
+/// A traced frame's ingress port and classification, and the state of its bridge.
 #[derive(Clone, Copy, Debug)]
 pub struct TracedFrame<'a> {
     /// The bridge's group.
@@ -160,7 +160,10 @@ pub fn disagreements(
     if !ingress.any(|port| frame.in_port == Port::Number(port.ofport)) {
         return Vec::new();
     }
-    let first = translation.visits.first().and_then(|it| it.steps.first());
+    let first = translation
+        .visits
+        .first()
+        .and_then(|visit| visit.steps.first());
     let takes = first.is_some_and(is_steering);
     // The classifier does not know service addresses. Its decision holds for them if no follower sees the frame.
     let is_for_service = frame.is_steered && first.is_some_and(is_for_service);
@@ -179,14 +182,15 @@ pub fn disagreements(
     }
     if decision.is_steered() || decision == Decision::Flood {
         let routers = unrequested(translation, deliveries);
-        let followers = routers.filter(|it| !it.is_source).count();
+        let followers = routers.filter(|delivery| !delivery.is_source).count();
         if followers > 0 {
             found.push(Disagreement::SeenByFollowers { followers });
         }
         // Without a gateway VLAN the flows steer frames of any VLAN, and the integration bridge takes
         // untagged ones alone from a localnet port without a tag.
         let is_dropped = frame.is_tagged && group.gateway_vlan.is_none();
-        if must_reach_source && !is_dropped && !deliveries.iter().any(|it| it.is_source) {
+        if must_reach_source && !is_dropped && !deliveries.iter().any(|delivery| delivery.is_source)
+        {
             found.push(Disagreement::NotSeenBySource);
         }
     }
@@ -197,7 +201,7 @@ fn is_steering(step: &Step) -> bool {
     step.table == 0 && step.priority == Some(STEERING_PRIORITY)
 }
 
-/// Whether it is OVN-Kubernetes' flow for the requests of a service address, or ours above that.
+/// Whether a step takes OVN-Kubernetes' flow for requests for a service address, or our flow above that one.
 fn is_for_service(step: &Step) -> bool {
     let has_target = ["arp_tpa=", "nd_target="].map(|field| step.matched.contains(field));
     let is_theirs = step.priority == Some(BYPASS_PRIORITY) && has_target.contains(&true);

@@ -17,7 +17,7 @@ pub enum Finding {
     /// The bridge has gateway routers and was left out: it is not steered, and no rule was checked.
     #[error("left out: {reason}")]
     LeftOut {
-        /// Why.
+        /// Why the bridge was left out.
         reason: String,
     },
     /// The bridge has no flow of priority 52: it is not steered, and few other rules were checked.
@@ -61,7 +61,7 @@ pub enum Finding {
     Shadowed {
         /// The steering flow.
         flow: Flow,
-        /// The flow above it.
+        /// The flow with the higher priority.
         by: Flow,
     },
     /// A flow of ours that is not wanted, for example of a port or a service that has gone.
@@ -75,7 +75,7 @@ pub enum Finding {
     FollowerFloods {
         /// The router.
         router: Arc<str>,
-        /// Its patch port.
+        /// The router's patch port.
         port: Arc<str>,
         /// The port's number.
         ofport: OfPort,
@@ -87,7 +87,7 @@ pub enum Finding {
     SourceNoFlood {
         /// The router.
         router: Arc<str>,
-        /// Its patch port.
+        /// The router's patch port.
         port: Arc<str>,
         /// The port's number.
         ofport: OfPort,
@@ -105,7 +105,7 @@ pub enum Finding {
     PortMissing {
         /// The port.
         port: Arc<str>,
-        /// The number that it should have.
+        /// The port's OpenFlow number in the database.
         ofport: OfPort,
     },
     /// No static forwarding entry for the shared address.
@@ -115,7 +115,7 @@ pub enum Finding {
         mac: Mac,
         /// The VLAN, 0 for none.
         vlan: u16,
-        /// The port that it should lead to.
+        /// The port that the entry should lead to.
         port: Arc<str>,
     },
     /// The static forwarding entry for the shared address leads to another port.
@@ -125,29 +125,29 @@ pub enum Finding {
         mac: Mac,
         /// The VLAN, 0 for none.
         vlan: u16,
-        /// The port that it should lead to.
+        /// The port that the entry should lead to.
         port: Arc<str>,
-        /// The port that it leads to.
+        /// The port that the entry leads to.
         leads_to: Arc<str>,
     },
-    /// The bridge's own port has another address than its gateway routers.
+    /// The bridge's own port has another MAC than the gateway routers.
     #[error("{trouble}; to do: {advice}")]
     OtherAddress {
-        /// The consequences.
+        /// A sentence that describes the difference and its effect.
         trouble: String,
-        /// How to repair it.
+        /// How to repair the difference.
         advice: String,
     },
-    /// A router's external port whose address is not the group's: steered frames are not for it.
+    /// A router's external port has another MAC than the source, so the router drops steered frames.
     #[error("{port} of {router} has the MAC {mac}, the source has {bridge_mac}")]
     MacDiffers {
         /// The router.
         router: Arc<str>,
-        /// Its external port.
+        /// The router's external port.
         port: Arc<str>,
-        /// The port's address.
+        /// The port's MAC.
         mac: Mac,
-        /// The group's address.
+        /// The source router's MAC.
         bridge_mac: Mac,
     },
     /// A flow that hands neighbour or multicast traffic to several gateway routers.
@@ -156,16 +156,16 @@ pub enum Finding {
     /// Another program mirrors, and a follower's rows are not what the source knows.
     #[error(transparent)]
     Rows(RouterRows),
-    /// A measured frame that does not reach the source alone, without a finding that explains it: a flow
-    /// above the steering ones takes it, or one with an unknown action.
-    #[error("{frame} by the uplink reaches {}the source and {followers} followers: `neighsteer trace` shows its flows", if *is_seen { "" } else { "not " })]
+    /// A traced frame misses the source or reaches followers, and no other finding explains that. A flow above the
+    /// steering flows takes the frame, or a flow with an unknown action.
+    #[error("{frame} by the uplink {} the source and reaches {followers} followers: `neighsteer trace` shows its flows", if *is_seen { "reaches" } else { "misses" })]
     WrongReceivers {
         /// The frame.
         frame: TrafficKind,
-        /// Whether the source sees it.
+        /// Whether the source router gets the frame.
         #[serde(rename = "source")]
         is_seen: bool,
-        /// How many followers do.
+        /// The number of followers that get the frame.
         followers: usize,
     },
     /// The translation of a frame runs into the limit of resubmits.
@@ -191,23 +191,23 @@ pub enum Finding {
 pub struct FanOut {
     /// The flow.
     pub flow: Flow,
-    /// How many ports it outputs to by their numbers.
+    /// The number of ports that the flow names in output actions.
     pub outputs: usize,
-    /// How many gateway routers get a frame that it takes.
+    /// The number of gateway routers that get a frame by this flow.
     pub routers: usize,
-    /// The traffic that reaches it: no flow of a higher priority takes all of it.
+    /// The kinds of traffic that reach the flow, because no flow of a higher priority takes all their frames.
     pub traffic: BTreeSet<TrafficKind>,
-    /// The ports by which that comes in.
+    /// The ports by which that traffic comes in.
     pub in_ports: BTreeSet<Arc<str>>,
 }
 
-/// A flow without the outputs that make it long.
+/// Formats a flow, with a long list of actions cut short.
 fn brief(flow: &Flow) -> String {
     const LONG: usize = 60;
     let comma = if flow.matches.is_empty() { "" } else { ", " };
     let actions = flow.actions_text();
     let short = actions.get(..LONG).filter(|_| actions.len() > LONG);
-    let short = short.and_then(|it| it.rsplit_once(','));
+    let short = short.and_then(|start| start.rsplit_once(','));
     let actions = short.map_or(actions.clone(), |(whole, _)| format!("{whole},…"));
     format!(
         "cookie={}, priority={}, table={}{comma}{}, actions={actions}",
@@ -217,8 +217,9 @@ fn brief(flow: &Flow) -> String {
 
 fn list<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    match items.is_empty() {
-        true => "nothing".to_owned(),
-        false => items.join(", "),
+    if items.is_empty() {
+        "nothing".to_owned()
+    } else {
+        items.join(", ")
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::openflow::{Action, Flow};
 
-/// The tables that a flow's frames may go on to; `None` = any, since an action is unknown.
+/// The tables that a flow's frames may go on to; `None` if an action is unknown, and so may lead to any table.
 pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
     let tables = flow.actions.iter().map(|action| match action {
         Action::Other(text) => read(text, flow.table),
@@ -44,7 +44,7 @@ fn read(text: &str, own: u8) -> Option<Option<u8>> {
     }
 }
 
-/// An action of Nicira's extension (nicira-ext.h) as hex digits from its subtype on.
+/// Like [`read`], for a Nicira extension action (nicira-ext.h) that is given as hex digits from its subtype on.
 fn nicira(hex: &str, own: u8) -> Option<Option<u8>> {
     let table = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
     match u16::from_str_radix(hex.get(..4)?, 16).ok()? {

@@ -1,4 +1,4 @@
-//! What followers know where another program mirrors: their rows beside the source's, router by router.
+//! Compares the followers' rows with the source's, on a bridge where another program mirrors.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,9 +21,9 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// A row that is younger at the source may be in flight.
+/// A source row that is younger than this may not have been mirrored yet, in ms.
 const IN_FLIGHT_MS: i64 = 1_000;
-/// So long a packet waits in OVN for the row of its neighbour.
+/// How long OVN buffers a packet that waits for its neighbour's row, in ms.
 const OVN_BUFFER_TIMEOUT_MS: i64 = 10_000;
 
 /// The rows of one follower that are not what the design wants.
@@ -43,7 +43,7 @@ pub struct RouterRows {
 }
 
 impl RouterRows {
-    /// What is wrong, and with which neighbours.
+    /// A verb phrase for each kind of wrong rows that the router has, with the affected neighbours.
     fn kinds(&self) -> impl Iterator<Item = (&'static str, &BTreeSet<IpAddr>)> {
         let kinds = [
             ("waits for", &self.late),
@@ -61,8 +61,8 @@ impl RouterRows {
     }
 }
 
-/// Compares the rows of a bridge's followers with the source's. A node's address has either a dynamic row for
-/// each follower or a static one: what one follower has, all must have.
+/// Compares the rows of a bridge's followers with the source's. If one follower has a static row for a node's address,
+/// all followers must have it.
 #[must_use]
 pub fn mirrored(
     group: &BridgeGroup,
@@ -122,7 +122,7 @@ pub fn mirrored(
         }
     }
     let routers = routers.into_values();
-    let wrong = routers.filter(|it| it.kinds().next().is_some());
+    let wrong = routers.filter(|router| router.kinds().next().is_some());
     wrong.map(Finding::Rows).collect()
 }
 
@@ -135,7 +135,7 @@ fn nodes<'a>(
     let followers: BTreeSet<&str> = group
         .followers
         .iter()
-        .map(|it| &*it.external_port)
+        .map(|follower| &*follower.external_port)
         .collect();
     let mut nodes: BTreeMap<IpAddr, BTreeMap<&str, Option<Mac>>> = BTreeMap::new();
     for row in statics.iter().filter(|row| followers.contains(&*row.port)) {

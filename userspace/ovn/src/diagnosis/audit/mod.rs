@@ -1,5 +1,5 @@
-//! Where a bridge differs from the design (OKEP-6691) with `disable-udn-arp-ndp-flood` on. Pure: a group,
-//! the bridge's flows, ports and forwarding table, and translations of frames in; findings out.
+//! Finds the differences between a bridge and the steering design (OKEP-6691). The inputs are a group, the bridge's
+//! flows, ports and FDB, and traces of frames.
 
 mod delivery;
 mod fields;
@@ -38,39 +38,39 @@ use crate::{
     steering::plan::{BridgePlan, COOKIE, RESOLVER_LEASE, is_steering},
 };
 
-/// A neighbour that does not exist: a locally administered address.
+/// The sender MAC of the traced frames: a locally administered address that no host has.
 const PROBE_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
-/// The result for one bridge.
+/// The audit result for one bridge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BridgeAudit {
     /// The bridge.
     pub bridge: Arc<str>,
     /// Whether a flow of priority 52 is installed.
     pub steered: bool,
-    /// Its differences from the design.
+    /// The bridge's differences from the design.
     pub findings: Vec<Finding>,
     /// The cost of each measured frame.
     pub lookups: Vec<Lookups>,
 }
 
-/// The cost of one frame.
+/// How many resubmits one kind of frame takes, and which routers get the frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Lookups {
-    /// The frame.
+    /// The kind of frame.
     pub frame: TrafficKind,
-    /// Lookups in flow tables, against [`RESUBMIT_LIMIT`].
+    /// The number of flow table lookups. Open vSwitch stops at [`RESUBMIT_LIMIT`].
     pub lookups: usize,
     /// Whether the limit was reached.
     pub over_limit: bool,
-    /// How many gateway routers see it.
+    /// The number of gateway routers that get the frame.
     pub routers: usize,
-    /// Whether the source is one of them.
+    /// Whether the source router gets the frame.
     pub source: bool,
 }
 
-/// Checks one bridge against its plan with the gate on: the plan has the flows that must be installed. A
-/// bridge without any steering flow is one finding, beside its fan-out.
+/// Compares one bridge with `plan`, which has the flows that steering needs. A bridge without any steering flow gets
+/// one finding for that, and those of its fan-out.
 #[must_use]
 pub fn audit(
     group: &BridgeGroup,
@@ -96,10 +96,10 @@ pub fn audit(
         let receivers = rules::receivers(&lookups, &findings);
         findings.extend(receivers);
     }
-    let over = lookups.iter().filter(|it| it.over_limit);
-    findings.extend(over.map(|it| Finding::LookupLimit {
-        frame: it.frame,
-        lookups: it.lookups,
+    let over = lookups.iter().filter(|cost| cost.over_limit);
+    findings.extend(over.map(|cost| Finding::LookupLimit {
+        frame: cost.frame,
+        lookups: cost.lookups,
     }));
     BridgeAudit {
         bridge: Arc::clone(&group.bridge),
@@ -109,11 +109,14 @@ pub fn audit(
     }
 }
 
-/// The bridges that have gateway routers but no group, with the reason.
+/// An audit result with the reason, for each bridge that has gateway routers but was left out of the topology.
 #[must_use]
 pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
     let is_bridge = |name: &str| rows.bridges.values().any(|bridge| *bridge.name == *name);
-    let skipped = topology.skipped.iter().filter(|it| is_bridge(&it.object));
+    let skipped = topology
+        .skipped
+        .iter()
+        .filter(|skipped| is_bridge(&skipped.object));
     let audits = skipped.map(|skipped| BridgeAudit {
         bridge: Arc::clone(&skipped.object),
         steered: false,
@@ -129,7 +132,7 @@ pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
 #[must_use]
 pub fn is_steered(observed: &Observed) -> bool {
     let mut flows = observed.flows.iter();
-    flows.any(|it| is_steering(&it.flow))
+    flows.any(|installed| is_steering(&installed.flow))
 }
 
 /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows of ours that depend on it.
@@ -149,7 +152,7 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
 #[must_use]
 pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     let mut probes = Vec::new();
-    let address = |is_v4| (group.node_addresses.iter()).find(|it| it.is_ipv4() == is_v4);
+    let address = |is_v4| (group.node_addresses.iter()).find(|address| address.is_ipv4() == is_v4);
     if let Some(&node) = address(true) {
         let ip = neighbour_of(node);
         probes.push((TrafficKind::UnicastArp, Message::ArpReply, ip, node));
@@ -171,7 +174,7 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     probes.into_iter().filter_map(frame).collect()
 }
 
-/// An address beside the node's, in any network that has more than the node.
+/// The node's address with its lowest bit flipped, which is in any subnet that has room for a neighbour.
 fn neighbour_of(node: IpAddr) -> IpAddr {
     match node {
         IpAddr::V4(address) => IpAddr::V4((address.to_bits() ^ 1).into()),

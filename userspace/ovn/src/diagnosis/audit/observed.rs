@@ -1,4 +1,4 @@
-//! The bridge as it is.
+//! The flows, ports and FDB that were read from a bridge.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,20 +11,21 @@ use crate::{
     openflow::{InstalledFlow, Port, PortDescription, unixctl::FdbEntry},
 };
 
-/// One bridge as it is.
+/// The flows, ports and FDB that were read from one bridge.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// All of its flows, with any cookie.
+    /// All flows of the bridge, with any cookie.
     pub flows: Vec<InstalledFlow>,
-    /// Its ports as it describes them over OpenFlow.
+    /// The bridge's OpenFlow port descriptions.
     pub ports: Vec<PortDescription>,
-    /// Its forwarding table.
+    /// The bridge's forwarding table.
     pub fdb: Vec<FdbEntry>,
-    /// The names of its ports.
+    /// The full names of the bridge's ports.
     pub names: PortNames,
 }
 
-/// The names of all bridges' ports by number, which OpenFlow cuts off, and the patches of one bridge.
+/// The full port names of all bridges by port number, and the patch ports of one bridge. OpenFlow itself truncates
+/// names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortNames {
     bridge: Arc<str>,
@@ -38,8 +39,8 @@ pub struct PortNames {
 }
 
 impl PortNames {
-    /// Reads them out of the switch's rows. The two ends of a patch have the same localnet port, which
-    /// ovn-controller made both for (`external_ids:ovn-localnet-port`).
+    /// Reads the port names from the Open vSwitch database. The two ends of a patch are matched by
+    /// `external_ids:ovn-localnet-port`, which ovn-controller sets on both.
     #[must_use]
     pub fn of(rows: &Rows, bridge: &str) -> Self {
         let mut found = Self {
@@ -61,7 +62,7 @@ impl PortNames {
                     found.access.insert(Arc::clone(&port.name));
                 }
                 let interfaces = port.interfaces.iter();
-                for interface in interfaces.filter_map(|it| rows.interfaces.get(it)) {
+                for interface in interfaces.filter_map(|uuid| rows.interfaces.get(uuid)) {
                     let Some(ofport) = interface.ofport else {
                         continue;
                     };
@@ -90,7 +91,7 @@ impl PortNames {
         self.names.get(bridge)?.get(&number).cloned()
     }
 
-    /// The name of a port, or its number where it has none.
+    /// The name of a port of this bridge, or its number if the name is unknown.
     #[must_use]
     pub fn name(&self, port: Port) -> Arc<str> {
         let Port::Number(number) = port else {
@@ -101,7 +102,7 @@ impl PortNames {
         name.unwrap_or_else(|| number.to_string().into())
     }
 
-    /// The port of a name or a number, `LOCAL` and the bridge's own name included.
+    /// Looks up a port of this bridge by name or number. `LOCAL` and the bridge's name give the local port.
     #[must_use]
     pub fn port(&self, text: &str) -> Option<Port> {
         if *text == *self.bridge || text.eq_ignore_ascii_case("LOCAL") {

@@ -23,28 +23,28 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrafficKind {
-    /// ARP to the shared address.
+    /// ARP to the node's MAC.
     UnicastArp,
-    /// A Neighbor Solicitation to the shared address.
+    /// A Neighbor Solicitation to the node's MAC.
     UnicastNs,
-    /// A Neighbor Advertisement to the shared address.
+    /// A Neighbor Advertisement to the node's MAC.
     UnicastNa,
-    /// A Router Advertisement to the shared address.
+    /// A Router Advertisement to the node's MAC.
     UnicastRa,
-    /// ARP to all.
+    /// ARP to the broadcast MAC.
     BroadcastArp,
-    /// A Neighbor Solicitation to a group.
+    /// A Neighbor Solicitation to a multicast MAC.
     MulticastNs,
     /// A Neighbor Advertisement to all nodes.
     MulticastNa,
     /// A Router Advertisement to all nodes.
     MulticastRa,
-    /// Anything else to a group.
+    /// Any other frame to a multicast MAC.
     OtherMulticast,
 }
 
 impl TrafficKind {
-    /// Whether it goes to a group.
+    /// Whether this kind of traffic is broadcast or multicast.
     #[must_use]
     pub const fn is_multicast(self) -> bool {
         self as u8 >= Self::BroadcastArp as u8
@@ -54,7 +54,7 @@ impl TrafficKind {
         matches!(self, Self::UnicastArp | Self::BroadcastArp)
     }
 
-    /// Its frames on a bridge, by one port.
+    /// The set of frames of this kind that come in by `in_port`.
     fn region(self, group: &BridgeGroup, in_port: Port) -> Region {
         let icmpv6_type = match self {
             Self::UnicastNs | Self::MulticastNs => Some(135),
@@ -69,9 +69,10 @@ impl TrafficKind {
             Self::MulticastNs | Self::OtherMulticast => None,
             _ => Some(group.bridge_mac),
         };
-        let protocol = match self.is_arp() {
-            true => Some(Protocol::Arp),
-            false => icmpv6_type.map(|_| Protocol::Icmp6),
+        let protocol = if self.is_arp() {
+            Some(Protocol::Arp)
+        } else {
+            icmpv6_type.map(|_| Protocol::Icmp6)
         };
         Region {
             fields: Match {
@@ -111,12 +112,16 @@ impl fmt::Display for TrafficKind {
 pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> {
     // Each patch port that is neither the uplink nor of a secondary localnet network has a gateway router behind
     // it, whether or not it is in the group.
-    let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|it| it.ofport).collect();
+    let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|port| port.ofport).collect();
     let routers = &observed.names.patches - &ingress;
     let source = group.source.ofport;
     let is_dead = |port: &PortDescription| port.ofport == source && port.no_flood;
     let flooded = Some(source).filter(|_| !observed.ports.iter().any(is_dead));
-    let mut flows: Vec<&Flow> = observed.flows.iter().map(|it| &it.flow).collect();
+    let mut flows: Vec<&Flow> = observed
+        .flows
+        .iter()
+        .map(|installed| &installed.flow)
+        .collect();
     flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
     let flows = flows.into_iter().enumerate();
     let flows: Vec<_> = flows
@@ -144,7 +149,7 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> 
         let matches = &fan_out.flow.matches;
         let is_named = matches.protocol == Some(Protocol::Arp) || matches.icmpv6_type.is_some();
         if is_named && fan_out.traffic.len() > 1 {
-            // The other kinds say the same.
+            // The flow matches only ARP or NDP, which the other kinds already name.
             fan_out.traffic.remove(&TrafficKind::OtherMulticast);
         }
     }
@@ -158,19 +163,19 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> 
 /// stands for them.
 fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region)> {
     let names = &observed.names;
-    let ingress = group.ingress_ports().map(|it| Port::from(it.ofport));
-    let others = group.other_ports.iter().filter_map(|it| names.port(it));
+    let ingress = group.ingress_ports().map(|port| Port::from(port.ofport));
+    let others = group.other_ports.iter().filter_map(|name| names.port(name));
     let outside: BTreeSet<Port> = ingress.chain(others).collect();
     let host = [Port::Local, host_port(&group.host)];
     let outputs_to_several = |flow: &&Flow| {
         let is_output = |action: &&Action| matches!(action, Action::Output(_));
         flow.actions.iter().filter(is_output).nth(1).is_some()
     };
-    let flows = observed.flows.iter().map(|it| &it.flow);
+    let flows = observed.flows.iter().map(|installed| &installed.flow);
     let named = (flows.filter(outputs_to_several)).filter_map(|flow| flow.matches.in_port);
-    let routers = group.routers().take(2).map(|it| it.ofport);
-    let all = observed.ports.iter().map(|it| it.ofport);
-    let rest = routers.chain(all.filter(|it| !names.patches.contains(it)));
+    let routers = group.routers().take(2).map(|router| router.ofport);
+    let all = observed.ports.iter().map(|port| port.ofport);
+    let rest = routers.chain(all.filter(|ofport| !names.patches.contains(ofport)));
     let ports = outside.iter().copied().chain(host).chain(named);
     let ports: BTreeSet<Port> = ports.chain(rest.map(Port::from)).collect();
 
@@ -196,14 +201,14 @@ fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region
     traffic
 }
 
-/// A flow, and which ports get its frames.
+/// A flow, with the ports and tables that its actions send frames to.
 struct Entry<'a> {
-    /// Its place in the pipeline.
+    /// The flow's index, in the order of tables and priorities.
     position: usize,
     flow: &'a Flow,
-    /// How many ports it outputs to by their numbers.
+    /// The number of ports that the flow names in output actions.
     ports: usize,
-    /// The gateway routers' patch ports among them.
+    /// The gateway routers' patch ports that the flow outputs to.
     routers: BTreeSet<OfPort>,
     leads: Option<BTreeSet<u8>>,
 }
@@ -216,7 +221,7 @@ impl<'a> Entry<'a> {
         });
         let outputs: BTreeSet<Port> = outputs.collect();
         let is_all = |action: &Action| matches!(action, Action::Other(text) if &**text == "ALL");
-        // Whatever their no-flood flags say.
+        // The action `ALL` ignores no-flood flags.
         let is_all = flow.actions.iter().any(is_all);
         let is_router = |port: &&OfPort| is_all || outputs.contains(&Port::Number(**port));
         Self {
@@ -228,8 +233,8 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// How many routers get a frame. Routers that lack no-flood against the design do not count. A frame
-    /// never goes back to the port that it came in by. `flooded`: the source, where the flood reaches it.
+    /// The number of routers that get a frame by this flow, apart from the one at `in_port`. `flooded` is the source's
+    /// port, if a flood reaches it. Followers that wrongly lack no-flood do not count.
     fn reached(&self, kind: TrafficKind, in_port: Option<Port>, flooded: Option<OfPort>) -> usize {
         let has = |action| self.flow.actions.contains(&action);
         let floods = has(Action::Flood) || (has(Action::Normal) && kind.is_multicast());
@@ -240,13 +245,13 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// The flows that frames of a set reach, and that hand them to several routers.
+/// The flows that frames in `region` reach and that output to several routers, each with the number of routers.
 fn walk<'a, 'b>(
     flows: &'b [Entry<'a>],
     region: &Region,
     reached: impl Fn(&Entry<'a>) -> usize,
 ) -> Vec<(&'b Entry<'a>, usize)> {
-    let tables: BTreeSet<u8> = flows.iter().map(|it| it.flow.table).collect();
+    let tables: BTreeSet<u8> = flows.iter().map(|entry| entry.flow.table).collect();
     let mut found = Vec::new();
     // A frame keeps its protocol from table to table, whatever else the actions rewrite.
     let mut waiting = vec![(0, region.fields.protocol)];
@@ -254,23 +259,29 @@ fn walk<'a, 'b>(
     while let Some((table, protocol)) = waiting.pop() {
         let mut region = region.clone();
         region.fields.protocol = protocol;
-        let flows_there = flows.iter().filter(|it| it.flow.table == table);
-        let touched = flows_there.filter_map(|it| Some((it, region.intersect(&it.flow.matches)?)));
+        let flows_there = flows.iter().filter(|entry| entry.flow.table == table);
+        let touched =
+            flows_there.filter_map(|entry| Some((entry, region.intersect(&entry.flow.matches)?)));
         let touched: Vec<_> = touched.collect();
         for (index, (entry, taken)) in touched.iter().enumerate() {
             let routers = reached(entry);
             if routers < 2 && entry.leads.as_ref().is_some_and(BTreeSet::is_empty) {
                 continue;
             }
-            let above = touched.iter().take(index).map(|(it, _)| it.flow);
-            let mut above = above.filter(|it| it.priority > entry.flow.priority);
-            if above.any(|it| taken.is_covered_by(&it.matches)) {
+            let above = touched.iter().take(index).map(|(higher, _)| higher.flow);
+            let mut above = above.filter(|higher| higher.priority > entry.flow.priority);
+            if above.any(|higher| taken.is_covered_by(&higher.matches)) {
                 continue;
             }
             if routers > 1 {
                 found.push((*entry, routers));
             }
-            let leads_to = |it: &&u8| entry.leads.as_ref().is_none_or(|leads| leads.contains(it));
+            let leads_to = |table: &&u8| {
+                entry
+                    .leads
+                    .as_ref()
+                    .is_none_or(|leads| leads.contains(table))
+            };
             for table in tables.iter().filter(leads_to) {
                 let next = (*table, taken.fields.protocol);
                 if !seen.contains(&next) {

@@ -11,9 +11,9 @@ pub(super) const UNTAGGED: u16 = 0;
 /// Frames that have the same values in some fields. A field without a value may hold anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Region {
-    /// The fields; `other` holds what is only known as text.
+    /// The fields that have a fixed value. `other` holds the fields that are only known as text.
     pub(super) fields: Match,
-    /// Whether the destination has the group bit. `fields.dl_dst` may name it besides.
+    /// Whether the destination MAC is multicast. `fields.dl_dst` may give the exact MAC.
     pub(super) multicast: bool,
 }
 
@@ -58,13 +58,13 @@ impl Region {
         })
     }
 
-    /// Whether a match takes every frame of the set, as far as can be told.
+    /// Whether a match provably takes every frame of the set.
     pub(super) fn is_covered_by(&self, matches: &Match) -> bool {
         self.intersect(matches).as_ref() == Some(self)
     }
 
-    /// Whether the frames have a field that is only known as text: all of them, or none; `None` if that
-    /// cannot be told.
+    /// Whether all frames of the set (`true`) or none (`false`) match a field that is given as text; `None` if that is
+    /// unknown.
     fn has(&self, text: &str) -> Option<bool> {
         // Keywords of frames that are neither ARP nor ICMPv6 (ovs-fields(7)).
         const OTHERS: [&str; 11] = [
@@ -87,14 +87,14 @@ impl Region {
             "nw_proto" | "ip_proto" => {
                 is_neighbour && (value != "58" || protocol == Some(Protocol::Arp))
             }
-            // No connection leads to a group.
+            // TCP and SCTP are never multicast.
             "tcp" | "tcp6" | "sctp" | "sctp6" if self.multicast => true,
             _ => is_neighbour && OTHERS.contains(&name),
         };
         has_none.then_some(false)
     }
 
-    /// The same of a destination with a mask.
+    /// Like [`has`](Self::has), for a destination MAC with a mask.
     fn has_destination(&self, text: &str) -> Option<bool> {
         const GROUP_BIT: Mac = Mac([1, 0, 0, 0, 0, 0]);
         let (wanted, mask) = text.split_once('/')?;
@@ -111,7 +111,8 @@ impl Region {
     }
 }
 
-/// What both allow; `None` if they contradict each other.
+/// Intersects two values of a field, of which `None` is a wildcard. The outer `None` means that they contradict each
+/// other.
 fn meet<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<Option<T>> {
     match (one, other) {
         (Some(one), Some(other)) if one != other => None,

@@ -25,10 +25,13 @@ pub(super) fn is_for_resolver(flow: &Flow) -> bool {
     }
 }
 
-/// Flows of the plan that are not installed, and steering flows with other actions. The cookie does not
-/// matter: a manager may ship the design itself.
+/// Findings for flows of the plan that are missing or have other actions, and for stray flows. The cookie is not
+/// compared, because a manager may install the design's flows itself.
 pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed) -> Vec<Finding> {
-    let installed = observed.flows.iter().map(|it| (it.flow.key(), &it.flow));
+    let installed = observed
+        .flows
+        .iter()
+        .map(|installed| (installed.flow.key(), &installed.flow));
     let mut installed: BTreeMap<FlowKey, &Flow> = installed.collect();
     let mut findings = Vec::new();
     // Packet-ins and learnt flows are no part of the design, and neither are flows that are there for them alone.
@@ -36,13 +39,20 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     let is_ours_alone =
         |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
     let of_design = |flow: &Flow| {
-        let actions = flow.actions.iter().filter(|it| !is_for_followers(it));
+        let actions = flow
+            .actions
+            .iter()
+            .filter(|action| !is_for_followers(action));
         actions.cloned().collect::<Vec<_>>()
     };
     // An earlier release had a `learn` flow for each follower in the place of the resolver's flows.
-    let mut resolver = plan.flows.iter().filter(|it| is_for_resolver(it));
-    let learns = |it: &&Flow| it.actions.iter().any(|it| matches!(it, Action::Learn(_)));
-    let is_earlier = !resolver.any(|it| installed.contains_key(&it.key()))
+    let mut resolver = plan.flows.iter().filter(|flow| is_for_resolver(flow));
+    let learns = |flow: &&Flow| {
+        flow.actions
+            .iter()
+            .any(|action| matches!(action, Action::Learn(_)))
+    };
+    let is_earlier = !resolver.any(|flow| installed.contains_key(&flow.key()))
         && (group.followers.is_empty() || installed.values().any(learns));
     for wanted in &plan.flows {
         findings.extend(match installed.remove(&wanted.key()) {
@@ -65,16 +75,16 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     // A missing flow for a service address shows as the fan-out below it.
     for wanted in plan.service_flows(&observed.flows).flows {
         let there = installed.remove(&wanted.key());
-        let there = there.filter(|it| it.actions != wanted.actions);
+        let there = there.filter(|flow| flow.actions != wanted.actions);
         findings.extend(there.map(|there| Finding::OtherActions {
             flow: there.clone(),
             wanted: wanted.actions_text(),
         }));
     }
     let stale = installed.values().copied();
-    let stale = stale.filter(|it| {
-        it.cookie == COOKIE
-            && (is_service_priority(it.priority) || (is_for_resolver(it) && !is_earlier))
+    let stale = stale.filter(|flow| {
+        flow.cookie == COOKIE
+            && (is_service_priority(flow.priority) || (is_for_resolver(flow) && !is_earlier))
     });
     findings.extend(stale.map(|flow| Finding::StrayFlow { flow: flow.clone() }));
     for flow in installed.into_values().filter(|flow| is_steering(flow)) {
@@ -105,15 +115,19 @@ fn wrong_source(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> Findin
     }
 }
 
-/// No-flood is on every follower's port, and neither on the source's nor on a secondary network's.
+/// Checks that no-flood is set on every follower's port, and neither on the source's nor on a secondary network's.
 pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Finding> {
     let no_flood = |ofport| {
         let mut ports = observed.ports.iter();
-        ports.find(|it| it.ofport == ofport).map(|it| it.no_flood)
+        ports
+            .find(|port| port.ofport == ofport)
+            .map(|port| port.no_flood)
     };
     let routers = group.routers();
-    let routers = routers.map(|it| (Some(&it.name), &it.patch_port, it.ofport));
-    let ingress = group.ingress_ports().map(|it| (None, &it.name, it.ofport));
+    let routers = routers.map(|router| (Some(&router.name), &router.patch_port, router.ofport));
+    let ingress = group
+        .ingress_ports()
+        .map(|port| (None, &port.name, port.ofport));
     let findings = routers.chain(ingress).filter_map(|(router, port, ofport)| {
         let (router, port) = (router.cloned(), Arc::clone(port));
         let is_source = ofport == group.source.ofport;
@@ -129,7 +143,12 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
                 port,
                 ofport,
             }),
-            (Some(true), None) if group.secondary.iter().any(|it| it.ofport == ofport) => {
+            (Some(true), None)
+                if group
+                    .secondary
+                    .iter()
+                    .any(|secondary| secondary.ofport == ofport) =>
+            {
                 Some(Finding::SecondaryNoFlood { port, ofport })
             }
             _ => None,
@@ -138,16 +157,18 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
     findings.collect()
 }
 
-/// The static entry is there and leads to the port of the plan.
+/// Checks that the static FDB entry exists and leads to the planned port.
 pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option<Finding> {
     let wanted = plan.missing_fdb(&observed.fdb)?;
     let (mac, vlan, port) = (wanted.mac, wanted.vlan, Arc::clone(&wanted.port));
-    let mut entries = observed.fdb.iter().filter(|it| it.is_static);
-    let Some(entry) = entries.find(|it| (it.vlan, it.mac) == (vlan, mac)) else {
+    let mut entries = observed.fdb.iter().filter(|entry| entry.is_static);
+    let Some(entry) = entries.find(|entry| (entry.vlan, entry.mac) == (vlan, mac)) else {
         return Some(Finding::FdbMissing { mac, vlan, port });
     };
     let gone = || "a port that is gone".into();
-    let leads_to = entry.port.map_or_else(gone, |it| observed.names.name(it));
+    let leads_to = entry
+        .port
+        .map_or_else(gone, |port| observed.names.name(port));
     Some(Finding::FdbElsewhere {
         mac,
         vlan,
@@ -156,8 +177,8 @@ pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option
     })
 }
 
-/// All routers of the group and the bridge's own port have one address. A router port without a readable one
-/// is no finding.
+/// Checks that all routers of the group and the bridge's own port have the same MAC. A router port without a readable
+/// MAC is skipped.
 pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
     let bridge = group.mac_trouble().into_iter();
     let bridge = bridge.map(|(trouble, advice)| Finding::OtherAddress { trouble, advice });
@@ -173,17 +194,18 @@ pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
     bridge.chain(routers).collect()
 }
 
-/// Steering flows without an effect: one flow above takes all of their frames. If that one fans out it is
-/// a finding already.
+/// Findings for steering flows whose frames are all taken by one flow of a higher priority. A flow in `fan_outs` is not
+/// reported again.
 pub(super) fn shadowed(
     plan: &BridgePlan,
     observed: &Observed,
     fan_outs: &[FanOut],
 ) -> Vec<Finding> {
-    let flows = || observed.flows.iter().map(|it| &it.flow);
+    let flows = || observed.flows.iter().map(|installed| &installed.flow);
     let mut findings = Vec::new();
     for wanted in plan.flows.iter().filter(|flow| is_steering(flow)) {
-        let mut installed = flows().filter(|it| is_steering(it) && it.matches == wanted.matches);
+        let mut installed =
+            flows().filter(|flow| is_steering(flow) && flow.matches == wanted.matches);
         let Some(flow) = installed.next() else {
             continue;
         };
@@ -191,10 +213,10 @@ pub(super) fn shadowed(
             fields: flow.matches.clone(),
             multicast: false,
         };
-        let mut above = flows().filter(|it| {
-            (it.table == 0 && it.priority > flow.priority)
-                && region.is_covered_by(&it.matches)
-                && !fan_outs.iter().any(|fan_out| fan_out.flow == **it)
+        let mut above = flows().filter(|above| {
+            (above.table == 0 && above.priority > flow.priority)
+                && region.is_covered_by(&above.matches)
+                && !fan_outs.iter().any(|fan_out| fan_out.flow == **above)
         });
         findings.extend(above.next().map(|by| Finding::Shadowed {
             flow: flow.clone(),
@@ -204,8 +226,8 @@ pub(super) fn shadowed(
     findings
 }
 
-/// Each measured frame reaches the source and no other router, whatever the flows look like. If another
-/// finding explains a difference, that is enough.
+/// Checks that each traced frame reaches the source and no other router. A difference that `findings` already explain
+/// is not reported again.
 pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Finding> {
     let explains = |finding: &Finding, frame| match finding {
         Finding::MissingFlow { flow } => is_steering(flow),
@@ -226,12 +248,12 @@ pub(super) fn receivers(lookups: &[Lookups], findings: &[Finding]) -> Vec<Findin
     };
     lookups
         .iter()
-        .filter(|it| !it.over_limit && (!it.source || it.routers > 1))
-        .filter(|it| !findings.iter().any(|finding| explains(finding, it.frame)))
-        .map(|it| Finding::WrongReceivers {
-            frame: it.frame,
-            is_seen: it.source,
-            followers: it.routers.saturating_sub(it.source.into()),
+        .filter(|cost| !cost.over_limit && (!cost.source || cost.routers > 1))
+        .filter(|cost| !findings.iter().any(|finding| explains(finding, cost.frame)))
+        .map(|cost| Finding::WrongReceivers {
+            frame: cost.frame,
+            is_seen: cost.source,
+            followers: cost.routers.saturating_sub(cost.source.into()),
         })
         .collect()
 }

@@ -11,10 +11,10 @@ use crate::{openflow::Cookie, steering::plan::COOKIE};
 /// vSwitch); a frame that goes through conntrack is translated anew behind it.
 pub const RESUBMIT_LIMIT: usize = 4_096;
 
-/// How a frame is translated.
+/// The parsed output of `ofproto/trace` for one frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Translation {
-    /// Lookups of the translation that has the most of them.
+    /// The highest number of flow table lookups in one translation. Conntrack starts a new translation.
     pub lookups: usize,
     /// Whether a translation ran into the limit, so that the rest of its actions was lost.
     pub over_limit: bool,
@@ -22,28 +22,28 @@ pub struct Translation {
     pub failures: Vec<String>,
     /// The bridges that the frame went through, each as often as it did.
     pub visits: Vec<Visit>,
-    /// The datapath's actions, one text a translation.
+    /// The datapath actions, as one string for each translation.
     pub datapath_actions: Vec<String>,
 }
 
-/// One way of a frame through the tables of a bridge.
+/// One pass of a frame through the flow tables of a bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Visit {
     /// The bridge.
     pub bridge: String,
-    /// 0 for the bridge that was asked, one more behind each patch port.
+    /// The number of patch ports between the traced bridge and this one.
     pub depth: usize,
-    /// The port that it came in by, as the flow of the first lookup names it.
+    /// The frame's ingress port, as the flow of the first lookup names it.
     pub in_port: Option<String>,
-    /// The flows that it took, in order.
+    /// The lookups in this bridge, in order.
     pub steps: Vec<Step>,
-    /// How often it was handed to ovn-controller, which learns bindings so.
+    /// The number of packet-ins to ovn-controller, which learns bindings from them.
     pub to_controller: usize,
-    /// Whether the limit was reached here.
+    /// Whether the resubmit limit was reached in this bridge.
     pub cut_off: bool,
 }
 
-/// One lookup.
+/// One lookup in a flow table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Step {
     /// The table.
@@ -56,22 +56,22 @@ pub struct Step {
     /// The flow's match, as it was printed.
     #[serde(rename = "match")]
     pub matched: String,
-    /// Its actions, as far as they were carried out.
+    /// The flow's actions, as far as they were carried out.
     pub actions: Vec<String>,
 }
 
-/// A bridge on the way to the current line.
+/// The parser's state for a bridge whose section of the trace has not ended yet.
 struct Open {
     visit: usize,
-    /// The column of the first lookup, the padding of its number aside: lines further left are of
-    /// the bridge before.
+    /// The text column of the first lookup, without the padding of its table number. Lines further left belong to an
+    /// outer bridge.
     content: Option<usize>,
-    /// The lookups, each with the column that its actions are in.
+    /// For each lookup, the text column of its actions.
     steps: Vec<Option<usize>>,
 }
 
 impl Translation {
-    /// Reads the output. Unknown lines are no lookups.
+    /// Parses the output of `ofproto/trace`. Unknown lines are skipped.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let mut translation = Self::default();
@@ -120,8 +120,8 @@ impl Translation {
         }
         translation.lookups = translation.lookups.max(lookups);
         let mut failures = translation.failures.iter();
-        translation.over_limit =
-            text.contains("resubmit actions <<<<") || failures.any(|it| it.contains("resubmits"));
+        translation.over_limit = text.contains("resubmit actions <<<<")
+            || failures.any(|failure| failure.contains("resubmits"));
         translation
     }
 
@@ -138,8 +138,8 @@ impl Translation {
         })
     }
 
-    /// Puts names in the place of port numbers. `ofproto/trace --names` does it too, and takes
-    /// seconds for it on a node with hundreds of ports.
+    /// Replaces port numbers by names. `ofproto/trace --names` does that too, but takes seconds on a node with hundreds
+    /// of ports.
     #[must_use]
     pub fn with_names(mut self, names: &PortNames, datapath: &DatapathPorts) -> Self {
         for visit in &mut self.visits {
@@ -169,7 +169,7 @@ impl Translation {
     }
 }
 
-/// The numbers that the datapath has for ports (`dpif/show`), which its actions are printed with.
+/// The port names by datapath port number (`dpif/show`). Datapath actions are printed with these numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatapathPorts(BTreeMap<String, String>);
 
@@ -187,7 +187,7 @@ impl DatapathPorts {
         Self(ports.collect())
     }
 
-    /// Actions with names for numbers.
+    /// Replaces the port numbers in datapath actions by names.
     fn name(&self, actions: &str) -> String {
         let mut depth = 0_usize;
         let parts = actions.split(|c: char| {
@@ -204,7 +204,7 @@ impl DatapathPorts {
 }
 
 impl Open {
-    /// Reads a line of a bridge; whether it is a lookup.
+    /// Parses one line of a bridge's section into `visit`, and returns whether the line is a lookup.
     fn line(&mut self, visit: &mut Visit, column: usize, text: &str) -> bool {
         if let Some(step) = lookup(text) {
             // Numbers are padded to two digits.
@@ -226,7 +226,7 @@ impl Open {
         };
         // The first action behind a lookup says which column that one's actions are in.
         last.get_or_insert(column);
-        let owner = self.steps.iter().rposition(|it| *it == Some(column));
+        let owner = self.steps.iter().rposition(|start| *start == Some(column));
         if let Some(step) = owner.and_then(|index| visit.steps.get_mut(index)) {
             step.actions.push(text.to_owned());
         }
@@ -243,7 +243,7 @@ fn heading(text: &str) -> Option<&str> {
     text.strip_prefix("bridge(\"")?.strip_suffix("\")")
 }
 
-/// `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab`, or `0. No match.`
+/// Parses a lookup line, such as `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab` or `0. No match.`
 fn lookup(text: &str) -> Option<Step> {
     let (table, rest) = text.split_once(". ")?;
     let mut step = Step {
@@ -264,6 +264,6 @@ fn lookup(text: &str) -> Option<Step> {
 
 fn in_port(matched: &str) -> Option<String> {
     let mut fields = matched.split(',');
-    let port = fields.find_map(|it| it.strip_prefix("in_port="))?;
+    let port = fields.find_map(|field| field.strip_prefix("in_port="))?;
     Some(port.trim_matches('"').to_owned())
 }

@@ -24,19 +24,19 @@ pub enum AddedCause {
     BindingTableGrows,
 }
 
-/// A cause of either list.
+/// Any cause that this version reports: a [`Cause`] or an [`AddedCause`].
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum AnyCause {
-    /// It comes first, since [`Cause`] reads every name.
+    /// A cause that was added later. This variant comes first, because [`Cause`] deserializes from every name.
     Added(AddedCause),
-    /// Or one that only a newer agent knows.
+    /// A released cause, or [`Cause::Unknown`] for a name that only a newer agent knows.
     Released(Cause),
 }
 
 impl AnyCause {
-    /// All that this version reports.
+    /// All causes that this version reports.
     pub fn all() -> impl Iterator<Item = Self> {
         let released = Cause::value_variants().iter().copied().map(Self::Released);
         released.chain(
@@ -47,7 +47,7 @@ impl AnyCause {
         )
     }
 
-    /// The URL of its section in docs/troubleshooting.md.
+    /// The URL of the cause's section in the troubleshooting page.
     #[must_use]
     pub fn runbook(self) -> String {
         format!("{RUNBOOK}#{self}")
@@ -60,7 +60,7 @@ impl AnyCause {
         }
     }
 
-    /// The reverse of [`Self::of`].
+    /// Splits the cause into the two fields that released structs store it in.
     pub(super) const fn split(self) -> (Cause, Option<AddedCause>) {
         match self {
             Self::Added(added) => (Cause::Unknown, Some(added)),
@@ -88,14 +88,14 @@ impl From<AddedCause> for AnyCause {
 }
 
 impl fmt::Display for AnyCause {
-    /// The same name as in JSON.
+    /// Writes the name that JSON has for the cause.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
 impl Finding {
-    /// Its cause, of either list.
+    /// The finding's cause, including the causes that [`Cause`] lacks.
     #[doc(hidden)]
     #[must_use]
     pub fn cause(&self) -> AnyCause {
@@ -103,7 +103,7 @@ impl Finding {
         AnyCause::of(self.diagnosis.cause, added)
     }
 
-    /// The same finding with this cause.
+    /// Sets the finding's cause.
     pub(crate) fn caused_by(mut self, cause: impl Into<AnyCause>) -> Self {
         let (released, added) = cause.into().split();
         self.diagnosis.cause = released;

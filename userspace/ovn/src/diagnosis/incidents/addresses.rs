@@ -21,15 +21,15 @@ use crate::{
 const LEARN_TIMEOUT_MS: u64 = 5_000;
 /// A MAC that answers for this many disputed addresses looks like a proxy.
 const PROXY_ADDRESSES: usize = 3;
-/// What the host's kernel is called.
+/// The name of the host's kernel in the list of those that have an old MAC.
 const HOST: &str = "the host";
 
-/// What shows that several hosts have one address.
+/// The evidence that several hosts have one address.
 #[derive(Clone, Copy)]
 enum Sign {
-    /// They reply to one request.
+    /// Several MACs reply to one request.
     TwoReplies,
-    /// The MAC of its frames changed at least so often, within so many seconds.
+    /// The minimum number of times that the address changed its MAC, and the time span in seconds.
     Changes((usize, u64)),
     /// The MAC in the source's row keeps changing.
     Row,
@@ -46,7 +46,7 @@ impl Inspection<'_> {
         };
         let disputes_by_mac = LazyCell::new(|| {
             let mut disputes = BTreeMap::<Mac, usize>::new();
-            for (_, neighbour) in here().filter(|(_, it)| it.is_disputed(now.at)) {
+            for (_, neighbour) in here().filter(|(_, neighbour)| neighbour.is_disputed(now.at)) {
                 for mac in neighbour.rivals(now.at) {
                     *disputes.entry(mac).or_default() += 1;
                 }
@@ -59,10 +59,10 @@ impl Inspection<'_> {
                 .own
                 .rival(neighbour, self.evidence.group.bridge_mac, now.at);
             match role {
-                Role::Node => found.extend(other.map(|it| self.taken(address, role, it))),
+                Role::Node => found.extend(other.map(|claim| self.taken(address, role, claim))),
                 Role::Host | Role::Nat => {
-                    let other = other.filter(|it| self.own.is_conflict(address, it.last));
-                    found.extend(other.map(|it| self.taken(address, role, it)));
+                    let other = other.filter(|claim| self.own.is_conflict(address, claim.last));
+                    found.extend(other.map(|claim| self.taken(address, role, claim)));
                 }
                 Role::NextHop | Role::Neighbor if neighbour.is_duplicate(now.at) => {
                     let macs = neighbour.duplicates();
@@ -99,7 +99,7 @@ impl Inspection<'_> {
         }
     }
 
-    /// Another host claims an address of this node.
+    /// Builds `node-address-taken`: another host claims an address of this node.
     fn taken(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
         let (own, mac) = (self.evidence.group.bridge_mac, other.mac);
         let frames: u64 = other.frames.iter().sum();
@@ -139,7 +139,7 @@ impl Inspection<'_> {
         })
     }
 
-    /// Several hosts have one address.
+    /// Builds `address-disputed`: several hosts have one address.
     fn disputed(
         &self,
         address: IpAddr,
@@ -177,13 +177,12 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what,
-            effect: match self.is_next_hop(address) {
-                true => format!(
+            effect: if self.is_next_hop(address) {
+                format!(
                     "whole networks send everything that is routed through {address} to the host that has sent last"
-                ),
-                false => {
-                    format!("traffic of pods to {address} goes to the host that has sent last")
-                }
+                )
+            } else {
+                format!("traffic of pods to {address} goes to the host that has sent last")
             },
             advice,
             ..self.about(Cause::AddressDisputed, address)
@@ -194,7 +193,7 @@ impl Inspection<'_> {
         })
     }
 
-    /// The neighbour has another MAC, and routers have not learnt it.
+    /// Builds `old-mac`, if the neighbour has a new MAC that routers, the host or its Node object lack.
     fn old_mac(
         &self,
         address: IpAddr,
@@ -218,17 +217,17 @@ impl Inspection<'_> {
             (self.evidence.node_mac(address), "its Node object"),
         ]
         .into_iter();
-        let beside = beside.filter_map(|(it, name)| Some((it?, name)));
-        let beside: Vec<_> = beside.filter(|(it, _)| is_old(*it)).collect();
-        // The source also receives frames of ports that no program counts: what it learnt later wins.
-        let learnt_ms = bindings.and_then(|it| it.source_learnt(address));
+        let beside = beside.filter_map(|(known, name)| Some((known?, name)));
+        let beside: Vec<_> = beside.filter(|(known, _)| is_old(*known)).collect();
+        // The source also receives frames from ports that no eBPF program counts, so a later row overrides the claim.
+        let learnt_ms = bindings.and_then(|rows| rows.source_learnt(address));
         if learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000) {
             return None;
         }
         let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
         let mut routers = routers.unwrap_or_default();
         let with_row = routers.len();
-        routers.retain(|(_, it)| is_old(*it));
+        routers.retain(|(_, known)| is_old(*known));
         let (effect, advice) = match (routers.is_empty(), beside.first()) {
             (false, _) if self.is_next_hop(address) => (
                 format!("these networks are cut off from everything that is routed through {address}"),
@@ -272,7 +271,7 @@ impl Inspection<'_> {
         let refused = self
             .evidence
             .mirror
-            .and_then(|it| it.refuses(address, self.now));
+            .and_then(|mirror| mirror.refuses(address, self.now));
         let manual = format!(
             "have the host announce its address ({}), or delete the MAC_Binding rows of {address}",
             advice::announce_command(address)

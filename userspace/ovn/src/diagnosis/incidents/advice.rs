@@ -1,4 +1,4 @@
-//! Advice about addresses, for their family and for what their MACs show.
+//! Advice texts that depend on the address family and on the kind of MAC.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -12,7 +12,8 @@ pub(super) fn announce_command(address: IpAddr) -> String {
     }
 }
 
-/// What to do about an address that these MACs claim. `proxy` is one of them that claims so many addresses.
+/// The advice for an address that several MACs claim. `proxy` is a MAC among them that claims many addresses, with
+/// their number.
 pub(super) fn for_dispute(
     address: IpAddr,
     macs: &BTreeSet<Mac>,
@@ -46,7 +47,7 @@ pub(super) fn for_dispute(
     )
 }
 
-/// Whether the MACs are a vendor's, and within the range of a card with four ports.
+/// Whether the MACs are globally unique and as close together as those of a network card with four ports.
 fn are_ports_of_one_card(macs: &BTreeSet<Mac>) -> bool {
     let number = |Mac([a, b, c, d, e, f]): Mac| u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
     macs.first().zip(macs.last()).is_some_and(|(first, last)| {

@@ -17,20 +17,20 @@ use crate::{
 
 const ALWAYS_LEARN: &str = "always_learn_from_arp_request";
 const AGE_THRESHOLD: &str = "mac_binding_age_threshold";
-/// So many rows of routers with such an option are an incident. OVN itself has no limit.
+/// Number of rows from which routers with a wrong option are an incident. OVN itself has no limit.
 const MANY_ROWS: usize = 1_000;
 
-/// How many rows the routers have.
+/// The number of `MAC_Binding` rows of each gateway router.
 #[derive(Clone, Debug, Default)]
 pub struct RowCounts {
-    /// By external port.
+    /// The number of rows, by the router's external port.
     pub by_port: BTreeMap<Arc<str>, usize>,
     /// Whether some routers' rows are not read, since there would be too many.
     pub is_partial: bool,
 }
 
 impl RowCounts {
-    /// The rows of a router.
+    /// The number of rows of a router.
     #[must_use]
     pub fn of(&self, router: &GatewayRouter) -> usize {
         self.by_port
@@ -43,7 +43,7 @@ impl RowCounts {
 /// The routers of one bridge whose options differ from OVN-Kubernetes' so that they collect rows.
 #[derive(Clone, Debug, Default)]
 pub struct BindingGrowth {
-    /// By option. An option that no router has wrong is left out.
+    /// The names of the routers that have an option wrong, by option. No set is empty.
     routers: BTreeMap<WrongOption, BTreeSet<Arc<str>>>,
 }
 
@@ -54,7 +54,7 @@ enum WrongOption {
 }
 
 impl BindingGrowth {
-    /// Reads the options of a group's routers.
+    /// Finds the routers of a group whose options let rows accumulate.
     #[must_use]
     pub fn of(group: &BridgeGroup, rows: &Rows) -> Self {
         // OVN's default is true, and it takes any other text than `false` for that.
@@ -97,7 +97,7 @@ impl BindingGrowth {
             .collect()
     }
 
-    /// A finding for each wrong option whose routers have many rows. With right options, no row is counted.
+    /// A finding for each wrong option whose routers have many rows. `count` is called only if an option is wrong.
     #[must_use]
     pub fn findings(&self, group: &BridgeGroup, count: impl FnOnce() -> RowCounts) -> Vec<Finding> {
         if self.routers.is_empty() {
@@ -178,7 +178,7 @@ mod tests {
         model::topology::{Incumbents, build},
     };
 
-    /// The findings on a node with 20 UDNs, whose routers have this option and so many rows each.
+    /// The findings on a node with 20 UDNs, whose routers have `option` set to `value`, and `rows_each` rows each.
     fn found(option: &str, value: Option<&str>, rows_each: usize) -> Vec<Finding> {
         let udns =
             (0..20).map(|number| Network::user_defined(&format!("net{number}"), 10 + number));

@@ -1,5 +1,4 @@
-//! Views of the routers' MAC bindings: of a mirror's rows, or of a read-only copy. Both are the same kind of table, and
-//! are read by the same rules.
+//! Read access to the routers' MAC bindings, from a mirror's table or from a read-only copy of the same type.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,11 +14,11 @@ use crate::{
     steering::redirect::Redirect,
 };
 
-/// Rows of `MAC_Binding` by address. Whoever fills it bounds it.
+/// Rows of `MAC_Binding` by IP address. The caller limits how many it adds.
 #[derive(Clone, Debug, Default)]
 pub struct BindingTable {
     table: Table,
-    /// The external ports of which all rows are here.
+    /// The routers' external ports for which the table has all rows.
     pub ports: BTreeSet<Arc<str>>,
 }
 
@@ -35,7 +34,7 @@ impl BindingTable {
         table
     }
 
-    /// Adds or replaces a row. One without a readable MAC is no binding.
+    /// Adds or replaces a row. A row without a readable MAC is removed instead.
     pub fn upsert(&mut self, row: BindingRow) {
         match row.mac {
             Some(_) => self.table.upsert(&row),
@@ -43,7 +42,7 @@ impl BindingTable {
         }
     }
 
-    /// Removes a row, if it is here.
+    /// Removes a row, if the table has it.
     pub fn remove(&mut self, uuid: Uuid) {
         self.table.remove(uuid);
     }
@@ -54,7 +53,7 @@ impl BindingTable {
         self.table.len()
     }
 
-    /// How many addresses they are for.
+    /// The number of distinct IP addresses in the rows.
     #[must_use]
     pub fn addresses(&self) -> usize {
         self.table.ips().count()
@@ -75,7 +74,7 @@ impl BindingTable {
         Some(mac)
     }
 
-    /// The bindings of a group's routers; `None` unless its source's rows are here.
+    /// The bindings of a group's routers; `None` unless the table has the source router's rows.
     #[must_use]
     pub fn of_group<'a>(&'a self, group: &'a BridgeGroup) -> Option<Bindings<'a>> {
         let has_source = self.ports.contains(&group.source.external_port);
@@ -121,14 +120,14 @@ impl<'a> Bindings<'a> {
         }
     }
 
-    /// The same with the bridge's redirects, which deliver packets that routers send to an old MAC.
+    /// Adds the bridge's redirects, which deliver the packets that routers send to an old MAC.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_redirects(self, redirects: &'a [Redirect]) -> Self {
         Self { redirects, ..self }
     }
 
-    /// How many of the routers' rows are not read, since there would be too many.
+    /// The number of routers whose rows are not read, because the table would grow too large.
     #[must_use]
     pub fn routers_not_read(self) -> usize {
         let Origin::Table(table, group) = self.origin else {
@@ -148,7 +147,7 @@ impl<'a> Bindings<'a> {
         }
     }
 
-    /// A lookup by address. It is made once for many addresses, since that takes a pass over the routers.
+    /// Builds a lookup by address. This takes a pass over the routers, so build it once for many addresses.
     pub(super) fn index(self) -> BindingIndex<'a> {
         let rows = match self.origin {
             Origin::Mirror(mirror) => mirror.router_rows(),
@@ -202,7 +201,7 @@ impl<'a> BindingIndex<'a> {
         macs
     }
 
-    /// When the source last learnt an address, ms since the epoch.
+    /// When the source router last learnt an address, in ms since the epoch.
     pub(super) fn source_learnt(&self, address: IpAddr) -> Option<i64> {
         self.rows.of_source(address).map(|(_, timestamp)| timestamp)
     }

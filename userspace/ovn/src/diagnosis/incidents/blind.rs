@@ -1,4 +1,4 @@
-//! Uplinks whose traffic the eBPF program does not see whole. A missing answer is no evidence there.
+//! Uplinks on which the eBPF program does not see all traffic. There, a missing answer is no evidence of a fault.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ pub enum BlindSpot {
 }
 
 impl BlindSpot {
-    /// The one that the databases show.
+    /// The blind spot of a group's uplink, if the Open vSwitch database shows one.
     #[must_use]
     pub fn of(topology: &Topology, group: &BridgeGroup) -> Option<Self> {
         match group.counted_interfaces().count() {
@@ -27,7 +27,7 @@ impl BlindSpot {
         }
     }
 
-    /// Whether it also hides replies to ARP requests and NS.
+    /// Whether the blind spot also hides ARP replies and NAs, and not only the answers to TCP SYNs and pings.
     #[must_use]
     pub const fn hides_replies(self) -> bool {
         !matches!(self, Self::Bond)

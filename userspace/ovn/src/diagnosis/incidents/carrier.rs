@@ -14,14 +14,14 @@ use crate::{
     model::topology::BridgeGroup,
 };
 
-/// A carrier that is back sooner is no incident, ms. It takes two readings.
+/// Minimum time without a carrier for an incident, in ms. The loss must show in two readings.
 const MIN_DOWN_MS: u64 = 1_000;
-/// So many losses within [`FLAP_MS`] are an incident, however short they are.
+/// Number of carrier losses within [`FLAP_MS`] that is an incident, however short each loss is.
 const MIN_FLAPS: u64 = 3;
 const FLAP_MS: u64 = 10_000;
 /// A switch port without an edge setting forwards only after twice the delay of spanning tree (IEEE 802.1D: 15 s), ms.
 const BLOCKING_MS: u64 = 35_000;
-/// What an uplink without a carrier causes.
+/// The incidents that a lost carrier causes, and that `no-carrier` replaces.
 const EFFECTS: [AnyCause; 5] = [
     AnyCause::Released(Cause::NoAnswer),
     AnyCause::Released(Cause::SilentHost),
@@ -30,38 +30,39 @@ const EFFECTS: [AnyCause; 5] = [
     AnyCause::Added(AddedCause::BfdDown),
 ];
 
-/// An interface of the uplink at one reading.
+/// The carrier state of one interface of the uplink, at one reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkState {
-    /// Whether it is up and has a carrier.
+    /// Whether the interface is up and has a carrier.
     pub has_carrier: bool,
-    /// How often it has lost its carrier so far.
+    /// The kernel's count of the interface's carrier losses.
     pub losses: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// No interface has had a carrier since then.
+    /// No interface has had a carrier since this time.
     Down(Millis),
-    /// It had a carrier again at this reading, and nothing has come in since.
+    /// The carrier was back at this time, and no frame has come in since.
     Back(Millis),
-    /// Frames have come in again since then.
+    /// Frames have come in again since this time.
     Working(Millis),
 }
 
-/// The carrier of one uplink over time. A bond has one while a member does.
+/// The carrier of one uplink over time. A bond has a carrier while any member has one.
 #[derive(Clone, Debug, Default)]
 pub struct Carrier {
     links: BTreeMap<Arc<str>, LinkState>,
     read_at: Millis,
-    /// `None` if it was not lost lately.
+    /// `None` if the carrier was not lost lately.
     state: Option<State>,
     /// The readings of the last [`FLAP_MS`] that found new losses, with their number.
     losses: VecDeque<(Millis, u64)>,
 }
 
 impl Carrier {
-    /// Takes the uplink's interfaces, none if one of them is unknown, and when a frame last came in by them.
+    /// Updates the state from the uplink's interfaces (empty if one is unknown) and the time of the last incoming
+    /// frame.
     ///
     /// Returns whether the requests and attempts so far may have been lost for want of a carrier, so that they say
     /// nothing of a neighbour.
@@ -85,7 +86,7 @@ impl Carrier {
             _ if losses > 0 => State::Back(now),
             Some(State::Back(since)) if last_frame >= Some(since) => State::Working(now),
             Some(State::Back(since)) if now.since(since) >= BLOCKING_MS => {
-                // What has had no answer all this time is not the carrier's fault.
+                // After this long, unanswered requests are no longer blamed on the carrier.
                 self.state = None;
                 return false;
             }
@@ -105,8 +106,8 @@ impl Carrier {
         changes.min().unwrap_or(0).into()
     }
 
-    /// Replaces the findings that a lost carrier explains by its own. Without `sees_requests`, the evidence of
-    /// `no-answer` is the packets that routers have buffered, which outlast the loss.
+    /// Replaces the findings that a lost carrier explains by one `no-carrier` finding. If `sees_requests` is false,
+    /// `no-answer` rests on packets that routers have buffered, so it stays hidden until those time out.
     pub fn explain(
         &self,
         group: &BridgeGroup,

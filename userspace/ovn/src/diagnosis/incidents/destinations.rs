@@ -1,7 +1,7 @@
 //! Which unanswered TCP SYNs and echo requests are evidence of a silent host.
 //!
-//! A firewall drops some ports and some senders, and answers ARP; so does a switch for a host that has stopped. What
-//! tells them apart is whether the same attempt had an answer before.
+//! A firewall drops some ports and some senders, and answers ARP; so does a switch for a host that has stopped. The two
+//! differ only in whether the same port answered the same sender before.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -12,41 +12,42 @@ use crate::{
     model::gateway::{Gateway, Role},
 };
 
-/// An answer may cross an attempt by this long, ms.
+/// An answer within this time after an attempt may have been sent before the attempt, in ms.
 const CROSSING_MS: u64 = 1_000;
 
-/// An address that this node has sent attempts to, as the eBPF program has counted them.
+/// The TCP SYNs and echo requests (attempts) that this node has sent to one address, as counted by the eBPF program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Destination {
-    /// All since its last packet: none if the last one has an answer.
+    /// All attempts since the last packet from the address. The count is 0 if the last attempt was answered.
     pub all: Attempts,
-    /// Those for a port or an echo that has answered this sender before: their number, the first and the last.
+    /// The attempts for a port or an echo that has answered this sender before: their number, and the times of the
+    /// first and the last.
     pub expected: (u64, Millis, Millis),
-    /// Whether echo requests are among all.
+    /// Whether any of the attempts in `all` is an echo request.
     pub has_echoes: bool,
 }
 
-/// The destinations of one uplink, of which the program keeps a bounded number.
+/// The attempts on one uplink, by destination. The eBPF program keeps a bounded number of destinations.
 #[derive(Clone, Debug, Default)]
 pub struct Destinations {
     read: Vec<Destination>,
-    /// When the uplink's carrier was last in doubt, and what had been counted by then.
+    /// When the uplink last lacked a carrier, and the attempts that had been counted by then.
     ignored: (Millis, BTreeMap<IpAddr, Destination>),
 }
 
 impl Destinations {
-    /// Takes a reading.
+    /// Replaces the destinations by a new reading of the eBPF maps.
     pub fn read(&mut self, destinations: Vec<Destination>) {
         self.read = destinations;
     }
 
-    /// Leaves out all attempts so far from now on.
+    /// Excludes the attempts until `now` from all later evidence.
     pub fn ignore_until(&mut self, now: Millis) {
         let counted = self.read.iter().map(|read| (read.all.address, *read));
         self.ignored = (now, counted.collect());
     }
 
-    /// When the last attempt left that has an answer.
+    /// The time of the latest attempt that was answered.
     #[must_use]
     pub fn last_answered(&self) -> Option<Millis> {
         self.answered().map(|attempts| attempts.last).max()
@@ -75,10 +76,10 @@ impl Destinations {
             let expected = self.clipped(read.expected(), before.map(Destination::expected));
             let all = self.clipped(read.all, before.map(|before| before.all));
             let others = all.filter(|_| {
-                // Its next hop is judged by that one's requests.
+                // For a remote address, the requests for its next hop are checked later.
                 role == Role::Remote
                     || requests.is_some_and(|requests| requests.is_unanswered(address, now))
-                    // Of a host that has never sent a packet, no filter is known. Most hosts answer a ping.
+                    // Most hosts answer a ping, and no firewall is known for a host that has never sent a packet.
                     || (read.has_echoes && !read.all.has_answered)
             });
             let others = others.map(|attempts| Attempts {
@@ -110,7 +111,7 @@ impl Destinations {
         forwarded
     }
 
-    /// Attempts without the ignored ones, of which `before` has the number.
+    /// `attempts` minus those in `before`, which were sent without a carrier; `None` if none remains.
     fn clipped(&self, attempts: Attempts, before: Option<Attempts>) -> Option<Attempts> {
         let since = self.ignored.0;
         let before = before.filter(|before| before.first == attempts.first);

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use super::AddedCause;
 use crate::ids::Mac;
 
-/// The page that the alert rules link to as well.
+/// The troubleshooting page, which the alert rules link to as well.
 pub(super) const RUNBOOK: &str =
     "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md";
 
-/// What is wrong.
+/// The cause of an incident.
 #[derive(
     Clone,
     Copy,
@@ -70,7 +70,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The URL of its section in docs/troubleshooting.md.
+    /// The URL of the cause's section in the troubleshooting page.
     #[must_use]
     pub fn runbook(self) -> String {
         format!("{RUNBOOK}#{self}")
@@ -78,31 +78,31 @@ impl Cause {
 }
 
 impl fmt::Display for Cause {
-    /// The same name as in JSON.
+    /// Writes the name that JSON has for the cause.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
-/// What was found at one moment.
+/// The description of one fault, for people.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Diagnosis {
-    /// What is wrong.
+    /// The cause of the fault.
     pub cause: Cause,
-    /// The bridge; `None` if it is the whole node.
+    /// The affected bridge; `None` if the fault concerns the whole node.
     pub bridge: Option<Arc<str>>,
-    /// What it is about: an address, a router, a table. With cause and bridge it identifies an incident.
+    /// The affected address, router or table. Cause, bridge and subject together identify an incident.
     pub subject: String,
-    /// What is wrong, with all names.
+    /// A sentence that says what is wrong.
     pub what: String,
-    /// What it does to pods.
+    /// A sentence that says how pods are affected.
     pub effect: String,
-    /// What to do.
+    /// A sentence that says how to repair the fault.
     pub advice: String,
 }
 
-/// The numbers and names of a [`Diagnosis`], for programs. Those that do not apply to its cause are left out.
+/// The numbers and names of a [`Diagnosis`], for programs. Fields that do not apply to the cause are left out of JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -111,7 +111,7 @@ pub struct Figures {
     pub count: u64,
     /// What is counted, such as `requests` or `entries`.
     pub unit: String,
-    /// Within how many seconds.
+    /// The time in which `count` was reached, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
     /// The limit: a table's size, a meter's rate in packets a second, or the number of all routers.
@@ -143,9 +143,9 @@ impl Figures {
 /// A diagnosis with its figures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// In words.
+    /// The description for people.
     pub diagnosis: Diagnosis,
-    /// In numbers; `None` if there is nothing to count.
+    /// The numbers for programs; `None` if there is nothing to count.
     pub figures: Option<Figures>,
 }
 

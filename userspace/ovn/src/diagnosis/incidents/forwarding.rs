@@ -8,29 +8,29 @@ use std::{
 use super::{NeighborTable, limits::FULL};
 use crate::{base::time::Millis, ids::Mac};
 
-/// An address goes back and forth if it is at two ports in so many reads. After one move, it is in two at most.
+/// Number of FDB reads that must show a MAC at two ports for `mac-moves`. A single move shows in two at most.
 const READS: usize = 3;
-/// Between two such reads.
+/// Maximum time between two FDB reads that count for the same series of moves, in ms.
 const MOVE_TIMEOUT_MS: u64 = 8_000;
-/// How many moving and how many missing addresses are kept.
+/// Maximum number of moving MACs, and of missing MACs, that are tracked.
 const MAX_TRACKED: usize = 64;
 
 /// A VLAN ID, 0 for none, and a MAC address.
 pub type FdbKey = (u16, Mac);
 
-/// The table as ovs-vswitchd reports it (`fdb/stats-show` and `fdb/show`, ovs-vswitchd(8)).
+/// A bridge's forwarding table (FDB) as `fdb/stats-show` and `fdb/show` report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FdbSnapshot {
-    /// Its entries.
+    /// The number of entries.
     pub entries: u64,
-    /// How many it has room for.
+    /// The maximum number of entries.
     pub most: u64,
-    /// The port of each address; `None` if the table was not listed.
+    /// The port of each MAC; `None` if the table was too large to be listed.
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
 }
 
 impl FdbSnapshot {
-    /// Whether so much of it is in use that this is an incident.
+    /// Whether the table is full enough for an incident.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {
@@ -38,31 +38,31 @@ impl FdbSnapshot {
     }
 }
 
-/// The table over time.
+/// A bridge's forwarding table over time: which MACs move between ports, and which are never learnt.
 #[derive(Clone, Debug, Default)]
 pub struct Forwarding {
     last: FdbSnapshot,
     /// Whether the ports in `last` are as new as its size.
     is_listed: bool,
-    /// Those that were seen and not learnt: since which list, and whether they have sent since then, at this list
-    /// and at the one before.
+    /// The MACs that have sent frames and are not in the table. Each has the time at which it was first missing, and
+    /// whether it had sent since then, as of the last listing and of the one before.
     missing: BTreeMap<FdbKey, (Millis, [bool; 2])>,
     moving: BTreeMap<FdbKey, Moves>,
 }
 
-/// What is known of an address that moved.
+/// The moves of one MAC between ports.
 #[derive(Clone, Debug, Default)]
 struct Moves {
     ports: BTreeSet<Arc<str>>,
-    /// At how many reads it had moved, and at which one last.
+    /// The number of FDB reads that showed a move.
     reads: usize,
     last: Millis,
-    /// When it had been seen at two ports by then.
+    /// The latest time at which the eBPF programs saw the MAC at two ports.
     heard: Millis,
 }
 
 impl Forwarding {
-    /// Takes the next snapshot of the table, and what hosts have sent meanwhile.
+    /// Compares the next snapshot of the table with the last one, and with the frames that hosts have sent.
     pub fn take(&mut self, mut snapshot: FdbSnapshot, neighbors: &NeighborTable, now: Millis) {
         self.moving
             .retain(|_, moves| now.since(moves.last) <= MOVE_TIMEOUT_MS);
@@ -88,7 +88,7 @@ impl Forwarding {
                     let (since, [had_sent, _]) = known.copied().unwrap_or((now, [false; 2]));
                     let (_, [has_sent, _]) =
                         (missing.entry(key)).or_insert((since, [false, had_sent]));
-                    // A table that was emptied has it again when it sends.
+                    // After a flush of the table, a MAC is missing until its next frame.
                     *has_sent |= last > since;
                 }
             }
@@ -105,7 +105,7 @@ impl Forwarding {
         self.last = snapshot;
     }
 
-    /// Notes that an address is at both ports.
+    /// Records that a MAC was seen at both ports.
     fn moves(&mut self, key: FdbKey, ports: [&Arc<str>; 2], now: Millis) {
         if self.moving.len() < MAX_TRACKED || self.moving.contains_key(&key) {
             let moves = self.moving.entry(key).or_default();
@@ -115,7 +115,7 @@ impl Forwarding {
         }
     }
 
-    /// The entries, and how many there is room for.
+    /// The number of entries, and the maximum.
     #[must_use]
     pub const fn size(&self) -> (u64, u64) {
         (self.last.entries, self.last.most)
@@ -140,20 +140,20 @@ impl Forwarding {
         counts.into_iter().max_by_key(|(_, count)| *count)
     }
 
-    /// The port of an address.
+    /// The port on which the bridge has learnt a MAC.
     #[must_use]
     pub fn port(&self, key: FdbKey) -> Option<&Arc<str>> {
         self.last.ports.as_ref()?.get(&key)
     }
 
-    /// The addresses that were missing, have sent since, and are missing still: also in the next list, since the
-    /// neighbor table may be newer than a list.
+    /// The MACs that the bridge does not learn: they were missing, have sent a frame since, and are missing in two more
+    /// listings. Two, because the frame may be newer than the first of them.
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
         let missing = (self.missing.iter()).filter(|(_, (_, [_, had_sent]))| *had_sent);
         missing.map(|(key, _)| *key)
     }
 
-    /// The addresses that go back and forth between ports.
+    /// The MACs that go back and forth between ports, with these ports.
     pub fn moving(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
         let moving = self.moving.iter();
         let moving = moving.filter(|(_, moves)| moves.reads >= READS);
@@ -311,7 +311,7 @@ mod tests {
     fn a_host_that_sends_while_it_is_missing_is_not_learnt() {
         let mut table = Forwarding::default();
         let mut not_learnt = |port, heard: u64, now: u64| {
-            let neighbors = table_of(&[ONE, OTHER].map(|it| (it, "eth1", heard)));
+            let neighbors = table_of(&[ONE, OTHER].map(|key| (key, "eth1", heard)));
             table.take(snapshot(port), &neighbors, Millis(now * 1_000));
             table.not_learnt().collect::<Vec<_>>()
         };

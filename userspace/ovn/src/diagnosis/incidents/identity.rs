@@ -19,9 +19,11 @@ use crate::{
     },
 };
 
-/// A starting ovnkube-node takes this long to bring the routers and the Node object into line with the host, ms.
+/// Time that a starting ovnkube-node may take to give the routers and the Node object the host's MAC and addresses, in
+/// ms.
 const AGREEMENT_TIMEOUT_MS: u64 = 10_000;
-/// A host with this node's MAC counts as there for so long after its last frame: an idle one seldom sends ARP, ms.
+/// How long after its last frame a host with this node's MAC still counts as present, in ms. An idle host seldom sends
+/// ARP.
 const CLONE_TIMEOUT_MS: u64 = 60_000;
 
 /// What a Node or `UplinkState` object says of a node on one bridge's network.
@@ -77,7 +79,7 @@ impl NodeObjects {
         Self { own, others }
     }
 
-    /// A MAC in a sentence, with the name of the other node that has it.
+    /// Formats a MAC for a message, with the node's name if another node has that MAC.
     pub(super) fn named(&self, mac: Mac) -> String {
         match self.others.iter().find(|node| node.mac == mac) {
             Some(node) => format!("{mac} (node {})", node.name),
@@ -86,14 +88,15 @@ impl NodeObjects {
     }
 }
 
-/// A way in which the host, a router or the Node object differs from the source.
+/// A MAC or address in which the host, a router or the Node object differs from the source router.
 pub(super) struct Disagreement {
     what: String,
     effect: &'static str,
     mac: Option<Mac>,
 }
 
-/// All of them, the gravest first.
+/// All differences between the source router and the host, the other routers and the Node object, the most harmful
+/// first.
 pub(super) fn disagreements(
     group: &BridgeGroup,
     gateway: &Gateway,
@@ -117,7 +120,7 @@ pub(super) fn disagreements(
         effect: "these routers drop packets that are sent to the node's MAC",
         mac: Some(mac),
     }));
-    // Without any address of a family, the host or the object says nothing of it.
+    // A host or Node object without any address of a family is not compared for that family.
     let instead = |addresses: &[IpAddr]| {
         let missing = group.node_addresses.iter();
         let missing = missing.filter(|own| !addresses.contains(own));

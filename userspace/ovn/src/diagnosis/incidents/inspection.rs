@@ -26,26 +26,26 @@ use crate::{
     },
 };
 
-/// More findings with one cause are one incident.
+/// More findings than this with the same cause are merged into one incident.
 pub(super) const MANY: usize = 8;
 
-/// What is known of one bridge.
+/// References to the data that was collected for one bridge.
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence<'a> {
-    /// Its gateway routers.
+    /// The bridge's gateway routers.
     pub group: &'a BridgeGroup,
-    /// What hosts claim.
+    /// The MACs that claim each address on the wire.
     pub book: &'a NeighborTable,
     /// The routers' bindings and requests; `None` if nothing is mirrored.
     pub mirror: Option<&'a Mirror>,
-    /// The external ports of the gateway routers that a frame for all of them misses, since Open vSwitch gives up
-    /// on the way.
+    /// The external ports of the routers that a fanned-out frame does not reach, because Open vSwitch stops at its
+    /// resubmit limit.
     pub missed: &'a [Arc<str>],
     /// The bridge's forwarding table.
     pub forwarding: &'a Forwarding,
     /// The neighbour table of the host's kernel.
     pub host: &'a BTreeMap<IpAddr, Mac>,
-    /// What the Node objects say; `None` if they are not known.
+    /// The other nodes' addresses and MACs, from their Node objects; `None` if those are not read.
     pub nodes: Option<&'a BridgeBindings>,
 }
 
@@ -58,7 +58,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// The network of a gateway router, by its external port.
+    /// Names the network of the router with this external port, for a message.
     #[must_use]
     pub fn network(&self, port: &str) -> Arc<str> {
         let mut routers = self.group.routers();
@@ -73,26 +73,26 @@ impl Evidence<'_> {
 /// What the agent does on a bridge. Advice depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AgentMode {
-    /// Its gates are off.
+    /// The agent only observes.
     #[default]
     Observing,
-    /// It steers and mirrors.
+    /// The agent steers and mirrors.
     Steering {
         /// Whether `--scan-limit` is on.
         limits_scans: bool,
     },
-    /// `neighsteer pause` has stopped it.
+    /// `neighsteer pause` has stopped the steering.
     Paused,
-    /// It leaves the bridge to another program that steers it.
+    /// Another program steers the bridge, so the agent leaves it alone.
     StandingDown,
 }
 
-/// The [`Evidence`] of a bridge, with what is needed to judge it.
+/// All inputs from which the findings of one bridge are computed.
 #[derive(Clone, Copy, Debug)]
 pub struct Inspection<'a> {
-    /// What was read.
+    /// The data that was collected for the bridge.
     pub evidence: Evidence<'a>,
-    /// What OVN accepts, and which addresses are this node's.
+    /// The model of the gateway routers: which frames they learn from, and which addresses are this node's.
     pub gateway: &'a Gateway,
     /// The routers' MAC bindings; `None` while they are not known.
     pub bindings: Option<Bindings<'a>>,
@@ -102,11 +102,11 @@ pub struct Inspection<'a> {
     pub attempts: &'a [Attempts],
     /// The other hosts that claim this node's VIPs and EgressIPs.
     pub own: &'a OwnAddresses,
-    /// What the agent does.
+    /// Whether the agent steers this bridge.
     pub mode: AgentMode,
-    /// When the agent or ovs-vswitchd last stalled. That routers learnt nothing before then is no evidence.
+    /// When the agent or ovs-vswitchd last stalled. Rows that routers failed to learn before that time are no evidence.
     pub stalled: Millis,
-    /// This instant.
+    /// The current time.
     pub now: Now,
 }
 
@@ -124,12 +124,15 @@ impl Inspection<'_> {
         self.identity(&mut found);
         found.extend(self.mirror_full());
         found.sort_by_key(Finding::cause);
-        // A next hop concerns all pods that leave by it: nothing hides it.
-        let (mut hops, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| {
-            let address = it.diagnosis.subject.parse();
+        // A next hop affects all pods that send through it, so its findings are never merged.
+        let (mut hops, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|finding| {
+            let address = finding.diagnosis.subject.parse();
             address.is_ok_and(|address| self.is_next_hop(address))
         });
-        for figures in hops.iter_mut().filter_map(|it| it.figures.as_mut()) {
+        for figures in hops
+            .iter_mut()
+            .filter_map(|finding| finding.figures.as_mut())
+        {
             figures.is_next_hop = true;
         }
         let by_cause = others.chunk_by(|one, other| one.cause() == other.cause());
@@ -137,7 +140,7 @@ impl Inspection<'_> {
         hops
     }
 
-    /// A diagnosis of this bridge, without its sentences.
+    /// A diagnosis for this bridge with empty texts, for the caller to fill in.
     pub(super) fn about(&self, cause: Cause, subject: impl ToString) -> Diagnosis {
         Diagnosis {
             cause,
@@ -159,11 +162,12 @@ impl Inspection<'_> {
         self.gateway.role(address) == Role::NextHop
     }
 
-    /// An address as the subject of a sentence.
+    /// Formats an address for a message, with «the next hop» in front if it is one.
     pub(super) fn named(&self, address: IpAddr) -> String {
-        match self.is_next_hop(address) {
-            true => format!("the next hop {address}"),
-            false => address.to_string(),
+        if self.is_next_hop(address) {
+            format!("the next hop {address}")
+        } else {
+            address.to_string()
         }
     }
 
@@ -174,25 +178,26 @@ impl Inspection<'_> {
     ) -> Vec<String> {
         let ports: BTreeSet<_> = ports.into_iter().collect();
         let routers = self.evidence.group.routers();
-        let routers = routers.filter(|it| ports.contains(&it.external_port));
+        let routers = routers.filter(|router| ports.contains(&router.external_port));
         routers
-            .map(|it| network_name(it.network.as_deref()))
+            .map(|router| network_name(router.network.as_deref()))
             .collect()
     }
 
-    /// Whether `ms` have passed since an instant without a stall.
+    /// Whether `ms` milliseconds have passed since `since` and since the last stall.
     pub(super) fn has_lasted(&self, since: Millis, ms: u64) -> bool {
         self.now.at.since(since.max(self.stalled)) >= ms
     }
 }
 
-/// Many findings of one cause are one: hosts that forge addresses, or a switch that is down, would fill the log.
+/// Merges more than [`MANY`] findings of one cause into one. Forged addresses or a dead switch would fill the log
+/// otherwise.
 fn merged(findings: &[Finding]) -> Vec<Finding> {
     let Some(first) = findings.first().filter(|_| findings.len() > MANY) else {
         return findings.to_vec();
     };
     let count = findings.len();
-    let subjects = names(findings.iter().map(|it| &it.diagnosis.subject));
+    let subjects = names(findings.iter().map(|finding| &finding.diagnosis.subject));
     let diagnosis = Diagnosis {
         subject: "many".to_owned(),
         what: format!(

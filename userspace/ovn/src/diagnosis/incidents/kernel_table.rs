@@ -13,14 +13,14 @@ use super::{
 pub struct KernelTable {
     /// `IPv4` or `IPv6`.
     pub family: &'static str,
-    /// Its entries.
+    /// The number of entries.
     pub entries: u64,
-    /// How many it has room for (`gc_thresh3`).
+    /// The maximum number of entries (`gc_thresh3`).
     pub most: u64,
 }
 
 impl KernelTable {
-    /// The table, if it is nearly full.
+    /// A `kernel-table-full` finding, if the table is nearly full.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         let table = KernelTableUse {
@@ -32,12 +32,12 @@ impl KernelTable {
     }
 }
 
-/// A table, which all network namespaces share, with what fills it.
+/// A kernel neighbour table, which all network namespaces share, with a breakdown of its entries.
 #[derive(Clone, Debug)]
 pub struct KernelTableUse {
-    /// Its size.
+    /// The table's size and limit.
     pub table: KernelTable,
-    /// `None` if the entries were not listed.
+    /// The entries of the host's network namespace; `None` if they were not listed.
     pub host: Option<HostEntries>,
     /// How many new entries the kernel has refused lately.
     pub overflows: u64,
@@ -46,22 +46,23 @@ pub struct KernelTableUse {
 /// The entries in the host's network namespace.
 #[derive(Clone, Debug, Default)]
 pub struct HostEntries {
-    /// Those that count against the limit.
+    /// The number of entries that count against `gc_thresh3`.
     pub counted: u64,
-    /// Permanent and externally learnt ones, which do not. OVN-Kubernetes adds some for each network.
+    /// The number of permanent and externally learnt entries, which do not count. OVN-Kubernetes adds some for each
+    /// network.
     pub exempt: u64,
-    /// `None` if no entry counts.
+    /// The interface with the most counted entries; `None` if no entry counts.
     pub busiest: Option<BusiestInterface>,
 }
 
-/// The interface with most entries that count.
+/// The interface with the most entries that count against `gc_thresh3`.
 #[derive(Clone, Debug)]
 pub struct BusiestInterface {
-    /// Its name.
+    /// The interface's name.
     pub name: String,
-    /// Its entries.
+    /// The number of counted entries on the interface.
     pub entries: u64,
-    /// Those of them whose address has not answered.
+    /// The number of these entries that are incomplete or failed.
     pub unresolved: u64,
 }
 
@@ -77,7 +78,8 @@ impl KernelTableUse {
         host.map_or(0, |host| self.entries().saturating_sub(host.counted))
     }
 
-    /// The table, if it is nearly full or has overflowed. After a burst, the garbage collector may have made room again.
+    /// A `kernel-table-full` finding, if the table is nearly full or has overflowed. After a burst, the garbage
+    /// collector may have made room again.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         let (family, entries, limit) = (self.table.family, self.entries(), self.table.most);

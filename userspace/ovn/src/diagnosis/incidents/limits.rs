@@ -1,13 +1,13 @@
-//! Tables that are full, and limits that cut off.
+//! Findings about limits: `flood`, `lookup-limit`, `mirror-full`, and the faults of the FDB.
 
 use super::{
     AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection, Rate, finding::counted,
 };
 use crate::base::{text::names, time::Millis};
 
-/// So many ARP and NDP frames a second are a flood. Busy networks have some hundred.
+/// ARP and NDP frames a second from which `flood` is reported. Busy networks have a few hundred.
 const FLOOD: u64 = 1_000;
-/// The share of a table that may be in use, percent.
+/// Usage from which a table is reported as full, in percent.
 pub(super) const FULL: u64 = 90;
 /// After a stall, the FDB has caught up and was read again within this time, ms.
 const SETTLE_MS: u64 = 4_000;
@@ -69,7 +69,7 @@ impl Inspection<'_> {
                 "another program steers this bridge: `neighsteer audit` names the flow that still fans out"
             }
             AgentMode::Observing => {
-                "steer this bridge: start the agent with --enable-network-segmentation --disable-udn-arp-ndp-flood"
+                "steer this bridge: start the agent with --steer (in the chart, `steer: true`)"
             }
             AgentMode::Steering { .. } => {
                 "see `neighsteer status` for why the steering flows are missing"
@@ -90,7 +90,7 @@ impl Inspection<'_> {
         }))
     }
 
-    /// Faults of the bridge's FDB.
+    /// Adds the faults of the bridge's FDB: `forwarding-table-full`, `mac-moves` and `not-learnt`.
     pub(super) fn forwarding(&self, found: &mut Vec<Finding>) {
         let Evidence {
             group, forwarding, ..
@@ -172,7 +172,7 @@ impl Inspection<'_> {
 }
 
 impl AgentMode {
-    /// What to do if this node sends too many requests.
+    /// The advice for a node that sends too many ARP requests or NS.
     pub(super) const fn own_requests_advice(self) -> &'static str {
         match self {
             Self::Observing => {

@@ -1,4 +1,4 @@
-//! The neighbours as each side knows them.
+//! The list that `neighsteer neighbors` prints: each neighbour as the wire, the routers and the host know it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,27 +23,27 @@ pub struct Listed {
     pub vlan: u16,
     /// The address.
     pub address: IpAddr,
-    /// What it is beside a neighbour.
+    /// Whether the address is this node's, a next hop or another node's; `None` for any other host.
     #[serde(default, deserialize_with = "crate::base::lenient::or_default")]
     pub role: Option<Role>,
-    /// The MAC addresses that claim it, the last one first; empty if no frame of it was seen.
+    /// The MACs that claim the address, the latest first; empty if no frame was seen for the address.
     #[serde(default)]
     pub claims: Vec<ListedClaim>,
-    /// Whether several hosts claim it in turn.
+    /// Whether several hosts claim the address.
     pub is_disputed: bool,
-    /// The MAC that the source has for it.
+    /// The MAC in the source router's binding for the address.
     pub source: Option<Mac>,
-    /// The MAC that the host's kernel has for it.
+    /// The MAC in the host's neighbour table.
     pub host: Option<Mac>,
-    /// The MAC that its Node object has for it.
+    /// The MAC in the Node object that has the address.
     pub node: Option<Mac>,
-    /// The port by which the bridge sends to it.
+    /// The port on which the bridge has learnt the neighbour's MAC.
     pub port: Option<Arc<str>>,
-    /// How many gateway routers have the MAC that claimed it last, or else the source's.
+    /// The number of gateway routers that have the current MAC: that of the latest claim, or else the source router's.
     pub routers: usize,
-    /// How many have another one.
+    /// The number of gateway routers that have a different MAC for the address.
     pub others: usize,
-    /// The networks whose routers are resolving it now.
+    /// The networks whose routers have an unanswered request for the address.
     #[serde(default)]
     pub asked_by: Vec<Arc<str>>,
 }
@@ -52,11 +52,11 @@ pub struct Listed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// This node has it.
+    /// The address is one of this node's.
     ThisNode,
-    /// Routes of gateway routers lead through it.
+    /// The address is the next hop of a gateway router's route.
     NextHop,
-    /// Another node has it, as its Node object or OVN's databases say.
+    /// The address is another node's, according to its Node object or OVN's databases.
     Node,
 }
 
@@ -77,23 +77,23 @@ impl Role {
 pub struct ListedClaim {
     /// The MAC address.
     pub mac: Mac,
-    /// The port that its frames come in by; `None` if they come from this node.
+    /// The port by which the MAC's frames come in; `None` if they come from this node.
     pub port: Option<Arc<str>>,
-    /// ARP requests and solicitations.
+    /// The number of ARP requests and NS from this MAC.
     pub asked: u64,
-    /// Unicast replies.
+    /// The number of unicast ARP replies and NAs from this MAC.
     pub answered: u64,
-    /// Frames that announced the address to all.
+    /// The number of gratuitous ARP frames and unsolicited NAs from this MAC.
     pub announced: u64,
-    /// When the first one came, ms since the epoch.
+    /// The time of the first frame, in ms since the epoch.
     pub first_ms: i64,
-    /// When the last one came, ms since the epoch.
+    /// The time of the last frame, in ms since the epoch.
     pub last_ms: i64,
 }
 
 impl Inspection<'_> {
-    /// The neighbours of the bridge, by VLAN and address. Those that only routers know are limited like the others: a host can
-    /// forge any number.
+    /// The neighbours of the bridge, sorted by VLAN and address. Neighbours that only routers know are limited too,
+    /// because a host can forge any number.
     #[must_use]
     pub fn list(&self) -> Vec<Listed> {
         let (evidence, now) = (self.evidence, self.now);
@@ -111,7 +111,7 @@ impl Inspection<'_> {
         };
         let known = bindings
             .iter()
-            .flat_map(|it| it.addresses(super::neighbor_table::MAX_NEIGHBOURS));
+            .flat_map(|rows| rows.addresses(super::neighbor_table::MAX_NEIGHBOURS));
         let places = known.chain(asked.keys().copied()).map(own);
         let seen = book.neighbours().map(|(place, _)| *place);
         let places: BTreeSet<VlanAddress> = seen.chain(places).collect();
@@ -122,19 +122,22 @@ impl Inspection<'_> {
             let rows = bindings
                 .as_ref()
                 .filter(|_| is_own)
-                .map(|it| it.macs(address))
+                .map(|rows| rows.macs(address))
                 .unwrap_or_default();
             let source = rows
                 .iter()
                 .find(|(port, _)| **port == group.source.external_port);
             let source = source.map(|(_, mac)| *mac);
             let mac = neighbour
-                .and_then(|it| it.mac())
+                .and_then(|known| known.mac())
                 .or(source)
                 .or_else(|| Some(rows.first()?.1));
-            let routers = rows.iter().filter(|(_, it)| Some(*it) == mac).count();
+            let routers = rows
+                .iter()
+                .filter(|(_, row_mac)| Some(*row_mac) == mac)
+                .count();
             let node = evidence.node_mac(address).filter(|_| is_own);
-            let claims = neighbour.iter().flat_map(|it| &it.claims);
+            let claims = neighbour.iter().flat_map(|known| &known.claims);
             Listed {
                 bridge: Arc::clone(&group.bridge),
                 vlan,
@@ -166,15 +169,16 @@ impl Inspection<'_> {
                         }
                     })
                     .collect(),
-                is_disputed: neighbour.is_some_and(|it| it.is_disputed(now.at)),
+                is_disputed: neighbour.is_some_and(|known| known.is_disputed(now.at)),
                 source,
                 host: evidence.host.get(&address).copied().filter(|_| is_own),
                 port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
                 routers,
                 others: rows.len() - routers,
-                asked_by: match is_own {
-                    true => asked.get(&address).cloned().unwrap_or_default(),
-                    false => Vec::new(),
+                asked_by: if is_own {
+                    asked.get(&address).cloned().unwrap_or_default()
+                } else {
+                    Vec::new()
                 },
             }
         });

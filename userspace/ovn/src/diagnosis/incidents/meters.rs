@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use super::{AgentMode, Cause, Diagnosis, Figures, Finding, NeighborTable, finding::counted};
 use crate::base::time::Millis;
 
-/// Drops that are further apart are counted separately, ms. An incident stays open as long.
+/// A pause of this length ends a series of drops, in ms. An incident stays open as long.
 const PAUSE_MS: u64 = 10_000;
-/// Fewer drops happen on any busy node, and cost one retry at most.
+/// Minimum number of drops for an incident. Fewer happen on any busy node, and cost one retry at most.
 const MIN_DROPS: u64 = 5;
-/// So many drops are an incident, whatever was dropped.
+/// Number of drops that is an incident, whatever was dropped.
 const MANY_DROPS: u64 = 100;
-/// So are drops in so many reads.
+/// Number of meter reads with new drops that is an incident, whatever was dropped.
 const LASTING_READS: u32 = 3;
-/// So many new neighbours at once are a burst: OVN-Kubernetes' rate.
+/// Number of new neighbours that counts as a burst: the rate of OVN-Kubernetes' meter.
 const BURST: usize = 25;
 
 /// What a meter of ovn-controller has dropped since it was last read.
@@ -21,7 +21,7 @@ const BURST: usize = 25;
 pub struct MeterDrops {
     /// The meter's name.
     pub meter: String,
-    /// How many packets.
+    /// The number of dropped packets.
     pub packets: u64,
 }
 
@@ -35,21 +35,21 @@ pub struct MeterHistory {
 #[derive(Clone, Debug)]
 struct Drops {
     packets: u64,
-    /// In how many reads there were new ones.
+    /// The number of meter reads that showed new drops.
     reads: u32,
     rate: Option<u32>,
     since: Millis,
     last: Millis,
-    /// Whether the findings have lacked the last drops so far.
+    /// Whether there are drops that no finding has reported yet.
     is_new: bool,
 }
 
 impl MeterHistory {
-    /// Takes the drops since the last call, and the meters' rates in packets a second by name.
+    /// Adds the drops since the last call. `rates` has each meter's limit in packets a second, by name.
     pub fn read(&mut self, drops: &[MeterDrops], rates: &BTreeMap<String, u32>, now: Millis) {
         let since = self.read_at.replace(now).unwrap_or(now);
         self.meters
-            .retain(|_, it| it.is_new || now.since(it.last) < PAUSE_MS);
+            .retain(|_, known| known.is_new || now.since(known.last) < PAUSE_MS);
         for MeterDrops { meter, packets } in drops {
             // `nd-ra-opts` limits router solicitations, from which no router learns a neighbour.
             if ["arp", "nd", "ndp"]
@@ -59,10 +59,10 @@ impl MeterHistory {
             {
                 let before = self.meters.get(meter);
                 let drops = Drops {
-                    packets: before.map_or(0, |it| it.packets) + packets,
-                    reads: before.map_or(0, |it| it.reads).saturating_add(1),
+                    packets: before.map_or(0, |before| before.packets) + packets,
+                    reads: before.map_or(0, |before| before.reads).saturating_add(1),
                     rate: rates.get(meter).copied(),
-                    since: before.map_or(since, |it| it.since),
+                    since: before.map_or(since, |before| before.since),
                     last: now,
                     is_new: true,
                 };
@@ -71,7 +71,8 @@ impl MeterHistory {
         }
     }
 
-    /// A finding for each meter with drops since the last call. `busiest` is the bridge with most frames.
+    /// A finding for each meter with harmful drops since the last call. `busiest` is the table of the bridge with the
+    /// most frames.
     pub fn findings(&mut self, mode: AgentMode, busiest: Option<&NeighborTable>) -> Vec<Finding> {
         let new = self.meters.iter_mut().filter_map(|(meter, drops)| {
             let is_found = std::mem::take(&mut drops.is_new) && drops.are_harmful(meter, busiest);
@@ -87,10 +88,10 @@ fn has_word(meter: &str, word: &str) -> bool {
 }
 
 impl Drops {
-    /// The fan-out also offers replies of known neighbours to routers that did not request them, above all when OVN
-    /// probes its rows. If the meter cuts that short once, no pod notices.
+    /// Whether the drops cost pods packets. A short burst of drops often does not: the fan-out also copies replies of
+    /// known neighbours to routers that did not request them, above all when OVN probes its rows.
     fn are_harmful(&self, meter: &str, busiest: Option<&NeighborTable>) -> bool {
-        let is_burst = || busiest.is_some_and(|it| it.new_since(self.since) >= BURST);
+        let is_burst = || busiest.is_some_and(|table| table.new_since(self.since) >= BURST);
         self.packets >= MIN_DROPS
             && (meter.contains("resolve")
                 || self.packets >= MANY_DROPS
@@ -103,7 +104,7 @@ impl Drops {
         let rate = self
             .rate
             .map(|rate| format!(", which allows {} a second,", counted(rate, "packet")));
-        let is_own = busiest.is_some_and(|it| it.solicited() * 2 > it.rate().frames);
+        let is_own = busiest.is_some_and(|table| table.solicited() * 2 > table.rate().frames);
         let learning = "each is a neighbour that a gateway router has not learnt or refreshed: its first packets to it are delayed or lost";
         let (effect, advice) = match (meter.contains("resolve"), mode) {
             (true, _) => (

@@ -9,12 +9,13 @@ use std::{
 use super::{FdbKey, Neighbour, RequestCounts, neighbour::RECENT_MS, replies::OpenRequests};
 use crate::{base::time::Millis, ids::Mac};
 
-/// How many neighbours the table has room for. Of more, those that were here for the shortest time go.
+/// Maximum number of neighbours in the table. Beyond it, the neighbours with the shortest lifetime are evicted.
 pub(super) const MAX_NEIGHBOURS: usize = 10_000;
-/// Less than two reads of the forwarding table: a host that moves once is at two ports for no more of them.
+/// Two frames of a MAC within this time count as simultaneous, in ms. It is no longer than two FDB reads, so a single
+/// move counts at most twice.
 const BOTH_MS: u64 = 4_000;
 
-/// An address on a network.
+/// An IP address with its VLAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VlanAddress {
     /// The VLAN ID, 0 for none.
@@ -23,33 +24,33 @@ pub struct VlanAddress {
     pub address: IpAddr,
 }
 
-/// What a MAC address has sent for an address, as the eBPF program has counted it so far.
+/// The eBPF program's running totals of the ARP and NDP frames in which one MAC claims one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SenderCounts {
-    /// The address that it claims.
+    /// The claimed address.
     pub place: VlanAddress,
     /// The MAC address.
     pub mac: Mac,
-    /// Whether its frames come from another MAC address, which is what a bridge learns.
+    /// Whether the frames' Ethernet source, which the bridge learns, differs from the claimed MAC.
     pub is_proxied: bool,
     /// The port that the frames came in by; `None` if they left by the uplink.
     pub port: Option<Arc<str>>,
-    /// Requests, unicast replies and announcements.
+    /// The numbers of requests, unicast replies and announcements.
     pub frames: [u64; 3],
-    /// The first frame.
+    /// The time of the first frame.
     pub first: Millis,
-    /// The last frame.
+    /// The time of the last frame.
     pub last: Millis,
-    /// The last frame that answered one host.
+    /// The time of the last unicast reply.
     pub last_answer: Option<Millis>,
 }
 
-/// How many frames came in since the last reading.
+/// The rate of incoming ARP and NDP frames between the last two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
     /// ARP and NDP frames a second.
     pub frames: u64,
-    /// The MAC address that sent most of them, and how many.
+    /// The MAC that sent the most frames, and its frames a second.
     pub most: Option<(Mac, u64)>,
 }
 
@@ -61,22 +62,22 @@ pub struct NeighborTable {
     read_at: Option<Millis>,
     rate: Rate,
     solicited: u64,
-    /// The solicited rates of the last readings.
+    /// The values of `solicited` at the two readings before.
     solicited_before: [u64; 2],
-    /// The VLANs that frames have come in on: no more than there are IDs.
+    /// The VLANs on which frames have come in. The 4,096 VLAN IDs bound the set.
     vlans: BTreeSet<u16>,
 }
 
 impl NeighborTable {
-    /// Takes the requests that the program had counted just before the next [`read`](Self::read); `None` if it does not
-    /// see them. Without them, replies from changing MACs count as a dispute.
+    /// Stores the counts of outgoing requests for the next [`read`](Self::read); `None` if no program counts them.
+    /// Without these counts, replies from changing MACs count as a dispute.
     #[doc(hidden)]
     pub fn read_requests(&mut self, counts: Option<&[RequestCounts]>) {
         self.requests.read(counts, self.read_at);
     }
 
-    /// Takes everything that the program had counted at an instant. `frames` are the ARP and NDP frames since the
-    /// last reading.
+    /// Updates the table from one reading of the eBPF maps. `frames` is the number of ARP and NDP frames since the last
+    /// reading.
     pub fn read(
         &mut self,
         claimed: impl IntoIterator<Item = SenderCounts>,
@@ -87,9 +88,9 @@ impl NeighborTable {
         let mut by_mac = BTreeMap::<Mac, u64>::new();
         let mut active = BTreeSet::from_iter(self.requests.undecided());
         let (mut requests_out, mut replies_in) = (0, 0);
-        // What was silent since then is known, or was given up.
+        // A sender without frames since the last reading is already in the table, or was evicted.
         let claimed = claimed.into_iter();
-        for claimed in claimed.filter(|it| before.is_none_or(|before| it.last >= before)) {
+        for claimed in claimed.filter(|sender| before.is_none_or(|before| sender.last >= before)) {
             self.vlans.insert(claimed.place.vlan);
             let neighbour = self.neighbours.entry(claimed.place).or_default();
             let [requests, replies, announcements] = neighbour.note(&claimed, before);
@@ -107,7 +108,7 @@ impl NeighborTable {
         }
         for place in active {
             if let Some(neighbour) = self.neighbours.get_mut(&place) {
-                // Hosts without an address send with the same one.
+                // All hosts without an address send from the unspecified one, which is no dispute.
                 let before = before.filter(|_| !place.address.is_unspecified());
                 let replies = self.requests.settle(place, &neighbour.claims, now);
                 neighbour.follow(replies, before, now);
@@ -127,15 +128,17 @@ impl NeighborTable {
         self.make_room();
     }
 
-    /// Forgets neighbours beyond the bound: a flood of forged ones goes before those that have been here long.
+    /// Evicts neighbours beyond the maximum, the shortest-lived first, so that forged ones do not displace real ones.
     fn make_room(&mut self) {
         if self.neighbours.len() <= MAX_NEIGHBOURS {
             return;
         }
         let places = self.neighbours.iter();
-        let mut places = Vec::from_iter(places.map(|(at, it)| (it.lifetime(), it.last(), *at)));
+        let mut places = Vec::from_iter(
+            places.map(|(at, neighbour)| (neighbour.lifetime(), neighbour.last(), *at)),
+        );
         places.sort_unstable();
-        // A tenth more, so that not every reading sorts.
+        // Evict down to 90 %, so that not every reading has to sort.
         let excess = places.len() - MAX_NEIGHBOURS * 9 / 10;
         for (_, _, place) in places.iter().take(excess) {
             self.neighbours.remove(place);
@@ -147,28 +150,32 @@ impl NeighborTable {
         self.neighbours.iter()
     }
 
-    /// How many neighbours have a MAC that was first seen at an instant or later.
+    /// The number of neighbours with a MAC that was first seen at `since` or later.
     pub(super) fn new_since(&self, since: Millis) -> usize {
-        let is_new = |it: &&Neighbour| it.claims.iter().any(|claim| claim.first >= since);
+        let is_new =
+            |neighbour: &&Neighbour| neighbour.claims.iter().any(|claim| claim.first >= since);
         self.neighbours.values().filter(is_new).count()
     }
 
-    /// One neighbour.
+    /// The neighbour at an address, if a frame has claimed that address.
     #[must_use]
     pub fn get(&self, place: VlanAddress) -> Option<&Neighbour> {
         self.neighbours.get(&place)
     }
 
-    /// The hosts outside this node that were seen within the last seconds, each with the last time.
+    /// The MACs outside this node that have sent ARP or NDP within the last 10 s, each with the time of its last frame.
     pub fn heard(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
-        let claims = self.neighbours.values().flat_map(|it| &it.claims);
+        let claims = self
+            .neighbours
+            .values()
+            .flat_map(|neighbour| &neighbour.claims);
         claims
-            .filter(move |it| !it.is_proxied && it.port.is_some() && now.since(it.last) < RECENT_MS)
+            .filter(move |claim| !claim.is_proxied && claim.port.is_some() && claim.is_recent(now))
             .map(|claim| ((claim.place.vlan, claim.mac), claim.last))
     }
 
-    /// The same for the frames that a bridge learns from. OVN-Kubernetes' flows pass unicast NDP without the action
-    /// `NORMAL`, so of NDP only announcements count.
+    /// Like [`heard`](Self::heard), but only for frames that the bridge learns from. OVN-Kubernetes' flows pass unicast
+    /// NDP without the action `NORMAL`, so of NDP only announcements count.
     pub(super) fn switched(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let claims = self
             .neighbours
@@ -185,35 +192,38 @@ impl NeighborTable {
         })
     }
 
-    /// The hosts outside this node that one address was seen at two ports just now, these ports, and when it was
-    /// last seen at the former one.
+    /// The MACs that have just claimed one address at two ports, each with both ports and the time of its last frame at
+    /// the earlier port.
     pub fn at_two_ports(
         &self,
         now: Millis,
     ) -> impl Iterator<Item = (FdbKey, [&Arc<str>; 2], Millis)> {
-        self.neighbours.iter().filter_map(move |(place, it)| {
-            let claims = it.claims.iter().filter(|it| !it.is_proxied);
-            let mut recent = claims
-                .filter(|it| now.since(it.last) < BOTH_MS)
-                .filter_map(|it| Some((it.mac, it.port.as_ref()?, it.last)));
-            let (mac, port, last) = recent.next()?;
-            let (_, other, former) = recent.find(|(it, other, _)| *it == mac && *other != port)?;
-            Some(((place.vlan, mac), [port, other], last.min(former)))
-        })
+        self.neighbours
+            .iter()
+            .filter_map(move |(place, neighbour)| {
+                let claims = neighbour.claims.iter().filter(|claim| !claim.is_proxied);
+                let mut recent = claims
+                    .filter(|claim| now.since(claim.last) < BOTH_MS)
+                    .filter_map(|claim| Some((claim.mac, claim.port.as_ref()?, claim.last)));
+                let (mac, port, last) = recent.next()?;
+                let (_, other, former) =
+                    recent.find(|(other_mac, other, _)| *other_mac == mac && *other != port)?;
+                Some(((place.vlan, mac), [port, other], last.min(former)))
+            })
     }
 
-    /// How many frames came in lately.
+    /// The rate of incoming ARP and NDP frames at the last reading.
     #[must_use]
     pub const fn rate(&self) -> Rate {
         self.rate
     }
 
-    /// How many of these frames a second are replies for which a request left by the uplink.
+    /// The incoming replies a second that answer a request of this node.
     pub(super) const fn solicited(&self) -> u64 {
         self.solicited
     }
 
-    /// The lowest such rate of the last three readings.
+    /// The lowest value of [`solicited`](Self::solicited) in the last three readings.
     pub(super) fn solicited_lately(&self) -> u64 {
         self.solicited_before
             .into_iter()
@@ -228,10 +238,11 @@ impl NeighborTable {
                 vlan: *vlan,
                 address,
             });
-            neighbour.is_some_and(|it| {
-                it.claims
+            neighbour.is_some_and(|neighbour| {
+                neighbour
+                    .claims
                     .iter()
-                    .any(|it| it.port.is_some() && it.is_recent(now))
+                    .any(|claim| claim.port.is_some() && claim.is_recent(now))
             })
         };
         self.vlans

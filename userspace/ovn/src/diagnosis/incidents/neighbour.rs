@@ -1,4 +1,4 @@
-//! What the wire shows of one neighbour: which MACs claim its address, and whether they are one host's or rivals.
+//! What the wire shows of one neighbour: which MACs claim its address, and whether they belong together or conflict.
 
 use std::{
     cmp::Reverse,
@@ -13,62 +13,64 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac};
 
-/// How many MAC addresses of one neighbour are kept: a group of routers that share load has up to eight.
+/// Maximum number of MACs that are kept for one neighbour. A group of routers that share load has up to eight.
 const MAX_CLAIMS: usize = 8;
-/// Two hosts have one address if it changes hands this often within [`DISPUTE_MS`].
+/// Number of MAC changes within [`DISPUTE_MS`] from which an address is disputed.
 const TURNS: usize = 5;
 const DISPUTE_MS: u64 = 60_000;
-/// Two hosts have one address also if it changes hands this often within [`RECENT_MS`], while both send.
+/// Number of MAC changes within [`RECENT_MS`] from which an address is disputed, if both MACs keep sending.
 const QUICK_TURNS: usize = 3;
-/// A host of this node whose frames leave was not seen on another port for so long.
+/// A frame that leaves by the uplink within this time after a frame of the same MAC came in by another port is a copy,
+/// in ms.
 const FORWARDED_MS: u64 = 2_000;
-/// A host that was seen within this time is there.
+/// How long after its last frame a host counts as present, in ms.
 pub(super) const RECENT_MS: u64 = 10_000;
-/// Hosts that answer one request do so within this time.
+/// Maximum time between two hosts' replies to the same request, in ms.
 const TOGETHER_MS: u64 = 200;
-/// Claims this close to each other have no order.
+/// Two claims within this time count as simultaneous, in ms.
 const SAME_MS: u64 = 1_000;
-/// A request is repeated within this time. A reading may fall between the two.
+/// Time after which a sender repeats a request, in ms. A reading may fall between the two.
 const REPEAT_MS: u64 = 1_000;
-/// A dispute is over when the address has stayed with one host for so long.
+/// A dispute ends when the address has kept one MAC for this long, in ms.
 const SETTLED_MS: u64 = 12_000;
-/// Routers share load if the MAC of their replies has changed this often. A failover and a failback are two changes.
+/// Number of MAC changes in replies from which routers count as sharing load. A failover and a failback are two
+/// changes.
 const SHARING_CHANGES: usize = 3;
-/// How long a reply shows something of its host: twice the time after which OVN-Kubernetes lets a row expire.
+/// How long a reply counts as evidence, in ms: twice the time after which OVN-Kubernetes lets a row expire.
 const REPLY_VALID_MS: u64 = 600_000;
 
 /// A MAC address that claims a neighbour's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// All readings together: the frames go on if the program has counted from zero again.
+    /// The totals over all readings. They keep growing if the eBPF program restarts its counts.
     total: SenderCounts,
-    /// What the program had counted at the last reading.
+    /// The eBPF program's counts of requests, replies and announcements at the last reading.
     counted: [u64; 3],
-    /// What it has counted since then.
+    /// The requests, replies and announcements that are new in the current reading.
     new: [u64; 3],
-    /// The time of the last reading's last frame, if that reading had an announcement.
+    /// The time of the last frame in the latest reading that had an announcement.
     announced: Option<Millis>,
-    /// Whether its frames have also left by the uplink.
+    /// Whether frames of this MAC have also left by the uplink.
     has_left: bool,
 }
 
 /// A neighbour on the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The MAC addresses that claim it, the one that did so last in front.
+    /// The MACs that claim the address, the latest first.
     pub claims: Vec<Claim>,
-    /// When the address last changed hands.
+    /// When the address last changed its MAC.
     pub changed: Option<Millis>,
     /// Which MAC last sent a request or an announcement, and which a reply. A host with several ports may use one for
     /// each (`balance-alb` bonds do).
     senders: [Option<Mac>; 2],
-    /// To which MAC one of them changed last, and at which reading.
+    /// The MAC that `senders` last changed to, and the time of that reading.
     moved: Option<(Mac, Millis)>,
-    /// When one of them changed lately.
+    /// The times of the recent changes in `senders`.
     turns: VecDeque<Millis>,
-    /// Those of the last changes that fell into a reading with frames of several MACs.
+    /// The times of the recent changes at which the former MAC kept sending.
     overlaps: VecDeque<Millis>,
-    /// The replies that came from changing MACs, one for each request.
+    /// The current series of replies from changing MACs, with one reply for each request.
     sharing: Option<Sharing>,
     /// The last reading at which several MACs had replied to one request.
     duplicated: Option<Millis>,
@@ -79,17 +81,17 @@ pub struct Neighbour {
 /// A series of replies from changing MACs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sharing {
-    /// The last reply of the MAC that the series began with.
+    /// The time of the last reply from the first MAC of the series.
     since: Millis,
     changes: usize,
-    /// The reading with the last change.
+    /// The time of the reading with the last change.
     last: Millis,
 }
 
 /// How the sender of one kind of frames has changed within a reading.
 #[derive(Clone, Copy, Debug, Default)]
 struct Changes {
-    /// How often at least.
+    /// The minimum number of changes.
     count: usize,
     /// Whether the former host went on sending.
     is_overlap: bool,
@@ -104,7 +106,8 @@ impl Deref for Claim {
 }
 
 impl Claim {
-    /// A claim that is not known yet. Of its frames from `before` the last reading, it is unknown how many are new.
+    /// Creates the claim of a new MAC. If the MAC already sent before the last reading, `before`, at most one of its
+    /// replies counts as new.
     fn of(claimed: &SenderCounts, before: Option<Millis>) -> Self {
         let is_old = before.is_some_and(|before| claimed.first < before);
         let [requests, mut replies, announcements] = claimed.frames;
@@ -124,23 +127,23 @@ impl Claim {
         now.since(self.last) < RECENT_MS
     }
 
-    /// Whether its frames have left by the uplink, whether or not they have come in by a port too.
+    /// Whether frames of this MAC have left by the uplink, whether or not they have come in by a port too.
     pub(super) const fn has_left(&self) -> bool {
         self.has_left
     }
 
-    /// The replies since the last reading.
+    /// The number of replies since the last reading.
     pub(super) const fn new_replies(&self) -> u64 {
         self.new[1]
     }
 
-    /// When it last sent an announcement, to within a reading.
+    /// When this MAC last sent an announcement, to within a reading.
     pub(super) const fn last_announcement(&self) -> Option<Millis> {
         self.announced
     }
 
-    /// Takes a later reading. Returns the frames since the one before. The program may have forgotten the sender
-    /// in between, and counted from zero.
+    /// Updates the claim from a new reading, and returns the numbers of new requests, replies and announcements. The
+    /// eBPF program may have evicted the sender in between, and counted from zero.
     fn update(&mut self, claimed: &SenderCounts) -> [u64; 3] {
         let mut new = claimed.frames;
         let before = std::mem::replace(&mut self.counted, new);
@@ -175,13 +178,13 @@ impl Neighbour {
         now < self.disputed_until
     }
 
-    /// Whether it is in dispute, and several MACs have lately replied to one request.
+    /// Whether the address is disputed because several MACs have lately replied to one request.
     pub(super) fn is_duplicate(&self, now: Millis) -> bool {
         let is_recent = |at: Millis| now.since(at) < SETTLED_MS;
         self.is_disputed(now) && self.duplicated.is_some_and(is_recent)
     }
 
-    /// The MACs that have claimed the address within the time that a dispute looks at.
+    /// The MACs that have claimed the address recently enough to be part of a dispute.
     pub(super) fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
         self.macs(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }
@@ -197,7 +200,7 @@ impl Neighbour {
         })
     }
 
-    /// How often the MAC has changed lately at least, and within how many seconds.
+    /// The minimum number of recent MAC changes, and their time span in seconds.
     pub(super) fn changes(&self, now: Millis) -> (usize, u64) {
         let first = self.turns.front().map_or(0, |first| now.since(*first));
         // A change is noted at the end of its reading.
@@ -234,8 +237,8 @@ impl Neighbour {
         claims.find(|claim| claim.is_proxied || !claim.mac.is_multicast())
     }
 
-    /// The MACs that are not known to be old: the holder's, those that serve the address with it, and those that claimed
-    /// it at nearly the same time.
+    /// The MACs that are not known to be old: that of [`holder`](Self::holder), those that serve the address with it,
+    /// and those that claimed the address at nearly the same time.
     pub(super) fn current_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let Some(holder) = self.holder() else {
             return BTreeSet::new();
@@ -283,8 +286,8 @@ impl Neighbour {
         Some((replier, &requesting - &owners))
     }
 
-    /// Whether a host that was first seen around `before` or later answers, and one that was there already answers the
-    /// same request. One that gave the address away is silent.
+    /// Whether a new MAC, first seen around `before` or later, and an older MAC have replied to the same request. In a
+    /// failover the older MAC is silent.
     fn has_two_answers(&self, before: Millis) -> bool {
         let new = self.claims.iter();
         let new = new.filter(|claim| before.since(claim.first) < REPEAT_MS);
@@ -297,9 +300,9 @@ impl Neighbour {
         })
     }
 
-    /// Takes one claim of a reading. Returns its frames since the last reading, `before`.
+    /// Adds one sender's counts, and returns its requests, replies and announcements since the last reading, `before`.
     pub(super) fn note(&mut self, claimed: &SenderCounts, before: Option<Millis>) -> [u64; 3] {
-        // What came in by one port goes out by another: it is the same frame.
+        // A frame that came in by one port and left by the uplink counts once.
         let is_forwarded = |claim: &&mut Claim| {
             (claim.mac == claimed.mac && claim.port.is_some() && claimed.port.is_none())
                 && claimed.last.since(claim.last) < FORWARDED_MS
@@ -325,7 +328,7 @@ impl Neighbour {
         claimed.frames
     }
 
-    /// Takes in who has claimed the address since the last reading, `before`.
+    /// Updates the move, load-sharing and dispute state from the frames since the last reading, `before`.
     pub(super) fn follow(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
         let former = self.mac();
         self.claims
@@ -387,7 +390,8 @@ impl Neighbour {
         }
     }
 
-    /// Notes who has sent the last reply, or else the last request or announcement, among the claims that `has_sent` one.
+    /// Stores the MAC of the last reply if `is_reply`, or else of the last request or announcement, and returns how
+    /// often that MAC has changed. `has_sent` selects the claims with such a frame.
     fn follow_sender(
         &mut self,
         is_reply: bool,
@@ -412,7 +416,7 @@ impl Neighbour {
         });
         let count = match other {
             _ if is_counted && other.is_none() => 0,
-            // The other one, the new one, the other one again, and the new one again.
+            // The order was old MAC, new MAC, old MAC, new MAC.
             Some(other)
                 if is_new
                     && former == Some(other.mac)
@@ -421,7 +425,7 @@ impl Neighbour {
                 3
             }
             _ if is_failover || former.is_some_and(|former| former != last.mac) => 1,
-            // There and back.
+            // The address moved to another MAC and back.
             Some(other) if former.is_some() || is_new && other.last > last.first => 2,
             Some(_) => 1,
             None => 0,
@@ -435,7 +439,7 @@ impl Neighbour {
         }
     }
 
-    /// The MAC of the replies has changed so often, with one reply for each request.
+    /// Adds `changes` of the replying MAC to the load-sharing series. `former` is the MAC that replied before them.
     fn note_sharing(&mut self, changes: usize, former: Option<Mac>, now: Millis) {
         if changes == 0 {
             return;
@@ -463,7 +467,7 @@ impl Neighbour {
         self.claims.first().map_or(Millis(0), |claim| claim.last)
     }
 
-    /// For how long it has been seen, ms.
+    /// The time from the neighbour's first frame to its last, in ms.
     pub(super) fn lifetime(&self) -> u64 {
         let first = self.claims.iter().map(|claim| claim.first).min();
         first.map_or(0, |first| self.last().since(first))

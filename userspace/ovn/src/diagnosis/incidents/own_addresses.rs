@@ -1,4 +1,4 @@
-//! This node's MACs and addresses over time: which were its own, and since when others contest them.
+//! This node's MACs and addresses over time, and since when other hosts have claimed them.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -16,10 +16,10 @@ use crate::{
 /// During a failover both nodes may have the address for this long, ms.
 const FAILOVER_MS: u64 = 6_000;
 
-/// What is this node's on one bridge.
+/// This node's own MACs and addresses on one bridge, and the conflicts about them.
 #[derive(Clone, Debug, Default)]
 pub struct OwnAddresses {
-    /// For each VIP or EgressIP that another host claims: since which reading both have been true.
+    /// Since when both this node and another host have claimed a VIP or EgressIP, by address.
     contested: BTreeMap<IpAddr, Millis>,
     /// The MACs that the host or a router has lately had, each with the last reading that showed it.
     macs: BTreeMap<Mac, Millis>,
@@ -29,8 +29,8 @@ pub struct OwnAddresses {
 }
 
 impl OwnAddresses {
-    /// Takes what the host, the routers and the Node objects have. `nodes` has this node's name if it is known. Call it
-    /// before [`read`](Self::read).
+    /// Updates this node's MACs from the host, the routers and the Node objects. `nodes` includes this node's name if
+    /// that is known. Call this before [`read`](Self::read).
     #[doc(hidden)]
     pub fn read_identity(
         &mut self,
@@ -49,7 +49,7 @@ impl OwnAddresses {
         self.disagreed = disagrees.then(|| self.disagreed.unwrap_or(now));
     }
 
-    /// Takes a reading. `mac` is the node's.
+    /// Updates which of this node's VIPs and EgressIPs another host claims. `mac` is this node's MAC.
     pub fn read(&mut self, neighbors: &NeighborTable, gateway: &Gateway, mac: Mac, now: Millis) {
         let contested = neighbors.neighbours().filter(|(at, neighbour)| {
             let mut claims = neighbour.claims.iter();
@@ -72,7 +72,7 @@ impl OwnAddresses {
         self.macs.contains_key(&mac)
     }
 
-    /// A recent claim of another host than this node, whose routers have `mac`.
+    /// A recent claim of the neighbour's address by a MAC that is not this node's. `mac` is the routers' MAC.
     pub(super) fn rival<'a>(
         &self,
         neighbour: &'a Neighbour,
@@ -83,7 +83,7 @@ impl OwnAddresses {
         recent.find(|claim| claim.mac != mac && !self.is_own_mac(claim.mac))
     }
 
-    /// Whether a claim at this instant came too late for a failover.
+    /// Whether another host still claimed the address, at `claimed`, when a failover would have ended.
     pub(super) fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
         let since = self.contested.get(&address);
         since.is_some_and(|since| claimed.since(*since) >= FAILOVER_MS)

@@ -13,15 +13,15 @@ use crate::ids::Mac;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
-    /// When a host last announced the address to all, ms since the epoch.
+    /// When a host last sent a gratuitous ARP or unsolicited NA for the address, in ms since the epoch.
     pub announced_ms: Option<i64>,
-    /// When a host last sent this node an ARP reply or NA for it, ms since the epoch.
+    /// When a host last sent this node an ARP reply or NA for the address, in ms since the epoch.
     pub replied_ms: Option<i64>,
-    /// How many TCP SYNs and echo requests have left for it since its last packet, if no firewall explains that.
+    /// The number of TCP SYNs and echo requests to the address since its last packet; 0 if a firewall may explain them.
     pub unanswered_packets: u64,
     /// The MACs that routers send to.
     pub sent_to: BTreeSet<Mac>,
-    /// The MACs that replies have come from.
+    /// The MACs in the ARP replies and NAs.
     pub replied_from: BTreeSet<Mac>,
     /// The MACs that serve the address together; empty if there is only one.
     pub shared_by: BTreeSet<Mac>,
@@ -32,7 +32,7 @@ pub struct Record {
 }
 
 impl Inspection<'_> {
-    /// The same as [`list`](Self::list), with each neighbour's record.
+    /// Like [`list`](Self::list), with each neighbour's record.
     #[doc(hidden)]
     #[must_use]
     pub fn records(&self) -> Vec<(Listed, Record)> {

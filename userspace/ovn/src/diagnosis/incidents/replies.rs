@@ -7,46 +7,47 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Claim, RequestCounts, VlanAddress};
 use crate::{base::time::Millis, ids::Mac};
 
-/// A request gets its replies within this time, ms. Linux delays those of proxy ARP by up to 800 ms.
+/// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800 ms.
 const REPLY_TIMEOUT_MS: u64 = 1_000;
 /// A host's kernel replies within this time, ms. No failover falls between two such replies.
 const PROMPT_MS: u64 = 100;
-/// The program may miss a request of a burst, so surplus replies count only from one for this many requests.
+/// Surplus replies count only if there is one for every this many requests, because the eBPF program may miss a request
+/// of a burst.
 const REQUESTS_PER_SURPLUS: u64 = 4;
-/// How the virtual MACs of Cisco's GLBP and of H3C's and HPE's VRRP with load balancing begin.
+/// The prefixes of the virtual MACs of Cisco's GLBP, and of H3C's and HPE's VRRP with load balancing.
 const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2, 0xff]];
 
 /// What the replies of one reading show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Replies {
-    /// There are no more of them than requests.
+    /// There are no more replies than requests.
     OneEach,
     /// Several MACs have replied to the last request.
     TwoForOne {
-        /// Whether two have at once.
+        /// Whether two MACs replied within [`PROMPT_MS`].
         is_prompt: bool,
     },
-    /// They came while the maps were read, so their requests may be in the next reading.
+    /// The replies came while the maps were read, so their requests may be in the next reading.
     Early,
-    /// No request explains them, or requests are not seen.
+    /// The replies answer no request of this node, or requests are not counted.
     Unsolicited,
 }
 
-/// The requests for one address.
+/// The balance of requests and replies for one address.
 #[derive(Clone, Copy, Debug, Default)]
 struct Balance {
-    /// What the program has counted.
+    /// The eBPF program's count of requests.
     total: u64,
     last: Millis,
-    /// Those of the last reading.
+    /// The number of new requests in the last reading.
     new: u64,
-    /// Those that may still get a reply.
+    /// The number of requests that may still get a reply.
     open: u64,
     /// Replies of the last reading that may belong to requests of this one.
     early: u64,
 }
 
-/// The requests that replies can belong to. It keeps only the addresses that the program's map has.
+/// This node's requests that may still get a reply, by address. The eBPF program's map bounds the addresses.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenRequests {
     /// `None` if no program sees requests leave.
@@ -54,7 +55,7 @@ pub(super) struct OpenRequests {
 }
 
 impl OpenRequests {
-    /// Takes what the program has counted. `before` is the time of the last reading.
+    /// Updates the open requests from the eBPF program's counts. `before` is the time of the last reading.
     pub(super) fn read(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
         let former = self.balances.take().unwrap_or_default();
         let balance = |counts: &RequestCounts| {
@@ -87,7 +88,7 @@ impl OpenRequests {
         balances.filter_map(|(place, balance)| (balance.early > 0).then_some(*place))
     }
 
-    /// Sets the new replies of these claims off against the open requests.
+    /// Matches the new replies in `claims` with the open requests for the address, and classifies them.
     pub(super) fn settle(&mut self, place: VlanAddress, claims: &[Claim], now: Millis) -> Replies {
         let repliers = claims.iter().filter(|claim| claim.port.is_some());
         let repliers = repliers.filter_map(|claim| Some((claim, claim.last_answer?)));

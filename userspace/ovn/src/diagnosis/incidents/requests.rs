@@ -9,34 +9,35 @@ use crate::{
     model::gateway::{Gateway, Role},
 };
 
-/// How many targets are tracked, next hops apart.
+/// Maximum number of tracked addresses. Next hops are tracked beyond it.
 const MAX_TARGETS: usize = 4_096;
-/// A next hop that routers have rows for is tracked across OVN's probes, which are 56 s apart in OVN-Kubernetes, ms.
+/// How long an unanswered next hop with rows stays tracked, in ms. This spans two of OVN's probes, which are 56 s apart
+/// in OVN-Kubernetes.
 const PROBE_TIMEOUT_MS: u64 = 130_000;
 
-/// The requests for one address, as the eBPF program has counted them so far.
+/// The eBPF program's running count of outgoing ARP requests or NS for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestCounts {
-    /// The target.
+    /// The requested address.
     pub target: VlanAddress,
-    /// How many have left.
+    /// The number of requests that have left by the uplink.
     pub requests: u64,
-    /// When the last one did.
+    /// The time of the last request.
     pub last: Millis,
 }
 
 /// Consecutive requests for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Series {
-    /// The last request of the first reading: the earlier ones have no time.
+    /// The time of the last request in the first reading. Earlier requests have no timestamp.
     pub(super) since: Millis,
     pub(super) last: Millis,
     pub(super) requests: u64,
-    /// Those of the first reading. After a stall they can be from many seconds before `since`.
+    /// The number of requests in the first reading. After a stall they can be many seconds older than `since`.
     pub(super) untimed: u64,
-    /// In how many readings there were new ones. A stall makes one long reading, and so cannot make a series.
+    /// The number of readings with new requests. A stall makes one long reading, so it cannot make a series.
     pub(super) readings: u32,
-    /// The most routers that had a row meanwhile, and so may have sent probes.
+    /// The highest number of routers that had a row during the series, and so may have sent probes.
     pub(super) max_rows: usize,
 }
 
@@ -78,14 +79,13 @@ pub(super) struct Target {
 /// The addresses that this node has lately sent requests for. Its size is bounded, whatever pods send.
 #[derive(Clone, Debug, Default)]
 pub struct RequestTable {
-    /// What the program had counted at the last reading; `None` before the first.
+    /// The number of requests and the time of the last one, by address, at the last reading; `None` before the first.
     counted: Option<BTreeMap<IpAddr, (u64, Millis)>>,
     targets: BTreeMap<IpAddr, Target>,
 }
 
 impl RequestTable {
-    /// Takes what the program had counted at an instant. `neighbors` must have been read after that, or replies are
-    /// missed.
+    /// Updates the table from the eBPF program's counts. Read `neighbors` after `counts`, or replies are missed.
     pub fn read(
         &mut self,
         counts: impl IntoIterator<Item = RequestCounts>,
@@ -95,9 +95,13 @@ impl RequestTable {
         now: Millis,
     ) {
         let counts = counts.into_iter();
-        let counts = counts.filter(|it| gateway.accepts(it.target.vlan, it.target.address).is_ok());
+        let counts = counts.filter(|counts| {
+            gateway
+                .accepts(counts.target.vlan, counts.target.address)
+                .is_ok()
+        });
         let counts: BTreeMap<_, _> = counts
-            .map(|it| (it.target.address, (it.requests, it.last)))
+            .map(|counts| (counts.target.address, (counts.requests, counts.last)))
             .collect();
         let is_next_hop = |address| gateway.role(address) == Role::NextHop;
         let last_reply = |address| {
@@ -130,11 +134,11 @@ impl RequestTable {
         let not_read = bindings.map_or(0, Bindings::routers_not_read);
         let index = bindings.map(Bindings::index);
         self.targets.retain(|&address, target| {
-            let rows = index.as_ref().map(|it| it.macs(address).len());
+            let rows = index.as_ref().map(|index| index.macs(address).len());
             let reply = last_reply(address);
             target
                 .unanswered
-                .take_if(|it| reply.is_some_and(|reply| reply >= it.since));
+                .take_if(|series| reply.is_some_and(|reply| reply >= series.since));
             if let Some(series) = &mut target.unanswered {
                 // Routers whose rows are not read may have one, if a router that is read does.
                 let rows = rows.map_or(0, |rows| rows + not_read * usize::from(rows > 0));
@@ -169,6 +173,8 @@ impl RequestTable {
     }
 
     pub(super) fn targets(&self) -> impl Iterator<Item = (IpAddr, &Target)> {
-        self.targets.iter().map(|(address, it)| (*address, it))
+        self.targets
+            .iter()
+            .map(|(address, target)| (*address, target))
     }
 }

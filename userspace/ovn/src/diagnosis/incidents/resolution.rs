@@ -17,16 +17,16 @@ use super::{
 };
 use crate::base::text::names;
 
-/// Requests that span this long without a reply are an incident, ms. One attempt of a kernel spans 2 s.
+/// Time span of unanswered requests from which `no-answer` is reported, in ms. A kernel's three retries span 2 s.
 const REPLY_TIMEOUT_MS: u64 = 3_000;
-/// Fewer requests may have been lost on the way.
+/// Minimum number of unanswered requests for an incident. Fewer may have been lost on the way.
 const MIN_REQUESTS: u64 = 3;
 /// How long OVN may take to make a row of a reply, ms.
 const LEARN_TIMEOUT_MS: u64 = 3_000;
 /// The subject of a scan whose network is not known.
 const THIS_NODE: &str = "this node";
 
-/// The followers that wait for an address, by external port, and for how long the first has, ms.
+/// The external ports of the followers that wait for an address, and the longest wait in ms.
 #[derive(Debug, Default)]
 struct Waiting {
     ports: Vec<Arc<str>>,
@@ -56,7 +56,7 @@ impl Inspection<'_> {
             .evidence
             .mirror
             .iter()
-            .flat_map(|it| it.unanswered(self.now))
+            .flat_map(|mirror| mirror.unanswered(self.now))
         {
             if self.gateway.role(address).is_neighbor() {
                 let waiting = waiting.entry(address).or_default();
@@ -69,7 +69,7 @@ impl Inspection<'_> {
             // No program sees the requests leave: there are only the packet-ins.
             let lasting = waiting
                 .iter()
-                .filter(|(address, it)| it.is_repeated() && !scanned.contains(address));
+                .filter(|(address, waiting)| waiting.is_repeated() && !scanned.contains(address));
             for (&address, waiting) in lasting {
                 let reply = self.neighbour(address).and_then(Neighbour::last_reply);
                 if reply.is_some_and(|at| self.now.at.since(at) < BUFFER_TIMEOUT_MS) {
@@ -81,11 +81,14 @@ impl Inspection<'_> {
             return;
         };
         let nobody = Waiting::default();
-        for (address, target) in requests.targets().filter(|(it, _)| !scanned.contains(it)) {
+        for (address, target) in requests
+            .targets()
+            .filter(|(address, _)| !scanned.contains(address))
+        {
             let waiting = waiting.get(&address).unwrap_or(&nobody);
             if let Some(series) = target
                 .unanswered
-                .filter(|it| self.is_loss(address, it, waiting))
+                .filter(|series| self.is_loss(address, series, waiting))
             {
                 found.push(self.no_answer(address, Some(series), waiting));
             } else if let Some(series) = self.lost_replies(target, waiting) {
@@ -94,8 +97,8 @@ impl Inspection<'_> {
         }
     }
 
-    /// Whether unanswered requests show that packets are lost. OVN also probes rows that no pod uses, and their hosts
-    /// may be gone for good.
+    /// Whether unanswered requests show that pods lose packets. OVN also probes rows that no pod uses, whose hosts may
+    /// be gone for good.
     fn is_loss(&self, address: IpAddr, series: &Series, waiting: &Waiting) -> bool {
         let is_lasting = series.readings >= 2
             && series.requests >= MIN_REQUESTS
@@ -110,7 +113,7 @@ impl Inspection<'_> {
                 .of(address);
             let period_ms =
                 age.map(|age| u64::try_from(age.as_millis() * 3 / 16).unwrap_or(u64::MAX));
-            let rounds = period_ms.and_then(|it| series.span_ms().checked_div(it));
+            let rounds = period_ms.and_then(|period| series.span_ms().checked_div(period));
             let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
             self.bindings.is_some() && series.requests - series.untimed > probes
         };
@@ -119,12 +122,13 @@ impl Inspection<'_> {
             && (self.is_next_hop(address) || waiting.is_repeated() || is_more_than_probes())
     }
 
-    /// The answered requests that go on because a router learns nothing.
+    /// The series of requests that are answered, and still repeated because a router creates no row.
     fn lost_replies(&self, target: &Target, waiting: &Waiting) -> Option<Series> {
         let of_followers = target.answered.filter(|_| waiting.is_repeated());
         let mut series = [target.unlearnt, of_followers].into_iter().flatten();
-        series.find(|it| {
-            it.readings >= 3 && it.last.since(it.since.max(self.stalled)) >= LEARN_TIMEOUT_MS
+        series.find(|series| {
+            series.readings >= 3
+                && series.last.since(series.since.max(self.stalled)) >= LEARN_TIMEOUT_MS
         })
     }
 
@@ -136,20 +140,23 @@ impl Inspection<'_> {
     ) -> BTreeSet<IpAddr> {
         let silent: Vec<IpAddr> = match self.requests {
             Some(requests) => {
-                // The mirror forgets who sent a request when OVN drops the packet: an address must be gone before.
-                let is_silent = |it: Series| {
-                    let [first, last] = [it.since, it.last].map(|at| self.now.at.since(at));
-                    it.max_rows == 0
+                // The mirror drops the sender of a request when OVN's buffer times out, so the address must leave the
+                // scan earlier.
+                let is_silent = |series: Series| {
+                    let [first, last] = [series.since, series.last].map(|at| self.now.at.since(at));
+                    series.max_rows == 0
                         && first >= REPLY_TIMEOUT_MS
                         && last < BUFFER_TIMEOUT_MS - 1_000
                 };
                 let targets = requests
                     .targets()
-                    .filter(|(_, it)| it.unanswered.is_some_and(is_silent));
+                    .filter(|(_, target)| target.unanswered.is_some_and(is_silent));
                 targets.map(|(address, _)| address).collect()
             }
             None => {
-                let lasting = waiting.iter().filter(|(_, it)| it.ms >= REPLY_TIMEOUT_MS);
+                let lasting = waiting
+                    .iter()
+                    .filter(|(_, waiting)| waiting.ms >= REPLY_TIMEOUT_MS);
                 lasting.map(|(address, _)| *address).collect()
             }
         };
@@ -162,7 +169,10 @@ impl Inspection<'_> {
                 && !self.gateway.is_service(*address)
         };
         for address in silent.into_iter().filter(is_unknown) {
-            match waiting.get(&address).map(|it| it.ports.as_slice()) {
+            match waiting
+                .get(&address)
+                .map(|waiting| waiting.ports.as_slice())
+            {
                 Some([port]) => by_sender.entry(Some(port)).or_default().push(address),
                 Some(_) => {}
                 None => by_sender.entry(None).or_default().push(address),
@@ -171,17 +181,21 @@ impl Inspection<'_> {
         let excess = self
             .evidence
             .mirror
-            .map(|it| it.ignored_requests())
+            .map(|mirror| mirror.ignored_requests())
             .unwrap_or_default();
-        by_sender.retain(|port, it| {
-            it.len() > MANY || port.is_some_and(|port| excess.contains_key(port))
+        by_sender.retain(|port, addresses| {
+            addresses.len() > MANY || port.is_some_and(|port| excess.contains_key(port))
         });
         let scanned = by_sender.values().flatten().copied().collect();
         // The mirror does not track all requests of a follower that scans: the rest is that follower's too.
         if by_sender.len() > 1 {
             by_sender.remove(&None);
         }
-        found.extend(by_sender.iter().map(|(port, it)| self.scan(*port, it)));
+        found.extend(
+            by_sender
+                .iter()
+                .map(|(port, addresses)| self.scan(*port, addresses)),
+        );
         scanned
     }
 
@@ -229,7 +243,7 @@ impl Inspection<'_> {
         let (name, sent) = (self.named(address), self.sent(address, series, waiting));
         let rows = self
             .bindings
-            .map(|it| it.index().macs(address))
+            .map(|rows| rows.index().macs(address))
             .unwrap_or_default();
         let last_seen = self.neighbour(address).and_then(Neighbour::mac);
         let mac = rows.first().map(|(_, mac)| *mac).or(last_seen);
@@ -275,16 +289,21 @@ impl Inspection<'_> {
 
     fn answer_lost(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
         let (name, sent) = (self.named(address), self.sent(address, series, waiting));
-        let claim = self.neighbour(address).and_then(|it| it.claims.first());
-        let at = claim.map(|it| format!(" ({})", it.mac)).unwrap_or_default();
-        let (what, advice) = match claim.is_some_and(|it| it.last_answer.is_none()) {
-            true => (
+        let claim = self
+            .neighbour(address)
+            .and_then(|neighbour| neighbour.claims.first());
+        let at = claim
+            .map(|claim| format!(" ({})", claim.mac))
+            .unwrap_or_default();
+        let (what, advice) = if claim.is_some_and(|claim| claim.last_answer.is_none()) {
+            (
                 format!(
                     "{name}{at} only announces itself, from which OVN creates no MAC binding: {sent}"
                 ),
                 "have the host send a reply to the requester".to_owned(),
-            ),
-            false => (
+            )
+        } else {
+            (
                 format!(
                     "{name}{at} answers, but OVN creates no MAC binding from its replies: {sent}"
                 ),
@@ -292,7 +311,7 @@ impl Inspection<'_> {
                     "`neighsteer why {} {address}` traces the reply",
                     self.example_network(waiting)
                 ),
-            ),
+            )
         };
         let diagnosis = Diagnosis {
             what,
@@ -301,7 +320,7 @@ impl Inspection<'_> {
             ..self.about(Cause::AnswerLost, address)
         };
         diagnosis.with(Figures {
-            macs: Vec::from_iter(claim.map(|it| it.mac)),
+            macs: Vec::from_iter(claim.map(|claim| claim.mac)),
             ..self.request_figures(series, waiting)
         })
     }
@@ -310,11 +329,11 @@ impl Inspection<'_> {
     fn example_network(&self, waiting: &Waiting) -> String {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-./".contains(c);
         let mut networks = self.network_names(&waiting.ports).into_iter();
-        let plain = networks.find(|it| it.chars().all(is_plain) && !it.starts_with('-'));
+        let plain = networks.find(|name| name.chars().all(is_plain) && !name.starts_with('-'));
         plain.unwrap_or_else(|| "NETWORK".to_owned())
     }
 
-    /// Who has sent how many requests.
+    /// A clause that says which networks have sent how many requests for an address.
     fn sent(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> String {
         let networks = names(waiting.ports.iter().map(|port| self.evidence.network(port)));
         let Some(series) = series else {
@@ -333,9 +352,10 @@ impl Inspection<'_> {
             series.span_ms().div_ceil(1_000),
         );
         let sent = format!("this node has sent {requests} in {seconds} s");
-        match networks.is_empty() {
-            true => sent,
-            false => format!("{sent}, for {networks}"),
+        if networks.is_empty() {
+            sent
+        } else {
+            format!("{sent}, for {networks}")
         }
     }
 
@@ -345,26 +365,31 @@ impl Inspection<'_> {
             |series| Figures::of(series.requests, "requests"),
         );
         Figures {
-            seconds: Some(series.map_or(waiting.ms, |it| it.span_ms()).div_ceil(1_000)),
+            seconds: Some(
+                series
+                    .map_or(waiting.ms, |series| series.span_ms())
+                    .div_ceil(1_000),
+            ),
             networks: self.network_names(&waiting.ports),
             ..counted
         }
     }
 
-    /// The effect of an address that routers cannot resolve.
+    /// The `effect` sentence for an address that routers cannot resolve.
     fn unreachable(&self, address: IpAddr) -> String {
-        match self.is_next_hop(address) {
-            true => format!(
-                "whole networks are cut off from everything that is routed through {address}"
-            ),
-            false => format!("packets that wait for the MAC of {address} are lost"),
+        if self.is_next_hop(address) {
+            format!("whole networks are cut off from everything that is routed through {address}")
+        } else {
+            format!("packets that wait for the MAC of {address} are lost")
         }
     }
 
-    /// Where frames of an address have lately come in, if that is not the routers' VLAN.
+    /// «on VLAN N» or «untagged», if frames of an address have lately come in on another VLAN than the routers'.
     fn other_vlan(&self, address: IpAddr) -> Option<String> {
         let vlans = self.evidence.book.vlans_of(address, self.now.at);
-        let vlan = vlans.into_iter().find(|it| *it != self.gateway.vlan())?;
+        let vlan = vlans
+            .into_iter()
+            .find(|vlan| *vlan != self.gateway.vlan())?;
         Some(match vlan {
             0 => "untagged".to_owned(),
             vlan => format!("on VLAN {vlan}"),

@@ -1,4 +1,4 @@
-//! What the routes make of findings about next hops, and `bfd-down`.
+//! Adjusts findings about next hops to the routes through them, and finds `bfd-down`.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -8,7 +8,7 @@ use crate::{
     model::routes::{NextHop, Outage},
 };
 
-/// A new BFD session is down until its handshake has ended, at one packet a second, ms.
+/// Time that a new BFD session may stay down for its handshake, at one packet a second, in ms.
 pub(super) const BFD_START_MS: u64 = 6_000;
 const REROUTED: &str =
     "these packets take a less specific route, such as the default one, or are dropped";

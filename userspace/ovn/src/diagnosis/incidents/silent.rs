@@ -11,38 +11,41 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac, model::gateway::Role};
 
-/// Fewer attempts may have been lost on the way.
+/// Minimum number of unanswered attempts for an incident. Fewer may have been lost on the way.
 const MIN_ATTEMPTS: u64 = 3;
-/// They must span this long, ms.
+/// Minimum time from the first unanswered attempt to the last, in ms.
 const MIN_SPAN_MS: u64 = 2_900;
-/// After this long without an attempt nothing is being lost any more, ms. With [`QUIET_MS`] it is the program's pause.
+/// Time without a new attempt after which the finding ends, in ms. Together with [`QUIET_MS`] it equals the eBPF
+/// program's pause between two series.
 const IDLE_MS: u64 = 12_000;
-/// An answer shows at once that traffic works, so the incident ends sooner than others, ms.
+/// Time without a finding after which a `silent-host` incident ends, in ms. It is shorter than for other causes,
+/// because an answer proves at once that traffic works.
 pub(super) const QUIET_MS: u64 = 3_000;
-/// A next hop's silence is noted at an attempt: at the second one if its last frame crossed the first, ms.
+/// Time within which a sender retries, in ms. A next hop's silence is timed from an attempt: from the second one, if
+/// the hop's last frame crossed the first.
 const RETRY_MS: u64 = 1_500;
 
 /// This node's TCP SYNs and echo requests to one address since the last packet from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempts {
-    /// Their destination.
+    /// The destination address.
     pub address: IpAddr,
-    /// The MAC that they were sent to.
+    /// The MAC that the packets were sent to.
     pub mac: Mac,
-    /// How many.
+    /// The number of packets.
     pub count: u64,
-    /// The first one.
+    /// The time of the first packet.
     pub first: Millis,
-    /// The last one.
+    /// The time of the last packet.
     pub last: Millis,
     /// Whether the address has answered such an attempt before.
     pub has_answered: bool,
-    /// Since when no packet has come from the MAC that brought that answer.
+    /// Since when the MAC that sent the last answer has sent no packet; `None` if it still sends.
     pub silent_since: Option<Millis>,
 }
 
 impl RequestTable {
-    /// Whether requests for an address have had no reply for longer than one takes.
+    /// Whether requests for an address have been without a reply for longer than a retry takes.
     pub(super) fn is_unanswered(&self, address: IpAddr, now: Millis) -> bool {
         let series = self.target(address).and_then(|target| target.unanswered);
         series.is_some_and(|series| now.since(series.since) >= RETRY_MS)
@@ -52,16 +55,16 @@ impl RequestTable {
 impl Inspection<'_> {
     /// Adds a finding for each silent neighbour that has no other one.
     pub(super) fn silent_hosts(&self, found: &mut Vec<Finding>) {
-        let lasting = self.attempts.iter().filter(|it| {
-            it.count >= MIN_ATTEMPTS
-                && it.last.since(it.first) >= MIN_SPAN_MS
-                && self.now.at.since(it.last) < IDLE_MS
+        let lasting = self.attempts.iter().filter(|attempts| {
+            attempts.count >= MIN_ATTEMPTS
+                && attempts.last.since(attempts.first) >= MIN_SPAN_MS
+                && self.now.at.since(attempts.last) < IDLE_MS
         });
         let mut lasting = lasting.peekable();
         if lasting.peek().is_none() {
             return;
         }
-        let rows = self.bindings.map(|it| it.index());
+        let rows = self.bindings.map(|rows| rows.index());
         let mut silent = BTreeMap::<IpAddr, &Attempts>::new();
         for attempts in lasting {
             let neighbor = match self.gateway.role(attempts.address) {
@@ -78,10 +81,14 @@ impl Inspection<'_> {
         }
         silent.retain(|address, _| {
             let subject = address.to_string();
-            !found.iter().any(|it| it.diagnosis.subject == subject)
+            !found
+                .iter()
+                .any(|finding| finding.diagnosis.subject == subject)
         });
         let findings = silent.iter();
-        found.extend(findings.map(|(address, it)| self.silent_host(*address, it, rows.as_ref())));
+        found.extend(
+            findings.map(|(address, attempts)| self.silent_host(*address, attempts, rows.as_ref())),
+        );
     }
 
     /// Whether a neighbour has never answered such attempts, and is there as far as ARP or NDP shows.
@@ -101,9 +108,8 @@ impl Inspection<'_> {
         (self.requests).is_some_and(|requests| requests.is_unanswered(address, self.now.at))
     }
 
-    /// The next hop of attempts, if it has forwarded their answers before and now forwards nothing at all. An
-    /// attempt that never had an answer says nothing about it, unless ARP or NDP gets none either: egress is often
-    /// blocked.
+    /// The next hop of attempts to a remote address, if that hop forwarded answers before and now forwards nothing.
+    /// Egress is often blocked, so attempts that never had an answer count only if ARP or NDP for the hop fails too.
     fn silent_next_hop(
         &self,
         attempts: &Attempts,
@@ -113,7 +119,7 @@ impl Inspection<'_> {
             return None;
         }
         let has_mac = |hop: &IpAddr| {
-            let rows = rows.map(|it| it.macs(*hop)).unwrap_or_default();
+            let rows = rows.map(|rows| rows.macs(*hop)).unwrap_or_default();
             hop.is_ipv4() == attempts.address.is_ipv4()
                 && rows.iter().any(|(_, mac)| *mac == attempts.mac)
         };
@@ -148,17 +154,16 @@ impl Inspection<'_> {
     ) -> Finding {
         let (mac, destination) = (attempts.mac, attempts.address);
         let seconds = attempts.last.since(attempts.first).div_ceil(1_000);
-        let mut routers = rows.map(|it| it.macs(address)).unwrap_or_default();
-        routers.retain(|(_, it)| *it == mac);
+        let mut routers = rows.map(|rows| rows.macs(address)).unwrap_or_default();
+        routers.retain(|(_, row_mac)| *row_mac == mac);
         let known = match routers.len() {
             0 => String::new(),
             count => format!(", its MAC on {}", counted(count, "gateway router")),
         };
-        let effect = match self.is_next_hop(address) {
-            true => format!(
-                "whole networks are cut off from everything that is routed through {address}"
-            ),
-            false => format!("pods cannot reach {address} until routers resolve it again"),
+        let effect = if self.is_next_hop(address) {
+            format!("whole networks are cut off from everything that is routed through {address}")
+        } else {
+            format!("pods cannot reach {address} until routers resolve it again")
         };
         let (name, count) = (self.named(address), attempts.count);
         let sent = format!(

@@ -10,37 +10,37 @@ use serde::{Deserialize, Serialize};
 use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, silent};
 use crate::base::time::{Millis, Now};
 
-/// How many incidents are followed at a time.
+/// Maximum number of open incidents.
 const MAX_OPEN: usize = 200;
-/// How many of each cause are remembered when they are over.
+/// Maximum number of ended incidents that are kept for each cause.
 const MAX_OVER: usize = 20;
-/// An incident is over when nothing was found of it for so long.
+/// Time without a finding after which an incident ends, in ms.
 const QUIET_MS: u64 = 10_000;
 
-/// A finding over time.
+/// A fault from the first time that it was found to its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Json", into = "Json")]
 pub struct Incident {
-    /// As it was found last.
+    /// The latest description of the fault.
     pub issue: Diagnosis,
-    /// Its numbers and names, for programs.
+    /// The fault's numbers and names, for programs.
     pub figures: Option<Figures>,
-    /// When it was found first, ms since the epoch.
+    /// When the fault was first found, in ms since the epoch.
     pub since_ms: i64,
-    /// When its names or numbers last changed, ms since the epoch; `None` if they are as at first.
+    /// When the description last changed, in ms since the epoch; `None` if it never has.
     pub changed_ms: Option<i64>,
-    /// When it was found last, ms since the epoch.
+    /// When the fault was last found, in ms since the epoch.
     pub last_ms: i64,
-    /// Whether it is over.
+    /// Whether the incident has ended.
     pub is_over: bool,
-    /// The URL of the page that explains its cause.
+    /// The URL of the page that explains the cause.
     pub runbook: String,
     added: Option<AddedCause>,
     seen: Millis,
 }
 
 impl Incident {
-    /// Its cause, of either list.
+    /// The incident's cause, including the causes that [`Cause`] lacks.
     #[doc(hidden)]
     #[must_use]
     pub const fn cause(&self) -> AnyCause {
@@ -117,14 +117,14 @@ type Key = (AnyCause, Option<Arc<str>>, String);
 pub struct Incidents {
     open: BTreeMap<Key, Incident>,
     over: VecDeque<Incident>,
-    /// By cause, since the start.
+    /// The number of incidents since the agent's start, by cause.
     opened: BTreeMap<AnyCause, u64>,
-    /// Findings that had no room at the last update.
+    /// The number of findings that exceeded [`MAX_OPEN`] at the last update.
     left_out: u64,
 }
 
 impl Incidents {
-    /// Takes everything that is wrong at this moment. Returns the incidents that have begun or ended.
+    /// Updates the incidents from all current findings, and returns the incidents that have begun or ended.
     pub fn update(
         &mut self,
         findings: impl IntoIterator<Item = Finding>,
@@ -184,30 +184,30 @@ impl Incidents {
         changes
     }
 
-    /// Those that are open, by cause.
+    /// The open incidents, sorted by cause.
     pub fn open(&self) -> impl Iterator<Item = &Incident> {
         self.open.values()
     }
 
-    /// The last ones that are over, the latest first.
+    /// The most recent incidents that have ended, the latest first.
     pub fn over(&self) -> impl Iterator<Item = &Incident> {
         self.over.iter().rev()
     }
 
-    /// How many were opened of a cause, since the start.
+    /// The number of incidents with this cause since the agent's start.
     #[must_use]
     pub fn opened(&self, cause: Cause) -> u64 {
         self.opened_of(cause.into())
     }
 
-    /// The same for a cause of either list.
+    /// Like [`opened`](Self::opened), also for the causes that [`Cause`] lacks.
     #[doc(hidden)]
     #[must_use]
     pub fn opened_of(&self, cause: AnyCause) -> u64 {
         self.opened.get(&cause).copied().unwrap_or_default()
     }
 
-    /// How many findings had no room at the last update.
+    /// The number of findings at the last update that got no incident, because too many were open.
     #[must_use]
     pub const fn left_out(&self) -> u64 {
         self.left_out

@@ -1,4 +1,4 @@
-//! Makes one uplink's counts of those of the interfaces behind a patch port or in a bond.
+//! Merges the counts of the interfaces in a bond, or behind a patch port, into counts for one uplink.
 //!
 //! A switch that knows nothing of a bond (balance-slb, active-backup) floods a frame to every member, also one that
 //! has left by another member. Open vSwitch drops these copies, but the eBPF programs run before it.
@@ -17,19 +17,19 @@ const REFLECTION_MS: u64 = 1_000;
 /// Whether the frames leave, the claimed address and MAC, and whether another MAC sends them.
 type Key = (bool, VlanAddress, Mac, bool);
 
-/// What the program on one interface has counted.
+/// An interface's name, and the senders that its eBPF program has counted.
 pub type InterfaceSenders = (Arc<str>, Vec<SenderCounts>);
 
-/// One sender on all interfaces.
+/// One sender's counts, merged over all interfaces.
 #[derive(Clone, Debug, Default)]
 struct Merged {
-    /// `None` while all its frames were reflections.
+    /// The merged counts; `None` while all frames were this node's own, flooded back by the switch.
     total: Option<SenderCounts>,
     /// What each interface had counted at the last reading.
     counted: Vec<(Arc<str>, [u64; 3])>,
 }
 
-/// The senders on an uplink's interfaces. It keeps only those that the programs' maps have.
+/// The merged ARP and NDP senders of an uplink's interfaces. The eBPF programs' maps bound their number.
 #[derive(Clone, Debug, Default)]
 pub struct UplinkCounts {
     senders: BTreeMap<Key, Merged>,
@@ -38,8 +38,8 @@ pub struct UplinkCounts {
 }
 
 impl UplinkCounts {
-    /// Takes a reading of all interfaces. Returns the senders as the group's bridge sees them, those that come in
-    /// first, and how many frames of theirs have come in since the last reading.
+    /// Merges a reading of all interfaces. Returns the senders as the group's bridge sees them, incoming ones first,
+    /// and the number of incoming frames since the last reading.
     pub fn read(
         &mut self,
         group: &BridgeGroup,
@@ -48,21 +48,21 @@ impl UplinkCounts {
         let interfaces = reading.iter().map(|(name, _)| Arc::clone(name)).collect();
         let former_interfaces = std::mem::replace(&mut self.interfaces, interfaces);
         let copies = copies(group, reading);
-        let is_bond = (group.uplink_path.as_ref()).is_some_and(|it| it.bond.is_some());
+        let is_bond = (group.uplink_path.as_ref()).is_some_and(|path| path.bond.is_some());
         let is_reflected = |(is_leaving, place, mac, is_proxied): Key, last: Millis| {
             let sent = copies.get(&(true, place, mac, is_proxied));
             let mut sent = sent.into_iter().flatten();
             is_bond
                 && !is_leaving
                 && (mac == group.bridge_mac
-                    || sent.any(|(_, it)| last.since(it.last) < REFLECTION_MS))
+                    || sent.any(|(_, copy)| last.since(copy.last) < REFLECTION_MS))
         };
         let (mut former, mut frames) = (std::mem::take(&mut self.senders), 0);
         for (&key, copies) in &copies {
             let (mut merged, is_leaving) = (former.remove(&key).unwrap_or_default(), key.0);
             let is_known = merged.total.is_some();
             let mut new = [0; 3];
-            for (interface, copy) in copies.iter().filter(|it| !is_reflected(key, it.1.last)) {
+            for (interface, copy) in copies.iter().filter(|copy| !is_reflected(key, copy.1.last)) {
                 // What an interface had counted before its first reading is of unknown age.
                 if is_known && !former_interfaces.contains(interface) {
                     continue;
@@ -85,11 +85,14 @@ impl UplinkCounts {
             }
             let counted = copies
                 .iter()
-                .map(|(name, it)| (Arc::clone(name), it.frames));
+                .map(|(name, copy)| (Arc::clone(name), copy.frames));
             merged.counted = counted.collect();
             self.senders.insert(key, merged);
         }
-        let totals = self.senders.values().filter_map(|it| it.total.clone());
+        let totals = self
+            .senders
+            .values()
+            .filter_map(|merged| merged.total.clone());
         (totals.collect(), frames)
     }
 
@@ -115,7 +118,7 @@ impl UplinkCounts {
 }
 
 impl Merged {
-    /// The frames on an interface since the last reading. Its program may have counted from zero again.
+    /// The sender's new frames on an interface since the last reading. The eBPF program may have restarted its counts.
     fn since(&self, interface: &Arc<str>, mut frames: [u64; 3]) -> [u64; 3] {
         let before = self.counted.iter().find(|(name, _)| name == interface);
         let before = before.map_or([0; 3], |(_, before)| *before);
@@ -181,7 +184,7 @@ mod tests {
         node.topology().groups.remove(0)
     }
 
-    /// So many announcements of a MAC on VLAN 100, the last one at this second.
+    /// A sender on VLAN 100 with `announcements` frames, the last one at `second`.
     fn incoming(mac: Mac, announcements: u64, second: u64) -> SenderCounts {
         SenderCounts {
             place: VlanAddress {

@@ -1,17 +1,17 @@
-//! What [`Evidence`](super::Evidence) has no field for: that type is released.
+//! Evidence for `why` that the released struct [`Evidence`](super::Evidence) has no field for.
 
 use std::sync::Arc;
 
-/// More evidence about one neighbor. By default none of it is known.
+/// More evidence about one neighbor. The default means that nothing more is known.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
-    /// The port of the forwarding entry for its MAC before the probe.
+    /// The port of the FDB entry for the neighbor's MAC, before the probe.
     pub port_before: Option<Arc<str>>,
-    /// Whether its reply to the probe came in by the uplink.
+    /// Whether the neighbor's reply to the probe came in by the uplink.
     pub is_behind_uplink: bool,
-    /// The flow that forwards its replies, as `ovs-ofctl` prints it.
+    /// The flow that forwards the neighbor's replies, as `ovs-ofctl` prints it.
     pub reply_flow: Option<String>,
-    /// Whether our flows looked for the resolver's lease for the router's request, and found none.
+    /// Whether the trace of the router's request shows that no agent holds the resolver's lease.
     pub lacks_lease: bool,
     /// Whether the agent leaves the bridge to another program.
     pub is_standing_down: bool,

@@ -33,7 +33,7 @@ impl Examination<'_> {
         }
     }
 
-    /// The port that the entry had before the probe, and another one by which the reply has come in.
+    /// The port of the FDB entry before the probe, and the port of the probe's reply, if the two differ.
     fn moved(&self) -> Option<(&Arc<str>, &Arc<str>)> {
         let uplink = self
             .details
@@ -106,7 +106,7 @@ impl Examination<'_> {
         }
     }
 
-    /// What the reply to the probe has done to an entry that was there.
+    /// A clause that says how the probe's reply has moved the FDB entry, if it has.
     pub(super) fn changed_entry(&self) -> Option<String> {
         let (before, now) = self
             .moved()

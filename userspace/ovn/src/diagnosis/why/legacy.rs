@@ -1,4 +1,4 @@
-//! The interface of the first release, on top of [`Evidence`]. It has no unknown outcome.
+//! The `why` API of the first release, implemented on top of [`Evidence`]. It has no unknown outcome.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -13,24 +13,24 @@ use crate::{
     },
 };
 
-/// What was read of one neighbour.
+/// The data about one neighbour that [`follow`] checks.
 #[derive(Clone, Debug)]
 pub struct Facts<'a> {
     /// The bridge's gateway routers.
     pub group: &'a BridgeGroup,
-    /// The one that is asked about.
+    /// The name of the gateway router to check.
     pub router: Arc<str>,
     /// The neighbour: the address itself, or a next hop on the way to it.
     pub neighbour: IpAddr,
-    /// What answers for it on the wire.
+    /// The hosts that reply for the neighbour's address.
     pub wire: Wire,
-    /// The MAC that the router has for it in `Static_MAC_Binding`.
+    /// The neighbour's MAC in the router's `Static_MAC_Binding` row.
     pub static_mac: Option<Mac>,
     /// The MAC that the router has learnt, in `MAC_Binding`.
     pub learnt_mac: Option<Mac>,
     /// The MAC that the source has learnt.
     pub source_mac: Option<Mac>,
-    /// The neighbour's MAC and the port to which the bridge sends frames for it, where it knows one.
+    /// The neighbour's MAC and its port in the bridge's FDB, if there is an entry.
     pub port: Option<(Mac, Arc<str>)>,
     /// Whether a packet of the router for the neighbour leaves by an external port.
     pub leaves: bool,
@@ -38,42 +38,42 @@ pub struct Facts<'a> {
     pub answer: Answer,
 }
 
-/// What answers for a neighbour on the wire.
+/// The hosts that reply for a neighbour's address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wire {
-    /// Whether it was asked just now.
+    /// Whether a probe was sent just now.
     pub is_asked: bool,
-    /// The MAC addresses that answered, or else those that the agent saw last.
+    /// The MACs that replied to the probe; without a probe, the MACs that the agent saw last.
     pub macs: Vec<Mac>,
 }
 
-/// Which routers an answer reaches.
+/// Which routers a neighbour's ARP reply or NA reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The router that is asked about.
+    /// Whether the reply reaches the router that is checked.
     pub router: bool,
-    /// The source, whose bindings others get.
+    /// Whether the reply reaches the source router, whose bindings are mirrored.
     pub source: bool,
-    /// Whether Open vSwitch gave up on the way, at its limit of lookups.
+    /// Whether Open vSwitch stopped at its resubmit limit.
     pub is_over_limit: bool,
 }
 
-/// One step on the way.
+/// The result of one check on the packet's path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    /// What was looked at.
+    /// The part of the path that was checked.
     pub part: Part,
-    /// Whether it is as it must be.
+    /// Whether the check passed.
     pub is_right: bool,
-    /// What was found.
+    /// A sentence that says what was found.
     pub found: String,
-    /// What to do where it is wrong.
+    /// What to do, if the check failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
 
 impl Step {
-    /// A step that is as it must be.
+    /// A check that passed.
     #[must_use]
     pub fn right(part: Part, found: String) -> Self {
         Self {
@@ -84,7 +84,7 @@ impl Step {
         }
     }
 
-    /// A step that is wrong.
+    /// A check that failed.
     #[must_use]
     pub fn wrong(part: Part, found: String, advice: impl Into<String>) -> Self {
         Self {
@@ -96,7 +96,7 @@ impl Step {
     }
 }
 
-/// Follows the neighbor. The last step is the first one that is wrong, if any is.
+/// Checks the path to the neighbor, and stops after the first check that fails.
 #[must_use]
 pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
     let (group, gateway) = (facts.group, Gateway::of(facts.group));
@@ -108,13 +108,14 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
         address: facts.neighbour,
         mac,
     });
-    let wire = match facts.wire.is_asked {
-        true => OnWire::Probed(replies.collect()),
-        false => OnWire::NotProbed {
+    let wire = if facts.wire.is_asked {
+        OnWire::Probed(replies.collect())
+    } else {
+        OnWire::NotProbed {
             reason: "nothing was sent".to_owned(),
             advice: "probe it",
             mac: facts.wire.macs.first().copied(),
-        },
+        }
     };
     let port = facts.port.as_ref().map(|(_, port)| Arc::clone(port));
     let ports = facts
@@ -215,20 +216,28 @@ mod tests {
     fn the_first_thing_that_is_wrong_ends_the_way() {
         type Change = fn(&mut Facts<'_>);
         let cases: [(Part, &str, Change); 8] = [
-            (Part::Wire, "no host answers", |it| it.wire.macs.clear()),
-            (Part::Wire, "2 hosts answer", |it| it.wire.macs.push(B)),
-            (Part::Binding, "52:00:00:00:00:0b (MAC_Binding)", |it| {
-                it.learnt_mac = Some(B)
+            (Part::Wire, "no host answers", |facts| {
+                facts.wire.macs.clear()
             }),
-            (Part::Binding, "(Static_MAC_Binding)", |it| {
-                it.static_mac = Some(B)
+            (Part::Wire, "2 hosts answer", |facts| {
+                facts.wire.macs.push(B)
             }),
-            (Part::Forwarding, "on pod7", |it| {
-                it.port = Some((A, "pod7".into()))
+            (Part::Binding, "52:00:00:00:00:0b (MAC_Binding)", |facts| {
+                facts.learnt_mac = Some(B)
             }),
-            (Part::Flows, "do not leave", |it| it.leaves = false),
-            (Part::Answer, "do not reach", |it| it.answer.source = false),
-            (Part::Answer, "4,096", |it| it.answer.is_over_limit = true),
+            (Part::Binding, "(Static_MAC_Binding)", |facts| {
+                facts.static_mac = Some(B)
+            }),
+            (Part::Forwarding, "on pod7", |facts| {
+                facts.port = Some((A, "pod7".into()))
+            }),
+            (Part::Flows, "do not leave", |facts| facts.leaves = false),
+            (Part::Answer, "do not reach", |facts| {
+                facts.answer.source = false
+            }),
+            (Part::Answer, "4,096", |facts| {
+                facts.answer.is_over_limit = true
+            }),
         ];
         for (part, found, change) in cases {
             let steps = followed(change);

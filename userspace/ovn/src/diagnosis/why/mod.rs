@@ -26,57 +26,57 @@ pub use crate::released::why::*;
 /// One check on the path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// What was looked at.
+    /// The part of the path that was checked.
     pub part: Part,
-    /// How it came out.
+    /// The result of the check.
     pub outcome: Outcome,
-    /// The outcome as the first release printed it; `None` if it is unknown.
+    /// The outcome as the first release printed it: whether the check passed, or `None` if that is unknown.
     is_right: Option<bool>,
-    /// What was found.
+    /// A sentence that says what was found.
     pub found: String,
-    /// What to do about it.
+    /// What to do, if the check did not pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
 
-/// How a check came out, the best first.
+/// The result of a check, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// No check, but worth knowing.
+    /// A remark that is no check.
     Note,
-    /// It passed.
+    /// The check passed.
     Ok,
-    /// It could not be made.
+    /// The check could not be made.
     Unknown,
-    /// It failed.
+    /// The check failed.
     Wrong,
 }
 
-/// A part of the path.
+/// A part of the path from a pod to a neighbor and back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
     /// Whether and by which neighbor the router reaches the address.
     Route,
-    /// Who replies for the neighbor.
+    /// Which hosts reply for the neighbor's address.
     Wire,
-    /// The MAC that the router has for it.
+    /// The MAC that the router has for the neighbor.
     Binding,
-    /// The port by which the bridge sends to that MAC.
+    /// The bridge's FDB entry for the neighbor's MAC.
     Forwarding,
     /// The flows that take the router's packets out.
     Flows,
     /// The path of a reply to the routers.
     Answer,
-    /// What else disturbs the network.
+    /// An open incident that affects the network.
     Incident,
-    /// What the probe has changed.
+    /// The rows and FDB entries that the probe has changed.
     Probe,
 }
 
 impl fmt::Display for Part {
-    /// The same name as in JSON.
+    /// Writes the name that JSON has for the part.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
@@ -126,6 +126,6 @@ pub fn verdict(checks: &[Check]) -> Outcome {
 }
 
 fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let items: Vec<_> = items.into_iter().map(|it| it.to_string()).collect();
+    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
     items.join(", ")
 }

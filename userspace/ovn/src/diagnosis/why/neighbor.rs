@@ -16,26 +16,26 @@ use crate::{
     },
 };
 
-/// What was read, traced and received of one neighbor.
+/// The rows, traces and probe replies that `why` has collected for one neighbor.
 #[derive(Clone, Debug)]
 pub struct Evidence<'a> {
     /// The bridge's gateway routers.
     pub group: &'a BridgeGroup,
-    /// Their model.
+    /// The model of the gateway routers.
     pub gateway: &'a Gateway,
-    /// The router in question.
+    /// The name of the gateway router to check.
     pub router: Arc<str>,
     /// The address itself, or a next hop towards it.
     pub neighbor: IpAddr,
     /// The state of this node's agent.
     pub agent: Agent,
-    /// What the neighbor sends.
+    /// The result of the probe.
     pub wire: OnWire,
     /// The router's row in `Static_MAC_Binding`.
     pub static_binding: Option<StaticBinding>,
     /// The MACs of the router's and the source's `MAC_Binding` rows, before the probe.
     pub before: [Option<Mac>; 2],
-    /// The same after it.
+    /// The MACs of the router's and the source's `MAC_Binding` rows, after the probe.
     pub after: [Option<Mac>; 2],
     /// The new MAC for each old one, if a redirect takes the router's packets.
     pub redirected: BTreeMap<Mac, Mac>,
@@ -43,37 +43,37 @@ pub struct Evidence<'a> {
     pub port: Option<Arc<str>>,
     /// The trace of the router's packets.
     pub egress: Egress,
-    /// The trace of a reply.
+    /// The trace of the neighbor's ARP reply or NA.
     pub reply: ReplyPath,
 }
 
 /// The state of the agent, which advice depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agent {
-    /// None is reachable.
+    /// No agent is reachable.
     Absent,
-    /// It runs with its steering gate off.
+    /// The agent only observes.
     Observing,
-    /// It is paused.
+    /// The agent is paused.
     Paused,
-    /// It runs with both gates on.
+    /// The agent steers.
     Steering,
 }
 
-/// What a neighbor sends.
+/// The result of probing a neighbor with ARP requests or NS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnWire {
-    /// The frames that claimed its address during a probe.
+    /// A probe was sent, and these frames claimed the neighbor's address.
     Probed(Vec<Received>),
     /// The uplink has no carrier.
     LinkDown,
     /// No probe reached the wire.
     NotProbed {
-        /// Why not, as a clause.
+        /// Why no probe was sent, as a clause for a message.
         reason: String,
         /// How to get a probe sent.
         advice: &'static str,
-        /// The MAC that the agent saw last.
+        /// The neighbor's MAC as the agent saw it last.
         mac: Option<Mac>,
     },
 }
@@ -81,11 +81,11 @@ pub enum OnWire {
 /// A row of `Static_MAC_Binding`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StaticBinding {
-    /// Its MAC.
+    /// The MAC in the row.
     pub mac: Mac,
-    /// Whether it goes before a learnt MAC.
+    /// Whether the row overrides a learnt MAC (`override_dynamic_mac`).
     pub overrides: bool,
-    /// Whether neighsteer wrote it.
+    /// Whether neighsteer wrote the row.
     pub is_ours: bool,
 }
 
@@ -94,59 +94,59 @@ pub struct StaticBinding {
 pub struct Egress {
     /// The external ports that an IP packet leaves by.
     pub ports: Vec<Arc<str>>,
-    /// Whether it takes the action `NORMAL`.
+    /// Whether the IP packet takes the action `NORMAL`.
     pub is_switched: bool,
-    /// Its masquerade source address, if no flow translates it.
+    /// The packet's masquerade source address, if no flow translates that address.
     pub untranslated: Option<IpAddr>,
     /// The external ports that an ARP request or neighbor solicitation leaves by.
     pub request_ports: Vec<Arc<str>>,
 }
 
-/// What the bridge does with a reply.
+/// What the bridge does with the neighbor's ARP reply or NA.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent results of one trace"
 )]
 pub struct ReplyPath {
-    /// Whether it reaches the router.
+    /// Whether the reply reaches the router that is checked.
     pub router: bool,
-    /// Whether it reaches the source.
+    /// Whether the reply reaches the source router.
     pub source: bool,
     /// Whether Open vSwitch reaches its limit of resubmits.
     pub is_over_limit: bool,
-    /// Whether it takes the action `NORMAL`, which learns its sender.
+    /// Whether the reply takes the action `NORMAL`, which learns the sender's MAC.
     pub is_switched: bool,
     /// Whether the shared MAC has a static forwarding entry.
     pub is_pinned: bool,
-    /// Whose steering flow takes it.
+    /// Whose steering flow takes the reply.
     pub steering: Steering,
 }
 
 /// Whose flow steers replies to the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Steering {
-    /// Nobody's.
+    /// No steering flow takes the reply.
     #[default]
     None,
-    /// Ours, and a flow of ours records the router's requests.
+    /// A flow of neighsteer takes the reply, and another takes the router's requests.
     Ours,
-    /// Ours, but the router has no flow of ours yet.
+    /// A flow of neighsteer takes the reply, but none takes the router's requests yet.
     Incomplete,
-    /// Another program's.
+    /// Another program's steering flow takes the reply.
     Theirs,
 }
 
 impl OnWire {
-    /// The MAC that the neighbor is at, if anything shows it.
+    /// The neighbor's MAC: from the probe's reply, or without a probe from the agent.
     #[must_use]
     pub fn mac(&self, gateway: &Gateway) -> Option<Mac> {
         match self {
             Self::Probed(frames) => {
-                let resolving = frames.iter().filter(|it| gateway.is_resolved_by(it));
+                let resolving = frames.iter().filter(|frame| gateway.is_resolved_by(frame));
                 resolving
-                    .min_by_key(|it| it.form != Form::Reply)
-                    .map(|it| it.mac)
+                    .min_by_key(|frame| frame.form != Form::Reply)
+                    .map(|frame| frame.mac)
             }
             Self::LinkDown => None,
             Self::NotProbed { mac, .. } => *mac,
@@ -179,9 +179,11 @@ impl OnWire {
         // A bond may send its requests from another MAC than its replies.
         let claims = frames
             .iter()
-            .filter(|it| !matches!(it.form, Form::Request(_) | Form::Solicitation));
-        let accepted = claims.clone().filter(|it| gateway.learns_from(it).is_ok());
-        let macs: BTreeSet<_> = accepted.map(|it| it.mac).collect();
+            .filter(|frame| !matches!(frame.form, Form::Request(_) | Form::Solicitation));
+        let accepted = claims
+            .clone()
+            .filter(|frame| gateway.learns_from(frame).is_ok());
+        let macs: BTreeSet<_> = accepted.map(|frame| frame.mac).collect();
         if macs.len() > 1 {
             return Part::Wire.wrong(
                 format!("{} hosts answer for {ip}: {}", macs.len(), joined(&macs)),
@@ -204,7 +206,10 @@ impl OnWire {
             0 => "untagged".to_owned(),
             id => format!("on VLAN {id}"),
         };
-        let (found, advice) = match { claims }.next().map(|it| (it, gateway.learns_from(it))) {
+        let (found, advice) = match { claims }
+            .next()
+            .map(|frame| (frame, gateway.learns_from(frame)))
+        {
             Some((Received { mac, .. }, Err(Rejection::OtherVlan(id)))) => (
                 format!(
                     "{ip} answers from {mac} {}, but the gateway routers accept frames only {}",
@@ -236,13 +241,13 @@ impl OnWire {
 }
 
 impl Evidence<'_> {
-    /// The checks up to the first that fails, and what the probe has changed.
+    /// Runs the checks up to the first that fails, and adds notes on what the probe has changed.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         self.checks_with(&Details::default())
     }
 
-    /// The same with more evidence.
+    /// Like [`checks`](Self::checks), with the additional evidence in `details`.
     #[doc(hidden)]
     #[must_use]
     pub fn checks_with(&self, details: &Details) -> Vec<Check> {
@@ -256,7 +261,7 @@ impl Evidence<'_> {
         let (OnWire::Probed(_), Some(mac)) = (&self.wire, self.wire.mac(self.gateway)) else {
             return false;
         };
-        let [router, source] = self.after.map(|it| it == Some(mac));
+        let [router, source] = self.after.map(|learnt| learnt == Some(mac));
         let is_corrected = self.agent == Agent::Steering && self.before[0].is_some();
         match self.reply.steering {
             _ if router || self.static_binding.is_some() => false,
@@ -304,12 +309,12 @@ impl Examination<'_> {
         checks
     }
 
-    /// The MAC that the neighbor is at, if anything shows it.
+    /// The neighbor's MAC: from the probe's reply, or without a probe from the agent.
     pub(super) fn mac(&self) -> Option<Mac> {
         self.wire.mac(self.gateway)
     }
 
-    /// The MAC that the router sent to before the probe, and the static row if it is from there.
+    /// The MAC that the router sent to before the probe, with the static row if the MAC is from one.
     pub(super) fn bound(&self) -> Option<(Mac, Option<StaticBinding>)> {
         match (self.static_binding, self.before[0]) {
             (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
@@ -369,11 +374,11 @@ impl Examination<'_> {
                 "run `neighsteer resume`: a paused agent corrects no row".to_owned()
             }
             (Some(_), Agent::Observing) => {
-                "the agent only observes: turn both of its gates on, or delete its rows with `neighsteer cleanup`"
+                "the agent only observes: start it with --steer, or delete its rows with `neighsteer cleanup`"
                     .to_owned()
             }
             (Some(_), Agent::Absent) => {
-                "start the agent with both gates on, or delete its rows with `neighsteer cleanup`"
+                "start the agent with --steer, or delete its rows with `neighsteer cleanup`"
                     .to_owned()
             }
             _ if self.after[0] == Some(on_wire) => format!(
@@ -407,7 +412,7 @@ impl Examination<'_> {
         let misses = |ports: &[Arc<str>]| {
             self.port
                 .as_ref()
-                .map_or(ports.is_empty(), |it| !ports.contains(it))
+                .map_or(ports.is_empty(), |port| !ports.contains(port))
         };
         let found = match (&self.port, self.egress.untranslated) {
             _ if ports.is_empty() => format!("packets of {router} for {ip} do not leave {bridge}"),
@@ -468,12 +473,13 @@ impl Examination<'_> {
             Steering::None if reply.is_switched && !reply.is_pinned && !reply.is_over_limit => {
                 let found =
                     "its replies go to the port that last sent with the shared MAC".to_owned();
-                return match is_bound {
-                    true => Part::Answer.note(found),
-                    false => Part::Answer.unknown(
+                return if is_bound {
+                    Part::Answer.note(found)
+                } else {
+                    Part::Answer.unknown(
                         found,
                         self.steer_advice("no flow hands replies to the routers"),
-                    ),
+                    )
                 };
             }
             _ => {
@@ -502,20 +508,21 @@ impl Examination<'_> {
                     .wrong(format!("its replies do not reach {router}{limit}"), advice);
             }
         };
-        match !is_bound && self.awaits_learning() {
-            true => Part::Answer.unknown(
+        if !is_bound && self.awaits_learning() {
+            Part::Answer.unknown(
                 format!("{found}, but the reply to the probe has created no MAC_Binding row"),
                 "check that ovn-controller runs and is connected, and `neighsteer incidents` for a meter that drops replies",
-            ),
-            false => Part::Answer.ok(found),
+            )
+        } else {
+            Part::Answer.ok(found)
         }
     }
 
     pub(super) fn steer_advice(&self, cause: &str) -> String {
         let remedy = match self.agent {
-            Agent::Absent => "start the agent with both gates on, which steers this bridge",
+            Agent::Absent => "start the agent with --steer, which steers this bridge",
             Agent::Observing => {
-                "the agent only observes: turn both of its gates on, so that it steers this bridge"
+                "the agent only observes: start it with --steer, so that it steers this bridge"
             }
             Agent::Paused => "the agent is paused: run `neighsteer resume`",
             Agent::Steering if self.details.is_standing_down => {
@@ -547,7 +554,7 @@ impl Examination<'_> {
         })
     }
 
-    /// The rows and the forwarding entry that the reply to the probe has created or changed.
+    /// A note on the rows and the FDB entry that the probe's reply has created or changed.
     fn changes(&self) -> Option<Check> {
         let routers = [&self.router, &self.group.source.name];
         let rows = routers

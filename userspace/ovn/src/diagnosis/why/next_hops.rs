@@ -11,7 +11,8 @@ use crate::{
     },
 };
 
-/// The route check, if BFD has taken out every next hop of a route or policy. `instead` is the path without it.
+/// A failed route check, if BFD has taken out every next hop of a route or policy. `instead` describes the path that
+/// packets now take.
 pub(super) fn check_outage(unused: &[Unused], instead: &str) -> Option<Check> {
     let lost = unused
         .iter()
@@ -37,7 +38,7 @@ pub(super) fn describe(unused: &[Unused]) -> String {
     down.into_iter().chain(without_port).collect()
 }
 
-/// Why OVN still sends to one of a route's `next_hops`, for which no host answers.
+/// A note on why OVN still sends to `dead`, a next hop among `next_hops` that does not answer.
 #[must_use]
 pub fn explain_dead_next_hop(
     northbound: &Northbound,

@@ -9,14 +9,14 @@ use crate::model::{
     topology::{BridgeGroup, GatewayRouter},
 };
 
-/// The route to an address.
+/// The result of the route check for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// What was found.
+    /// The check, as `why` prints it.
     pub check: Check,
     /// The neighbors to check next.
     pub neighbors: Vec<IpAddr>,
-    /// Whether the host sends to them, not the gateway router.
+    /// Whether the host sends the packets to the neighbors (gateway mode local), and not the gateway router.
     pub is_by_host: bool,
     /// The packet's source address on the bridge, if it is known.
     pub source: Option<IpAddr>,
@@ -40,7 +40,8 @@ pub fn check_route(
     let trace = "trace the packet with ovnkube-trace or ovn-trace";
     let own = "check the host's firewall and the service that listens there";
     let mut pods = northbound.pods().filter(|_| role == Role::Remote);
-    let other_pod = pods.find(|it| it.network != router.network && it.addresses.contains(&address));
+    let other_pod =
+        pods.find(|pod| pod.network != router.network && pod.addresses.contains(&address));
     let other_network = northbound.service(address, &router.network);
     let other_network = other_network.filter(|(network, _)| **network != router.network);
     let other_network = other_network.map(|(network, _)| network_name(network.as_deref()));
@@ -102,10 +103,11 @@ pub fn check_route(
         }
         (_, Path::External { next_hops, source }) => {
             (neighbors, snat) = (next_hops, source);
-            Part::Route.ok(match neighbors == [address] {
-                true => format!("{address} is a neighbor of {name} on {bridge}"),
-                false => format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors)),
-            })
+            Part::Route.ok(if neighbors == [address] {
+format!("{address} is a neighbor of {name} on {bridge}")
+} else {
+format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors))
+})
         }
     };
     unused.retain(|_| !role.is_own());

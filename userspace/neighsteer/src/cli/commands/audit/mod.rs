@@ -24,8 +24,8 @@ use crate::{
     topology::{BridgeGroup, Topology},
 };
 
-/// ovnkube-node removes our flows every 15 s, and a new network gets its flows a moment after its port. So the audit is
-/// repeated until its findings stay the same.
+/// Pause between two audits. The audit is repeated until its findings stay the same, because ovnkube-node removes our
+/// flows every 15 s, and a new network gets its flows a moment after its port.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
 
@@ -74,13 +74,13 @@ impl Report {
         self.resolver_lease == Some(false)
     }
 
-    /// What must stay the same between two audits.
+    /// The results that must be equal in two consecutive audits.
     fn faults(&self) -> (&[audit::Finding], bool) {
         (&self.audit.findings, self.lacks_lease())
     }
 }
 
-/// A bridge in JSON.
+/// One bridge's audit, as JSON prints it.
 #[derive(Serialize)]
 struct Described<'a> {
     #[serde(flatten)]
@@ -133,10 +133,14 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     Ok(Finding::if_any(has_findings(&audits) && !is_expected))
 }
 
-/// Whether a bridge has only the findings that every working one has before it is steered.
+/// Whether a bridge has only the findings of a working bridge that is not steered yet.
 fn is_as_without_steering(Report { audit, .. }: &Report) -> bool {
-    audit.findings.iter().all(|it| {
-        !audit.steered && matches!(it, audit::Finding::NotSteered | audit::Finding::FanOut(_))
+    audit.findings.iter().all(|finding| {
+        !audit.steered
+            && matches!(
+                finding,
+                audit::Finding::NotSteered | audit::Finding::FanOut(_)
+            )
     })
 }
 
@@ -178,7 +182,10 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
             let members = GroupMembers::of(group, Arc::default());
             let rows = source.binding_rows(&model, [&members]).await?;
-            let ports = group.followers.iter().map(|it| &it.external_port);
+            let ports = group
+                .followers
+                .iter()
+                .map(|follower| &follower.external_port);
             let statics = source.static_rows(&model, ports).await?;
             let (rows, now) = (Vec::from_iter(&rows), source.now());
             let mirrored = audit::mirrored(group, &rows, &statics, now);
@@ -206,7 +213,9 @@ pub(crate) fn chosen<'a>(
     if groups.is_empty() {
         let which = bridge.map_or_else(|| "a bridge".to_owned(), |name| format!("bridge {name}"));
         let reasons = topology.skipped.iter().take(3);
-        let reasons: String = reasons.map(|it| format!("; left out: {it}")).collect();
+        let reasons: String = reasons
+            .map(|skipped| format!("; left out: {skipped}"))
+            .collect();
         anyhow::bail!(
             "no gateway routers of this node share {which}{reasons}; see `neighsteer topology`"
         );
@@ -237,10 +246,14 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         if audit.lookups.is_empty() {
             continue;
         }
-        let rows = audit.lookups.iter().map(|it| {
-            let over = if it.over_limit { "over the limit" } else { "" };
-            let [lookups, routers] = [it.lookups, it.routers].map(|count| count.to_string());
-            [it.frame.to_string(), lookups, routers, over.to_owned()]
+        let rows = audit.lookups.iter().map(|cost| {
+            let over = if cost.over_limit {
+                "over the limit"
+            } else {
+                ""
+            };
+            let [lookups, routers] = [cost.lookups, cost.routers].map(|count| count.to_string());
+            [cost.frame.to_string(), lookups, routers, over.to_owned()]
         });
         let header = format!("frame by the uplink|resubmits of {RESUBMIT_LIMIT}|routers|");
         writeln!(output)?;

@@ -36,7 +36,8 @@ use crate::{
     },
 };
 
-/// The lease goes with each `replace-flows`, and the agent renews it twice a second.
+/// How long the resolver's lease may be missing: each `replace-flows` deletes it, and the agent renews it twice a
+/// second.
 const LEASE_GAP: Duration = Duration::from_millis(700);
 /// How long OVN may take to write the row for a reply.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +54,7 @@ pub(super) struct Examiner<'a> {
 }
 
 impl<'a> Examiner<'a> {
-    /// Checks a neighbor that the router sends packets from `source` to.
+    /// Probes and checks one neighbor of the router. `source` is the source address of the router's packets.
     pub(super) async fn examine(
         &self,
         neighbor: IpAddr,
@@ -70,7 +71,7 @@ impl<'a> Examiner<'a> {
         let (wire, reply) = self.wire(neighbor, bound).await?;
         let mac = wire
             .mac(gateway)
-            .or(static_binding.map(|it| it.mac))
+            .or(static_binding.map(|row| row.mac))
             .or(before[0]);
 
         let entries = self.entries().await?;
@@ -107,15 +108,16 @@ impl<'a> Examiner<'a> {
             let reply = tracer.trace(&frames.reply(reply)?).await?;
             // Unless the bridge is steered, its trace is long and seldom matters.
             let is_bound = static_binding.is_some() || before[0].is_some();
-            let request = match is_bound && !reply.begins_with_our_flow() {
-                true => None,
-                false => Some(self.request(&mut tracer, &frames).await?),
+            let request = if is_bound && !reply.begins_with_our_flow() {
+                None
+            } else {
+                Some(self.request(&mut tracer, &frames).await?)
             };
             let request_ports = match &request {
                 Some(request) if request.0.ends_at_resolver() => {
                     let sent = tracer.trace(&frames.request_of_source()).await?;
                     // The agent's packet-out passes no flow, so a flow that stops the source's request proves nothing.
-                    let is_switched = sent.has_action(|it| it == "NORMAL");
+                    let is_switched = sent.has_action(|action| action == "NORMAL");
                     if is_switched { &sent } else { &packet }.external_ports(group)
                 }
                 Some(request) => request.external_ports(group),
@@ -134,20 +136,20 @@ impl<'a> Examiner<'a> {
         let is_masquerade = |ip: &IpAddr| gateway.role(*ip) == Role::Masquerade;
         evidence.egress = Egress {
             ports: packet.external_ports(group),
-            is_switched: packet.has_action(|it| it == "NORMAL"),
+            is_switched: packet.has_action(|action| action == "NORMAL"),
             untranslated: source
                 .filter(is_masquerade)
-                .filter(|_| !packet.has_action(|it| it.contains("nat(src="))),
+                .filter(|_| !packet.has_action(|action| action.contains("nat(src="))),
             request_ports,
         };
         evidence.reply = ReplyPath {
             router: reply.reaches(router),
             source: reply.reaches(&group.source),
             is_over_limit: reply.0.over_limit,
-            is_switched: reply.has_action(|it| it == "NORMAL"),
+            is_switched: reply.has_action(|action| action == "NORMAL"),
             is_pinned: entries
                 .iter()
-                .any(|it| it.is_static && it.mac == group.bridge_mac),
+                .any(|entry| entry.is_static && entry.mac == group.bridge_mac),
             steering: steering(&reply, request.as_ref()),
         };
         details.reply_flow = reply.deciding_flow();
@@ -192,7 +194,7 @@ impl<'a> Examiner<'a> {
         let address = self.args.address;
         let mut traced = tracer.trace(&frames.packet(source, address)).await;
         let others = REMOTE.into_iter().chain([neighbor]);
-        for other in others.filter(|it| it.is_ipv4() == address.is_ipv4()) {
+        for other in others.filter(|other| other.is_ipv4() == address.is_ipv4()) {
             if traced.as_ref().is_err_and(anyhow::Error::is::<NotTraced>)
                 && self.are_alike(address, other).await?
             {
@@ -211,7 +213,8 @@ impl<'a> Examiner<'a> {
         Ok(are_alike(&flows, one, other))
     }
 
-    /// The checks that need no trace, and an unknown one for the others.
+    /// The checks that need no trace, for a bundle that lacks the traces. One check with an unknown outcome stands for
+    /// the rest.
     fn checks_without_traces(&self, evidence: &Evidence<'_>, details: &Details) -> Vec<Check> {
         let has_port = evidence.port.is_some() || self.group.mac_trouble().is_some();
         let mut checks = evidence.checks_with(details);
@@ -223,7 +226,7 @@ impl<'a> Examiner<'a> {
         if verdict(&checks) != Outcome::Wrong {
             let (router, address) = (&self.router.name, self.args.address);
             let why = self.source.bundle();
-            let why = why.and_then(|it| it.manifest.traces_left_out.as_ref());
+            let why = why.and_then(|bundle| bundle.manifest.traces_left_out.as_ref());
             let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
             checks.push(Part::Flows.unknown(
                 format!("the bundle has no trace of the frames between {router} and {address}{why}"),
@@ -233,7 +236,8 @@ impl<'a> Examiner<'a> {
         checks
     }
 
-    /// What the neighbor sends, and its reply as it came in by the uplink. The router sends to `bound`.
+    /// Probes the neighbor. Returns the result, and the reply's bytes if it came in by the uplink. `bound` is the MAC
+    /// that the router has for the neighbor.
     pub(super) async fn wire(
         &self,
         neighbor: IpAddr,
@@ -313,11 +317,13 @@ impl<'a> Examiner<'a> {
                     .await;
             }
         }
-        let mut replies = claims.iter().filter(|it| it.received.form == Form::Reply);
-        let reply = replies.find(|it| self.gateway.is_resolved_by(&it.received));
-        let reply = reply.and_then(|it| it.frame.clone());
+        let mut replies = claims
+            .iter()
+            .filter(|claim| claim.received.form == Form::Reply);
+        let reply = replies.find(|claim| self.gateway.is_resolved_by(&claim.received));
+        let reply = reply.and_then(|claim| claim.frame.clone());
         Ok((
-            OnWire::Probed(claims.iter().map(|it| it.received).collect()),
+            OnWire::Probed(claims.iter().map(|claim| claim.received).collect()),
             reply,
         ))
     }
@@ -337,12 +343,12 @@ impl<'a> Examiner<'a> {
         Ok((wire, None))
     }
 
-    /// The MACs that the router and the source have learnt.
+    /// The MACs that the router and the source have for the neighbor in `MAC_Binding`, in this order.
     async fn bindings(&self, neighbor: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
         let mut members = GroupMembers::of(self.group, Arc::default());
         members
             .followers
-            .retain(|it| it.port == self.router.external_port);
+            .retain(|follower| follower.port == self.router.external_port);
         let rows = self.source.binding_rows(self.model, [&members]).await?;
         let table = BindingTable::of_rows(rows);
         Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbor)))

@@ -28,7 +28,7 @@ pub(super) struct Frames<'a> {
 }
 
 impl<'a> Frames<'a> {
-    /// `fdb` has the entries of the routers' VLAN.
+    /// Prepares the frames for a neighbor and its MAC, if known. `fdb` has the entries of the routers' VLAN.
     pub(super) fn new(
         (group, router): (&'a BridgeGroup, &GatewayRouter),
         (neighbor, mac): (IpAddr, Option<Mac>),
@@ -70,17 +70,18 @@ impl<'a> Frames<'a> {
         (self.patch, Fields::of(&request.unwrap_or_default()))
     }
 
-    /// The same request of the source. It leaves by `NORMAL`, as the one that the agent sends for a follower does.
+    /// The same request, sent by the source router. It leaves by `NORMAL`, like the request that the agent sends for a
+    /// follower.
     pub(super) fn request_of_source(&self) -> Frame {
         (Port::Number(self.group.source.ofport), self.request().1)
     }
 
-    /// The neighbor's reply: the one that was received, else a usual one.
+    /// The neighbor's reply: the `received` frame, or else a typical one.
     pub(super) fn reply(&self, received: Option<Vec<u8>>) -> anyhow::Result<Frame> {
         let group = self.group;
         let usual = || Neighbour::answer(group, self.neighbor, self.mac).to_frame();
-        let mut ingress = group.ingress_ports().map(|it| Port::Number(it.ofport));
-        let ingress = ingress.find(|it| Some(*it) == self.port);
+        let mut ingress = group.ingress_ports().map(|port| Port::Number(port.ofport));
+        let ingress = ingress.find(|port| Some(*port) == self.port);
         let ingress = ingress.unwrap_or(Port::Number(group.uplink.ofport));
         Ok((ingress, Fields::of(&received.map_or_else(usual, Ok)?)))
     }
@@ -88,8 +89,10 @@ impl<'a> Frames<'a> {
 
 /// Whether no flow matches one of two IP destinations without the other. Packets for them then have the same trace.
 pub(super) fn are_alike(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
-    let fields = flows.iter().flat_map(|it| &it.flow.matches.other);
-    let mut fields = fields.filter_map(|it| it.split_once('='));
+    let fields = flows
+        .iter()
+        .flat_map(|installed| &installed.flow.matches.other);
+    let mut fields = fields.filter_map(|field| field.split_once('='));
     fields.all(|(name, value)| {
         let is_destination = name.ends_with("nw_dst") || name.ends_with("ipv6_dst");
         let is_alike = |prefix: Prefix| prefix.contains(one) == prefix.contains(other);

@@ -55,20 +55,20 @@ pub(crate) struct WhyArgs {
     connection: ConnectionArgs,
 }
 
-/// What is to be examined.
+/// The sender and the address that `why` checks.
 #[derive(Clone, Debug, clap::Args)]
 struct Question {
     /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a gateway router
     #[arg(value_name = "NETWORK|ROUTER|POD")]
     from: String,
-    /// The address that it cannot reach
+    /// The address that the network or pod cannot reach
     address: IpAddr,
     /// Send nothing: use what the running agent has seen
     #[arg(long)]
     passive: bool,
 }
 
-/// What was found.
+/// The result of `why`, as it is printed.
 #[derive(Serialize)]
 struct Report {
     /// The network's name in Kubernetes.
@@ -87,13 +87,13 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     let source = Source::open(&args.bundle, (&args.connection, &args.state), limit)?;
     let (report, neighbors) = examine(&args.question, &source).await?;
     output.report(&report, |output| report.print(&neighbors, output))?;
-    // Who declines the probe has asked about this node alone.
+    // With `--passive` the wire is unknown by choice, which is no error.
     let is_passive = args.question.passive || source.bundle().is_some();
     let is_declined = |step: &Check| is_passive && step.part == Part::Wire;
     let mut unknown = report
         .steps
         .iter()
-        .filter(|it| it.outcome == Outcome::Unknown);
+        .filter(|step| step.outcome == Outcome::Unknown);
     match unknown.find(|step| !is_declined(step)) {
         _ if report.verdict == Outcome::Wrong => Ok(Finding::Found),
         Some(step) => bail!("the result is unknown: {}", step.found),
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     }
 }
 
-/// The report as JSON. No frame is sent.
+/// Runs `why --passive`, and returns the report as JSON. No frame is sent.
 pub(crate) async fn passive(
     source: &Source,
     from: String,
@@ -115,7 +115,7 @@ pub(crate) async fn passive(
     Ok(serde_json::to_value(examine(&question, source).await?.0)?)
 }
 
-/// The report, and the neighbors on the path.
+/// Runs all checks. Returns the report, and the neighbors on the path.
 async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Vec<IpAddr>)> {
     let address = args.address;
     let is_of_no_host = address.is_loopback() || address.is_multicast() || address.is_unspecified();
@@ -210,7 +210,7 @@ impl Report {
             }
         }
         match self.verdict {
-            Outcome::Ok if neighbors.iter().all(|it| it == address) => {
+            Outcome::Ok if neighbors.iter().all(|neighbor| neighbor == address) => {
                 writeln!(
                     output,
                     "nothing is wrong between {} and {address}",

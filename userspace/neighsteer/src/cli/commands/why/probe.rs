@@ -20,23 +20,25 @@ use crate::{
 
 /// How long each request waits for replies. The first wait is never cut short: a second host may reply.
 const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
-/// How many more requests confirm a duplicate, or look for the router's MAC if another one replies: a group that shares load has up to eight.
+/// Maximum number of extra requests, to confirm a duplicate or to find the router's MAC among hosts that share load.
+/// Such a group has up to eight.
 const MORE_REQUESTS: usize = 7;
-/// So many are enough if the same MAC replies to each.
+/// Number of extra requests that suffices if the same MAC replies to each.
 const MORE_IF_SAME: usize = 3;
-/// How long each of them waits. At this pace the replies stay below OVN's meter.
+/// How long each extra request waits for replies, in ms. At this pace the replies stay below OVN's meter.
 const MORE_TIMEOUT_MS: u64 = 150;
-/// How many different frames are kept.
+/// Maximum number of distinct frames that are kept.
 const MAX_FRAMES: usize = 16;
 
 /// A frame that claims the neighbor's address.
 pub(super) struct Claim {
     pub(super) received: Received,
-    /// The frame, if it is as it came in by the uplink.
+    /// The frame's bytes, if it came in by the uplink and its VLAN tag needs no translation.
     pub(super) frame: Option<Vec<u8>>,
 }
 
-/// A request from the node's address, with a tag of this VLAN. `None` if the node has no address of that family.
+/// Builds an ARP request or NS from the node's address, tagged with `vlan`. `None` if the node has no address of the
+/// neighbor's family.
 pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
     let request = Neighbour {
         message: match neighbor {
@@ -82,7 +84,8 @@ pub(super) fn send(
                 continue;
             }
             let received = Received::parse(&frame).filter(|_| ports.contains(&port));
-            let Some(mut received) = received.filter(|it| it.address == neighbor) else {
+            let Some(mut received) = received.filter(|received| received.address == neighbor)
+            else {
                 continue;
             };
             if let Some(vlan) = access_vlan.filter(|_| Some(port) == own) {
@@ -98,7 +101,7 @@ pub(super) fn send(
             if gateway.is_resolved_by(&received) {
                 tally.note(&received, port);
             }
-            if claims.len() < MAX_FRAMES && claims.iter().all(|it| it.received != received) {
+            if claims.len() < MAX_FRAMES && claims.iter().all(|claim| claim.received != received) {
                 let frame = (is_uplink && received.vlan == wire_vlan).then_some(frame);
                 claims.push(Claim { received, frame });
             }
@@ -185,6 +188,6 @@ fn is_request(frame: &[u8], group: &BridgeGroup, neighbor: IpAddr) -> bool {
 
 /// Whether none of the uplink's interfaces has a carrier.
 pub(super) fn is_uplink_down(group: &BridgeGroup, without_carrier: &BTreeSet<String>) -> bool {
-    let is_known = (group.uplink_path.as_ref()).is_none_or(|it| !it.interfaces.is_empty());
-    is_known && (group.uplink_interfaces()).all(|it| without_carrier.contains(&**it))
+    let is_known = (group.uplink_path.as_ref()).is_none_or(|path| !path.interfaces.is_empty());
+    is_known && (group.uplink_interfaces()).all(|name| without_carrier.contains(&**name))
 }

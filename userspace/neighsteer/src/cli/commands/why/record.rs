@@ -31,7 +31,7 @@ pub(super) const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),
 ];
-/// Of the neighbors in open incidents, and of the other neighbors.
+/// Maximum number of traced neighbors from open incidents, and also of other neighbors.
 const MAX_NEIGHBORS: usize = 32;
 
 /// Calls `trace` with a bridge and a flow for each frame, the most important first, until it fails.
@@ -48,16 +48,18 @@ pub(crate) async fn frames(
 
     let incidents = bundle.answer::<IncidentsAnswer>(Command::Incidents);
     let incidents = incidents.unwrap_or_default().open;
-    let subjects = incidents.iter().flat_map(|it| it.issue.subject.parse());
+    let subjects = incidents
+        .iter()
+        .flat_map(|incident| incident.issue.subject.parse());
     let routes = model.rows().routes.values();
-    let next_hops: BTreeSet<IpAddr> = routes.flat_map(|it| it.next_hop.parse()).collect();
+    let next_hops: BTreeSet<IpAddr> = routes.flat_map(|route| route.next_hop.parse()).collect();
     let usual = REMOTE.into_iter().chain(next_hops);
     let usual = usual.chain(subjects.take(MAX_NEIGHBORS));
     let mut others = Vec::from_iter(&node.listed);
-    others.sort_by_key(|it| Reverse(it.claims.first().map(|claim| claim.last_ms)));
+    others.sort_by_key(|entry| Reverse(entry.claims.first().map(|claim| claim.last_ms)));
     // Without an agent, only the routers know neighbors.
-    let learnt = bridges.iter().flat_map(|it| it.learnt.keys());
-    let others = others.iter().map(|it| it.address);
+    let learnt = bridges.iter().flat_map(|bridge| bridge.learnt.keys());
+    let others = others.iter().map(|entry| entry.address);
     let others = others.chain(learnt.map(|(_, ip)| *ip));
 
     let mut done = BTreeSet::new();
@@ -69,7 +71,11 @@ pub(crate) async fn frames(
     for (addresses, max) in tiers {
         // Unless the bridge is steered, a request is flooded to all routers, and its trace is long.
         let mut requests = Vec::new();
-        for address in (addresses.into_iter().filter(|it| done.insert(*it))).take(max) {
+        for address in (addresses
+            .into_iter()
+            .filter(|address| done.insert(*address)))
+        .take(max)
+        {
             for bridge in &bridges {
                 let name = &*bridge.group.bridge;
                 let [frames, its_requests] = bridge.frames(&node, address)?;
@@ -123,34 +129,42 @@ impl<'a> Bridge<'a> {
         let mut fdb = bundle.fdb(&group.bridge)?;
         fdb.retain(|entry| entry.vlan == gateway.vlan());
         let flows = bundle.flows(&group.bridge)?;
-        let ports: BTreeSet<_> =
-            (group.routers().map(|it| Arc::clone(&it.external_port))).collect();
+        let ports: BTreeSet<_> = (group
+            .routers()
+            .map(|router| Arc::clone(&router.external_port)))
+        .collect();
         let manifest = &bundle.manifest;
         let ports = &(&ports - &manifest.bindings_left_out) - &manifest.static_bindings_left_out;
         let statics = bundle.static_rows(&ports)?.into_iter();
-        let statics = statics.filter_map(|it| Some(((it.port, it.ip?), it.mac?)));
+        let statics = statics.filter_map(|row| Some(((row.port, row.ip?), row.mac?)));
         let statics = statics.collect();
         let learnt = bundle.binding_rows(parts::BINDINGS, &ports)?.into_iter();
-        let learnt = learnt.filter_map(|it| Some(((it.port, it.ip), it.mac?)));
+        let learnt = learnt.filter_map(|row| Some(((row.port, row.ip), row.mac?)));
         Ok(Self {
             group,
             gateway,
             fdb,
-            has_our_flows: flows.iter().any(|it| it.flow.cookie == COOKIE),
+            has_our_flows: flows
+                .iter()
+                .any(|installed| installed.flow.cookie == COOKIE),
             ports,
             statics,
             learnt: learnt.collect(),
         })
     }
 
-    /// Of all routers and their pods: the replies and packets for an address, and the requests.
+    /// The frames to trace for an address, for all routers and their pods: first the replies and packets, then the
+    /// requests.
     fn frames(&self, node: &Node, address: IpAddr) -> anyhow::Result<[Vec<Frame>; 2]> {
         let (group, northbound) = (self.group, &node.northbound);
         let (mut frames, mut requests) = (Vec::new(), Vec::new());
         let mut seen = BTreeMap::new();
-        for router in (group.routers()).filter(|it| self.ports.contains(&it.external_port)) {
-            let pods = northbound.pods().filter(|it| it.network == router.network);
-            let senders = [&[][..]].into_iter().chain(pods.map(|it| &*it.addresses));
+        for router in (group.routers()).filter(|router| self.ports.contains(&router.external_port))
+        {
+            let pods = northbound
+                .pods()
+                .filter(|pod| pod.network == router.network);
+            let senders = [&[][..]].into_iter().chain(pods.map(|pod| &*pod.addresses));
             let mut paths = BTreeSet::new();
             for pod in senders {
                 let route = check_route(northbound, (group, &self.gateway), router, pod, address);

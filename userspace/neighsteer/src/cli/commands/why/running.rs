@@ -1,4 +1,4 @@
-//! What the running agent knows. Without one, nothing is known.
+//! Queries the running agent for `why`. If no agent answers, the results are empty.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
@@ -45,12 +45,15 @@ pub(super) async fn redirects(
     neighbors: &[IpAddr],
 ) -> Vec<Check> {
     let active = active_redirects(source, group).await.into_iter();
-    let active = active.filter(|it| neighbors.contains(&it.ip));
-    let note = |it| format!("neighsteer redirects until no router uses an old MAC: {it}");
-    active.map(|it| Part::Binding.note(note(it))).collect()
+    let active = active.filter(|redirect| neighbors.contains(&redirect.ip));
+    let note =
+        |redirect| format!("neighsteer redirects until no router uses an old MAC: {redirect}");
+    active
+        .map(|redirect| Part::Binding.note(note(redirect)))
+        .collect()
 }
 
-/// The new MAC for each old one, in packets for an address that routers send to a neighbor.
+/// The old and new MACs that a redirect rewrites in packets for `address` that go through `neighbor`.
 pub(super) async fn redirected(
     source: &Source,
     group: &BridgeGroup,
@@ -58,7 +61,7 @@ pub(super) async fn redirected(
     address: IpAddr,
 ) -> BTreeMap<Mac, Mac> {
     let mut active = active_redirects(source, group).await.into_iter();
-    let Some(redirect) = active.find(|it| it.ip == neighbor) else {
+    let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) else {
         return BTreeMap::new();
     };
     let olds = redirect.rewritten(group, address).into_iter();
@@ -67,8 +70,8 @@ pub(super) async fn redirected(
 
 async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect> {
     let status = source.agent::<AgentStatus>(Command::Status).await.ok();
-    let here = status.and_then(|mut it| it.redirects.remove(&*group.bridge));
-    here.map(|it| it.active).unwrap_or_default()
+    let here = status.and_then(|mut status| status.redirects.remove(&*group.bridge));
+    here.map(|status| status.active).unwrap_or_default()
 }
 
 /// The MAC that last claimed a neighbor's address, or the `bound` one if the two serve the address together.
@@ -80,14 +83,14 @@ pub(super) async fn last_seen(
 ) -> Option<Mac> {
     // The list is up to two seconds old, and a redirect begins with the announcement.
     let mut active = active_redirects(source, group).await.into_iter();
-    if let Some(redirect) = active.find(|it| it.ip == neighbor) {
+    if let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) {
         return Some(redirect.to);
     }
     let listed = source.agent::<Vec<Entry>>(Command::Neighbours).await;
     last_mac(&listed.ok()?, group, neighbor, bound)
 }
 
-/// The same in the agent's list.
+/// Like [`last_seen`], from a neighbor list that was already fetched.
 pub(super) fn last_mac(
     listed: &[Entry],
     group: &BridgeGroup,
@@ -95,16 +98,17 @@ pub(super) fn last_mac(
     bound: Option<Mac>,
 ) -> Option<Mac> {
     let vlan = group.gateway_vlan.unwrap_or_default();
-    let is_its =
-        |it: &&Entry| it.bridge == group.bridge && it.vlan == vlan && it.address == neighbor;
+    let is_its = |entry: &&Entry| {
+        entry.bridge == group.bridge && entry.vlan == vlan && entry.address == neighbor
+    };
     let entry = listed.iter().find(is_its)?;
     let (last, shared) = (entry.claims.first()?.mac, &entry.record.shared_by);
     let bound = bound.filter(|mac| shared.contains(mac) && shared.contains(&last));
     Some(bound.unwrap_or(last))
 }
 
-/// The open incidents that disturb the router, and as notes the others that are about `subjects`: the address, the
-/// next hops and their MACs. With `has_probed`, those MACs have just replied.
+/// A failed check for each open incident that affects the router, and a note for each other incident about `subjects`:
+/// the address, the next hops and their MACs. `has_probed` means that those MACs have just replied.
 pub(super) async fn incidents(
     source: &Source,
     group: &BridgeGroup,
@@ -138,9 +142,10 @@ pub(super) async fn incidents(
             _ => is_no_carrier && !has_reply,
         };
         let found = format!("{cause} is open: {}; {}", issue.what, issue.effect);
-        match disturbs {
-            true => Some(Part::Incident.wrong(found, issue.advice)),
-            false => (is_subject || is_no_carrier).then(|| Part::Incident.note(found)),
+        if disturbs {
+            Some(Part::Incident.wrong(found, issue.advice))
+        } else {
+            (is_subject || is_no_carrier).then(|| Part::Incident.note(found))
         }
     };
     let report = source.agent::<IncidentsAnswer>(Command::Incidents).await;
@@ -157,7 +162,8 @@ pub(super) async fn incidents(
     checks
 }
 
-/// A reply to the probe is no proof that packets arrive, unless it has another MAC than the `silent` ones.
+/// The check for an open `silent-host` incident. It fails unless the neighbor now has another MAC than the `silent`
+/// ones, because an ARP reply does not prove that packets arrive.
 fn silent_host(issue: Diagnosis, silent: &[Mac], macs: &[Mac], has_probed: bool) -> Check {
     let found = format!("{} is open: {}; {}", issue.cause, issue.what, issue.effect);
     let is_same = macs.iter().any(|mac| silent.contains(mac));

@@ -9,26 +9,29 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter, Topology},
 };
 
-/// Who sends.
+/// The gateway router, and optionally the pod, whose packets `why` follows.
 pub(super) struct Sender<'a> {
     pub(super) group: &'a BridgeGroup,
     pub(super) router: &'a GatewayRouter,
     /// The pod's addresses, if a pod was named.
     pub(super) addresses: &'a [IpAddr],
-    /// Whether that pod has other networks too, which have no gateway router here.
+    /// Whether the pod has other networks too, which have no gateway router on this node.
     pub(super) has_other_networks: bool,
 }
 
 impl<'a> Sender<'a> {
-    /// The same sender on the egress-gateway bridge, if its packets to this address leave by that one.
+    /// Moves the sender to the egress-gateway bridge, if its packets to `address` leave by that bridge.
     pub(super) fn towards(
         self,
         topology: &'a Topology,
         northbound: &Northbound,
         address: IpAddr,
     ) -> Self {
-        let groups = topology.groups.iter().filter(|it| it.is_egress_gateway);
-        let mut ports = groups.flat_map(|group| group.routers().map(move |it| (group, it)));
+        let groups = topology
+            .groups
+            .iter()
+            .filter(|group| group.is_egress_gateway);
+        let mut ports = groups.flat_map(|group| group.routers().map(move |router| (group, router)));
         let found = ports.find(|(_, router)| {
             router.name == self.router.name
                 && matches!(
@@ -47,19 +50,27 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// The first of these that fits: a pod, a full name, a network's name without its namespace, a namespace.
+/// Finds the sender for `name`. Tries in order: a pod, a router's or network's full name, a UDN's name without its
+/// namespace, a namespace.
 pub(super) fn find<'a>(
     topology: &'a Topology,
     northbound: &'a Northbound,
     name: &str,
 ) -> anyhow::Result<Sender<'a>> {
-    let routers = topology.groups.iter().filter(|it| !it.is_egress_gateway);
+    let routers = topology
+        .groups
+        .iter()
+        .filter(|group| !group.is_egress_gateway);
     let routers = routers.flat_map(|group| group.routers().map(move |router| (group, router)));
     let routers: Vec<_> = routers.collect();
-    let has_router = |pod: &&Pod| routers.iter().any(|(_, it)| it.network == pod.network);
+    let has_router = |pod: &&Pod| {
+        routers
+            .iter()
+            .any(|(_, router)| router.network == pod.network)
+    };
     let is_named = |pod: &&Pod| {
         pod.name()
-            .is_some_and(|it| name.split_once('/') == Some(it))
+            .is_some_and(|pod_name| name.split_once('/') == Some(pod_name))
     };
     let ports = northbound.pods().filter(is_named);
     let ports: Vec<_> = ports.collect();
@@ -77,12 +88,12 @@ pub(super) fn find<'a>(
         Some([namespace == name, udn == name])
     };
     let rules: [&dyn Fn(&GatewayRouter) -> bool; 5] = [
-        &|it| pod.is_some_and(|pod| pod.network == it.network),
-        &|it| *it.name == *name || is_network_named(it.network.as_deref(), name),
+        &|router| pod.is_some_and(|pod| pod.network == router.network),
+        &|router| *router.name == *name || is_network_named(router.network.as_deref(), name),
         // `default` is no tenant's network, whatever tenants call theirs.
-        &|it| name != "default" && udn(it).is_some_and(|[_, is_name]| is_name),
-        &|it| name != "default" && udn(it).is_some_and(|[is_namespace, _]| is_namespace),
-        &|it| of_namespace.is_some_and(|pod| pod.network == it.network),
+        &|router| name != "default" && udn(router).is_some_and(|[_, is_name]| is_name),
+        &|router| name != "default" && udn(router).is_some_and(|[is_namespace, _]| is_namespace),
+        &|router| of_namespace.is_some_and(|pod| pod.network == router.network),
     ];
     for rule in rules {
         let mut found = routers.iter().copied().filter(|(_, router)| rule(router));
@@ -97,7 +108,8 @@ pub(super) fn find<'a>(
                 });
             }
             (Some((_, one)), Some((_, other))) => {
-                let [one, other] = [one, other].map(|it| network_name(it.network.as_deref()));
+                let [one, other] =
+                    [one, other].map(|router| network_name(router.network.as_deref()));
                 bail!("{name} may be the network {one} or {other}: give its full name");
             }
         }

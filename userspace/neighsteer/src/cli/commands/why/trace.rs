@@ -50,22 +50,22 @@ impl Trace {
     }
 
     pub(super) fn reaches(&self, router: &GatewayRouter) -> bool {
-        (self.1.iter()).any(|it| it.port == router.patch_port && !it.cut_off)
+        (self.1.iter()).any(|delivery| delivery.port == router.patch_port && !delivery.cut_off)
     }
 
-    /// Whether a flow of the bridge itself has such an action.
+    /// Whether a flow of the traced bridge has an action that `is_wanted` accepts.
     pub(super) fn has_action(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
         let mut actions = self.steps().flat_map(|step| &step.actions);
         actions.any(|action| is_wanted(action))
     }
 
-    /// The lookups in the tables of the bridge itself.
+    /// The lookups in the traced bridge, without those behind patch ports.
     fn steps(&self) -> impl Iterator<Item = &Step> {
         let visits = self.0.visits.iter().filter(|visit| visit.depth == 0);
         visits.flat_map(|visit| &visit.steps)
     }
 
-    /// Whether a flow of ours has looked for the resolver's lease, and found none.
+    /// Whether the frame took a flow of ours and then missed in the lease table, so that no agent holds the lease.
     pub(super) fn lacks_lease(&self) -> bool {
         self.begins_with_our_flow()
             && (self.steps())
@@ -92,21 +92,21 @@ impl Trace {
         ))
     }
 
-    /// The ports that lead to hosts, and that the frame leaves by.
+    /// The uplink, localnet and other external ports that the frame leaves by.
     pub(super) fn external_ports(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
         let is_of_name = |c: char| c.is_alphanumeric() || "-_.@".contains(c);
         let is_output = |port: &&Arc<str>| {
             let actions = self.0.datapath_actions.iter();
-            let mut words = actions.flat_map(|it| it.split(|c| !is_of_name(c)));
+            let mut words = actions.flat_map(|text| text.split(|c| !is_of_name(c)));
             // A patch port is no port of the datapath.
             let behind = (group.physical_bridge()).filter(|_| **port == group.uplink.name);
             let is_visited =
-                |bridge: &Arc<str>| self.0.visits.iter().any(|it| it.bridge == **bridge);
+                |bridge: &Arc<str>| self.0.visits.iter().any(|visit| visit.bridge == **bridge);
             words.any(|word| *word == ***port)
-                || self.1.iter().any(|it| it.port == **port)
+                || self.1.iter().any(|delivery| delivery.port == **port)
                 || behind.is_some_and(is_visited)
         };
-        let ports = group.ingress_ports().map(|it| &it.name);
+        let ports = group.ingress_ports().map(|port| &port.name);
         let ports = ports.chain(&group.other_ports).filter(is_output);
         let mut ports: Vec<_> = ports.map(|name| port_name(group, name)).collect();
         ports.dedup();
@@ -116,7 +116,7 @@ impl Trace {
 
 /// A port's name; for a member of the uplink that of the bond, since each member reaches the same hosts.
 pub(super) fn port_name(group: &BridgeGroup, interface: &Arc<str>) -> Arc<str> {
-    let is_member = group.uplink_interfaces().any(|it| it == interface);
+    let is_member = group.uplink_interfaces().any(|member| member == interface);
     Arc::clone(if is_member {
         group.uplink_name()
     } else {
@@ -127,9 +127,10 @@ pub(super) fn port_name(group: &BridgeGroup, interface: &Arc<str>) -> Arc<str> {
 pub(super) fn steering(reply: &Trace, request: Option<&Trace>) -> Steering {
     match reply.first_step() {
         Some(step) if step.cookie == COOKIE => {
-            match request.is_some_and(Trace::begins_with_our_flow) {
-                true => Steering::Ours,
-                false => Steering::Incomplete,
+            if request.is_some_and(Trace::begins_with_our_flow) {
+                Steering::Ours
+            } else {
+                Steering::Incomplete
             }
         }
         Some(step) if step.priority == Some(STEERING_PRIORITY) => Steering::Theirs,

@@ -153,9 +153,8 @@ impl Fields {
         Some(unsaid.unwrap_or(rest.len()))
     }
 
-    /// The target of a solicitation or an advertisement, and the link-layer address that it tells by an
-    /// option of this kind, read up to the first broken option. `None` where it tells two: then flows
-    /// see neither.
+    /// Adds the target of an NS or NA, and as field `name` the MAC in the option of type `kind`. Reading stops at a
+    /// broken option. With two such options it returns `None`, and flows see neither field.
     fn neighbour(&mut self, body: &[u8], kind: u8, name: &str) -> Option<usize> {
         let (target, mut options) = body.split_first_chunk::<16>()?;
         let mut address = None;

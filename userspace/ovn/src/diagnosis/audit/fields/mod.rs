@@ -10,21 +10,21 @@ use std::{
 
 use crate::ids::Mac;
 
-/// A value below is a length (IEEE 802.3).
+/// The lowest EtherType. Lower values are lengths (IEEE 802.3).
 const FIRST_TYPE: u16 = 0x0600;
-/// The type that flows see of a frame without one.
+/// The `dl_type` that flows see for a frame without an EtherType.
 const NO_TYPE: u16 = 0x05ff;
 /// How many VLAN tags Open vSwitch reads on a node with OVN (`other_config:vlan-limit=0`).
 const TAGS: usize = 2;
-/// The bit beside a VLAN ID that says that there is a tag.
+/// The bit in `vlan_tci` that marks a frame as tagged.
 const TAGGED: u16 = 0x1000;
 
-/// The fields of a frame.
+/// A frame, described by its OpenFlow fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields {
     /// The fields as `ofproto/trace` takes them, with a comma before each: the port comes first.
     pub text: String,
-    /// The parts of the frame that are in no field.
+    /// Descriptions of the parts of the frame that no field covers.
     pub unsaid: Vec<String>,
 }
 
@@ -51,8 +51,8 @@ impl Fields {
         self.unsaid.push(part.to_owned());
     }
 
-    /// As all functions below, returns the number of bytes that are in no field; `None` where there is no
-    /// such header.
+    /// Adds the Ethernet fields and those of the payload. Like the functions below, returns the number of bytes that no
+    /// field covers, or `None` if the header is missing.
     fn ethernet(&mut self, frame: &[u8]) -> Option<usize> {
         let (destination, rest) = frame.split_first_chunk()?;
         let (source, rest) = rest.split_first_chunk()?;
@@ -113,7 +113,7 @@ impl Fields {
         Some(padding.len())
     }
 
-    /// The outermost label (RFC 3032, 2.1): flows match on no other.
+    /// Adds the fields of the outermost MPLS label (RFC 3032, 2.1). Flows match on no other label.
     fn mpls(&mut self, body: &[u8]) -> Option<usize> {
         let (entry, rest) = body.split_first_chunk()?;
         let entry = u32::from_be_bytes(*entry);
