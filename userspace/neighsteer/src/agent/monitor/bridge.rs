@@ -43,7 +43,7 @@ pub(super) struct Bridge {
     pub(super) neighbors: NeighborTable,
     /// This node's requests; `None` if no eBPF program sees frames leave by the uplink.
     pub(super) requests: Option<RequestTable>,
-    destinations: Destinations,
+    pub(super) destinations: Destinations,
     /// The unanswered attempts in `destinations` that no firewall explains.
     pub(super) attempts: Vec<Attempts>,
     pub(super) blind_spot: Option<BlindSpot>,

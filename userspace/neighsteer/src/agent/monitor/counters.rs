@@ -189,6 +189,7 @@ fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
         .inspect_err(|error| tracing::debug!(interface = uplink, %error, "attempts not read"));
     let destinations = read.ok()?.into_iter().map(|read| {
         let (all, expected) = (read.attempts, read.expected);
+        let answered_by = (all.answered_by != [0; 6]).then_some(Mac(all.answered_by));
         Destination {
             all: Attempts {
                 address: Ipv6Addr::from(all.address).to_canonical(),
@@ -196,7 +197,7 @@ fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
                 count: all.count.into(),
                 first: at(all.first_ns),
                 last: at(all.last_ns),
-                has_answered: all.answered_by != [0; 6],
+                has_answered: answered_by.is_some(),
                 silent_since: read.silent_ns.map(at),
             },
             expected: (
@@ -205,6 +206,7 @@ fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
                 at(expected.last_ns),
             ),
             has_echoes: expected.echoes > 0,
+            answered_by,
         }
     });
     Some(destinations.collect())

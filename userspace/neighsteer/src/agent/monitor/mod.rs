@@ -506,12 +506,16 @@ impl Neighbours {
         let entries = self.inspections(known).flat_map(|inspection| {
             let all = inspection.evidence.group.followers.len() + 1;
             let routers_not_read = inspection.bindings.map_or(all, Bindings::routers_not_read);
-            let listed = inspection.records().into_iter();
-            listed.map(move |(listed, record)| Entry {
-                listed,
-                routers_not_read,
-                record,
-            })
+            let bridge = self.bridges.get(&inspection.evidence.group.bridge);
+            let records = bridge.map(|bridge| inspection.records(&bridge.destinations));
+            records
+                .into_iter()
+                .flatten()
+                .map(move |(listed, record)| Entry {
+                    listed,
+                    routers_not_read,
+                    record,
+                })
         });
         entries.collect()
     }

@@ -1,11 +1,12 @@
 //! What an audit can find.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-use super::{TrafficKind, mirrored::RouterRows};
+use super::TrafficKind;
 use crate::{
+    base::text::names,
     ids::{Mac, OfPort},
     openflow::Flow,
 };
@@ -199,6 +200,56 @@ pub struct FanOut {
     pub traffic: BTreeSet<TrafficKind>,
     /// The ports by which that traffic comes in.
     pub in_ports: BTreeSet<Arc<str>>,
+}
+
+/// The rows of one follower that are not what the design wants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
+#[error("{router} {}", self.text())]
+pub struct RouterRows {
+    /// The router.
+    pub router: Arc<str>,
+    /// Neighbours that the source has known for 1 to 10 s, and this router does not: its packets may wait.
+    pub late: BTreeSet<IpAddr>,
+    /// Neighbours that the source has known for longer, and nodes that other followers know.
+    pub missing: BTreeSet<IpAddr>,
+    /// Right rows that expire soon, and before the source's.
+    pub stale: BTreeSet<IpAddr>,
+    /// Rows with another MAC than the source's.
+    pub wrong: BTreeSet<IpAddr>,
+}
+
+impl RouterRows {
+    /// A verb phrase for each kind of wrong rows that the router has, with the affected neighbours.
+    pub(super) fn kinds(&self) -> impl Iterator<Item = (&'static str, &BTreeSet<IpAddr>)> {
+        let kinds = [
+            ("waits for", &self.late),
+            ("lacks", &self.missing),
+            ("has an old row for", &self.stale),
+            ("has another MAC for", &self.wrong),
+        ];
+        kinds.into_iter().filter(|(_, ips)| !ips.is_empty())
+    }
+
+    fn text(&self) -> String {
+        let kinds = self.kinds();
+        let kinds = kinds.map(|(kind, ips)| format!("{kind} {}", names(ips)));
+        kinds.collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// How many resubmits one kind of frame takes, and which routers get the frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Lookups {
+    /// The kind of frame.
+    pub frame: TrafficKind,
+    /// The number of flow table lookups. Open vSwitch stops at [`RESUBMIT_LIMIT`](super::RESUBMIT_LIMIT).
+    pub lookups: usize,
+    /// Whether the limit was reached.
+    pub over_limit: bool,
+    /// The number of gateway routers that get the frame.
+    pub routers: usize,
+    /// Whether the source router gets the frame.
+    pub source: bool,
 }
 
 /// Formats a flow, with a long list of actions cut short.

@@ -6,12 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use serde::Serialize;
-
-use super::Finding;
+use super::{Finding, RouterRows};
 use crate::{
-    base::{text::names, time::Now},
-    diagnosis::incidents::BindingTable,
+    base::time::Now,
+    diagnosis::evidence::BindingTable,
     ids::Mac,
     mirroring::{
         mirror::{BindingRow, GroupMembers, RowState, ServerClock, Settings, compare},
@@ -25,41 +23,6 @@ use crate::{
 const IN_FLIGHT_MS: i64 = 1_000;
 /// How long OVN buffers a packet that waits for its neighbour's row, in ms.
 const OVN_BUFFER_TIMEOUT_MS: i64 = 10_000;
-
-/// The rows of one follower that are not what the design wants.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
-#[error("{router} {}", self.text())]
-pub struct RouterRows {
-    /// The router.
-    pub router: Arc<str>,
-    /// Neighbours that the source has known for 1 to 10 s, and this router does not: its packets may wait.
-    pub late: BTreeSet<IpAddr>,
-    /// Neighbours that the source has known for longer, and nodes that other followers know.
-    pub missing: BTreeSet<IpAddr>,
-    /// Right rows that expire soon, and before the source's.
-    pub stale: BTreeSet<IpAddr>,
-    /// Rows with another MAC than the source's.
-    pub wrong: BTreeSet<IpAddr>,
-}
-
-impl RouterRows {
-    /// A verb phrase for each kind of wrong rows that the router has, with the affected neighbours.
-    fn kinds(&self) -> impl Iterator<Item = (&'static str, &BTreeSet<IpAddr>)> {
-        let kinds = [
-            ("waits for", &self.late),
-            ("lacks", &self.missing),
-            ("has an old row for", &self.stale),
-            ("has another MAC for", &self.wrong),
-        ];
-        kinds.into_iter().filter(|(_, ips)| !ips.is_empty())
-    }
-
-    fn text(&self) -> String {
-        let kinds = self.kinds();
-        let kinds = kinds.map(|(kind, ips)| format!("{kind} {}", names(ips)));
-        kinds.collect::<Vec<_>>().join("; ")
-    }
-}
 
 /// Compares the rows of a bridge's followers with the source's. If one follower has a static row for a node's address,
 /// all followers must have it.

@@ -2,16 +2,17 @@
 //! flows, ports and FDB, and traces of frames.
 
 mod delivery;
+mod fan_outs;
 mod fields;
 mod finding;
-mod leads;
 mod mirrored;
+mod next_tables;
 mod observed;
-mod reach;
 mod region;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod traffic_kind;
 mod translation;
 
 use std::{net::IpAddr, sync::Arc};
@@ -21,10 +22,10 @@ use serde::Serialize;
 pub use crate::released::audit::*;
 pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
 pub use fields::Fields;
-pub use finding::{FanOut, Finding};
-pub use mirrored::{RouterRows, mirrored};
+pub use finding::{FanOut, Finding, Lookups, RouterRows};
+pub use mirrored::mirrored;
 pub use observed::{Observed, PortNames};
-pub use reach::TrafficKind;
+pub use traffic_kind::TrafficKind;
 pub use translation::{DatapathPorts, RESUBMIT_LIMIT, Step, Translation, Visit};
 
 use crate::{
@@ -54,21 +55,6 @@ pub struct BridgeAudit {
     pub lookups: Vec<Lookups>,
 }
 
-/// How many resubmits one kind of frame takes, and which routers get the frame.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Lookups {
-    /// The kind of frame.
-    pub frame: TrafficKind,
-    /// The number of flow table lookups. Open vSwitch stops at [`RESUBMIT_LIMIT`].
-    pub lookups: usize,
-    /// Whether the limit was reached.
-    pub over_limit: bool,
-    /// The number of gateway routers that get the frame.
-    pub routers: usize,
-    /// Whether the source router gets the frame.
-    pub source: bool,
-}
-
 /// Compares one bridge with `plan`, which has the flows that steering needs. A bridge without any steering flow gets
 /// one finding for that, and those of its fan-out.
 #[must_use]
@@ -88,7 +74,7 @@ pub fn audit(
         findings.push(Finding::NotSteered);
     }
     findings.extend(rules::addresses(group));
-    let fan_outs = reach::fan_outs(group, observed);
+    let fan_outs = fan_outs::fan_outs(group, observed);
     let shadowed = rules::shadowed(plan, observed, &fan_outs);
     findings.extend(fan_outs.into_iter().map(Finding::FanOut));
     findings.extend(shadowed);

@@ -1,88 +1,11 @@
-//! What is wrong at one moment, in words and in numbers.
+//! A finding: one fault at one moment, in words and in numbers.
 
-use std::{
-    fmt::{self, Display},
-    sync::Arc,
-};
+use std::{fmt::Display, sync::Arc};
 
-use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::AddedCause;
+use super::{AddedCause, AnyCause, Cause};
 use crate::ids::Mac;
-
-/// The troubleshooting page, which the alert rules link to as well.
-pub(super) const RUNBOOK: &str =
-    "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md";
-
-/// The cause of an incident.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    ValueEnum,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum Cause {
-    /// Another host claims an address of this node.
-    NodeAddressTaken,
-    /// Several hosts claim one address.
-    AddressDisputed,
-    /// A neighbour has another MAC than gateway routers have for it.
-    OldMac,
-    /// This node sends requests for a neighbour that does not answer.
-    NoAnswer,
-    /// A neighbour answers, and the gateway router that sent the request learns nothing.
-    AnswerLost,
-    /// A gateway router sends requests for many neighbours that do not answer.
-    Scan,
-    /// Hosts send more ARP and NDP than a network needs.
-    Flood,
-    /// One frame for all gateway routers needs more resubmits than Open vSwitch allows.
-    LookupLimit,
-    /// A MAC address goes back and forth between ports of the bridge.
-    MacMoves,
-    /// The bridge receives frames of a host, and does not learn its port.
-    NotLearnt,
-    /// The bridge's forwarding table is nearly full.
-    ForwardingTableFull,
-    /// A meter of ovn-controller drops what gateway routers would learn from.
-    RateLimit,
-    /// There are more neighbours than are mirrored.
-    MirrorFull,
-    /// The host's own neighbour table is nearly full.
-    KernelTableFull,
-    /// Packets go to a neighbour's known MAC, and nothing comes back.
-    SilentHost,
-    /// A cause that was added after this list was released. An incident's JSON has its name.
-    #[default]
-    #[serde(other)]
-    #[value(skip)]
-    Unknown,
-}
-
-impl Cause {
-    /// The URL of the cause's section in the troubleshooting page.
-    #[must_use]
-    pub fn runbook(self) -> String {
-        format!("{RUNBOOK}#{self}")
-    }
-}
-
-impl fmt::Display for Cause {
-    /// Writes the name that JSON has for the cause.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
 
 /// The description of one fault, for people.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +70,24 @@ pub struct Finding {
     pub diagnosis: Diagnosis,
     /// The numbers for programs; `None` if there is nothing to count.
     pub figures: Option<Figures>,
+}
+
+impl Finding {
+    /// The finding's cause, including the causes that [`Cause`] lacks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cause(&self) -> AnyCause {
+        let added = self.figures.as_ref().and_then(|figures| figures.cause);
+        AnyCause::of(self.diagnosis.cause, added)
+    }
+
+    /// Sets the finding's cause.
+    pub(crate) fn caused_by(mut self, cause: impl Into<AnyCause>) -> Self {
+        let (released, added) = cause.into().split();
+        self.diagnosis.cause = released;
+        self.figures.get_or_insert_default().cause = added;
+        self
+    }
 }
 
 impl From<Diagnosis> for Finding {

@@ -2,11 +2,8 @@
 
 use std::fmt;
 
-use super::{
-    Cause, Diagnosis, Finding,
-    finding::counted,
-    limits::{FULL, table_figures},
-};
+use super::{Cause, Diagnosis, Finding, finding::counted, limits::table_figures};
+use crate::diagnosis::evidence::FULL_PERCENT;
 
 /// A neighbour table of the host's kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +81,7 @@ impl KernelTableUse {
     pub fn finding(&self) -> Option<Finding> {
         let (family, entries, limit) = (self.table.family, self.entries(), self.table.most);
         let has_overflowed = self.overflows > 0;
-        if !has_overflowed && entries * 100 < limit * FULL {
+        if !has_overflowed && entries * 100 < limit * FULL_PERCENT {
             return None;
         }
         let condition = if has_overflowed || entries >= limit {

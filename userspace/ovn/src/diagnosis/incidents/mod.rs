@@ -1,67 +1,52 @@
-//! Incidents: who claims which address on a bridge's external network, and what is wrong there.
+//! Incidents: what is wrong on a bridge's external network.
 //!
-//! Pure. [`NeighborTable`] and [`RequestTable`] take what the eBPF program has counted, an [`Inspection`] compares it
-//! with the routers' [`Bindings`], and [`Incidents`] follows each finding from its start to its end.
+//! An [`Inspection`] turns the evidence about one bridge into findings, with a file for each cause or group of causes.
+//! [`Incidents`] follows each finding from its start to its end.
 
-mod added_cause;
-mod addresses;
+mod address_conflicts;
 mod advice;
+mod bfd_down;
 mod binding_growth;
-mod bindings;
-mod blind;
-mod carrier;
-mod destinations;
-mod failover;
+mod cause;
+mod fdb_faults;
 mod finding;
-mod forwarding;
-mod identity;
 mod inspection;
 mod kernel_table;
 mod limits;
-mod list;
-mod meters;
-mod neighbor_table;
-mod neighbour;
-mod own_addresses;
-mod record;
-mod replies;
-mod requests;
-mod resolution;
-mod routes;
-mod silent;
-mod tracker;
-mod uplink_counts;
-
+mod neighbor_list;
+mod neighbor_record;
+mod no_answer;
+mod no_carrier;
+mod node_identity;
+mod old_mac;
+mod rate_limit;
+mod silent_host;
 #[cfg(test)]
 mod tests;
+mod tracker;
 
 #[doc(hidden)]
-pub use added_cause::{AddedCause, AnyCause};
+pub use self::{
+    binding_growth::{BindingGrowth, RowCounts},
+    cause::{AddedCause, AnyCause},
+    kernel_table::{BusiestInterface, HostEntries, KernelTableUse},
+    neighbor_record::Record,
+    no_carrier::{Carrier, LinkState},
+};
+pub use self::{
+    cause::Cause,
+    finding::{Diagnosis, Figures, Finding},
+    inspection::{AgentMode, Evidence, Inspection},
+    kernel_table::KernelTable,
+    neighbor_list::{Listed, ListedClaim, Role},
+    rate_limit::{MeterDrops, MeterHistory},
+    tracker::{Incident, Incidents},
+};
+pub use super::evidence::{
+    Attempts, BindingTable, Bindings, Claim, FdbKey, FdbSnapshot, Forwarding, InterfaceSenders,
+    NeighborTable, Neighbour, OwnAddresses, Rate, RequestCounts, RequestTable, SenderCounts,
+    UplinkCounts, VlanAddress,
+};
 #[doc(hidden)]
-pub use binding_growth::{BindingGrowth, RowCounts};
-pub use bindings::{BindingTable, Bindings};
-#[doc(hidden)]
-pub use blind::BlindSpot;
-#[doc(hidden)]
-pub use carrier::{Carrier, LinkState};
-#[doc(hidden)]
-pub use destinations::{Destination, Destinations};
-pub use finding::{Cause, Diagnosis, Figures, Finding};
-pub use forwarding::{FdbKey, FdbSnapshot, Forwarding};
-pub use inspection::{AgentMode, Evidence, Inspection};
-pub use kernel_table::KernelTable;
-#[doc(hidden)]
-pub use kernel_table::{BusiestInterface, HostEntries, KernelTableUse};
-pub use list::{Listed, ListedClaim, Role};
-pub use meters::{MeterDrops, MeterHistory};
-pub use neighbor_table::{NeighborTable, Rate, SenderCounts, VlanAddress};
-pub use neighbour::{Claim, Neighbour};
-pub use own_addresses::OwnAddresses;
-#[doc(hidden)]
-pub use record::Record;
-pub use requests::{RequestCounts, RequestTable};
-pub use silent::Attempts;
-pub use tracker::{Incident, Incidents};
-pub use uplink_counts::{InterfaceSenders, UplinkCounts};
-
+pub use super::evidence::{BlindSpot, Destination, Destinations, ProbeReplies};
 pub use crate::released::incidents::*;

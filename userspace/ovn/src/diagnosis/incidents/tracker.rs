@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, silent};
+use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, silent_host};
 use crate::base::time::{Millis, Now};
 
 /// Maximum number of open incidents.
@@ -164,7 +164,7 @@ impl Incidents {
         }
         let is_over = |_: &Key, incident: &mut Incident| {
             let quiet_ms = match incident.issue.cause {
-                Cause::SilentHost => silent::QUIET_MS,
+                Cause::SilentHost => silent_host::QUIET_MS,
                 _ => QUIET_MS,
             };
             now.at.since(incident.seen) >= quiet_ms

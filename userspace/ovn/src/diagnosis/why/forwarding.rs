@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Check, Part, neighbor::Examination};
+use super::{Check, Part, examination::Examination};
 use crate::ids::Mac;
 
 impl Examination<'_> {

@@ -1,8 +1,9 @@
 //! `neighsteer why`: why a network cannot reach an address.
 
-mod evidence;
+mod examiner;
 mod frames;
 mod probe;
+mod question;
 pub(super) mod record;
 mod running;
 mod sender;
@@ -17,7 +18,7 @@ use std::{
 use anyhow::{bail, ensure};
 use serde::Serialize;
 
-use self::evidence::Examiner;
+use self::{examiner::Examiner, question::Question};
 use crate::{
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
@@ -53,19 +54,6 @@ pub(crate) struct WhyArgs {
     state: StateArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
-}
-
-/// The sender and the address that `why` checks.
-#[derive(Clone, Debug, clap::Args)]
-struct Question {
-    /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a gateway router
-    #[arg(value_name = "NETWORK|ROUTER|POD")]
-    from: String,
-    /// The address that the network or pod cannot reach
-    address: IpAddr,
-    /// Send nothing: use what the running agent has seen
-    #[arg(long)]
-    passive: bool,
 }
 
 /// The result of `why`, as it is printed.

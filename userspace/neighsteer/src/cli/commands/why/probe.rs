@@ -1,7 +1,7 @@
 //! Sends ARP requests or neighbor solicitations for a neighbor, as arping and ndisc6 do.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     net::IpAddr,
     time::{Duration, Instant},
@@ -13,8 +13,9 @@ use nix::net::if_::if_nametoindex;
 use crate::{
     datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
     frames::{Message, Neighbour},
-    gateway::{Form, Gateway, Received},
+    gateway::{Gateway, Received},
     ids::Mac,
+    incidents::ProbeReplies,
     topology::BridgeGroup,
 };
 
@@ -74,7 +75,7 @@ pub(super) fn send(
     let others = group.other_ports.iter().filter_map(|name| index(name));
     let ports: Vec<_> = others.chain(own).chain(uplink.iter().copied()).collect();
     let mut claims: Vec<Claim> = Vec::new();
-    let mut resolve = |timeout: u64, tally: &mut Tally| {
+    let mut resolve = |timeout: u64, tally: &mut ProbeReplies| {
         sender.send(request)?;
         let deadline = Instant::now() + Duration::from_millis(timeout);
         while let Some((port, is_leaving, frame)) = listener.next_either_way(deadline)? {
@@ -108,7 +109,7 @@ pub(super) fn send(
         }
         io::Result::Ok(())
     };
-    let (mut tally, mut surplus_before) = (Tally::default(), 0);
+    let (mut tally, mut surplus_before) = (ProbeReplies::default(), 0);
     for timeout in TIMEOUTS_MS {
         surplus_before = tally.surplus();
         resolve(timeout, &mut tally)?;
@@ -135,48 +136,6 @@ pub(super) fn send(
         claims.retain(|claim| !repliers.contains(&claim.received.mac));
     }
     Ok(claims)
-}
-
-/// The requests and replies of a whole probe: a reply may come after the next request has left.
-#[derive(Default)]
-struct Tally {
-    /// The node's requests that have left by the uplink meanwhile: routers and the host may send some too.
-    requests: usize,
-    /// The replies by MAC and interface. The bridge's own port gets a copy.
-    replies: BTreeMap<(Mac, usize), usize>,
-    is_resolved: bool,
-}
-
-impl Tally {
-    /// Takes a frame that resolves the address.
-    fn note(&mut self, received: &Received, port: usize) {
-        self.is_resolved = true;
-        if received.form == Form::Reply
-            && !received.destination.is_multicast()
-            && self.replies.len() < MAX_FRAMES
-        {
-            *self.replies.entry((received.mac, port)).or_default() += 1;
-        }
-    }
-
-    fn repliers(&self) -> BTreeSet<Mac> {
-        self.replies.keys().map(|(mac, _)| *mac).collect()
-    }
-
-    /// How many more replies than requests there were.
-    fn surplus(&self) -> isize {
-        let of_mac = |mac: &Mac| {
-            let copies = self.replies.range((*mac, 0)..=(*mac, usize::MAX));
-            copies.map(|(_, count)| *count).max()
-        };
-        let replies: usize = self.repliers().iter().filter_map(of_mac).sum();
-        replies.cast_signed() - self.requests.cast_signed()
-    }
-
-    /// Whether several MACs reply to the same requests. One reply too many may be for a request from before the probe.
-    fn is_duplicate(&self) -> bool {
-        self.repliers().len() > 1 && self.surplus() > 1
-    }
 }
 
 /// Whether a frame is an ARP request or NS of the node for this address.

@@ -20,6 +20,7 @@ use crate::{
     cli::bundle::{Bundle, parts},
     gateway::{Gateway, Northbound},
     ids::Mac,
+    incidents::BindingTable,
     openflow::unixctl::FdbEntry,
     plan::COOKIE,
     topology::BridgeGroup,
@@ -58,9 +59,9 @@ pub(crate) async fn frames(
     let mut others = Vec::from_iter(&node.listed);
     others.sort_by_key(|entry| Reverse(entry.claims.first().map(|claim| claim.last_ms)));
     // Without an agent, only the routers know neighbors.
-    let learnt = bridges.iter().flat_map(|bridge| bridge.learnt.keys());
+    let learnt = bridges.iter().flat_map(|bridge| &bridge.neighbors);
     let others = others.iter().map(|entry| entry.address);
-    let others = others.chain(learnt.map(|(_, ip)| *ip));
+    let others = others.chain(learnt.copied());
 
     let mut done = BTreeSet::new();
     let tiers: [(Vec<IpAddr>, usize); 3] = [
@@ -117,7 +118,9 @@ struct Bridge<'a> {
     /// The routers whose rows the bundle has.
     ports: BTreeSet<Arc<str>>,
     statics: Macs,
-    learnt: Macs,
+    learnt: BindingTable,
+    /// The addresses that `learnt` has rows for.
+    neighbors: BTreeSet<IpAddr>,
 }
 
 impl<'a> Bridge<'a> {
@@ -138,8 +141,7 @@ impl<'a> Bridge<'a> {
         let statics = bundle.static_rows(&ports)?.into_iter();
         let statics = statics.filter_map(|row| Some(((row.port, row.ip?), row.mac?)));
         let statics = statics.collect();
-        let learnt = bundle.binding_rows(parts::BINDINGS, &ports)?.into_iter();
-        let learnt = learnt.filter_map(|row| Some(((row.port, row.ip), row.mac?)));
+        let learnt = bundle.binding_rows(parts::BINDINGS, &ports)?;
         Ok(Self {
             group,
             gateway,
@@ -149,7 +151,8 @@ impl<'a> Bridge<'a> {
                 .any(|installed| installed.flow.cookie == COOKIE),
             ports,
             statics,
-            learnt: learnt.collect(),
+            neighbors: learnt.iter().map(|row| row.ip).collect(),
+            learnt: BindingTable::of_rows(learnt),
         })
     }
 
@@ -173,7 +176,8 @@ impl<'a> Bridge<'a> {
             }
             for (neighbor, source) in paths {
                 let key = (Arc::clone(&router.external_port), neighbor);
-                let bound = self.statics.get(&key).or(self.learnt.get(&key)).copied();
+                let bound = self.statics.get(&key).copied();
+                let bound = bound.or_else(|| self.learnt.mac(router, neighbor));
                 let seen = seen.entry((neighbor, bound));
                 let seen =
                     seen.or_insert_with(|| running::last_mac(&node.listed, group, neighbor, bound));

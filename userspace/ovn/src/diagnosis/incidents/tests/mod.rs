@@ -47,6 +47,7 @@ struct Segment {
     requested: BTreeMap<IpAddr, RequestCounts>,
     requests: RequestTable,
     attempts: Vec<Attempts>,
+    destinations: Destinations,
     own: OwnAddresses,
     host_addresses: Vec<IpAddr>,
     inventory: Option<Inventory>,
@@ -97,6 +98,7 @@ impl Segment {
             requested: BTreeMap::new(),
             requests: RequestTable::default(),
             attempts: Vec::new(),
+            destinations: Destinations::default(),
             own: OwnAddresses::default(),
             host_addresses: Vec::new(),
             inventory: None,
@@ -219,7 +221,7 @@ impl Segment {
                 stalled: self.stalled,
                 now,
             };
-            self.records = inspection.records();
+            self.records = inspection.records(&self.destinations);
             changes.extend(self.incidents.update(inspection.findings(), now));
         }
         changes

@@ -44,6 +44,7 @@ fn unanswered(address: &str, first: Millis, last: Millis) -> Destination {
         },
         expected: (5, first, last),
         has_echoes: false,
+        answered_by: Some(A),
     }
 }
 
@@ -214,6 +215,38 @@ fn a_gateway_that_drops_pings_after_a_failover_and_forwards_is_no_incident() {
                 answered(remote, mac, last),
             ];
             assert_eq!(segment.silent(read), expected);
+        }
+    }
+}
+
+#[test]
+fn the_record_keeps_replies_apart_from_answers_and_their_macs() {
+    for [host, gateway, remote] in FAMILIES {
+        for (neighbor, address) in [(host, host), (gateway, remote)] {
+            let mut segment = Segment::with_resolved(neighbor);
+            let record = |segment: &Segment| {
+                let mut records = segment.records.iter();
+                let found = records.find(|(listed, _)| listed.address == ip(neighbor));
+                found.unwrap().1.clone()
+            };
+            let before = record(&segment);
+            assert!(before.replied_ms.is_some(), "{before:?}");
+            assert_eq!(
+                (before.answered_ms, before.answered_from),
+                (None, [].into())
+            );
+
+            let (answered_ms, mut read) =
+                (segment.now.wall_ms, answered(address, A, segment.now.at));
+            read.answered_by = Some(B);
+            segment.destinations.read(vec![read]);
+            segment.pass(1);
+            let after = record(&segment);
+            assert_eq!(after.answered_ms, Some(answered_ms));
+            assert_eq!(
+                [after.sent_to, after.replied_from, after.answered_from],
+                [[A].into(), [A].into(), [B].into()]
+            );
         }
     }
 }

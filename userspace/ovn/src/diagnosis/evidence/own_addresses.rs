@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use super::{Claim, NeighborTable, Neighbour, identity::NodeObjects, neighbour::RECENT_MS};
+use super::{
+    Claim, NeighborTable, Neighbour,
+    claim::RECENT_MS,
+    node_objects::{NodeObjects, disagreements},
+};
 use crate::{
     base::time::Millis,
     ids::Mac,
@@ -23,9 +27,9 @@ pub struct OwnAddresses {
     contested: BTreeMap<IpAddr, Millis>,
     /// The MACs that the host or a router has lately had, each with the last reading that showed it.
     macs: BTreeMap<Mac, Millis>,
-    pub(super) objects: NodeObjects,
+    pub(crate) objects: NodeObjects,
     /// Since which reading the host, the routers and the Node object have disagreed.
-    pub(super) disagreed: Option<Millis>,
+    pub(crate) disagreed: Option<Millis>,
 }
 
 impl OwnAddresses {
@@ -45,7 +49,7 @@ impl OwnAddresses {
         self.objects = nodes
             .map(|(inventory, name)| NodeObjects::of(inventory, name, group))
             .unwrap_or_default();
-        let disagrees = !super::identity::disagreements(group, gateway, &self.objects).is_empty();
+        let disagrees = !disagreements(group, gateway, &self.objects).is_empty();
         self.disagreed = disagrees.then(|| self.disagreed.unwrap_or(now));
     }
 
@@ -68,12 +72,12 @@ impl OwnAddresses {
     }
 
     /// Whether the host or a router has this MAC, or has lately had it.
-    pub(super) fn is_own_mac(&self, mac: Mac) -> bool {
+    pub(crate) fn is_own_mac(&self, mac: Mac) -> bool {
         self.macs.contains_key(&mac)
     }
 
     /// A recent claim of the neighbour's address by a MAC that is not this node's. `mac` is the routers' MAC.
-    pub(super) fn rival<'a>(
+    pub(crate) fn rival<'a>(
         &self,
         neighbour: &'a Neighbour,
         mac: Mac,
@@ -84,7 +88,7 @@ impl OwnAddresses {
     }
 
     /// Whether another host still claimed the address, at `claimed`, when a failover would have ended.
-    pub(super) fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
+    pub(crate) fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
         let since = self.contested.get(&address);
         since.is_some_and(|since| claimed.since(*since) >= FAILOVER_MS)
     }

@@ -148,7 +148,7 @@ impl<'a> Bindings<'a> {
     }
 
     /// Builds a lookup by address. This takes a pass over the routers, so build it once for many addresses.
-    pub(super) fn index(self) -> BindingIndex<'a> {
+    pub(crate) fn index(self) -> BindingIndex<'a> {
         let rows = match self.origin {
             Origin::Mirror(mirror) => mirror.router_rows(),
             Origin::Table(table, group) => table.of_routers(group.routers()),
@@ -160,25 +160,25 @@ impl<'a> Bindings<'a> {
     }
 }
 
-pub(super) struct BindingIndex<'a> {
+pub(crate) struct BindingIndex<'a> {
     rows: RouterRows<'a>,
     redirects: &'a [Redirect],
 }
 
 impl<'a> BindingIndex<'a> {
     /// The first `max` addresses that a router has a binding for.
-    pub(super) fn addresses(&self, max: usize) -> Vec<IpAddr> {
+    pub(crate) fn addresses(&self, max: usize) -> Vec<IpAddr> {
         self.rows.addresses().take(max).collect()
     }
 
     /// The MAC that each router has for an address, by its external port.
-    pub(super) fn macs(&self, address: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
+    pub(crate) fn macs(&self, address: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
         self.rows.macs(address)
     }
 
     /// The MAC to which each router's packets leave the bridge: that of its row, unless a redirect rewrites it. For a next
     /// hop, the redirect must also cover the packets that are routed through it.
-    pub(super) fn macs_on_wire(
+    pub(crate) fn macs_on_wire(
         &self,
         address: IpAddr,
         is_next_hop: bool,
@@ -202,7 +202,7 @@ impl<'a> BindingIndex<'a> {
     }
 
     /// When the source router last learnt an address, in ms since the epoch.
-    pub(super) fn source_learnt(&self, address: IpAddr) -> Option<i64> {
+    pub(crate) fn source_learnt(&self, address: IpAddr) -> Option<i64> {
         self.rows.of_source(address).map(|(_, timestamp)| timestamp)
     }
 }

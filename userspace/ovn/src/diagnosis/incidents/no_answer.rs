@@ -11,11 +11,13 @@ use std::{
 
 use super::{
     AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, Neighbour, RequestTable,
-    finding::counted,
-    inspection::MANY,
-    requests::{BUFFER_TIMEOUT_MS, Series, Target},
+    finding::counted, inspection::MANY,
 };
-use crate::base::text::names;
+use crate::{
+    base::text::names,
+    diagnosis::evidence::{Series, Target},
+    model::constants::BUFFER_TIMEOUT_MS,
+};
 
 /// Time span of unanswered requests from which `no-answer` is reported, in ms. A kernel's three retries span 2 s.
 const REPLY_TIMEOUT_MS: u64 = 3_000;

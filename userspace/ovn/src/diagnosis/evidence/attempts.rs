@@ -3,9 +3,12 @@
 //! A firewall drops some ports and some senders, and answers ARP; so does a switch for a host that has stopped. The two
 //! differ only in whether the same port answered the same sender before.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
-use super::{Attempts, RequestTable};
+use super::RequestTable;
 use crate::{
     base::time::Millis,
     ids::Mac,
@@ -14,6 +17,25 @@ use crate::{
 
 /// An answer within this time after an attempt may have been sent before the attempt, in ms.
 const CROSSING_MS: u64 = 1_000;
+
+/// This node's TCP SYNs and echo requests to one address since the last packet from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attempts {
+    /// The destination address.
+    pub address: IpAddr,
+    /// The MAC that the packets were sent to.
+    pub mac: Mac,
+    /// The number of packets.
+    pub count: u64,
+    /// The time of the first packet.
+    pub first: Millis,
+    /// The time of the last packet.
+    pub last: Millis,
+    /// Whether the address has answered such an attempt before.
+    pub has_answered: bool,
+    /// Since when the MAC that sent the last answer has sent no packet; `None` if it still sends.
+    pub silent_since: Option<Millis>,
+}
 
 /// The TCP SYNs and echo requests (attempts) that this node has sent to one address, as counted by the eBPF program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +47,39 @@ pub struct Destination {
     pub expected: (u64, Millis, Millis),
     /// Whether any of the attempts in `all` is an echo request.
     pub has_echoes: bool,
+    /// The source MAC of the last packet from the address; `None` if none has come.
+    pub answered_by: Option<Mac>,
+}
+
+/// The last packets that came back for this node's attempts. Only they show that traffic works.
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    /// The answers of hosts on the bridge's network, by their address.
+    direct: BTreeMap<IpAddr, Answer>,
+    /// The answers of remote hosts, by the MAC that the attempts were sent to, and by whether they are IPv4.
+    forwarded: BTreeMap<(Mac, bool), Answer>,
+}
+
+/// The answers to the attempts for one neighbour, or through one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Answer {
+    /// The time of the latest attempt that was answered.
+    pub(crate) last: Millis,
+    /// The answers' source MACs. VRRP routers and pairs of switches send from other MACs than they receive on.
+    pub(crate) from: BTreeSet<Mac>,
+}
+
+impl Answers {
+    /// The answers of a neighbour itself, and those of remote hosts to attempts that were sent to one of `macs`.
+    pub(crate) fn of<'a>(
+        &'a self,
+        address: IpAddr,
+        macs: impl IntoIterator<Item = Mac> + 'a,
+    ) -> impl Iterator<Item = &'a Answer> {
+        let macs = macs.into_iter();
+        let forwarded = macs.filter_map(move |mac| self.forwarded.get(&(mac, address.is_ipv4())));
+        self.direct.get(&address).into_iter().chain(forwarded)
+    }
 }
 
 /// The attempts on one uplink, by destination. The eBPF program keeps a bounded number of destinations.
@@ -50,12 +105,32 @@ impl Destinations {
     /// The time of the latest attempt that was answered.
     #[must_use]
     pub fn last_answered(&self) -> Option<Millis> {
-        self.answered().map(|attempts| attempts.last).max()
+        self.answered().map(|read| read.all.last).max()
     }
 
-    fn answered(&self) -> impl Iterator<Item = &Attempts> {
-        let all = self.read.iter().map(|read| &read.all);
-        all.filter(|attempts| attempts.count == 0)
+    fn answered(&self) -> impl Iterator<Item = &Destination> {
+        self.read.iter().filter(|read| read.all.count == 0)
+    }
+
+    /// The answers to the last attempts, sorted by the neighbour that has sent or forwarded them.
+    pub(crate) fn answers(&self, gateway: &Gateway) -> Answers {
+        let mut answers = Answers::default();
+        for Destination {
+            all, answered_by, ..
+        } in self.answered()
+        {
+            let answer = if gateway.role(all.address) == Role::Remote {
+                answers
+                    .forwarded
+                    .entry((all.mac, all.address.is_ipv4()))
+                    .or_default()
+            } else {
+                answers.direct.entry(all.address).or_default()
+            };
+            answer.last = answer.last.max(all.last);
+            answer.from.extend(*answered_by);
+        }
+        answers
     }
 
     /// The attempts that a firewall does not explain. [`Attempts::has_answered`] says whether the same ones were
@@ -67,7 +142,7 @@ impl Destinations {
         requests: Option<&RequestTable>,
         now: Millis,
     ) -> Vec<Attempts> {
-        let forwarded = self.forwarded(gateway);
+        let forwarded = self.answers(gateway).forwarded;
         let mut evidence = Vec::new();
         for read in self.read.iter().filter(|read| read.all.count > 0) {
             let address = read.all.address;
@@ -87,28 +162,14 @@ impl Destinations {
                 ..attempts
             });
             let is_forwarding = |attempts: &Attempts| {
-                let last = forwarded.get(&(attempts.mac, address.is_ipv4()));
+                let answer = forwarded.get(&(attempts.mac, address.is_ipv4()));
                 matches!(role, Role::Remote | Role::NextHop)
-                    && last.is_some_and(|last| last.since(attempts.first) > CROSSING_MS)
+                    && answer.is_some_and(|answer| answer.last.since(attempts.first) > CROSSING_MS)
             };
             let candidates = expected.into_iter().chain(others);
             evidence.extend(candidates.filter(|attempts| !is_forwarding(attempts)));
         }
         evidence
-    }
-
-    /// When a remote address last answered what was sent to a MAC, by family. That answer may come from another MAC:
-    /// VRRP routers and pairs of switches send from their own.
-    fn forwarded(&self, gateway: &Gateway) -> BTreeMap<(Mac, bool), Millis> {
-        let mut forwarded = BTreeMap::new();
-        for attempts in self.answered() {
-            if gateway.role(attempts.address) == Role::Remote {
-                let last = forwarded.entry((attempts.mac, attempts.address.is_ipv4()));
-                let last: &mut Millis = last.or_default();
-                *last = attempts.last.max(*last);
-            }
-        }
-        forwarded
     }
 
     /// `attempts` minus those in `before`, which were sent without a carrier; `None` if none remains.

@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::{
-    Cause, Diagnosis, Figures, Finding, Inspection, Neighbour, RequestTable,
-    bindings::BindingIndex, finding::counted,
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
+use crate::{
+    diagnosis::evidence::{Attempts, BindingIndex, Neighbour, RETRY_MS},
+    model::gateway::Role,
 };
-use crate::{base::time::Millis, ids::Mac, model::gateway::Role};
 
 /// Minimum number of unanswered attempts for an incident. Fewer may have been lost on the way.
 const MIN_ATTEMPTS: u64 = 3;
@@ -21,36 +21,6 @@ const IDLE_MS: u64 = 12_000;
 /// Time without a finding after which a `silent-host` incident ends, in ms. It is shorter than for other causes,
 /// because an answer proves at once that traffic works.
 pub(super) const QUIET_MS: u64 = 3_000;
-/// Time within which a sender retries, in ms. A next hop's silence is timed from an attempt: from the second one, if
-/// the hop's last frame crossed the first.
-const RETRY_MS: u64 = 1_500;
-
-/// This node's TCP SYNs and echo requests to one address since the last packet from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attempts {
-    /// The destination address.
-    pub address: IpAddr,
-    /// The MAC that the packets were sent to.
-    pub mac: Mac,
-    /// The number of packets.
-    pub count: u64,
-    /// The time of the first packet.
-    pub first: Millis,
-    /// The time of the last packet.
-    pub last: Millis,
-    /// Whether the address has answered such an attempt before.
-    pub has_answered: bool,
-    /// Since when the MAC that sent the last answer has sent no packet; `None` if it still sends.
-    pub silent_since: Option<Millis>,
-}
-
-impl RequestTable {
-    /// Whether requests for an address have been without a reply for longer than a retry takes.
-    pub(super) fn is_unanswered(&self, address: IpAddr, now: Millis) -> bool {
-        let series = self.target(address).and_then(|target| target.unanswered);
-        series.is_some_and(|series| now.since(series.since) >= RETRY_MS)
-    }
-}
 
 impl Inspection<'_> {
     /// Adds a finding for each silent neighbour that has no other one.
@@ -215,7 +185,8 @@ impl Inspection<'_> {
     }
 }
 
-/// Whether nothing has come from the MAC of the last answer during the attempts.
+/// Whether nothing has come from the MAC of the last answer during the attempts. The silence is timed from an attempt:
+/// from the second one, if the MAC's last frame crossed the first.
 fn is_mac_silent(attempts: &Attempts) -> bool {
     attempts.silent_since.is_some_and(|since| {
         since.since(attempts.first) <= RETRY_MS && attempts.last.since(since) >= MIN_SPAN_MS

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bindings, Inspection, VlanAddress};
 use crate::{
+    diagnosis::evidence::MAX_NEIGHBOURS,
     ids::Mac,
     model::{gateway, routes::NextHop},
 };
@@ -111,7 +112,7 @@ impl Inspection<'_> {
         };
         let known = bindings
             .iter()
-            .flat_map(|rows| rows.addresses(super::neighbor_table::MAX_NEIGHBOURS));
+            .flat_map(|rows| rows.addresses(MAX_NEIGHBOURS));
         let places = known.chain(asked.keys().copied()).map(own);
         let seen = book.neighbours().map(|(place, _)| *place);
         let places: BTreeSet<VlanAddress> = seen.chain(places).collect();

@@ -4,12 +4,12 @@ use std::{
     cmp::Reverse,
     collections::{BTreeSet, VecDeque},
     iter::repeat_n,
-    ops::Deref,
 };
 
 use super::{
-    SenderCounts,
-    replies::{Replies, are_forwarders},
+    Claim, SenderCounts,
+    claim::RECENT_MS,
+    reply_balance::{Replies, are_forwarders},
 };
 use crate::{base::time::Millis, ids::Mac};
 
@@ -23,8 +23,6 @@ const QUICK_TURNS: usize = 3;
 /// A frame that leaves by the uplink within this time after a frame of the same MAC came in by another port is a copy,
 /// in ms.
 const FORWARDED_MS: u64 = 2_000;
-/// How long after its last frame a host counts as present, in ms.
-pub(super) const RECENT_MS: u64 = 10_000;
 /// Maximum time between two hosts' replies to the same request, in ms.
 const TOGETHER_MS: u64 = 200;
 /// Two claims within this time count as simultaneous, in ms.
@@ -38,21 +36,6 @@ const SETTLED_MS: u64 = 12_000;
 const SHARING_CHANGES: usize = 3;
 /// How long a reply counts as evidence, in ms: twice the time after which OVN-Kubernetes lets a row expire.
 const REPLY_VALID_MS: u64 = 600_000;
-
-/// A MAC address that claims a neighbour's address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
-    /// The totals over all readings. They keep growing if the eBPF program restarts its counts.
-    total: SenderCounts,
-    /// The eBPF program's counts of requests, replies and announcements at the last reading.
-    counted: [u64; 3],
-    /// The requests, replies and announcements that are new in the current reading.
-    new: [u64; 3],
-    /// The time of the last frame in the latest reading that had an announcement.
-    announced: Option<Millis>,
-    /// Whether frames of this MAC have also left by the uplink.
-    has_left: bool,
-}
 
 /// A neighbour on the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,74 +80,6 @@ struct Changes {
     is_overlap: bool,
 }
 
-impl Deref for Claim {
-    type Target = SenderCounts;
-
-    fn deref(&self) -> &SenderCounts {
-        &self.total
-    }
-}
-
-impl Claim {
-    /// Creates the claim of a new MAC. If the MAC already sent before the last reading, `before`, at most one of its
-    /// replies counts as new.
-    fn of(claimed: &SenderCounts, before: Option<Millis>) -> Self {
-        let is_old = before.is_some_and(|before| claimed.first < before);
-        let [requests, mut replies, announcements] = claimed.frames;
-        if is_old {
-            replies = u64::from(claimed.last_answer >= before);
-        }
-        Self {
-            total: claimed.clone(),
-            counted: claimed.frames,
-            new: [requests, replies, announcements],
-            announced: (announcements > 0).then_some(claimed.last),
-            has_left: claimed.port.is_none(),
-        }
-    }
-
-    pub(super) fn is_recent(&self, now: Millis) -> bool {
-        now.since(self.last) < RECENT_MS
-    }
-
-    /// Whether frames of this MAC have left by the uplink, whether or not they have come in by a port too.
-    pub(super) const fn has_left(&self) -> bool {
-        self.has_left
-    }
-
-    /// The number of replies since the last reading.
-    pub(super) const fn new_replies(&self) -> u64 {
-        self.new[1]
-    }
-
-    /// When this MAC last sent an announcement, to within a reading.
-    pub(super) const fn last_announcement(&self) -> Option<Millis> {
-        self.announced
-    }
-
-    /// Updates the claim from a new reading, and returns the numbers of new requests, replies and announcements. The
-    /// eBPF program may have evicted the sender in between, and counted from zero.
-    fn update(&mut self, claimed: &SenderCounts) -> [u64; 3] {
-        let mut new = claimed.frames;
-        let before = std::mem::replace(&mut self.counted, new);
-        if new.iter().zip(&before).all(|(new, before)| new >= before) {
-            new.iter_mut()
-                .zip(before)
-                .for_each(|(new, before)| *new -= before);
-        }
-        for (total, new) in self.total.frames.iter_mut().zip(new) {
-            *total += new;
-        }
-        self.total.last = claimed.last;
-        self.total.last_answer = claimed.last_answer.or(self.last_answer);
-        if new[2] > 0 {
-            self.announced = Some(claimed.last);
-        }
-        self.new = new;
-        new
-    }
-}
-
 impl Neighbour {
     /// The MAC address that claimed the address last.
     #[must_use]
@@ -179,18 +94,18 @@ impl Neighbour {
     }
 
     /// Whether the address is disputed because several MACs have lately replied to one request.
-    pub(super) fn is_duplicate(&self, now: Millis) -> bool {
+    pub(crate) fn is_duplicate(&self, now: Millis) -> bool {
         let is_recent = |at: Millis| now.since(at) < SETTLED_MS;
         self.is_disputed(now) && self.duplicated.is_some_and(is_recent)
     }
 
     /// The MACs that have claimed the address recently enough to be part of a dispute.
-    pub(super) fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
+    pub(crate) fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
         self.macs(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }
 
     /// The MACs that have replied to the request that shows a duplicate.
-    pub(super) fn duplicates(&self) -> BTreeSet<Mac> {
+    pub(crate) fn duplicates(&self) -> BTreeSet<Mac> {
         let last = self.claims.iter().map(|claim| claim.last_answer).max();
         let last = last.flatten().min(self.duplicated).unwrap_or_default();
         self.macs(|claim| {
@@ -201,14 +116,14 @@ impl Neighbour {
     }
 
     /// The minimum number of recent MAC changes, and their time span in seconds.
-    pub(super) fn changes(&self, now: Millis) -> (usize, u64) {
+    pub(crate) fn changes(&self, now: Millis) -> (usize, u64) {
         let first = self.turns.front().map_or(0, |first| now.since(*first));
         // A change is noted at the end of its reading.
         (self.turns.len(), first.div_ceil(1_000) + 2)
     }
 
     /// When a host last sent a reply or an announcement for the address.
-    pub(super) fn last_reply(&self) -> Option<Millis> {
+    pub(crate) fn last_reply(&self) -> Option<Millis> {
         let replies = self.claims.iter();
         let replies = replies.map(|claim| claim.last_answer.max(claim.announced));
         replies.max().flatten()
@@ -216,7 +131,7 @@ impl Neighbour {
 
     /// The MACs that serve the address together, if there are several: routers that reply in turn, or a pair of
     /// switches or a bond that replies with one MAC and sends requests from others.
-    pub(super) fn same_host_macs(&self, now: Millis) -> BTreeSet<Mac> {
+    pub(crate) fn same_host_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let mut macs = self.sharing_macs(now);
         if let Some((replier, requesters)) = self.requesters(now) {
             let was_there = |claim: &Claim| {
@@ -232,14 +147,14 @@ impl Neighbour {
     }
 
     /// The last claim that routers can learn from: Open vSwitch and OVN drop frames from a multicast MAC.
-    pub(super) fn holder(&self) -> Option<&Claim> {
+    pub(crate) fn holder(&self) -> Option<&Claim> {
         let mut claims = self.claims.iter();
         claims.find(|claim| claim.is_proxied || !claim.mac.is_multicast())
     }
 
     /// The MACs that are not known to be old: that of [`holder`](Self::holder), those that serve the address with it,
     /// and those that claimed the address at nearly the same time.
-    pub(super) fn current_macs(&self, now: Millis) -> BTreeSet<Mac> {
+    pub(crate) fn current_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let Some(holder) = self.holder() else {
             return BTreeSet::new();
         };
@@ -301,7 +216,7 @@ impl Neighbour {
     }
 
     /// Adds one sender's counts, and returns its requests, replies and announcements since the last reading, `before`.
-    pub(super) fn note(&mut self, claimed: &SenderCounts, before: Option<Millis>) -> [u64; 3] {
+    pub(crate) fn note(&mut self, claimed: &SenderCounts, before: Option<Millis>) -> [u64; 3] {
         // A frame that came in by one port and left by the uplink counts once.
         let is_forwarded = |claim: &&mut Claim| {
             (claim.mac == claimed.mac && claim.port.is_some() && claimed.port.is_none())
@@ -329,7 +244,7 @@ impl Neighbour {
     }
 
     /// Updates the move, load-sharing and dispute state from the frames since the last reading, `before`.
-    pub(super) fn follow(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
+    pub(crate) fn follow(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
         let former = self.mac();
         self.claims
             .sort_by_key(|claim| Reverse((claim.last, claim.first)));
@@ -463,12 +378,12 @@ impl Neighbour {
         });
     }
 
-    pub(super) fn last(&self) -> Millis {
+    pub(crate) fn last(&self) -> Millis {
         self.claims.first().map_or(Millis(0), |claim| claim.last)
     }
 
     /// The time from the neighbour's first frame to its last, in ms.
-    pub(super) fn lifetime(&self) -> u64 {
+    pub(crate) fn lifetime(&self) -> u64 {
         let first = self.claims.iter().map(|claim| claim.first).min();
         first.map_or(0, |first| self.last().since(first))
     }

@@ -10,9 +10,9 @@ use std::{
 use tokio::time::sleep;
 
 use super::{
-    Question,
     frames::{Frames, are_alike},
     probe,
+    question::Question,
     record::REMOTE,
     running,
     trace::{Trace, Tracer, port_name, steering},

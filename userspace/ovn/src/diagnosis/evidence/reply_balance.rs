@@ -5,7 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Claim, RequestCounts, VlanAddress};
-use crate::{base::time::Millis, ids::Mac};
+use crate::{
+    base::time::Millis,
+    ids::Mac,
+    model::gateway::{Form, Received},
+};
 
 /// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800 ms.
 const REPLY_TIMEOUT_MS: u64 = 1_000;
@@ -14,12 +18,14 @@ const PROMPT_MS: u64 = 100;
 /// Surplus replies count only if there is one for every this many requests, because the eBPF program may miss a request
 /// of a burst.
 const REQUESTS_PER_SURPLUS: u64 = 4;
+/// Maximum number of pairs of MAC and interface whose replies a probe counts.
+const MAX_REPLIERS: usize = 16;
 /// The prefixes of the virtual MACs of Cisco's GLBP, and of H3C's and HPE's VRRP with load balancing.
 const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2, 0xff]];
 
 /// What the replies of one reading show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Replies {
+pub(crate) enum Replies {
     /// There are no more replies than requests.
     OneEach,
     /// Several MACs have replied to the last request.
@@ -49,14 +55,14 @@ struct Balance {
 
 /// This node's requests that may still get a reply, by address. The eBPF program's map bounds the addresses.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OpenRequests {
+pub(crate) struct OpenRequests {
     /// `None` if no program sees requests leave.
     balances: Option<BTreeMap<VlanAddress, Balance>>,
 }
 
 impl OpenRequests {
     /// Updates the open requests from the eBPF program's counts. `before` is the time of the last reading.
-    pub(super) fn read(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
+    pub(crate) fn read(&mut self, counts: Option<&[RequestCounts]>, before: Option<Millis>) {
         let former = self.balances.take().unwrap_or_default();
         let balance = |counts: &RequestCounts| {
             let known = former.get(&counts.target).copied().unwrap_or_default();
@@ -83,13 +89,13 @@ impl OpenRequests {
     }
 
     /// The addresses whose last replies were [`Replies::Early`].
-    pub(super) fn undecided(&self) -> impl Iterator<Item = VlanAddress> {
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = VlanAddress> {
         let balances = self.balances.iter().flatten();
         balances.filter_map(|(place, balance)| (balance.early > 0).then_some(*place))
     }
 
     /// Matches the new replies in `claims` with the open requests for the address, and classifies them.
-    pub(super) fn settle(&mut self, place: VlanAddress, claims: &[Claim], now: Millis) -> Replies {
+    pub(crate) fn settle(&mut self, place: VlanAddress, claims: &[Claim], now: Millis) -> Replies {
         let repliers = claims.iter().filter(|claim| claim.port.is_some());
         let repliers = repliers.filter_map(|claim| Some((claim, claim.last_answer?)));
         let Some(balances) = &mut self.balances else {
@@ -131,8 +137,56 @@ impl OpenRequests {
     }
 }
 
+/// The requests and replies for one address during a probe of `why`, which needs no agent. They are counted over the
+/// whole probe, because a reply may come after the next request has left.
+#[derive(Debug, Default)]
+pub struct ProbeReplies {
+    /// The number of requests that have left by the uplink. Routers and the host may send some too.
+    pub requests: usize,
+    /// Whether a frame has come from which a router would learn the address.
+    pub is_resolved: bool,
+    /// The number of replies by MAC and interface index. The bridge's own port gets a copy of each reply.
+    replies: BTreeMap<(Mac, usize), usize>,
+}
+
+impl ProbeReplies {
+    /// Counts a frame that resolves the address, and that came in by the interface with this index.
+    pub fn note(&mut self, received: &Received, interface: usize) {
+        self.is_resolved = true;
+        if received.form == Form::Reply
+            && !received.destination.is_multicast()
+            && self.replies.len() < MAX_REPLIERS
+        {
+            *self.replies.entry((received.mac, interface)).or_default() += 1;
+        }
+    }
+
+    /// The MACs that have replied.
+    #[must_use]
+    pub fn repliers(&self) -> BTreeSet<Mac> {
+        self.replies.keys().map(|(mac, _)| *mac).collect()
+    }
+
+    /// The number of replies minus the number of requests.
+    #[must_use]
+    pub fn surplus(&self) -> isize {
+        let of_mac = |mac: &Mac| {
+            let copies = self.replies.range((*mac, 0)..=(*mac, usize::MAX));
+            copies.map(|(_, count)| *count).max()
+        };
+        let replies: usize = self.repliers().iter().filter_map(of_mac).sum();
+        replies.cast_signed() - self.requests.cast_signed()
+    }
+
+    /// Whether several MACs reply to the same requests. One reply too many may be for a request from before the probe.
+    #[must_use]
+    pub fn is_duplicate(&self) -> bool {
+        self.repliers().len() > 1 && self.surplus() > 1
+    }
+}
+
 /// Whether two MACs are virtual forwarders of one group of routers that share load.
-pub(super) fn are_forwarders(Mac(one): Mac, Mac(other): Mac) -> bool {
+pub(crate) fn are_forwarders(Mac(one): Mac, Mac(other): Mac) -> bool {
     let is_virtual = FORWARDER_PREFIXES
         .iter()
         .any(|prefix| one.starts_with(prefix));

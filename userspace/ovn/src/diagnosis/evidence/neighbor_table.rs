@@ -6,44 +6,17 @@ use std::{
     sync::Arc,
 };
 
-use super::{FdbKey, Neighbour, RequestCounts, neighbour::RECENT_MS, replies::OpenRequests};
+use super::{
+    FdbKey, Neighbour, RequestCounts, SenderCounts, VlanAddress, claim::RECENT_MS,
+    reply_balance::OpenRequests,
+};
 use crate::{base::time::Millis, ids::Mac};
 
 /// Maximum number of neighbours in the table. Beyond it, the neighbours with the shortest lifetime are evicted.
-pub(super) const MAX_NEIGHBOURS: usize = 10_000;
+pub(crate) const MAX_NEIGHBOURS: usize = 10_000;
 /// Two frames of a MAC within this time count as simultaneous, in ms. It is no longer than two FDB reads, so a single
 /// move counts at most twice.
 const BOTH_MS: u64 = 4_000;
-
-/// An IP address with its VLAN.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct VlanAddress {
-    /// The VLAN ID, 0 for none.
-    pub vlan: u16,
-    /// The address.
-    pub address: IpAddr,
-}
-
-/// The eBPF program's running totals of the ARP and NDP frames in which one MAC claims one address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SenderCounts {
-    /// The claimed address.
-    pub place: VlanAddress,
-    /// The MAC address.
-    pub mac: Mac,
-    /// Whether the frames' Ethernet source, which the bridge learns, differs from the claimed MAC.
-    pub is_proxied: bool,
-    /// The port that the frames came in by; `None` if they left by the uplink.
-    pub port: Option<Arc<str>>,
-    /// The numbers of requests, unicast replies and announcements.
-    pub frames: [u64; 3],
-    /// The time of the first frame.
-    pub first: Millis,
-    /// The time of the last frame.
-    pub last: Millis,
-    /// The time of the last unicast reply.
-    pub last_answer: Option<Millis>,
-}
 
 /// The rate of incoming ARP and NDP frames between the last two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,7 +124,7 @@ impl NeighborTable {
     }
 
     /// The number of neighbours with a MAC that was first seen at `since` or later.
-    pub(super) fn new_since(&self, since: Millis) -> usize {
+    pub(crate) fn new_since(&self, since: Millis) -> usize {
         let is_new =
             |neighbour: &&Neighbour| neighbour.claims.iter().any(|claim| claim.first >= since);
         self.neighbours.values().filter(is_new).count()
@@ -176,7 +149,7 @@ impl NeighborTable {
 
     /// Like [`heard`](Self::heard), but only for frames that the bridge learns from. OVN-Kubernetes' flows pass unicast
     /// NDP without the action `NORMAL`, so of NDP only announcements count.
-    pub(super) fn switched(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
+    pub(crate) fn switched(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let claims = self
             .neighbours
             .values()
@@ -219,12 +192,12 @@ impl NeighborTable {
     }
 
     /// The incoming replies a second that answer a request of this node.
-    pub(super) const fn solicited(&self) -> u64 {
+    pub(crate) const fn solicited(&self) -> u64 {
         self.solicited
     }
 
     /// The lowest value of [`solicited`](Self::solicited) in the last three readings.
-    pub(super) fn solicited_lately(&self) -> u64 {
+    pub(crate) fn solicited_lately(&self) -> u64 {
         self.solicited_before
             .into_iter()
             .fold(self.solicited, u64::min)
@@ -232,7 +205,7 @@ impl NeighborTable {
 
     /// The VLANs on which frames of an address have come in lately. It looks at the first few VLANs only, since hosts
     /// can forge thousands.
-    pub(super) fn vlans_of(&self, address: IpAddr, now: Millis) -> Vec<u16> {
+    pub(crate) fn vlans_of(&self, address: IpAddr, now: Millis) -> Vec<u16> {
         let is_there = |vlan: &u16| {
             let neighbour = self.get(VlanAddress {
                 vlan: *vlan,

@@ -5,18 +5,17 @@ use std::{
     sync::Arc,
 };
 
-use super::{NeighborTable, limits::FULL};
-use crate::{base::time::Millis, ids::Mac};
+use super::{FdbKey, NeighborTable};
+use crate::base::time::Millis;
 
+/// Usage from which a table is reported as full, in percent.
+pub(crate) const FULL_PERCENT: u64 = 90;
 /// Number of FDB reads that must show a MAC at two ports for `mac-moves`. A single move shows in two at most.
 const READS: usize = 3;
 /// Maximum time between two FDB reads that count for the same series of moves, in ms.
 const MOVE_TIMEOUT_MS: u64 = 8_000;
 /// Maximum number of moving MACs, and of missing MACs, that are tracked.
 const MAX_TRACKED: usize = 64;
-
-/// A VLAN ID, 0 for none, and a MAC address.
-pub type FdbKey = (u16, Mac);
 
 /// A bridge's forwarding table (FDB) as `fdb/stats-show` and `fdb/show` report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +33,7 @@ impl FdbSnapshot {
     #[doc(hidden)]
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {
-        self.most > 0 && self.entries * 100 >= self.most * FULL
+        self.most > 0 && self.entries * 100 >= self.most * FULL_PERCENT
     }
 }
 
@@ -121,12 +120,12 @@ impl Forwarding {
         (self.last.entries, self.last.most)
     }
 
-    pub(super) const fn is_nearly_full(&self) -> bool {
+    pub(crate) const fn is_nearly_full(&self) -> bool {
         self.last.is_nearly_full()
     }
 
     /// The port with most entries, and their number; `None` if the table has grown too large to be listed.
-    pub(super) fn busiest_port(&self) -> Option<(&Arc<str>, usize)> {
+    pub(crate) fn busiest_port(&self) -> Option<(&Arc<str>, usize)> {
         let mut counts = BTreeMap::<&Arc<str>, usize>::new();
         for port in self
             .last
@@ -165,7 +164,10 @@ impl Forwarding {
 mod tests {
     use super::*;
 
-    use crate::diagnosis::incidents::{SenderCounts, VlanAddress};
+    use crate::{
+        diagnosis::evidence::{SenderCounts, VlanAddress},
+        ids::Mac,
+    };
 
     const ONE: FdbKey = (0, Mac([2, 0, 0, 0, 0, 1]));
     const OTHER: FdbKey = (0, Mac([2, 0, 0, 0, 0, 2]));

@@ -1,22 +1,14 @@
 //! This node's identity: the host, the routers and the Node object have one MAC and the same addresses, and no other host
 //! has that MAC.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use super::{Cause, Claim, Diagnosis, Figures, Finding, Inspection};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection};
 use crate::{
     base::text::names,
+    diagnosis::evidence::{Claim, disagreements},
     ids::Mac,
-    model::{
-        gateway::{Gateway, Role, network_name},
-        nodes::Inventory,
-        prefix::Prefix,
-        topology::{BridgeGroup, HostEndpoint},
-    },
+    model::gateway::Role,
 };
 
 /// Time that a starting ovnkube-node may take to give the routers and the Node object the host's MAC and addresses, in
@@ -25,142 +17,6 @@ const AGREEMENT_TIMEOUT_MS: u64 = 10_000;
 /// How long after its last frame a host with this node's MAC still counts as present, in ms. An idle host seldom sends
 /// ARP.
 const CLONE_TIMEOUT_MS: u64 = 60_000;
-
-/// What a Node or `UplinkState` object says of a node on one bridge's network.
-#[derive(Clone, Debug)]
-struct NodeObject {
-    name: Arc<str>,
-    mac: Mac,
-    addresses: Vec<IpAddr>,
-}
-
-/// The nodes on one bridge's network. Its size is bounded by the inventory.
-#[derive(Clone, Debug, Default)]
-pub(super) struct NodeObjects {
-    own: Option<NodeObject>,
-    others: Vec<NodeObject>,
-}
-
-impl NodeObjects {
-    pub(super) fn of(inventory: &Inventory, own: Option<&Arc<str>>, group: &BridgeGroup) -> Self {
-        let object = |name: &Arc<str>, mac: Mac, networks: &[Prefix]| NodeObject {
-            name: Arc::clone(name),
-            mac,
-            addresses: networks.iter().map(|network| network.address).collect(),
-        };
-        let nodes = inventory.nodes.iter().filter(|_| group.is_default_bridge());
-        let nodes = nodes.filter_map(|(name, node)| {
-            let gateway = node.gateway.as_ref().ok()?;
-            Some(object(name, gateway.mac, &gateway.networks))
-        });
-        let uplinks = inventory.uplinks.values().filter(|state| {
-            let is_elsewhere =
-                Some(&state.node) == own && state.bridge.as_ref() != Some(&group.bridge);
-            !group.is_default_bridge() && !is_elsewhere
-        });
-        let uplinks = uplinks.filter_map(|state| {
-            Some(object(
-                &state.node,
-                *state.mac.as_ref().ok()?,
-                &state.addresses,
-            ))
-        });
-        let mut others: Vec<_> = nodes.chain(uplinks).collect();
-        // A clone may have this node's chassis too, so the addresses decide before the name.
-        let has_address = |node: &NodeObject| {
-            let mut addresses = node.addresses.iter();
-            node.mac == group.bridge_mac && addresses.any(|ip| group.node_addresses.contains(ip))
-        };
-        let is_named = |node: &NodeObject| Some(&node.name) == own;
-        let position = others.iter().position(has_address);
-        let position = position.or_else(|| others.iter().position(is_named));
-        let own = position.map(|position| others.remove(position));
-        others.retain(|node| node.addresses.iter().any(|ip| group.on_link.contains(*ip)));
-        Self { own, others }
-    }
-
-    /// Formats a MAC for a message, with the node's name if another node has that MAC.
-    pub(super) fn named(&self, mac: Mac) -> String {
-        match self.others.iter().find(|node| node.mac == mac) {
-            Some(node) => format!("{mac} (node {})", node.name),
-            None => mac.to_string(),
-        }
-    }
-}
-
-/// A MAC or address in which the host, a router or the Node object differs from the source router.
-pub(super) struct Disagreement {
-    what: String,
-    effect: &'static str,
-    mac: Option<Mac>,
-}
-
-/// All differences between the source router and the host, the other routers and the Node object, the most harmful
-/// first.
-pub(super) fn disagreements(
-    group: &BridgeGroup,
-    gateway: &Gateway,
-    objects: &NodeObjects,
-) -> Vec<Disagreement> {
-    let bridge = &group.bridge;
-    let mut found = Vec::from_iter(group.other_mac.map(|mac| Disagreement {
-        what: format!("the host has {mac} on {bridge}"),
-        effect: "hosts outside learn both MACs for the node's address, but one reaches only the host, and the other only the pods",
-        mac: Some(mac),
-    }));
-    let mut routers = BTreeMap::<Mac, Vec<String>>::new();
-    for router in &group.followers {
-        if let Some(mac) = router.external_mac.filter(|mac| *mac != group.bridge_mac) {
-            let networks = routers.entry(mac).or_default();
-            networks.push(network_name(router.network.as_deref()));
-        }
-    }
-    found.extend(routers.into_iter().map(|(mac, networks)| Disagreement {
-        what: format!("the routers of the networks {} have {mac}", names(networks)),
-        effect: "these routers drop packets that are sent to the node's MAC",
-        mac: Some(mac),
-    }));
-    // A host or Node object without any address of a family is not compared for that family.
-    let instead = |addresses: &[IpAddr]| {
-        let missing = group.node_addresses.iter();
-        let missing = missing.filter(|own| !addresses.contains(own));
-        let families = BTreeSet::from_iter(missing.map(IpAddr::is_ipv4));
-        let others = addresses.iter();
-        let others = others.filter(|ip| families.contains(&ip.is_ipv4()));
-        Some(names(others)).filter(|others| !others.is_empty())
-    };
-    let host = gateway.host_addresses();
-    let host = host.filter(|ip| matches!(gateway.role(*ip), Role::Node | Role::Host));
-    let host = Vec::from_iter(host.filter(|ip| !is_link_local(*ip)));
-    if let Some(others) = instead(&host).filter(|_| group.host == HostEndpoint::Local) {
-        found.push(Disagreement {
-            what: format!("the host has {others} on {bridge}"),
-            effect: "pods are masqueraded to an address that the host has given up",
-            mac: None,
-        });
-    }
-    if let Some(node) = &objects.own {
-        let mac = Some(node.mac).filter(|mac| *mac != group.bridge_mac);
-        let differences = mac.iter().map(Mac::to_string);
-        found.extend(
-            differences
-                .chain(instead(&node.addresses))
-                .map(|other| Disagreement {
-                    what: format!("the object of the node {} has {other}", node.name),
-                    effect: "static rows of other nodes do not lead to this node's routers",
-                    mac,
-                }),
-        );
-    }
-    found
-}
-
-pub(super) const fn is_link_local(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
-    }
-}
 
 /// The other hosts that have one of this node's MACs.
 #[derive(Default)]

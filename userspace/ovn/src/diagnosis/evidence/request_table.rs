@@ -2,43 +2,34 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::{Bindings, NeighborTable, VlanAddress};
-pub(super) use crate::model::constants::BUFFER_TIMEOUT_MS;
+use super::{Bindings, NeighborTable, RequestCounts, VlanAddress};
 use crate::{
     base::time::Millis,
     model::gateway::{Gateway, Role},
+    model::constants::BUFFER_TIMEOUT_MS,
 };
 
+/// Time within which a sender repeats a request or a TCP SYN, in ms.
+pub(crate) const RETRY_MS: u64 = 1_500;
 /// Maximum number of tracked addresses. Next hops are tracked beyond it.
 const MAX_TARGETS: usize = 4_096;
 /// How long an unanswered next hop with rows stays tracked, in ms. This spans two of OVN's probes, which are 56 s apart
 /// in OVN-Kubernetes.
 const PROBE_TIMEOUT_MS: u64 = 130_000;
 
-/// The eBPF program's running count of outgoing ARP requests or NS for one address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestCounts {
-    /// The requested address.
-    pub target: VlanAddress,
-    /// The number of requests that have left by the uplink.
-    pub requests: u64,
-    /// The time of the last request.
-    pub last: Millis,
-}
-
 /// Consecutive requests for one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Series {
+pub(crate) struct Series {
     /// The time of the last request in the first reading. Earlier requests have no timestamp.
-    pub(super) since: Millis,
-    pub(super) last: Millis,
-    pub(super) requests: u64,
+    pub(crate) since: Millis,
+    pub(crate) last: Millis,
+    pub(crate) requests: u64,
     /// The number of requests in the first reading. After a stall they can be many seconds older than `since`.
-    pub(super) untimed: u64,
+    pub(crate) untimed: u64,
     /// The number of readings with new requests. A stall makes one long reading, so it cannot make a series.
-    pub(super) readings: u32,
+    pub(crate) readings: u32,
     /// The highest number of routers that had a row during the series, and so may have sent probes.
-    pub(super) max_rows: usize,
+    pub(crate) max_rows: usize,
 }
 
 impl Series {
@@ -59,20 +50,20 @@ impl Series {
         }
     }
 
-    pub(super) const fn span_ms(&self) -> u64 {
+    pub(crate) const fn span_ms(&self) -> u64 {
         self.last.since(self.since)
     }
 }
 
 /// An address that this node resolves.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Target {
+pub(crate) struct Target {
     /// The requests since the last reply.
-    pub(super) unanswered: Option<Series>,
+    pub(crate) unanswered: Option<Series>,
     /// The requests that were answered, while no router had a row.
-    pub(super) unlearnt: Option<Series>,
+    pub(crate) unlearnt: Option<Series>,
     /// The requests that were answered, whatever the rows.
-    pub(super) answered: Option<Series>,
+    pub(crate) answered: Option<Series>,
     last: Millis,
 }
 
@@ -157,22 +148,28 @@ impl RequestTable {
         });
     }
 
+    /// Whether requests for an address have been without a reply for longer than a retry takes.
+    pub(crate) fn is_unanswered(&self, address: IpAddr, now: Millis) -> bool {
+        let series = self.target(address).and_then(|target| target.unanswered);
+        series.is_some_and(|series| now.since(series.since) >= RETRY_MS)
+    }
+
     /// Whether any request is still without a reply.
-    pub(super) fn has_unanswered(&self) -> bool {
+    pub(crate) fn has_unanswered(&self) -> bool {
         let mut targets = self.targets.values();
         targets.any(|target| target.unanswered.is_some())
     }
 
     /// When the last request for an address left.
-    pub(super) fn last_request(&self, address: IpAddr) -> Option<Millis> {
+    pub(crate) fn last_request(&self, address: IpAddr) -> Option<Millis> {
         Some(self.counted.as_ref()?.get(&address)?.1)
     }
 
-    pub(super) fn target(&self, address: IpAddr) -> Option<&Target> {
+    pub(crate) fn target(&self, address: IpAddr) -> Option<&Target> {
         self.targets.get(&address)
     }
 
-    pub(super) fn targets(&self) -> impl Iterator<Item = (IpAddr, &Target)> {
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (IpAddr, &Target)> {
         self.targets
             .iter()
             .map(|(address, target)| (*address, target))

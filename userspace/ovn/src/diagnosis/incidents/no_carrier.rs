@@ -5,13 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, requests::BUFFER_TIMEOUT_MS,
-    routes::BFD_START_MS,
-};
+use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, bfd_down::BFD_START_MS};
 use crate::{
     base::{text::names, time::Millis},
     model::topology::BridgeGroup,
+    model::constants::BUFFER_TIMEOUT_MS,
 };
 
 /// Minimum time without a carrier for an incident, in ms. The loss must show in two readings.

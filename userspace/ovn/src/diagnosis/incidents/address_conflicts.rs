@@ -1,4 +1,4 @@
-//! Addresses with more than one MAC: `node-address-taken`, `address-disputed` and `old-mac`.
+//! Addresses with more than one MAC: `node-address-taken` and `address-disputed`.
 
 use std::{
     cell::LazyCell,
@@ -6,23 +6,17 @@ use std::{
     net::IpAddr,
 };
 
-use super::{
-    AgentMode, Bindings, Cause, Claim, Diagnosis, Figures, Finding, Inspection, Neighbour, advice,
-    bindings::BindingIndex, finding::counted, identity::is_link_local, replies::are_forwarders,
-};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::counted};
 use crate::{
     base::text::names,
+    diagnosis::evidence::{Bindings, Claim, are_forwarders, is_link_local},
     ids::Mac,
-    mirroring::mirror::{Moving, Skip},
+    mirroring::mirror::Moving,
     model::gateway::Role,
 };
 
-/// Routers have this long to learn a neighbour's new MAC, ms.
-const LEARN_TIMEOUT_MS: u64 = 5_000;
 /// A MAC that answers for this many disputed addresses looks like a proxy.
 const PROXY_ADDRESSES: usize = 3;
-/// The name of the host's kernel in the list of those that have an old MAC.
-const HOST: &str = "the host";
 
 /// The evidence that several hosts have one address.
 #[derive(Clone, Copy)]
@@ -191,105 +185,5 @@ impl Inspection<'_> {
             macs: macs.into_iter().collect(),
             ..count
         })
-    }
-
-    /// Builds `old-mac`, if the neighbour has a new MAC that routers, the host or its Node object lack.
-    fn old_mac(
-        &self,
-        address: IpAddr,
-        neighbour: &Neighbour,
-        bindings: Option<&BindingIndex<'_>>,
-    ) -> Option<Finding> {
-        let since = neighbour
-            .changed
-            .or_else(|| Some(neighbour.claims.first()?.first))?;
-        if !self.has_lasted(since, LEARN_TIMEOUT_MS) {
-            return None;
-        }
-        let holder = neighbour.holder()?;
-        let mac = holder.mac;
-        let current = LazyCell::new(|| neighbour.current_macs(self.now.at));
-        let is_old =
-            |other: Mac| other != mac && !are_forwarders(mac, other) && !current.contains(&other);
-        let host = self.evidence.host.get(&address).copied();
-        let beside = [
-            (host, HOST),
-            (self.evidence.node_mac(address), "its Node object"),
-        ]
-        .into_iter();
-        let beside = beside.filter_map(|(known, name)| Some((known?, name)));
-        let beside: Vec<_> = beside.filter(|(known, _)| is_old(*known)).collect();
-        // The source also receives frames from ports that no eBPF program counts, so a later row overrides the claim.
-        let learnt_ms = bindings.and_then(|rows| rows.source_learnt(address));
-        if learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000) {
-            return None;
-        }
-        let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
-        let mut routers = routers.unwrap_or_default();
-        let with_row = routers.len();
-        routers.retain(|(_, known)| is_old(*known));
-        let (effect, advice) = match (routers.is_empty(), beside.first()) {
-            (false, _) if self.is_next_hop(address) => (
-                format!("these networks are cut off from everything that is routed through {address}"),
-                self.stale_rows_advice(address),
-            ),
-            (false, _) => (format!("their pods cannot reach {address}"), self.stale_rows_advice(address)),
-            (true, Some((_, HOST))) => (
-                format!("this node itself cannot reach {address}"),
-                format!("`ip neigh del {address} dev {}` makes the kernel resolve it again", self.evidence.group.bridge),
-            ),
-            (true, Some(_)) => (
-                format!("gateway routers with a static row cannot reach {address}"),
-                "check the annotation k8s.ovn.org/l3-gateway-config of that node: ovnkube-node writes it".to_owned(),
-            ),
-            (true, None) => return None,
-        };
-        let old = routers.iter().map(|(_, mac)| *mac);
-        let old: BTreeSet<Mac> = old.chain(beside.iter().map(|(mac, _)| *mac)).collect();
-        let stale = routers.iter().map(|(port, _)| self.evidence.network(port));
-        let stale = stale.chain(beside.iter().map(|(_, name)| (*name).into()));
-        let diagnosis = Diagnosis {
-            what: format!(
-                "{} is at {mac}. Still with {}: {}",
-                self.named(address),
-                names(&old),
-                names(stale)
-            ),
-            effect,
-            advice,
-            ..self.about(Cause::OldMac, address)
-        };
-        Some(diagnosis.with(Figures {
-            limit: Some(with_row as u64),
-            macs: std::iter::once(mac).chain(old).collect(),
-            networks: self.network_names(routers.iter().map(|(port, _)| *port)),
-            ..Figures::of(routers.len(), "routers")
-        }))
-    }
-
-    fn stale_rows_advice(&self, address: IpAddr) -> String {
-        let refused = self
-            .evidence
-            .mirror
-            .and_then(|mirror| mirror.refuses(address, self.now));
-        let manual = format!(
-            "have the host announce its address ({}), or delete the MAC_Binding rows of {address}",
-            advice::announce_command(address)
-        );
-        match self.mode {
-            _ if refused == Some(Skip::BadMac) => {
-                "a MAC of all zeros or all ones is not mirrored: give the host another one"
-                    .to_owned()
-            }
-            AgentMode::Steering { .. } => {
-                format!(
-                    "see `neighsteer status`: the mirror corrects followers' rows unless it lacks a database or the lock; or {manual}"
-                )
-            }
-            AgentMode::Paused => {
-                format!("{manual}; after `neighsteer resume` the mirror corrects followers' rows")
-            }
-            AgentMode::Observing | AgentMode::StandingDown => manual,
-        }
     }
 }

@@ -1,0 +1,16 @@
+//! The arguments of `why` that say what to check.
+
+use std::net::IpAddr;
+
+/// The sender and the address that `why` checks.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Question {
+    /// A UDN as NAMESPACE/NAME, a cluster UDN, `default`, a namespace, a pod as NAMESPACE/POD, or a gateway router
+    #[arg(value_name = "NETWORK|ROUTER|POD")]
+    pub(super) from: String,
+    /// The address that the network or pod cannot reach
+    pub(super) address: IpAddr,
+    /// Send nothing: use what the running agent has seen
+    #[arg(long)]
+    pub(super) passive: bool,
+}

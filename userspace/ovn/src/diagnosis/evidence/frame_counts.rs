@@ -1,0 +1,49 @@
+//! The eBPF program's counts of ARP and NDP frames, as the rest of the evidence reads them.
+
+use std::{net::IpAddr, sync::Arc};
+
+use crate::{base::time::Millis, ids::Mac};
+
+/// An IP address with its VLAN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct VlanAddress {
+    /// The VLAN ID, 0 for none.
+    pub vlan: u16,
+    /// The address.
+    pub address: IpAddr,
+}
+
+/// The eBPF program's running totals of the ARP and NDP frames in which one MAC claims one address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SenderCounts {
+    /// The claimed address.
+    pub place: VlanAddress,
+    /// The MAC address.
+    pub mac: Mac,
+    /// Whether the frames' Ethernet source, which the bridge learns, differs from the claimed MAC.
+    pub is_proxied: bool,
+    /// The port that the frames came in by; `None` if they left by the uplink.
+    pub port: Option<Arc<str>>,
+    /// The numbers of requests, unicast replies and announcements.
+    pub frames: [u64; 3],
+    /// The time of the first frame.
+    pub first: Millis,
+    /// The time of the last frame.
+    pub last: Millis,
+    /// The time of the last unicast reply.
+    pub last_answer: Option<Millis>,
+}
+
+/// The eBPF program's running count of outgoing ARP requests or NS for one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestCounts {
+    /// The requested address.
+    pub target: VlanAddress,
+    /// The number of requests that have left by the uplink.
+    pub requests: u64,
+    /// The time of the last request.
+    pub last: Millis,
+}
+
+/// A VLAN ID, 0 for none, and a MAC address.
+pub type FdbKey = (u16, Mac);

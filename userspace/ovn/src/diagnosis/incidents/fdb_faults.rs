@@ -1,0 +1,73 @@
+//! Faults of a bridge's FDB: `forwarding-table-full`, `mac-moves` and `not-learnt`.
+
+use super::{Cause, Diagnosis, Evidence, Figures, Finding, Inspection, limits::table_figures};
+use crate::base::{text::names, time::Millis};
+
+/// After a stall, the FDB has caught up and was read again within this time, ms.
+const SETTLE_MS: u64 = 4_000;
+
+impl Inspection<'_> {
+    /// Adds a finding for each fault of the bridge's FDB.
+    pub(super) fn forwarding(&self, found: &mut Vec<Finding>) {
+        let Evidence {
+            group, forwarding, ..
+        } = self.evidence;
+        let bridge = &group.bridge;
+        let (entries, max) = forwarding.size();
+        let is_full = forwarding.is_nearly_full();
+        if is_full {
+            let busiest = forwarding.busiest_port();
+            let busiest =
+                busiest.map(|(port, count)| format!("; the port with most is {port}: {count}"));
+            let condition = if entries < max {
+                "once it is full, "
+            } else {
+                ""
+            };
+            let diagnosis = Diagnosis {
+                what: format!(
+                    "the forwarding table of {bridge} has {entries} of {max} entries{}",
+                    busiest.unwrap_or_default()
+                ),
+                effect: format!(
+                    "{condition}each new host evicts another, whose frames {bridge} floods to all ports"
+                ),
+                advice: format!(
+                    "look for forged MAC addresses in `neighsteer neighbors`, or raise other_config:mac-table-size of {bridge}"
+                ),
+                ..self.about(Cause::ForwardingTableFull, "forwarding table")
+            };
+            found.push(diagnosis.with(table_figures(entries, max)));
+        }
+        // Until the bridge is steered, all gateway routers send with the node's own address.
+        for ((_, mac), ports) in forwarding
+            .moving()
+            .filter(|((_, mac), _)| *mac != group.bridge_mac)
+        {
+            let diagnosis = Diagnosis {
+                what: format!("{mac} goes back and forth between the ports {}", names(ports)),
+                effect: "frames for this host go to each of these ports in turn".to_owned(),
+                advice: "look for a loop between these ports, or for a pod or host that sends with the address of another".to_owned(),
+                ..self.about(Cause::MacMoves, mac)
+            };
+            found.push(diagnosis.with(Figures {
+                macs: vec![mac],
+                ..Figures::of(ports.len(), "ports")
+            }));
+        }
+        // A full table evicts hosts that send, and a stalled switch learns nothing.
+        let is_evidence = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
+        for (_, mac) in forwarding.not_learnt().filter(|_| is_evidence) {
+            let diagnosis = Diagnosis {
+                what: format!("{mac} sends to {bridge}, which does not learn its port"),
+                effect: format!("{bridge} floods frames for this host to all ports"),
+                advice: "look for a flow that takes its frames without the action NORMAL: `neighsteer trace` shows the flows of a frame".to_owned(),
+                ..self.about(Cause::NotLearnt, mac)
+            };
+            found.push(diagnosis.with(Figures {
+                macs: vec![mac],
+                ..Figures::of(1_u64, "hosts")
+            }));
+        }
+    }
+}

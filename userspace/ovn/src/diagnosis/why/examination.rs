@@ -1,0 +1,320 @@
+//! The checks of one neighbor after the wire: its binding, the flows, and the path of its replies.
+
+use std::{ops::Deref, sync::Arc};
+
+use super::{
+    Agent, Check, Details, Egress, Evidence, OnWire, Outcome, Part, StaticBinding, Steering, joined,
+};
+use crate::ids::Mac;
+
+impl Evidence<'_> {
+    /// Runs the checks up to the first that fails, and adds notes on what the probe has changed.
+    #[must_use]
+    pub fn checks(&self) -> Vec<Check> {
+        self.checks_with(&Details::default())
+    }
+
+    /// Like [`checks`](Self::checks), with the additional evidence in `details`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checks_with(&self, details: &Details) -> Vec<Check> {
+        let evidence = self;
+        Examination { evidence, details }.checks()
+    }
+}
+
+/// All evidence about one neighbor.
+pub(super) struct Examination<'a> {
+    evidence: &'a Evidence<'a>,
+    pub(super) details: &'a Details,
+}
+
+impl<'a> Deref for Examination<'a> {
+    type Target = Evidence<'a>;
+
+    fn deref(&self) -> &Evidence<'a> {
+        self.evidence
+    }
+}
+
+impl Examination<'_> {
+    fn checks(&self) -> Vec<Check> {
+        let mut checks = Vec::new();
+        for check in [
+            self.wire.check(self.group, self.gateway, self.neighbor),
+            self.binding(),
+            self.forwarding(),
+            self.flows(),
+            self.answer(),
+        ] {
+            let is_wrong = check.outcome == Outcome::Wrong;
+            checks.push(check);
+            if is_wrong {
+                break;
+            }
+        }
+        checks.extend(self.lease());
+        checks.extend(self.changes());
+        checks
+    }
+
+    /// The neighbor's MAC: from the probe's reply, or without a probe from the agent.
+    pub(super) fn mac(&self) -> Option<Mac> {
+        self.wire.mac(self.gateway)
+    }
+
+    /// The MAC that the router sent to before the probe, with the static row if the MAC is from one.
+    pub(super) fn bound(&self) -> Option<(Mac, Option<StaticBinding>)> {
+        match (self.static_binding, self.before[0]) {
+            (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
+            (_, learnt) => Some((learnt?, None)),
+        }
+    }
+
+    /// Whether a reply to the probe has this Ethernet source. A router with a virtual MAC takes packets for both.
+    fn replies_from(&self, mac: Mac) -> bool {
+        let OnWire::Probed(frames) = &self.wire else {
+            return false;
+        };
+        let mut replies = frames
+            .iter()
+            .filter(|frame| self.gateway.is_resolved_by(frame));
+        replies.any(|reply| reply.source == mac)
+    }
+
+    fn binding(&self) -> Check {
+        let (ip, router) = (self.neighbor, &self.router);
+        let Some((mac, row)) = self.bound() else {
+            let source = self.before[1].map(|mac| format!("; the source has {mac}"));
+            let source = source.unwrap_or_default();
+            return Part::Binding.ok(format!(
+                "{router} had no MAC for {ip}, and resolves it when a pod sends{source}"
+            ));
+        };
+        let table = row.map_or("MAC_Binding", |_| "Static_MAC_Binding");
+        let Some(on_wire) = self.mac().filter(|on_wire| *on_wire != mac) else {
+            return Part::Binding.ok(format!("{router} has {mac} for {ip} ({table})"));
+        };
+        if self.redirected.get(&mac) == Some(&on_wire) {
+            return Part::Binding.ok(format!(
+                "{router} still has {mac} for {ip} ({table}), and a redirect takes its packets to {on_wire}"
+            ));
+        }
+        if self.replies_from(mac) {
+            return Part::Binding.note(format!(
+                "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but name {on_wire}"
+            ));
+        }
+        let delete =
+            "delete the row in the southbound database, and the router resolves the address again";
+        let advice = match (row, self.agent) {
+            (Some(row), _) if !row.is_ours => {
+                "correct or delete the row: neighsteer did not write it".to_owned()
+            }
+            (Some(_), Agent::Steering) if self.details.is_standing_down => {
+                "the agent leaves this bridge to another program and corrects no row: delete its rows with \
+                 `neighsteer cleanup`"
+                    .to_owned()
+            }
+            (Some(_), Agent::Steering) => {
+                "check the MAC in that node's Node object, and `neighsteer status`".to_owned()
+            }
+            (Some(_), Agent::Paused) => {
+                "run `neighsteer resume`: a paused agent corrects no row".to_owned()
+            }
+            (Some(_), Agent::Observing) => {
+                "the agent only observes: start it with --steer, or delete its rows with `neighsteer cleanup`"
+                    .to_owned()
+            }
+            (Some(_), Agent::Absent) => {
+                "start the agent with --steer, or delete its rows with `neighsteer cleanup`"
+                    .to_owned()
+            }
+            _ if self.after[0] == Some(on_wire) => format!(
+                "the probe has corrected the row; have the host announce a new MAC (on Linux: {})",
+                if ip.is_ipv4() {
+                    "`sysctl net.ipv4.conf.INTERFACE.arp_notify=1`"
+                } else {
+                    "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
+                }
+            ),
+            (None, Agent::Steering) if !self.details.is_standing_down => format!(
+                "see `neighsteer status` for why the agent does not correct it, or {delete}"
+            ),
+            (None, Agent::Paused) => format!("run `neighsteer resume`, or {delete}"),
+            (None, _) => delete.to_owned(),
+        };
+        Part::Binding.wrong(
+            format!("{router} sends to {mac} ({table}), but {ip} is at {on_wire}"),
+            advice,
+        )
+    }
+
+    fn flows(&self) -> Check {
+        let (ip, router, bridge) = (self.neighbor, &self.router, &self.group.bridge);
+        let advice = "ovnkube-node writes the flows of its gateway routers: check its log, and `neighsteer audit`";
+        let Egress {
+            ports,
+            request_ports,
+            ..
+        } = &self.egress;
+        let misses = |ports: &[Arc<str>]| {
+            self.port
+                .as_ref()
+                .map_or(ports.is_empty(), |port| !ports.contains(port))
+        };
+        let found = match (&self.port, self.egress.untranslated) {
+            _ if ports.is_empty() => format!("packets of {router} for {ip} do not leave {bridge}"),
+            (Some(port), _) if misses(ports) => {
+                return Part::Flows.wrong(
+                    format!("packets of {router} leave {bridge} by {}, but {ip} is behind {port}", joined(ports)),
+                    "no flow takes this network's packets to a localnet pod or another port of the same bridge: \
+                     move one of the two to another node",
+                );
+            }
+            (_, Some(source)) => format!(
+                "packets of {router} leave {bridge} with the masquerade address {source}: no flow translates it"
+            ),
+            _ if self.bound().is_none() && misses(request_ports) => {
+                let kind = if ip.is_ipv4() {
+                    "ARP requests"
+                } else {
+                    "neighbor solicitations"
+                };
+                format!("{kind} of {router} for {ip} do not leave {bridge} towards it")
+            }
+            _ => {
+                return Part::Flows.ok(format!(
+                    "packets of {router} leave {bridge} by {}",
+                    joined(ports)
+                ));
+            }
+        };
+        Part::Flows.wrong(found, advice)
+    }
+
+    fn answer(&self) -> Check {
+        let (router, source, reply) = (&self.router, &self.group.source.name, self.reply);
+        let is_steered = reply.source && !reply.is_over_limit;
+        let is_bound = self.bound().is_some() || self.after[0].is_some();
+        let found = match reply.steering {
+            _ if reply.router => format!("its replies reach {router}"),
+            Steering::Ours if is_steered => {
+                format!("its replies reach {source}, and {router} after a request of its own")
+            }
+            Steering::Theirs if is_steered => {
+                format!("its replies reach {source}, whose bindings another program mirrors")
+            }
+            Steering::Incomplete if is_steered && is_bound => {
+                format!("its replies reach {source}, and {router} has a binding")
+            }
+            Steering::Incomplete
+                if is_steered
+                    && self.agent == Agent::Steering
+                    && !self.details.is_standing_down =>
+            {
+                let found = format!(
+                    "its replies reach {source}, and the agent has not yet added the flows of {router}"
+                );
+                return Part::Answer
+                    .unknown(found, "run this command again, and see `neighsteer status`");
+            }
+            Steering::None if reply.is_switched && !reply.is_pinned && !reply.is_over_limit => {
+                let found =
+                    "its replies go to the port that last sent with the shared MAC".to_owned();
+                return if is_bound {
+                    Part::Answer.note(found)
+                } else {
+                    Part::Answer.unknown(
+                        found,
+                        self.steer_advice("no flow hands replies to the routers"),
+                    )
+                };
+            }
+            _ => {
+                let advice = if reply.is_over_limit {
+                    self.steer_advice("the bridge has too many routers for a fan-out")
+                } else if is_steered {
+                    self.steer_advice("the flow for replies leaves this router out")
+                } else if let Some(flow) = &self.details.reply_flow {
+                    format!("find out who wrote the flow that takes them: {flow}")
+                } else {
+                    "find the flow that takes them with `neighsteer trace`".to_owned()
+                };
+                let limit = if reply.is_over_limit {
+                    ": Open vSwitch stops at its limit of 4,096 resubmits"
+                } else {
+                    ""
+                };
+                return Part::Answer
+                    .wrong(format!("its replies do not reach {router}{limit}"), advice);
+            }
+        };
+        if !is_bound && self.awaits_learning() {
+            Part::Answer.unknown(
+                format!("{found}, but the reply to the probe has created no MAC_Binding row"),
+                "check that ovn-controller runs and is connected, and `neighsteer incidents` for a meter that drops replies",
+            )
+        } else {
+            Part::Answer.ok(found)
+        }
+    }
+
+    pub(super) fn steer_advice(&self, cause: &str) -> String {
+        let remedy = match self.agent {
+            Agent::Absent => "start the agent with --steer, which steers this bridge",
+            Agent::Observing => {
+                "the agent only observes: start it with --steer, so that it steers this bridge"
+            }
+            Agent::Paused => "the agent is paused: run `neighsteer resume`",
+            Agent::Steering if self.details.is_standing_down => {
+                "another program steers this bridge, and the agent leaves it alone: check that program"
+            }
+            Agent::Steering => {
+                "the agent should steer it: see `neighsteer status` and `neighsteer audit`"
+            }
+        };
+        format!("{cause}; {remedy}")
+    }
+
+    fn lease(&self) -> Option<Check> {
+        let cause = match self.agent {
+            Agent::Steering => {
+                "the agent gives it up without the southbound database or its lock: see `neighsteer status`"
+            }
+            Agent::Absent => "no agent answers, and these flows may be those of one that has ended",
+            Agent::Observing | Agent::Paused => {
+                "the agent does not steer, and these flows are left over"
+            }
+        };
+        self.details.lacks_lease.then(|| {
+            Part::Answer.note(format!(
+                "no agent holds the resolver's lease on {}, so the request of {} goes out unmerged, and of routers \
+                 that resolve an address together some may have to repeat it; {cause}",
+                self.group.bridge, self.router
+            ))
+        })
+    }
+
+    /// A note on the rows and the FDB entry that the probe's reply has created or changed.
+    fn changes(&self) -> Option<Check> {
+        let routers = [&self.router, &self.group.source.name];
+        let rows = routers
+            .into_iter()
+            .zip(self.before.into_iter().zip(self.after));
+        let changes = rows.filter_map(|(router, (before, after))| {
+            let mac = after.filter(|_| before != after && after == self.mac())?;
+            Some(match before {
+                None => format!("created the binding of {router}"),
+                Some(old) => format!("changed the binding of {router} from {old} to {mac}"),
+            })
+        });
+        let mut changes: Vec<_> = changes.chain(self.changed_entry()).collect();
+        changes.dedup();
+        let found = format!(
+            "the reply to this command's probe has {}",
+            changes.join(", and ")
+        );
+        (!changes.is_empty()).then(|| Part::Probe.note(found))
+    }
+}
