@@ -6,6 +6,9 @@
 /// For how long OVN buffers a packet that waits for a MAC binding, ms.
 pub(crate) const BUFFER_TIMEOUT_MS: u64 = 10_000;
 
+/// The packets per second that each of OVN-Kubernetes' control-plane meters lets pass, for all routers of a node together.
+pub(crate) const METER_RATE: usize = 25;
+
 /// The key in `Copp.meters` for the routers' ARP requests. The name of OVN-Kubernetes' meter for them starts with it.
 pub(crate) const ARP_RESOLVE: &str = "arp-resolve";
 

@@ -15,8 +15,8 @@ use super::{
 use crate::{
     ids::OfPort,
     model::topology::BridgeGroup,
-    openflow::{Action, Flow, Port, PortDescription, Protocol},
     model::topology::host_endpoint::host_port,
+    openflow::{Action, Flow, Port, PortDescription, Protocol},
 };
 
 /// The flows that traffic reaches and that hand it to more than one gateway router, in the order of

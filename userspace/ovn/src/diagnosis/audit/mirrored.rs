@@ -15,14 +15,13 @@ use crate::{
         mirror::{BindingRow, GroupMembers, RowState, ServerClock, Settings, compare},
         statics::StaticRow,
     },
+    model::constants::BUFFER_TIMEOUT_MS,
     model::{masquerade::Masquerade, topology::BridgeGroup},
     ovsdb::Uuid,
 };
 
 /// A source row that is younger than this may not have been mirrored yet, in ms.
 const IN_FLIGHT_MS: i64 = 1_000;
-/// How long OVN buffers a packet that waits for its neighbour's row, in ms.
-const OVN_BUFFER_TIMEOUT_MS: i64 = 10_000;
 
 /// Compares the rows of a bridge's followers with the source's. If one follower has a static row for a node's address,
 /// all followers must have it.
@@ -69,7 +68,7 @@ pub fn mirrored(
             RowState::Stale => &mut router.stale,
             _ if age < IN_FLIGHT_MS => continue,
             RowState::Wrong => &mut router.wrong,
-            _ if age < OVN_BUFFER_TIMEOUT_MS => &mut router.late,
+            _ if age < BUFFER_TIMEOUT_MS.cast_signed() => &mut router.late,
             _ => &mut router.missing,
         };
         place.insert(compared.ip);

@@ -7,6 +7,7 @@ use std::{
 
 use crate::{
     ids::OfPort,
+    model::constants::LOCALNET_PORT_KEY,
     model::rows::Rows,
     openflow::{InstalledFlow, Port, PortDescription, unixctl::FdbEntry},
 };
@@ -53,7 +54,7 @@ impl PortNames {
             let is_own = &*row.name == bridge;
             let names = found.names.entry(Arc::clone(&row.name)).or_default();
             for port in row.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
-                match port.external_ids.get("ovn-localnet-port") {
+                match port.external_ids.get(LOCALNET_PORT_KEY) {
                     Some(localnet) if is_own => drop(here.insert(localnet, &port.name)),
                     Some(localnet) => elsewhere.push((localnet, &port.name)),
                     None => {}

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 use super::{Bindings, NeighborTable, RequestCounts, VlanAddress};
 use crate::{
     base::time::Millis,
-    model::gateway::{Gateway, Role},
     model::constants::BUFFER_TIMEOUT_MS,
+    model::gateway::{Gateway, Role},
 };
 
 /// Time within which a sender repeats a request or a TCP SYN, in ms.

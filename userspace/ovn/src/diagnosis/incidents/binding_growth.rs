@@ -9,6 +9,7 @@ use super::{AddedCause, Diagnosis, Figures, Finding, finding::counted};
 use crate::{
     base::text::names,
     model::{
+        constants::AGE_THRESHOLD_OPTION,
         gateway::network_name,
         rows::Rows,
         topology::{BridgeGroup, GatewayRouter},
@@ -16,7 +17,6 @@ use crate::{
 };
 
 const ALWAYS_LEARN: &str = "always_learn_from_arp_request";
-const AGE_THRESHOLD: &str = "mac_binding_age_threshold";
 /// Number of rows from which routers with a wrong option are an incident. OVN itself has no limit.
 const MANY_ROWS: usize = 1_000;
 
@@ -132,8 +132,8 @@ impl WrongOption {
                 "false",
             ),
             Self::NeverAges => (
-                AGE_THRESHOLD,
-                format!("no {AGE_THRESHOLD} in effect"),
+                AGE_THRESHOLD_OPTION,
+                format!("no {AGE_THRESHOLD_OPTION} in effect"),
                 "these routers keep the row of every neighbour that they have ever resolved, also with an old MAC",
                 "300",
             ),
@@ -220,10 +220,16 @@ mod tests {
     #[test]
     fn routers_whose_rows_never_age_are_named_too() {
         for value in [None, Some("0"), Some("5m"), Some("10.0.0.0/8:300")] {
-            let findings = found(AGE_THRESHOLD, value, 250);
-            assert_eq!(findings[0].diagnosis.subject, AGE_THRESHOLD, "{value:?}");
+            let findings = found(AGE_THRESHOLD_OPTION, value, 250);
+            assert_eq!(
+                findings[0].diagnosis.subject, AGE_THRESHOLD_OPTION,
+                "{value:?}"
+            );
         }
-        assert_eq!(found(AGE_THRESHOLD, Some("10.0.0.0/8:0;60"), 250), []);
+        assert_eq!(
+            found(AGE_THRESHOLD_OPTION, Some("10.0.0.0/8:0;60"), 250),
+            []
+        );
     }
 
     #[test]

@@ -8,8 +8,8 @@ use std::{
 use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, bfd_down::BFD_START_MS};
 use crate::{
     base::{text::names, time::Millis},
-    model::topology::BridgeGroup,
     model::constants::BUFFER_TIMEOUT_MS,
+    model::topology::BridgeGroup,
 };
 
 /// Minimum time without a carrier for an incident, in ms. The loss must show in two readings.

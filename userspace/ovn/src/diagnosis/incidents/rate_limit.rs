@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{AgentMode, Cause, Diagnosis, Figures, Finding, NeighborTable, finding::counted};
-use crate::base::time::Millis;
+use crate::{base::time::Millis, model::constants::METER_RATE};
 
 /// A pause of this length ends a series of drops, in ms. An incident stays open as long.
 const PAUSE_MS: u64 = 10_000;
@@ -13,8 +13,6 @@ const MIN_DROPS: u64 = 5;
 const MANY_DROPS: u64 = 100;
 /// Number of meter reads with new drops that is an incident, whatever was dropped.
 const LASTING_READS: u32 = 3;
-/// Number of new neighbours that counts as a burst: the rate of OVN-Kubernetes' meter.
-const BURST: usize = 25;
 
 /// What a meter of ovn-controller has dropped since it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +89,7 @@ impl Drops {
     /// Whether the drops cost pods packets. A short burst of drops often does not: the fan-out also copies replies of
     /// known neighbours to routers that did not request them, above all when OVN probes its rows.
     fn are_harmful(&self, meter: &str, busiest: Option<&NeighborTable>) -> bool {
-        let is_burst = || busiest.is_some_and(|table| table.new_since(self.since) >= BURST);
+        let is_burst = || busiest.is_some_and(|table| table.new_since(self.since) >= METER_RATE);
         self.packets >= MIN_DROPS
             && (meter.contains("resolve")
                 || self.packets >= MANY_DROPS
