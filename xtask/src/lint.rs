@@ -9,7 +9,9 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 
-use crate::{api, build_ebpf, chart, exec, files, setup, setup::tools, workspace::Workspace};
+use crate::{
+    api, build_ebpf, chart, cycles, exec, files, setup, setup::tools, workspace::Workspace,
+};
 
 /// Folders that a person's or a build machine's files are in.
 const FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/registry/src/"];
@@ -29,6 +31,8 @@ enum Check {
     Fmt,
     /// Paths of one machine's folders, in the eBPF objects too
     Paths,
+    /// Files or folders of a crate that use each other's items in a circle
+    Cycles,
     /// The committed eBPF objects, against their sources
     Objects,
     /// The Helm chart, and the manifests that it renders
@@ -84,6 +88,7 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
         let result = match check {
             Check::Fmt => fmt(workspace),
             Check::Paths => paths(workspace),
+            Check::Cycles => cycles::check(workspace),
             Check::Objects => objects(workspace),
             Check::Chart => chart::check(workspace),
             Check::Workflows => workflows(workspace),

@@ -39,7 +39,7 @@ pub(crate) struct Package {
     /// `None` for one of this clone.
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
-    targets: Vec<Target>,
+    pub(crate) targets: Vec<Target>,
 }
 
 /// One thing that cargo can build: a library, a binary, an integration test.
@@ -49,6 +49,8 @@ pub(crate) struct Target {
     pub(crate) name: String,
     /// `lib`, `bin`, `test`, `bench` …
     pub(crate) kind: Vec<String>,
+    /// The crate's root file.
+    pub(crate) src_path: PathBuf,
     /// Whether the manifest lets it be tested.
     #[serde(rename = "test")]
     pub(crate) is_tested: bool,

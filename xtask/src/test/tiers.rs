@@ -127,6 +127,7 @@ mod tests {
         Target {
             name: name.to_owned(),
             kind: vec!["test".to_owned()],
+            src_path: std::path::PathBuf::new(),
             is_tested: true,
         }
     }
