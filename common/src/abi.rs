@@ -10,28 +10,29 @@ use core::mem::{align_of, offset_of, size_of};
 
 use crate::{Check, Decision, Kind, NodeAddresses, Notes, Policy, Validate};
 
-/// The version of everything in this module, part of the pins' path.
+/// The version of all layouts, names and numbers in this module. It is part of the path of the pins in bpffs.
 pub const VERSION: u32 = 5;
 
 /// Name of the counters' map.
 pub const COUNTERS: &str = "COUNTERS";
 /// Name of the map of failed checks.
 pub const CHECKS: &str = "CHECKS";
-/// Name of the map of neighbours.
+/// Name of the map from [`NeighbourKey`] to [`NeighbourCounts`].
 pub const NEIGHBOURS: &str = "NEIGHBOURS";
 /// Name of the map of the addresses that this node has sent ARP requests or NS for.
 pub const REQUESTS: &str = "REQUESTS";
-/// How many addresses it has room for. The least recently requested ones make room for new ones.
+/// Capacity of [`REQUESTS`], in addresses. A new address evicts the least recently requested one.
 pub const REQUESTS_MAX_ENTRIES: usize = 4_096;
 /// Name of the array of [`Attempts`], by [`attempts_slot`].
 pub const ATTEMPTS: &str = "ATTEMPTS";
-/// Its length.
+/// Number of slots in [`ATTEMPTS`].
 pub const ATTEMPTS_SLOTS: usize = 1_024;
-/// After this long without an attempt, the next one is the first again, ns.
+/// Nanoseconds without a SYN or echo request to an address, after which its [`Attempts`] count from zero again.
 pub const ATTEMPT_PAUSE_NS: u64 = 15_000_000_000;
-/// Name of the array, by [`silent_slot`], of the first attempt since the last packet from a MAC; 0 for none.
+/// Name of the array, indexed by [`silent_slot`], with the time of the first attempt since the last packet from a MAC:
+/// ns since boot, 0 for none.
 pub const SILENT: &str = "SILENT";
-/// Its length.
+/// Number of slots in [`SILENT`].
 pub const SILENT_SLOTS: usize = 8_192;
 /// Name of the array of [`Expected`], by [`attempts_slot`].
 #[doc(hidden)]
@@ -39,11 +40,11 @@ pub const EXPECTED: &str = "EXPECTED";
 /// Name of the array of [`Answered`], by [`answered_slot`].
 #[doc(hidden)]
 pub const ANSWERED: &str = "ANSWERED";
-/// Its length.
+/// Number of slots in [`ANSWERED`].
 #[doc(hidden)]
 pub const ANSWERED_SLOTS: usize = 8_192;
-/// Name of the settings' global; it holds the version, so that an object of another one is recognised by
-/// not having it.
+/// Name of the global that holds the [`Settings`]. The name includes [`VERSION`], so an object of another version lacks
+/// it.
 pub const SETTINGS: &str = "SETTINGS_V5";
 const _: () = assert!(VERSION == 5, "the settings' name holds the version");
 /// Name of the program for tc ingress and egress.
@@ -58,15 +59,15 @@ pub const COUNTERS_MAX_ENTRIES: usize = 512;
 pub const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len();
 /// How many interfaces and directions the map of failed checks has room for.
 pub const CHECKS_MAX_ENTRIES: usize = 64;
-/// Name of the ring buffer of frames.
+/// Name of the ring buffer of [`FrameEvent`]s.
 pub const EVENTS: &str = "EVENTS";
-/// Its size, bytes: some 1,500 frames.
+/// Size of [`EVENTS`] in bytes: room for some 1,500 frames.
 pub const EVENTS_BYTES: usize = 256 << 10;
-/// How many frames each CPU hands over in a second; more are counted as lost.
+/// Frames per second that each CPU may write to [`EVENTS`]. Further frames are counted as lost.
 pub const EVENTS_A_SECOND: u32 = 250;
-/// How many bytes of a frame are handed over: all of any ARP frame and of usual NDP.
+/// Bytes of a frame that a [`FrameEvent`] captures: enough for any ARP frame and for usual NDP.
 pub const EVENT_BYTES: usize = 128;
-/// How many neighbours the map has room for. Those that were not seen for longest make room for new ones.
+/// Capacity of [`NEIGHBOURS`], in entries. A new neighbour evicts the least recently seen one.
 pub const NEIGHBOURS_MAX_ENTRIES: usize = 16_384;
 /// Name of the map of each [`AddressKey`]'s last reported MAC. It has [`NEIGHBOURS_MAX_ENTRIES`] entries.
 #[doc(hidden)]
@@ -74,16 +75,17 @@ pub const LAST_MACS: &str = "LAST_MACS";
 /// Name of the ring buffer of [`FrameEvent`]s whose sender is new or has another MAC.
 #[doc(hidden)]
 pub const MAC_CHANGES: &str = "MAC_CHANGES";
-/// Its size, bytes: some 6,200 frames.
+/// Size of [`MAC_CHANGES`] in bytes: room for some 6,200 frames.
 #[doc(hidden)]
 pub const MAC_CHANGES_BYTES: usize = 1 << 20;
 /// Name of the array that counts the frames for which [`MAC_CHANGES`] had no room.
 #[doc(hidden)]
 pub const MAC_LOSSES: &str = "MAC_LOSSES";
-/// The index in [`MAC_LOSSES`] of all such frames. Only the program writes it.
+/// The index in [`MAC_LOSSES`] of the total of lost frames. Only the eBPF program writes this entry.
 #[doc(hidden)]
 pub const MAC_LOSSES_ALL: u32 = 0;
-/// The index in [`MAC_LOSSES`] of those that a reader has seen. Only the reader writes it.
+/// The index in [`MAC_LOSSES`] of the number of lost frames that userspace has already read. Only userspace writes this
+/// entry.
 #[doc(hidden)]
 pub const MAC_LOSSES_READ: u32 = 1;
 
@@ -107,8 +109,8 @@ mod number {
 pub enum Direction {
     /// From the interface into the node.
     Ingress = 0,
-    /// From the node out of the interface; of a representor of the host, what the host sends, which
-    /// the interface receives.
+    /// Out of the node. On a DPU's representor of the host, these are the frames that the host sends and the
+    /// representor receives.
     Egress = 1,
 }
 
@@ -122,7 +124,7 @@ impl Direction {
         }
     }
 
-    /// The direction of that number in a map key.
+    /// Decodes the direction in a map key; `None` for an unknown number.
     #[inline(always)]
     #[must_use]
     pub const fn from_number(number: u8) -> Option<Self> {
@@ -140,7 +142,7 @@ impl core::fmt::Display for Direction {
     }
 }
 
-/// What one counter counts.
+/// Key of [`COUNTERS`]: the frames that one counter counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct CounterKey {
@@ -152,7 +154,7 @@ pub struct CounterKey {
     pub kind: number::Kind,
     /// A [`Decision`].
     pub decision: number::Decision,
-    /// Zero.
+    /// Padding, always zero.
     pub reserved: u8,
 }
 
@@ -160,16 +162,16 @@ pub struct CounterKey {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct CounterValue {
-    /// Frames.
+    /// Number of frames.
     pub packets: u64,
-    /// Their bytes from the Ethernet header on, a tag that was taken off counted in, FCS not.
+    /// Bytes of the frames from the Ethernet header on, with a stripped VLAN tag and without the FCS.
     pub bytes: u64,
-    /// When the last one was seen: ns since boot, time asleep not counted, to the kernel's tick
-    /// (`CLOCK_MONOTONIC_COARSE`: a finer clock costs more than all the rest).
+    /// Time of the last frame, in ns since boot without suspended time. The clock is `CLOCK_MONOTONIC_COARSE`, because
+    /// a finer clock costs more than the rest of the program.
     pub last_seen_ns: u64,
 }
 
-/// Whose failed checks an entry counts.
+/// Key of [`CHECKS`]: the interface and direction of the frames that failed checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct CheckKey {
@@ -177,37 +179,36 @@ pub struct CheckKey {
     pub interface_index: u32,
     /// A [`Direction`].
     pub direction: number::Direction,
-    /// Zero.
+    /// Padding, always zero.
     pub reserved: [u8; 3],
 }
 
-/// One CPU's share of the frames that failed a check, each by the [`Check`] of the note of its name;
-/// a frame that failed several is counted in each.
+/// One CPU's counts of the frames that failed each [`Check`]. A frame that fails several checks counts for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct CheckCounts {
-    /// [`Notes::HOP_LIMIT_NOT_255`].
+    /// Frames with [`Notes::HOP_LIMIT_NOT_255`].
     pub hop_limit_not_255: u64,
-    /// [`Notes::CODE_NOT_ZERO`].
+    /// Frames with [`Notes::CODE_NOT_ZERO`].
     pub code_not_zero: u64,
-    /// [`Notes::TOO_SHORT`].
+    /// Frames with [`Notes::TOO_SHORT`].
     pub too_short: u64,
-    /// [`Notes::MULTICAST_TARGET`].
+    /// Frames with [`Notes::MULTICAST_TARGET`].
     pub multicast_target: u64,
-    /// [`Notes::FRAGMENTED_NDP`].
+    /// Frames with [`Notes::FRAGMENTED_NDP`].
     pub fragmented_ndp: u64,
-    /// [`Notes::SENDER_MAC_DIFFERS`].
+    /// Frames with [`Notes::SENDER_MAC_DIFFERS`].
     pub sender_mac_differs: u64,
-    /// [`Notes::ODD_SENDER`].
+    /// Frames with [`Notes::ODD_SENDER`].
     pub odd_sender: u64,
-    /// [`Notes::NODE_ADDRESS_ANNOUNCED`].
+    /// Frames with [`Notes::NODE_ADDRESS_ANNOUNCED`].
     pub node_address_announced: u64,
     /// Frames that were dropped, each once.
     pub dropped: u64,
 }
 
 impl CheckCounts {
-    /// The frames that failed a check.
+    /// The number of frames that failed `check`.
     #[must_use]
     pub const fn failed(&self, check: Check) -> u64 {
         match check {
@@ -224,7 +225,7 @@ impl CheckCounts {
 
     /// Counts one frame with these notes.
     ///
-    /// Without branches, which would each double what the kernel's verifier has to look at.
+    /// The function has no branches: each branch would double the paths that the kernel's verifier walks.
     #[inline(always)]
     pub fn count(&mut self, notes: Notes, dropped: bool) {
         self.hop_limit_not_255 += notes.bit(Notes::HOP_LIMIT_NOT_255);
@@ -252,7 +253,7 @@ impl CheckCounts {
     }
 }
 
-/// A neighbour as frames claim it: an address at a MAC address.
+/// Key of [`NEIGHBOURS`]: an IP address and the MAC address that ARP or NDP frames claim for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct NeighbourKey {
@@ -266,14 +267,14 @@ pub struct NeighbourKey {
     pub address: [u8; 16],
     /// A [`Direction`].
     pub direction: number::Direction,
-    /// 1 if the frames come from another MAC than they claim, as with VRRP or proxy ARP. A switch learns that other
-    /// MAC.
+    /// 1 if the Ethernet source differs from the claimed MAC, as with VRRP or proxy ARP. A switch learns the Ethernet
+    /// source.
     pub proxied: u8,
-    /// Zero.
+    /// Padding, always zero.
     pub reserved: [u8; 2],
 }
 
-/// What a neighbour has sent.
+/// Counts and times of the ARP and NDP frames that one neighbour has sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct NeighbourCounts {
@@ -281,17 +282,17 @@ pub struct NeighbourCounts {
     pub asked: u64,
     /// Unicast replies and advertisements.
     pub answered: u64,
-    /// Frames that announced the neighbour to all.
+    /// Gratuitous ARP, and multicast replies and advertisements.
     pub announced: u64,
-    /// When the first one was seen, as [`CounterValue::last_seen_ns`].
+    /// Time of the neighbour's first frame, in ns since boot.
     pub first_seen_ns: u64,
-    /// When the last one was seen.
+    /// Time of the neighbour's last frame, in ns since boot.
     pub last_seen_ns: u64,
-    /// When it last answered one host; 0 for never.
+    /// Time of the neighbour's last unicast reply or advertisement, in ns since boot; 0 for never.
     pub last_answer_ns: u64,
 }
 
-/// A sender's address, whichever interface of the uplink its frames come in by.
+/// Key of [`LAST_MACS`]: a sender's address and VLAN. It has no interface, because the members of a bond share the map.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
@@ -302,7 +303,7 @@ pub struct AddressKey {
     pub vlan: u16,
 }
 
-/// The target of ARP requests or NS that have left with the bridge's MAC.
+/// Key of [`REQUESTS`]: the target of ARP requests or NS that have left with the bridge's MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct RequestKey {
@@ -310,54 +311,55 @@ pub struct RequestKey {
     pub interface_index: u32,
     /// The VLAN ID of the outermost tag, host order; 0 without one.
     pub vlan: u16,
-    /// Zero.
+    /// Padding, always zero.
     pub reserved: [u8; 2],
-    /// The address; an IPv4 one as `::ffff:a.b.c.d`.
+    /// The requested address; IPv4 as `::ffff:a.b.c.d`.
     pub target: [u8; 16],
 }
 
-/// The requests for one target.
+/// The ARP requests or NS that this node has sent for one address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct RequestCounts {
-    /// How many have left.
+    /// Number of requests sent.
     pub requests: u64,
-    /// When the last one did, as [`CounterValue::last_seen_ns`].
+    /// Time of the last request, in ns since boot.
     pub last_seen_ns: u64,
 }
 
-/// This node's TCP SYNs and echo requests to one address since the last packet from it.
+/// This node's attempts to reach one address: the TCP SYNs and echo requests since the last packet from that address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Attempts {
-    /// Their destination; an IPv4 one as `::ffff:a.b.c.d`.
+    /// The destination of the attempts; IPv4 as `::ffff:a.b.c.d`.
     pub address: [u8; 16],
-    /// The MAC that they were sent to.
+    /// The destination MAC of the attempts.
     pub mac: [u8; 6],
     /// The source MAC of the last answer; zero if there was none.
     pub answered_by: [u8; 6],
-    /// How many; 0 after an answer.
+    /// Number of attempts; 0 after an answer.
     pub count: u32,
-    /// When the first one left, as [`CounterValue::last_seen_ns`].
+    /// Time of the first attempt, in ns since boot.
     pub first_ns: u64,
-    /// When the last one did.
+    /// Time of the last attempt, in ns since boot.
     pub last_ns: u64,
 }
 
-/// Those of an address's [`Attempts`] that a firewall does not explain: their service has answered before.
+/// The part of an address's [`Attempts`] that should get an answer: their port or echo has answered before, so a
+/// firewall does not explain the silence.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Expected {
-    /// How many.
+    /// Number of unanswered attempts to ports or an echo that have answered before.
     pub count: u32,
-    /// How many of all the attempts are echo requests.
+    /// Number of echo requests among all unanswered attempts to the address.
     pub echoes: u32,
-    /// When the first one left, as [`CounterValue::last_seen_ns`].
+    /// Time of the first attempt in `count`, in ns since boot.
     pub first_ns: u64,
-    /// When the last one did.
+    /// Time of the last attempt in `count`, in ns since boot.
     pub last_ns: u64,
-    /// When a packet from the address last ended its attempts; 0 for never.
+    /// When a packet from the address last reset its count of attempts, in ns since boot; 0 for never.
     pub packet_ns: u64,
     /// How many more answers from the address may add a service to [`ANSWERED`].
     pub awaited: u64,
@@ -370,7 +372,8 @@ pub struct Expected {
 pub struct Answered {
     /// [`Service::id`](crate::data::Service::id).
     pub id: u64,
-    /// The second attempt since its last answer, as [`CounterValue::last_seen_ns`]; 0 for none, and 1 after the first.
+    /// Time of the second attempt since the service's last answer, in ns since boot. 0 before the first attempt, and 1
+    /// before the second.
     pub unanswered_ns: u64,
 }
 
@@ -403,43 +406,45 @@ const fn slot(number: u32, slots: usize) -> u32 {
     number.wrapping_mul(0x9e37_79b1) >> (32 - slots.ilog2())
 }
 
-/// An ARP/NDP event: the first one of a neighbour, or one that failed a check.
+/// An ARP or NDP frame that is reported to userspace: a neighbour's first frame, a frame that failed a check, or a
+/// frame with a changed MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct FrameEvent {
-    /// When it came, as [`CounterValue::last_seen_ns`].
+    /// Time of the frame, in ns since boot.
     pub at_ns: u64,
-    /// [`Verdict::pack`](crate::Verdict::pack).
+    /// The frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
     pub verdict: u32,
-    /// Its length, as it is counted.
+    /// The frame's length in bytes, with a stripped VLAN tag and without the FCS.
     pub length: u32,
     /// Index of the interface.
     pub interface_index: u32,
-    /// Events that this CPU did not hand over since the one before.
+    /// Number of events that this CPU has dropped since its previous event.
     pub lost: u32,
-    /// Type and control information of the tag that was taken off; 0 and 0 for none.
+    /// TPID and TCI of the VLAN tag that the kernel stripped; both 0 for none.
     pub outer_tag: [u16; 2],
-    /// How many of `bytes` are the frame's.
+    /// Number of valid bytes in `bytes`.
     pub captured: u16,
-    /// The number of its [`Direction`].
+    /// The frame's [`Direction`], as a number.
     pub direction: u16,
-    /// The frame's first bytes, without the tag that was taken off.
+    /// The frame's first bytes, without a stripped VLAN tag.
     pub bytes: [u8; EVENT_BYTES],
 }
 
-/// How many events one CPU may still hand over.
+/// One CPU's rate limit for [`EVENTS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct EventBudget {
     /// The second that `left` is for, in units of 2^30 ns.
     pub second: u64,
-    /// How many are left.
+    /// Number of events that the CPU may still report in this second.
     pub left: u32,
-    /// How many were lost since the last one that was handed over.
+    /// Number of events dropped since the last reported event.
     pub lost: u32,
 }
 
-/// Read-only settings of one load. All zero: no policy, no tag, ingress, failed checks counted.
+/// The read-only settings of a loaded eBPF program. All zero means no policy, no `skb->mark`, ingress, and failed
+/// checks counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Settings {
@@ -447,7 +452,7 @@ pub struct Settings {
     pub bridge_mac: [u8; 6],
     /// [`Policy::gateway_vlan`], host order; 0 for none.
     pub gateway_vlan: u16,
-    /// 1 when the two fields above are a policy; 0 when the program is to decide nothing.
+    /// 1 if `bridge_mac` and `gateway_vlan` are valid; 0 if the program is to decide nothing.
     pub policy_set: u8,
     /// 1 when `skb->mark` is to be set to `tag` + decision.
     pub tag_set: u8,
@@ -455,15 +460,14 @@ pub struct Settings {
     pub direction: u8,
     /// A [`Validate`].
     pub validate: u8,
-    /// What the decision's number is added to.
+    /// The base of `skb->mark`: the number of the frame's [`Decision`] is added to it.
     pub tag: u32,
     /// [`Policy::node_addresses`].
     pub node_addresses: NodeAddresses,
 }
 
 impl Settings {
-    /// Settings for a direction, a policy and a tag, each of the latter two if there is one, and
-    /// for what is done about failed checks.
+    /// Encodes the settings for the eBPF program. `tag` is the base of `skb->mark`; `None` leaves the mark alone.
     #[must_use]
     pub fn new(
         direction: Direction,
@@ -503,15 +507,15 @@ impl Settings {
     }
 }
 
-/// What the test programs say of the last frame that they saw on an interface.
+/// The last frame that a test program has classified on an interface.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct ObservedVerdict {
-    /// Frames so far.
+    /// Number of frames classified so far.
     pub frames: u64,
-    /// The last one's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
+    /// The last frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
     pub verdict: u32,
-    /// The last one's length in bytes, as it is counted.
+    /// The last frame's length in bytes, with a stripped VLAN tag and without the FCS.
     pub length: u32,
 }
 

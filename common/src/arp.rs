@@ -6,10 +6,10 @@ use crate::{
     wire,
 };
 
-/// What an ARP body at `offset` says.
+/// Classifies the ARP body at `offset`, and adds its oddities to `notes`.
 ///
-/// Open vSwitch takes the operation of a body of Ethernet and IPv4 addresses only; any other body
-/// is ARP all the same.
+/// Open vSwitch reads the operation only from a body with Ethernet and IPv4 addresses. Any other body is
+/// [`Kind::ArpOther`].
 #[inline(always)]
 pub(crate) fn read<F: Frame>(frame: &F, offset: usize, notes: &mut Notes) -> Kind {
     let Some(body): Option<[u8; wire::ARP_BODY]> = frame.load(offset) else {
@@ -62,7 +62,7 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: usize, notes: &mut Notes) -> Kin
     )
 }
 
-/// The kind that operation, sender and target protocol address make.
+/// Classifies ARP by its operation and by its sender and target IPv4 addresses.
 #[inline(always)]
 const fn kind(operation: u16, sender: u32, target: u32) -> Kind {
     match operation {
@@ -76,7 +76,7 @@ const fn kind(operation: u16, sender: u32, target: u32) -> Kind {
     }
 }
 
-/// Whether types and lengths are those of Ethernet and IPv4.
+/// Whether the first six bytes of an ARP body name Ethernet and IPv4 addresses.
 #[inline(always)]
 const fn is_ethernet_and_ipv4(sizes: [u8; 6]) -> bool {
     let [h0, h1, p0, p1, hlen, plen] = sizes;

@@ -5,9 +5,9 @@ use std::time::Duration;
 /// Bounds of the wait before the next attempt to connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
-    /// Before the second attempt.
+    /// The wait after the first failure.
     pub first: Duration,
-    /// Never more than this.
+    /// The upper limit of any wait.
     pub longest: Duration,
 }
 
@@ -21,9 +21,9 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The wait after `failures` attempts in a row: it doubles up to the longest, and `share`
-    /// (0 to 1, a random number) takes up to half of it away, so that clients that lost one server
-    /// at one moment do not come back at one moment.
+    /// The wait after `failures` consecutive failures, which doubles up to `longest`. The jitter `share`, a random
+    /// number from 0 to 1, shortens the wait by up to half, so that the clients of one server do not all reconnect at
+    /// once.
     #[must_use]
     pub fn wait(&self, failures: u32, share: f64) -> Duration {
         let doublings = failures.saturating_sub(1).min(20);

@@ -1,19 +1,19 @@
-//! What is checked of ARP and NDP frames beyond what the flows match, and what is done about it.
+//! Validity checks of ARP and NDP frames that the flows cannot make, and the handling of frames that fail them.
 
 use core::fmt;
 
 use crate::Notes;
 
-/// What becomes of frames that every receiver must discard by the standards.
+/// What the eBPF program does with invalid frames, which the standards require every receiver to discard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Validate {
-    /// They are counted and passed on.
+    /// Count invalid frames, and pass them on.
     #[default]
     Count = 0,
-    /// They are passed on, and nothing is counted of checks.
+    /// Pass invalid frames on, and count no failed checks.
     Off = 1,
-    /// They are counted and dropped.
+    /// Count invalid frames, and drop them.
     Drop = 2,
 }
 
@@ -41,26 +41,26 @@ impl fmt::Display for Validate {
 /// One thing that may be wrong with an ARP or NDP frame. A frame may fail several checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Check {
-    /// [`Notes::HOP_LIMIT_NOT_255`].
+    /// Fails for a frame with [`Notes::HOP_LIMIT_NOT_255`].
     HopLimit,
-    /// [`Notes::CODE_NOT_ZERO`].
+    /// Fails for a frame with [`Notes::CODE_NOT_ZERO`].
     Code,
-    /// [`Notes::TOO_SHORT`].
+    /// Fails for a frame with [`Notes::TOO_SHORT`].
     Length,
-    /// [`Notes::MULTICAST_TARGET`].
+    /// Fails for a frame with [`Notes::MULTICAST_TARGET`].
     Target,
-    /// [`Notes::FRAGMENTED_NDP`].
+    /// Fails for a frame with [`Notes::FRAGMENTED_NDP`].
     Fragment,
-    /// [`Notes::SENDER_MAC_DIFFERS`].
+    /// Fails for a frame with [`Notes::SENDER_MAC_DIFFERS`].
     SenderMac,
-    /// [`Notes::ODD_SENDER`].
+    /// Fails for a frame with [`Notes::ODD_SENDER`].
     Sender,
-    /// [`Notes::NODE_ADDRESS_ANNOUNCED`].
+    /// Fails for a frame with [`Notes::NODE_ADDRESS_ANNOUNCED`].
     NodeAddress,
 }
 
 impl Check {
-    /// Every check, those of invalid frames first.
+    /// Every check. The checks that make a frame invalid come first.
     pub const ALL: [Self; 8] = [
         Self::HopLimit,
         Self::Code,

@@ -1,4 +1,4 @@
-//! The one classifier.
+//! The classifier of ARP and NDP frames, which the eBPF programs, the commands and the tests all use.
 
 use crate::{
     Decision, Frame, Kind, NodeAddresses, Notes, Verdict, arp, ethernet, ipv6, node_addresses, wire,
@@ -11,7 +11,7 @@ pub struct Policy {
     pub bridge_mac: [u8; 6],
     /// The gateway VLAN ID (1..=4094), if the node has one.
     pub gateway_vlan: Option<u16>,
-    /// The node's own addresses. Who else announces them is noted; no decision depends on it.
+    /// The node's own addresses. A frame that announces one with another MAC gets a note; no decision depends on them.
     pub node_addresses: NodeAddresses,
 }
 
@@ -20,8 +20,8 @@ pub struct Policy {
 /// Kind and decision agree with what the flows of OKEP-6691 see of the frame through Open vSwitch's
 /// kernel datapath:
 ///
-/// * Two VLAN tags are read (TPID 0x8100 or 0x88a8), one beside the frame counted in; behind a
-///   third one nothing is neighbour traffic.
+/// * Two VLAN tags are read (TPID 0x8100 or 0x88a8), including a stripped tag. A frame with a
+///   third tag is neither ARP nor NDP.
 /// * LLC/SNAP with OUI 0 counts as the Ethernet type that it carries.
 /// * A short or odd ARP body is still ARP ([`Kind::ArpOther`]); RARP is not.
 /// * ICMPv6 of fewer than 8 bytes, any fragment, and a packet of more than
@@ -42,21 +42,21 @@ pub fn classify<F: Frame>(frame: &F, policy: Option<&Policy>) -> Verdict {
     Recognised::in_frame(frame).judge(frame, policy)
 }
 
-/// What a frame is; what becomes of it is not decided yet.
+/// A frame whose headers have been parsed: the result of the first of the two steps of [`classify`].
 ///
-/// The two steps of [`classify`], for a caller that gives up on a frame in between: most traffic is
-/// neither ARP nor NDP, and needs neither addresses nor a policy to be seen as such.
+/// A caller can stop after this step. Most traffic is neither ARP nor NDP, and recognising that takes neither addresses
+/// nor a policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Recognised {
     pub(crate) kind: Kind,
     notes: Notes,
     pub(crate) vlan_in_frame: u16,
-    /// Where the ARP body or the NDP message begins.
+    /// The offset in the frame of the ARP body or the NDP message.
     pub(crate) message: usize,
 }
 
 impl Recognised {
-    /// Looks at a frame.
+    /// Parses a frame's headers.
     #[inline(always)]
     pub fn in_frame<F: Frame>(frame: &F) -> Self {
         let mut notes = Notes::default();
@@ -83,11 +83,11 @@ impl Recognised {
         }
     }
 
-    /// As one number: kind in bits 0..8, VLAN ID in 16..32, notes in 32..48, the message's offset in
+    /// Packs the fields into one number: kind in bits 0..8, VLAN ID in 16..32, notes in 32..48, the message's offset in
     /// 48..64.
     ///
-    /// A program that takes the number through a map makes its verifier forget on which of many ways
-    /// it came here, and look at what follows once instead of once for each of them.
+    /// An eBPF program passes the number through a map. The verifier then loses track of the path that led here, and
+    /// checks the rest of the program once, not once for each path.
     #[inline(always)]
     #[must_use]
     pub const fn pack(self) -> u64 {
@@ -98,7 +98,7 @@ impl Recognised {
             | (self.message as u64) << 48
     }
 
-    /// What [`Self::pack`] made a number of.
+    /// The inverse of [`Self::pack`]; `None` for an unknown kind.
     #[inline(always)]
     #[must_use]
     pub const fn unpack(packed: u64) -> Option<Self> {
@@ -120,14 +120,14 @@ impl Recognised {
         !matches!(self.kind, Kind::NotNeighbour)
     }
 
-    /// Whether the frame is NDP that no flow takes for such, because it is fragmented.
+    /// Whether the frame is fragmented NDP, which no flow matches as NDP.
     #[inline(always)]
     #[must_use]
     pub const fn is_fragmented_ndp(&self) -> bool {
         self.notes.contains(Notes::FRAGMENTED_NDP)
     }
 
-    /// Decides about the same frame.
+    /// Completes the verdict. `frame` must be the frame that [`Self::in_frame`] parsed.
     #[inline(always)]
     pub fn judge<F: Frame>(self, frame: &F, policy: Option<&Policy>) -> Verdict {
         let mut notes = self.notes;

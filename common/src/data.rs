@@ -1,4 +1,4 @@
-//! IP packets that are not NDP: who sent one, and whether one needs an answer or is one.
+//! Parses IP packets other than NDP: their source, attempts (TCP SYNs and echo requests), and answers to attempts.
 
 use crate::{Frame, wire};
 
@@ -28,14 +28,14 @@ const TCP_ACK: u8 = 0x10;
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// A hash, which is the same for an attempt and its answer.
+    /// A hash of both hosts' addresses and the port. An attempt and its answer have the same ID.
     pub id: u64,
-    /// Whether it is the echo.
+    /// Whether the service is ICMP echo, not a TCP port.
     pub is_echo: bool,
 }
 
-/// Whether a frame is surely none of ARP, NDP, an [`attempt`] and an [`answer`]. Nearly all of a node's frames are, so
-/// this reads four or five bytes, and leaves tags and extension headers to the others.
+/// Whether a frame is certainly not ARP, NDP, an [`attempt`] or an [`answer`]. That is true of nearly all frames, so
+/// this check reads only four or five bytes, and returns `false` for a frame with VLAN tags or extension headers.
 #[doc(hidden)]
 #[inline(always)]
 pub fn is_bulk<F: Frame>(frame: &F) -> bool {
@@ -80,7 +80,7 @@ pub fn attempt<F: Frame>(frame: &F) -> Option<[u8; 16]> {
     attempted(frame).map(|(destination, _)| destination)
 }
 
-/// The same with its service.
+/// The destination and the service of a TCP SYN or an echo request; `None` as for [`attempt`].
 #[doc(hidden)]
 #[inline(always)]
 pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
@@ -111,7 +111,7 @@ pub fn answer<F: Frame>(frame: &F) -> Option<Service> {
     Some(packet.service(port))
 }
 
-/// An IP packet whose transport header follows the fixed one.
+/// An IP packet without options or extension headers before its transport header.
 struct Transport {
     source: [u8; 16],
     destination: [u8; 16],
@@ -157,7 +157,7 @@ impl Transport {
         Some(flags)
     }
 
-    /// `None` unless it is the ICMP or ICMPv6 message of this type.
+    /// `Some` if the packet is ICMP of `ipv4_type` or ICMPv6 of `ipv6_type`, with code 0.
     #[inline(always)]
     fn expect_icmp<F: Frame>(&self, frame: &F, ipv4_type: u8, ipv6_type: u8) -> Option<()> {
         let (protocol, kind) = if self.is_ipv4 {
@@ -168,7 +168,7 @@ impl Transport {
         (self.protocol == protocol && frame.load(self.offset)? == [kind, 0]).then_some(())
     }
 
-    /// The service at a TCP port of the other host, or else its echo.
+    /// The remote host's service at the TCP `port`, or its ICMP echo for `None`.
     #[inline(always)]
     fn service(&self, port: Option<[u8; 2]>) -> Service {
         let hash = |address: [u8; 16]| {

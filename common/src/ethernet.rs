@@ -2,24 +2,24 @@
 
 use crate::{Frame, Notes, wire};
 
-/// What stands before a frame's body, addresses aside.
+/// A parsed Ethernet header, without its addresses.
 pub(crate) struct Ethernet {
-    /// The type behind the tags that are read, and behind LLC/SNAP.
+    /// The Ethernet type after the VLAN tags and LLC/SNAP.
     pub(crate) ethertype: u16,
-    /// Where the body begins.
+    /// The offset of the payload in the frame.
     pub(crate) body: usize,
     /// The VLAN ID of the outermost tag in the frame: 0 for a priority tag, [`NO_VLAN`] without a
     /// tag.
     pub(crate) vlan_in_frame: u16,
 }
 
-/// No VLAN ID, which has 12 bits. An `Option` would leave its number unset, and older verifiers
+/// Stands for "untagged": a real VLAN ID has 12 bits. An `Option` would leave its number unset, and older verifiers
 /// refuse a program that saves an unset register.
 pub(crate) const NO_VLAN: u16 = 0xffff;
 
-/// The VLAN ID of the outermost tag, wherever it is: 0 for a priority tag, [`NO_VLAN`] without one.
+/// The VLAN ID of the outermost tag, stripped or not: 0 for a priority tag, [`NO_VLAN`] without a tag.
 ///
-/// A tag beside the frame is always the outermost one.
+/// A stripped tag is always the outermost.
 #[inline(always)]
 pub(crate) fn outer_vlan<F: Frame>(frame: &F, vlan_in_frame: u16) -> u16 {
     match frame.outer_tag() {
@@ -46,14 +46,14 @@ pub(crate) const fn is_group(mac: [u8; 6]) -> bool {
     mac[0] & 1 == 1
 }
 
-/// Whether an address can send nothing: multicast, broadcast or all zero.
+/// Whether a MAC address is invalid as a source: multicast, broadcast or all zero.
 #[inline(always)]
 pub(crate) const fn is_odd_sender(mac: [u8; 6]) -> bool {
     let [a, b, c, d, e, f] = mac;
     is_group(mac) || a | b | c | d | e | f == 0
 }
 
-/// Reads tags and the type, or says that the frame is too short for them.
+/// Parses the VLAN tags and the Ethernet type. Fails with [`Notes::TRUNCATED`] if the frame is too short.
 ///
 /// Addresses are left for later: most frames are neither ARP nor NDP and need none.
 #[inline(always)]
@@ -75,7 +75,7 @@ pub(crate) fn read<F: Frame>(frame: &F) -> Result<Ethernet, Notes> {
     Ok(ethernet)
 }
 
-/// Steps over the tags in the frame: as many as make two with the one beside it.
+/// Skips the VLAN tags in the frame: at most two, or one if the kernel has stripped another.
 #[inline(always)]
 fn read_tags<F: Frame>(frame: &F, ethernet: &mut Ethernet) -> Result<(), Notes> {
     let (tci, inner) = read_tag(frame, wire::ETHERNET_HEADER)?;
@@ -90,7 +90,7 @@ fn read_tags<F: Frame>(frame: &F, ethernet: &mut Ethernet) -> Result<(), Notes> 
     Ok(())
 }
 
-/// The TCI at `offset` and the type behind it.
+/// The TCI at `offset`, and the Ethernet type that follows.
 #[inline(always)]
 fn read_tag<F: Frame>(frame: &F, offset: usize) -> Result<(u16, u16), Notes> {
     let [tci0, tci1, type0, type1] = frame.load(offset).ok_or(Notes::TRUNCATED)?;

@@ -1,4 +1,4 @@
-//! What the classifier needs of a frame: bounded loads and what the context knows.
+//! The classifier's access to a frame: bounds-checked loads, and the stripped VLAN tag.
 
 /// A VLAN tag that is not in the frame any more: the kernel (or the NIC) took it off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,28 +13,27 @@ pub struct OuterTag {
 pub trait Frame {
     /// `N` bytes from `offset`, or `None` if the frame ends before.
     ///
-    /// `offset` must be one of few constants on every path: then any verifier accepts the load, and
-    /// it costs next to nothing.
+    /// On each path `offset` must be one of a few constants. Then any verifier accepts the load, and the load is cheap.
     fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]>;
 
-    /// The same for an offset that was computed from the frame. In the kernel this may be a helper call,
+    /// Like [`Self::load`], for an offset that was computed from the frame. In the kernel this may be a helper call,
     /// which leaves the verifier nothing to prove about the offset.
     fn load_computed<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         self.load(offset)
     }
 
-    /// The tag that the context carries beside the frame (`vlan_present` on tc).
+    /// The VLAN tag that the kernel has stripped from the frame (`vlan_present` on tc).
     fn outer_tag(&self) -> Option<OuterTag> {
         None
     }
 }
 
-/// A frame in native memory.
+/// A frame in a byte slice, for userspace.
 #[derive(Clone, Copy, Debug)]
 pub struct Bytes<'a> {
     /// The frame as it is on the wire, less `outer_tag`.
     pub frame: &'a [u8],
-    /// The tag that was taken off, if any.
+    /// The stripped VLAN tag, if any.
     pub outer_tag: Option<OuterTag>,
 }
 

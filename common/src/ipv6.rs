@@ -1,12 +1,12 @@
 //! IPv6 extension headers (RFC 8200) and NDP (RFC 4861).
 //!
-//! The walk is the one of Open vSwitch's kernel datapath: it ignores version and payload length, and
-//! any fragment header, an atomic one too, hides the ICMPv6 fields from the flows.
+//! Headers are walked as in Open vSwitch's kernel datapath: version and payload length are ignored, and any fragment
+//! header, even an atomic one, hides the ICMPv6 fields from the flows.
 
 use crate::{Frame, Kind, Notes, wire};
 
-/// What an IPv6 packet is to a flow that matches NDP. It begins at `offset`, which is left where its
-/// ICMPv6 message begins.
+/// Classifies the IPv6 packet at `offset` as a flow that matches NDP would, and advances `offset` to the ICMPv6
+/// message.
 #[inline(always)]
 pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -> Kind {
     let Some(header): Option<[u8; wire::IPV6_HEADER]> = frame.load(*offset) else {
@@ -63,8 +63,8 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -
     message.kind
 }
 
-/// Whether the walk goes on behind a header of this type. ESP, mobility and the like end it, as they
-/// do in Linux and in Open vSwitch.
+/// Whether [`walk`] continues after a header of type `next`. ESP, mobility and the like end the walk, as in Linux and
+/// Open vSwitch.
 #[inline(always)]
 const fn is_extension_header(next: u8) -> bool {
     matches!(
@@ -77,8 +77,8 @@ const fn is_extension_header(next: u8) -> bool {
     )
 }
 
-/// Walks extension headers from the first one, of type `next` at `offset`, to ICMPv6. Behind a
-/// fragment header it goes on if the packet begins there, and notes nothing more.
+/// Walks the extension headers, starting with type `next` at `offset`, and returns the offset of the ICMPv6 message.
+/// After a fragment header the walk continues only in a first fragment, and adds no further notes.
 #[inline(always)]
 fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes) -> Option<usize> {
     for _ in 0..wire::MAX_EXTENSION_HEADERS {
@@ -116,7 +116,7 @@ fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes)
     None
 }
 
-/// The NDP message of an ICMPv6 type, if it is one, and the length of its fixed part (RFC 4861, 4).
+/// The NDP kind of an ICMPv6 type, and the length in bytes of its fixed part (RFC 4861, 4).
 #[inline(always)]
 const fn ndp(icmpv6_type: u8) -> (Kind, usize) {
     match icmpv6_type {
@@ -133,18 +133,18 @@ const fn ndp(icmpv6_type: u8) -> (Kind, usize) {
 
 /// An ICMPv6 message.
 struct Message {
-    /// What NDP it is, if any.
+    /// The NDP kind, or [`Kind::NotNeighbour`] for other ICMPv6.
     kind: Kind,
     code: u8,
     /// Whether all of the type's fixed part is there.
     is_complete: bool,
-    /// Whether it has a target address that is a multicast one.
+    /// Whether the message is an NS or NA with a multicast target address.
     has_multicast_target: bool,
 }
 
 impl Message {
-    /// Reads the least that Open vSwitch takes for ICMPv6. `length` is what the IPv6 header says of
-    /// the message, `byte` one byte of it as far as the frame has it.
+    /// Parses a message from `start`, the shortest ICMPv6 that Open vSwitch accepts. `length` is the message's length
+    /// according to the IPv6 header, and `byte` loads the byte at an offset in the message.
     #[inline(always)]
     fn read(
         start: Option<[u8; wire::ICMPV6_MIN]>,

@@ -3,9 +3,8 @@
 //!
 //! `no_std`, no allocation: the same code runs under the kernel's verifier and in native tests.
 //!
-//! A frame goes `ethernet` (tags, LLC/SNAP) → `arp` or `ipv6` (what it is) → `classify` (what the
-//! flow table does with it); `check` says what the standards and
-//! prudence find wrong with it.
+//! A frame passes `ethernet` (tags, LLC/SNAP), then `arp` or `ipv6` (its kind), then `classify` (what the flow table
+//! does with it). `check` lists what makes a frame invalid or suspicious.
 #![cfg_attr(not(feature = "std"), no_std)]
 
 pub mod abi;

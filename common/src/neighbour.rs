@@ -4,18 +4,18 @@ use core::net::{IpAddr, Ipv6Addr};
 
 use crate::{Frame, Kind, Recognised, ethernet, wire};
 
-/// What a frame says of its sender.
+/// The sender that an ARP or NDP frame claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// Its address; an IPv4 one as `::ffff:a.b.c.d`. Unspecified if it has none yet.
+    /// The sender's IP address; IPv4 as `::ffff:a.b.c.d`. Unspecified if the sender has no address yet.
     pub address: [u8; 16],
-    /// The MAC address that a receiver learns for it.
+    /// The MAC address that a receiver learns for `address`.
     pub mac: [u8; 6],
-    /// What it does.
+    /// Whether the frame is a request, a reply or an announcement.
     pub act: Act,
 }
 
-/// What a sender does with ARP or NDP.
+/// The role of an ARP or NDP frame: request, reply or announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     /// An ARP request, or a Neighbor or Router Solicitation.
@@ -43,7 +43,7 @@ impl Recognised {
         })
     }
 
-    /// The same as bytes; an IPv4 address as `::ffff:a.b.c.d`.
+    /// The target address of an ARP request or a Neighbor Solicitation, as bytes; IPv4 as `::ffff:a.b.c.d`.
     #[inline(always)]
     #[must_use]
     pub fn target_bytes<F: Frame>(&self, frame: &F) -> Option<[u8; 16]> {
@@ -57,7 +57,7 @@ impl Recognised {
         }
     }
 
-    /// The sender. `None` for a Redirect, and for a frame whose addresses are missing or behind extension
+    /// The sender that the frame claims. `None` for a Redirect, and if the addresses are missing or behind extension
     /// headers.
     #[inline(always)]
     #[must_use]
@@ -78,7 +78,7 @@ impl Recognised {
             }
             Kind::NotNeighbour | Kind::ArpOther | Kind::Redirect => return None,
         };
-        // One way for all of NDP: the verifier walks each.
+        // One code path for all of NDP, because the verifier walks each path.
         let (length, option) = match self.kind {
             Kind::ArpRequest | Kind::ArpReply | Kind::ArpProbe | Kind::ArpAnnouncement => {
                 let (address, mac) = self.arp_sender(frame)?;
@@ -108,7 +108,7 @@ impl Recognised {
         Some((address, [m0, m1, m2, m3, m4, m5]))
     }
 
-    /// Where the packet's source is, if the message is right behind the IPv6 header.
+    /// The offset of the IPv6 source address, if the message directly follows the IPv6 header.
     #[inline(always)]
     fn ipv6_source<F: Frame>(&self, frame: &F) -> Option<usize> {
         let header = self.message.checked_sub(wire::IPV6_HEADER)?;
@@ -116,7 +116,7 @@ impl Recognised {
         (next == wire::NEXT_ICMPV6).then_some(header + wire::IPV6_SOURCE)
     }
 
-    /// The VLAN ID of the outermost tag, wherever it is: 0 for a priority tag and if there is no tag.
+    /// The VLAN ID of the outermost tag, stripped or not: 0 for a priority tag and without a tag.
     #[inline(always)]
     #[must_use]
     pub fn vlan<F: Frame>(&self, frame: &F) -> u16 {
@@ -127,8 +127,8 @@ impl Recognised {
     }
 }
 
-/// The MAC address that a receiver learns (RFC 4861, 7.2.3 and 7.2.5): that of the option at `offset`, or else the
-/// frame's source.
+/// The MAC address that a receiver learns (RFC 4861, 7.2.3 and 7.2.5): from the option at `offset` if its type is
+/// `option`, or else the Ethernet source.
 #[inline(always)]
 fn link_layer<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]> {
     match frame.load_computed(offset) {
@@ -137,7 +137,7 @@ fn link_layer<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]>
     }
 }
 
-/// `None` for an address that stands for an IPv4 one: no host has it, and it would be taken for that of an ARP frame.
+/// Rejects an IPv4-mapped address in NDP: no host has one, and the maps would confuse it with an ARP sender.
 #[inline(always)]
 const fn not_mapped(address: [u8; 16]) -> Option<[u8; 16]> {
     match u128::from_be_bytes(address) >> 32 {

@@ -1,25 +1,25 @@
-//! The node's own addresses, and who else announces them.
+//! The node's own addresses, and the detection of frames that announce them with a foreign MAC.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::{Frame, Kind, Policy, ethernet, wire};
 
-/// The node's addresses on the bridge's network, which its gateway routers share with it: nobody
-/// else should announce them there.
+/// The node's addresses on the bridge's network, which its gateway routers share. No other host should announce them
+/// there.
 ///
-/// In words of four bytes, each in the byte order of a frame: an eBPF program that puts words together
-/// of bytes runs out of registers and stack.
+/// They are stored as 32-bit words in network byte order: an eBPF program that assembles words from bytes runs out of
+/// registers and stack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct NodeAddresses {
-    /// 0 for none.
+    /// The IPv4 address; 0 for none.
     ipv4: u32,
-    /// All zero for none.
+    /// The IPv6 addresses; all zero for an unused slot.
     ipv6: [[u32; 4]; Self::IPV6],
 }
 
 impl NodeAddresses {
-    /// None known: nothing is said about their announcements.
+    /// No addresses, so no announcement gets a note.
     pub const NONE: Self = Self {
         ipv4: 0,
         ipv6: [[0; 4]; Self::IPV6],
@@ -27,7 +27,7 @@ impl NodeAddresses {
     /// How many IPv6 addresses there is room for.
     pub const IPV6: usize = 2;
 
-    /// These addresses; 0.0.0.0 and `::` stand for none.
+    /// Stores the given addresses; 0.0.0.0 and `::` stand for none.
     #[must_use]
     pub const fn new(ipv4: Ipv4Addr, ipv6: [Ipv6Addr; Self::IPV6]) -> Self {
         let [first, second] = ipv6;
@@ -63,7 +63,7 @@ impl NodeAddresses {
     }
 }
 
-/// An address as words.
+/// Splits an IPv6 address into words in network byte order.
 const fn words(address: [u8; 16]) -> [u32; 4] {
     let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p] = address;
     [
@@ -74,7 +74,7 @@ const fn words(address: [u8; 16]) -> [u32; 4] {
     ]
 }
 
-/// Words as an address.
+/// The inverse of [`words`].
 fn octets(words: [u32; 4]) -> [u8; 16] {
     let mut octets = [0; 16];
     for (four, word) in octets.chunks_exact_mut(4).zip(words) {
@@ -83,8 +83,7 @@ fn octets(words: [u32; 4]) -> [u8; 16] {
     octets
 }
 
-/// The first IPv4 address and the first [`NodeAddresses::IPV6`] IPv6 ones, those of one link
-/// (`fe80::/10`) not among them: there is no room for more.
+/// Keeps the first IPv4 address, and the first [`NodeAddresses::IPV6`] IPv6 addresses that are not link-local.
 impl FromIterator<IpAddr> for NodeAddresses {
     fn from_iter<I: IntoIterator<Item = IpAddr>>(addresses: I) -> Self {
         let mut ipv4 = Ipv4Addr::UNSPECIFIED;
@@ -106,10 +105,9 @@ impl FromIterator<IpAddr> for NodeAddresses {
     }
 }
 
-/// Whether an ARP body or NDP message at `offset` announces an address of the node with another MAC
-/// address than the bridge's: an ARP request or reply by its sender, a Neighbor Advertisement by its
-/// target. The latter's MAC address is the frame's source, and that in a target link-layer
-/// address option if it is the first option.
+/// Whether the ARP body or NDP message at `offset` announces an address of the node with a MAC other than the bridge's.
+/// ARP announces its sender. A Neighbor Advertisement announces its target, with the Ethernet source and with the MAC
+/// in a leading target link-layer address option.
 #[inline(always)]
 pub(crate) fn announced_elsewhere<F: Frame>(
     frame: &F,
@@ -155,7 +153,7 @@ fn advertisement<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
     }
 }
 
-/// Whether a frame has this address, other than `::`, at `offset`.
+/// Whether the frame has `address` at `offset`. Always `false` for `::`.
 #[inline(always)]
 fn has<F: Frame>(frame: &F, offset: usize, address: [u32; 4]) -> bool {
     let [a, b, c, d] = address;

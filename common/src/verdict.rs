@@ -1,14 +1,14 @@
-//! What the classifier says of one frame.
+//! The classifier's result for one frame.
 
 use core::fmt;
 
-/// What a frame is.
+/// The type of an ARP or NDP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
     /// Neither ARP nor NDP.
     NotNeighbour = 0,
-    /// ARP, operation 1, none of the two below (RFC 826).
+    /// ARP, operation 1, that is neither a probe nor an announcement (RFC 826).
     ArpRequest = 1,
     /// ARP, operation 2.
     ArpReply = 2,
@@ -18,7 +18,7 @@ pub enum Kind {
     /// other than 0.0.0.0.
     ArpAnnouncement = 4,
     /// ARP with any other operation, or a body that is short or not of Ethernet and IPv4 addresses:
-    /// Open vSwitch takes no operation from such a one.
+    /// Open vSwitch takes no operation from such a body.
     ArpOther = 5,
     /// Neighbor Solicitation, ICMPv6 type 135 (RFC 4861, 4.3).
     NeighborSolicitation = 6,
@@ -66,13 +66,13 @@ impl Kind {
         }
     }
 
-    /// The kind of that name.
+    /// Parses a [`Self::name`].
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// The kind of that number in a map key.
+    /// Decodes the kind in a map key; `None` for an unknown number.
     #[inline(always)]
     #[must_use]
     pub const fn from_number(number: u8) -> Option<Self> {
@@ -105,17 +105,17 @@ impl fmt::Display for Kind {
 pub enum Decision {
     /// No policy was set: the program counts kinds and decides nothing.
     Undecided = 0,
-    /// Not a matter of the design: everything that is neither steered nor flooded.
+    /// The frame is neither steered nor flooded as ARP or NDP.
     Normal = 1,
     /// Broadcast or multicast ARP/NDP: the catch-all NORMAL flood.
     Flood = 2,
-    /// Priority 52, ARP.
+    /// Steered by the priority-52 flow for ARP.
     SteerArp = 3,
-    /// Priority 52, Neighbor Solicitation.
+    /// Steered by the priority-52 flow for Neighbor Solicitation.
     SteerNs = 4,
-    /// Priority 52, Neighbor Advertisement.
+    /// Steered by the priority-52 flow for Neighbor Advertisement.
     SteerNa = 5,
-    /// Priority 52, Router Advertisement.
+    /// Steered by the priority-52 flow for Router Advertisement.
     SteerRa = 6,
 }
 
@@ -145,7 +145,7 @@ impl Decision {
         }
     }
 
-    /// The decision of that name.
+    /// Parses a [`Self::name`].
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
@@ -153,7 +153,7 @@ impl Decision {
             .find(|decision| decision.name() == name)
     }
 
-    /// The decision of that number in a map key.
+    /// Decodes the decision in a map key; `None` for an unknown number.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).copied()
@@ -215,7 +215,7 @@ impl Notes {
 
     /// Every note of a frame that no receiver may take (RFC 4861, 6.1, 7.1 and 8.1; RFC 6980, 5).
     ///
-    /// Not all of their rules are looked at: checksum, source address and options are not.
+    /// The RFCs' rules for the checksum, the source address and the options are not checked.
     pub const INVALID: Self = Self(
         Self::HOP_LIMIT_NOT_255.0
             | Self::CODE_NOT_ZERO.0
@@ -223,7 +223,7 @@ impl Notes {
             | Self::MULTICAST_TARGET.0
             | Self::FRAGMENTED_NDP.0,
     );
-    /// Every note of a frame that is suspicious and no more.
+    /// Every note that makes a frame suspicious, but not invalid.
     pub const SUSPICIOUS: Self =
         Self(Self::SENDER_MAC_DIFFERS.0 | Self::ODD_SENDER.0 | Self::NODE_ADDRESS_ANNOUNCED.0);
 
@@ -253,7 +253,7 @@ impl Notes {
             .filter_map(move |(note, name)| self.contains(note).then_some(name))
     }
 
-    /// The note of that name.
+    /// The note with this name in [`Self::ALL`].
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
@@ -305,7 +305,7 @@ impl core::ops::BitOrAssign for Notes {
     }
 }
 
-/// Names with commas between them; nothing for an empty set.
+/// Writes the names of the notes, separated by commas; nothing for an empty set.
 impl fmt::Display for Notes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, name) in self.names().enumerate() {
@@ -318,14 +318,14 @@ impl fmt::Display for Notes {
     }
 }
 
-/// What a frame is, what becomes of it, and what is odd about it.
+/// A frame's kind, what the flow table does with the frame, and its oddities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Verdict {
-    /// What the frame is.
+    /// The type of ARP or NDP message.
     pub kind: Kind,
-    /// What the flow table does with it.
+    /// What the flow table does with the frame.
     pub decision: Decision,
-    /// What is odd about it.
+    /// The frame's oddities.
     pub notes: Notes,
 }
 
@@ -337,15 +337,15 @@ impl Verdict {
         self.notes.intersects(Notes::INVALID)
     }
 
-    /// Kind in bits 0..8, decision in 8..16, notes in 16..32: for programs that hand a verdict out
-    /// as one number.
+    /// Packs the verdict into one number for eBPF programs to return: kind in bits 0..8, decision in 8..16, notes in
+    /// 16..32.
     #[inline(always)]
     #[must_use]
     pub const fn pack(self) -> u32 {
         self.kind as u32 | (self.decision as u32) << 8 | (self.notes.0 as u32) << 16
     }
 
-    /// The verdict that [`Self::pack`] made a number of.
+    /// The inverse of [`Self::pack`]; `None` for an unknown kind or decision.
     #[must_use]
     #[inline(always)]
     pub fn unpack(packed: u32) -> Option<Self> {

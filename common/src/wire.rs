@@ -32,9 +32,9 @@ pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 
 /// Length of an ARP body of Ethernet and IPv4 addresses (RFC 826).
 pub const ARP_BODY: usize = 28;
-/// The offset of the sender's hardware address in such a body, its protocol address behind it.
+/// The offset of the sender's MAC in an ARP body. The sender's IPv4 address follows.
 pub const ARP_SENDER: usize = 8;
-/// The offset of the target's protocol address in such a body.
+/// The offset of the target's IPv4 address in an ARP body.
 pub const ARP_TARGET: usize = 24;
 /// ARP hardware type of Ethernet.
 pub const ARP_HARDWARE_ETHERNET: u16 = 1;
@@ -45,9 +45,9 @@ pub const ARP_REPLY: u16 = 2;
 
 /// Length of the fixed IPv6 header (RFC 8200, 3).
 pub const IPV6_HEADER: usize = 40;
-/// The offset of the next header's type in it.
+/// The offset of the next header's type in the IPv6 header.
 pub const IPV6_NEXT_HEADER: usize = 6;
-/// The offset of the source address in it.
+/// The offset of the source address in the IPv6 header.
 pub const IPV6_SOURCE: usize = 8;
 /// Next header: hop-by-hop options (RFC 8200, 4.3).
 pub const NEXT_HOP_BY_HOP: u8 = 0;
@@ -57,7 +57,7 @@ pub const NEXT_ROUTING: u8 = 43;
 pub const NEXT_FRAGMENT: u8 = 44;
 /// Length of a fragment header.
 pub const FRAGMENT_HEADER: usize = 8;
-/// The fragment offset's bits in the header's third and fourth byte (RFC 8200, 4.5).
+/// The fragment offset's bits in a fragment header's third and fourth byte (RFC 8200, 4.5).
 pub const FRAGMENT_OFFSET_MASK: u16 = 0xfff8;
 /// Next header: authentication (RFC 4302).
 pub const NEXT_AUTHENTICATION: u8 = 51;
@@ -71,7 +71,7 @@ pub const NEXT_DESTINATION: u8 = 60;
 /// ones and Open vSwitch's userspace datapath have no bound.
 pub const MAX_EXTENSION_HEADERS: usize = 12;
 
-/// The least of ICMPv6 that Open vSwitch takes for ICMPv6: its header and one word.
+/// Length in bytes of the shortest ICMPv6 message that Open vSwitch accepts: the header and one word.
 pub const ICMPV6_MIN: usize = 8;
 /// ICMPv6 type of a Router Solicitation (RFC 4861, 4.1).
 pub const ICMPV6_ROUTER_SOLICITATION: u8 = 133;

@@ -1,8 +1,8 @@
 //! Notes this node's TCP SYNs and echo requests until a packet comes back from their destination.
 //!
-//! Other IP packets are looked at only while their source MAC [is awaited](is_awaited), one for a first attempt and
-//! [`SAMPLES`] for a repeated one.
-//! The maps are arrays, so a collision in them can hide a silent host.
+//! Other IP packets are inspected only while their source MAC [is awaited](is_awaited): one packet after a first
+//! attempt, and [`SAMPLES`] packets after a repeated attempt. The maps are arrays, so a hash collision can hide a
+//! silent host.
 
 use aya_ebpf::{btf_maps::Array, helpers::bpf_ktime_get_coarse_ns, macros::btf_map};
 use neighsteer_common::{
@@ -16,11 +16,12 @@ use neighsteer_common::{
 
 use crate::mac_number;
 
-/// How many packets from a MAC are looked at after a repeated attempt: other addresses may send from it too.
+/// Packets from a MAC that are inspected after a repeated attempt. One is not enough: other addresses may send from
+/// that MAC too.
 const SAMPLES: u16 = u16::MAX;
 /// How many attempts to one address can wait for their answers together.
 const MAX_AWAITED: u64 = 16;
-/// A host that still sends this long after a service's second unanswered attempt filters that service, ns.
+/// A service counts as filtered if its host still sends this many nanoseconds after the second unanswered attempt.
 const FILTERED_NS: u64 = 900_000_000;
 
 #[btf_map]
@@ -35,7 +36,7 @@ static ANSWERED: Array<Answered, ANSWERED_SLOTS> = Array::new();
 #[btf_map]
 static SILENT: Array<u64, SILENT_SLOTS> = Array::new();
 
-/// How many more packets are looked at, by the last two bytes of their source MAC. A global takes no lookup.
+/// How many more packets to inspect, indexed by the last two bytes of the source MAC. A global needs no map lookup.
 #[unsafe(no_mangle)]
 static mut AWAITED: [u16; 1 << 16] = [0; 1 << 16];
 
@@ -53,7 +54,7 @@ pub fn is_awaited(mac: [u8; 6]) -> bool {
     unsafe { samples(mac).read_volatile() != 0 }
 }
 
-/// Takes a frame that leaves by the uplink with the bridge's MAC.
+/// Records a TCP SYN or echo request that leaves by the uplink with the bridge's MAC. Ignores other frames.
 #[inline(always)]
 pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     let (address, service) = data::attempted(frame)?;
@@ -107,7 +108,7 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     Some(())
 }
 
-/// Counts an attempt for a service that has answered before, unless its host has begun to filter it.
+/// Counts an attempt for a service that has answered before, unless its host has begun to filter that service.
 #[inline(always)]
 fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
     match answered.unanswered_ns {
@@ -124,7 +125,7 @@ fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
     expected.last_ns = now;
 }
 
-/// Takes a frame that comes in by the uplink.
+/// Records that an incoming IP packet's source is alive, and which service has answered. For frames of the uplink only.
 #[inline(always)]
 pub fn received<F: Frame>(frame: &F) -> Option<()> {
     let [destination, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;

@@ -1,5 +1,4 @@
-//! Programs for benches and tests only: empty ones to measure against, and ones that hand their
-//! whole verdict out.
+//! Programs for benches and tests only: empty programs as a baseline, and programs that return their whole verdict.
 #![no_std]
 #![no_main]
 #![expect(
@@ -24,17 +23,17 @@ use neighsteer_ebpf::{
 #[unsafe(link_section = "license")]
 static LICENSE: [u8; 13] = neighsteer_ebpf::LICENSE;
 
-/// What `tc_observe` saw last.
+/// The last frame that `tc_observe` has classified.
 #[btf_map]
 static OBSERVED: Array<ObservedVerdict, 1> = Array::new();
 
-/// Returns what `tc_ingress` returns.
+/// Passes every frame on: the baseline for `tc_ingress`.
 #[classifier]
 pub fn tc_empty(_context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
-/// Returns what `xdp_ingress` returns.
+/// Passes every frame on: the baseline for `xdp_ingress`.
 #[xdp(frags)]
 pub fn xdp_empty(_context: XdpContext) -> u32 {
     xdp_action::XDP_PASS
@@ -67,7 +66,7 @@ pub fn tc_observe(context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
-/// The packed verdict, by the way that the shipped programs take.
+/// Classifies a frame by the same code path as the shipped programs, and packs the verdict.
 #[inline(always)]
 fn verdict<C: Context>(context: &C) -> u32 {
     let frame = Packet(context);

@@ -21,7 +21,8 @@ static EVENTS: RingBuf<[u8; 0], EVENTS_BYTES> = RingBuf::new();
 #[btf_map]
 static BUDGET: PerCpuArray<EventBudget, 1> = PerCpuArray::new();
 
-/// Hands over one frame, unless this CPU has handed over enough in this second.
+/// Writes one frame to the ring buffer. Counts it as lost if this CPU's budget for the second is spent, or the buffer
+/// is full.
 #[inline(always)]
 pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, now: u64) {
     let Some(budget) = BUDGET.get_ptr_mut(0) else {
@@ -67,7 +68,7 @@ pub(crate) fn capture<C: Context>(
     } else {
         in_frame
     };
-    // The same number, between 1 and `EVENT_BYTES` as any verifier sees.
+    // Leaves the value as it is, and proves to any verifier that it lies between 1 and `EVENT_BYTES`.
     let captured = (captured.wrapping_sub(1) & (EVENT_BYTES as u32 - 1)) + 1;
     let event = entry.write(FrameEvent {
         at_ns: now,

@@ -11,10 +11,10 @@ pub mod settings;
 
 /// The licence that the kernel reads; some helpers are for GPL-compatible programs only.
 ///
-/// Each object places it in its section `license`.
+/// Each object places the licence in its section `license`.
 pub const LICENSE: [u8; 13] = *b"Dual MIT/GPL\0";
 
-/// A MAC as a number, to compare with one branch: the verifier walks each.
+/// A MAC as a number, so that a comparison takes one branch. The verifier walks every branch.
 #[inline(always)]
 #[must_use]
 pub const fn mac_number([a, b, c, d, e, f]: [u8; 6]) -> u64 {

@@ -21,7 +21,7 @@ use neighsteer_common::{
 
 use crate::{events, mac_number, packet::Context};
 
-/// The values are [`mac_number`]s.
+/// The last reported MAC of each address, as a [`mac_number`].
 #[btf_map]
 static LAST_MACS: LruHashMap<AddressKey, u64, NEIGHBOURS_MAX_ENTRIES> = LruHashMap::new();
 
@@ -38,7 +38,8 @@ const REPORT_BYTES: u64 = size_of::<FrameEvent>() as u64 + BPF_RINGBUF_HDR_SZ as
 /// `::ffff:0.0.0.0`, the sender of an ARP probe.
 const NO_IPV4: u128 = u128::from_ne_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0, 0, 0]);
 
-/// Takes a valid frame that comes in by the uplink, and is not for another host.
+/// Reports a frame if its sender is new or has another MAC. The frame must be valid, come in by the uplink, and not be
+/// for another host.
 #[inline(always)]
 pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sender) -> Option<()> {
     let address = sender.address;

@@ -1,5 +1,5 @@
-//! The programs that the agent attaches: they count ARP and NDP, rewrite nothing, and drop nothing but,
-//! with `--validate drop`, what every receiver must discard.
+//! The programs that the agent attaches. They count ARP and NDP and rewrite nothing. Only with `--validate drop` do
+//! they drop frames, and then only invalid frames.
 #![no_std]
 #![no_main]
 #![expect(
@@ -29,8 +29,8 @@ use neighsteer_ebpf::{
 #[unsafe(link_section = "license")]
 static LICENSE: [u8; 13] = neighsteer_ebpf::LICENSE;
 
-/// tc ingress and egress, by TCX or clsact. Later programs run as if this one were not there, but for frames
-/// that it drops on ingress.
+/// The program for tc ingress and egress, by TCX or clsact. Later programs get every frame that it does not drop on
+/// ingress.
 #[classifier]
 pub fn tc_ingress(context: TcContext) -> i32 {
     let frame = Linear::of(&context);
@@ -43,7 +43,7 @@ pub fn tc_ingress(context: TcContext) -> i32 {
     tc_inspect(context)
 }
 
-/// A function of its own, so that the frames that need none of it save no registers.
+/// The slow path of `tc_ingress`. It is not inlined, so that the fast path saves no registers.
 #[inline(never)]
 fn tc_inspect(context: TcContext) -> i32 {
     if let Some(Classified {
@@ -74,7 +74,7 @@ fn tc_inspect(context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
-/// XDP, for datapaths that take frames before tc.
+/// The program for XDP, for datapaths that take frames before tc.
 #[xdp(frags)]
 pub fn xdp_ingress(context: XdpContext) -> u32 {
     if let Some(judged) = judge(&context) {
@@ -97,7 +97,7 @@ pub fn xdp_ingress(context: XdpContext) -> u32 {
 struct Classified {
     settings: Settings,
     verdict: Verdict,
-    /// Every receiver must discard it, and the settings say to drop such frames.
+    /// Whether the frame is invalid, and the settings say to drop invalid frames.
     is_dropped: bool,
 }
 
@@ -167,7 +167,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     })
 }
 
-/// Notes the uplink's other frames for [`attempts`].
+/// Passes an uplink's frames that are neither ARP nor NDP to [`attempts`].
 #[inline(always)]
 fn note_data(context: &TcContext) -> Option<()> {
     let (settings, frame) = (settings(), Packet(context));

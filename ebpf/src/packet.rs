@@ -1,4 +1,4 @@
-//! Frames over the contexts of tc and XDP.
+//! Implements [`Frame`] for the program contexts of tc and XDP.
 
 use core::{ffi::c_void, mem::MaybeUninit, ptr};
 
@@ -9,18 +9,18 @@ use aya_ebpf::{
 };
 use neighsteer_common::{Frame, OuterTag, wire::VLAN_TAG};
 
-/// What a program gets its frame in.
+/// The kernel's context of a tc or XDP program, which holds the frame.
 pub trait Context {
-    /// Start and end of the part that can be read directly.
+    /// Start and end address of the frame's linear part, which needs no helper to read.
     fn linear(&self) -> (usize, usize);
 
-    /// Reads `length` bytes at `offset`, wherever they lie; returns 0 if all were there.
+    /// Copies `length` bytes at `offset` of the frame to `to`, even from outside the linear part. Returns 0 on success.
     ///
     /// # Safety
-    /// `to` must have room for them.
+    /// `to` must have room for `length` bytes.
     unsafe fn load_bytes(&self, offset: u32, to: *mut c_void, length: u32) -> i64;
 
-    /// Bytes of the frame from the Ethernet header on, a tag that was taken off counted in.
+    /// The frame's length in bytes from the Ethernet header on, with a stripped VLAN tag.
     fn length(&self) -> u64;
 
     /// Index of the interface.
@@ -32,20 +32,20 @@ pub trait Context {
         false
     }
 
-    /// The tag that was taken off.
+    /// The VLAN tag that the kernel has stripped from the frame.
     #[inline(always)]
     fn outer_tag(&self) -> Option<OuterTag> {
         None
     }
 }
 
-/// Reads a pointer of a context. One that was read before carries the checks of its path, and keeps paths apart for the
-/// verifier.
+/// Reads a packet pointer from the context again. A pointer that was read earlier carries the bounds checks of its
+/// path, which keeps the verifier from merging paths.
 ///
 /// # Safety
 /// `field` must be valid.
 #[inline(always)]
-unsafe fn anew(field: *const u32) -> usize {
+unsafe fn reread(field: *const u32) -> usize {
     // SAFETY: as the caller says.
     unsafe { field.read_volatile() as usize }
 }
@@ -58,8 +58,8 @@ impl Context for TcContext {
         // SAFETY: the kernel hands a valid context to the program.
         unsafe {
             (
-                anew(&raw const (*skb).data),
-                anew(&raw const (*skb).data_end),
+                reread(&raw const (*skb).data),
+                reread(&raw const (*skb).data_end),
             )
         }
     }
@@ -113,8 +113,8 @@ impl Context for XdpContext {
         // SAFETY: the kernel hands a valid context to the program.
         unsafe {
             (
-                anew(&raw const (*self.ctx).data),
-                anew(&raw const (*self.ctx).data_end),
+                reread(&raw const (*self.ctx).data),
+                reread(&raw const (*self.ctx).data_end),
             )
         }
     }
@@ -144,7 +144,7 @@ pub struct Linear {
 }
 
 impl Linear {
-    /// That of a context's frame.
+    /// The linear part of the frame in `context`.
     #[inline(always)]
     pub fn of(context: &impl Context) -> Self {
         let (start, end) = context.linear();
@@ -161,7 +161,7 @@ impl Frame for Linear {
     }
 }
 
-/// The frame of a context.
+/// A context's whole frame. Bytes outside the linear part, or at computed offsets, are read by a helper.
 pub struct Packet<'a, C>(pub &'a C);
 
 impl<C: Context> Frame for Packet<'_, C> {
@@ -195,7 +195,7 @@ impl<C: Context> Frame for Packet<'_, C> {
     }
 }
 
-/// A frame whose headers have been walked: it reads at computed offsets without a helper, too.
+/// Like [`Packet`], but reads at computed offsets without a helper too. For use after the headers have been walked.
 ///
 /// The verifier follows each value of an offset that is added to a pointer. So this is for offsets that it has
 /// [forgotten](crate::recognise::forget_path).

@@ -1,4 +1,4 @@
-//! What a frame is, so that the verifier can follow.
+//! Hides from the verifier how a result was computed, so that it can merge code paths.
 
 use aya_ebpf::{btf_maps::PerCpuArray, macros::btf_map};
 use neighsteer_common::{Recognised, Verdict};
@@ -7,16 +7,16 @@ use neighsteer_common::{Recognised, Verdict};
 #[btf_map]
 static SCRATCH: PerCpuArray<u64, 1> = PerCpuArray::new();
 
-/// Recognises a frame, for a caller that needs more of it than whether it is ARP or NDP.
+/// Returns `recognised` unchanged, but with values that the verifier no longer knows.
 ///
-/// The verifier walks each of some thousand ways through the headers, and knows on each what was
-/// found. Without this it would walk all that follows as often, which is more than it is willing to.
+/// The verifier walks some thousand paths through the headers, and tracks each path's result. Without this function it
+/// would check the rest of the program once for each path, and exceed its limit.
 #[inline(always)]
 pub fn forget_path(recognised: Recognised) -> Option<Recognised> {
     Recognised::unpack(forget(recognised.pack())?)
 }
 
-/// The same verdict on a frame that is leaving or not, of which the verifier knows nothing any more.
+/// Returns `verdict` and `is_leaving` unchanged, but with values that the verifier no longer knows.
 #[inline(always)]
 pub fn forget_reasons(verdict: Verdict, is_leaving: bool) -> Option<(Verdict, bool)> {
     let packed = forget(u64::from(verdict.pack()) | u64::from(is_leaving) << 32)?;

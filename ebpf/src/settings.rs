@@ -2,9 +2,8 @@
 
 use neighsteer_common::{NodeAddresses, abi::Settings};
 
-/// All zero as loaded by plain bpftool or tc: no policy, no tag, ingress, failed checks
-/// counted. The name is
-/// [`neighsteer_common::abi::SETTINGS`].
+/// The settings that the loader overwrites; the name is [`neighsteer_common::abi::SETTINGS`]. Plain bpftool or tc
+/// leaves them zero: no policy, no `skb->mark`, ingress, failed checks counted.
 #[unsafe(no_mangle)]
 static SETTINGS_V5: Settings = Settings {
     bridge_mac: [0; 6],

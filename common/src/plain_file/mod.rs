@@ -11,10 +11,11 @@ use std::{
 
 use nix::fcntl::OFlag;
 
-/// The whole file. Never waits: to open a FIFO would wait for its writer, and a device may never end.
+/// Reads a whole regular file. Other files are refused without blocking: opening a FIFO would wait for its writer, and
+/// a device may never end.
 ///
 /// # Errors
-/// If it cannot be read, is not a regular file, or has more than `max` bytes.
+/// If the file cannot be read, is not a regular file, or has more than `max` bytes.
 pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let file = OpenOptions::new()
         .read(true)
@@ -37,7 +38,7 @@ pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 /// The whole file as text, in any encoding that [`text::decode`] reads.
 ///
 /// # Errors
-/// As [`read`], and if it is not text.
+/// As [`read`], and if the file is not text.
 pub fn read_text(path: &Path, max: u64) -> io::Result<String> {
     Ok(text::decode(&read(path, max)?)?.into_owned())
 }

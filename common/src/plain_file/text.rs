@@ -16,13 +16,13 @@ pub enum TextError {
     /// A compressed file or an archive, with the name of its format.
     #[error("it is compressed with {0}: unpack it first")]
     Compressed(&'static str),
-    /// UTF-32.
+    /// The text is in UTF-32, which is not supported.
     #[error("it is encoded in UTF-32: save it as UTF-8")]
     Utf32,
-    /// Half of a code unit or of a surrogate pair.
+    /// UTF-16 with an incomplete code unit or surrogate pair.
     #[error("it starts as UTF-16, but is not valid UTF-16: save it as UTF-8")]
     InvalidUtf16,
-    /// A NUL character.
+    /// The bytes contain a NUL character.
     #[error("it is binary data, not text")]
     Binary,
 }
@@ -36,7 +36,7 @@ impl From<TextError> for io::Error {
 /// How a text is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// UTF-8 if it is valid as such, otherwise Windows-1252.
+    /// UTF-8 if the bytes are valid UTF-8, otherwise Windows-1252.
     Bytes,
     /// UTF-16, little-endian: what Windows PowerShell's `>` writes.
     Utf16Le,
@@ -48,7 +48,7 @@ impl Encoding {
     /// Detects the encoding by the first four bytes.
     ///
     /// # Errors
-    /// If they are the start of UTF-32 or of a compressed file.
+    /// If the bytes are the start of UTF-32 or of a compressed file.
     pub const fn detect(start: &[u8]) -> Result<Self, TextError> {
         match start {
             [0x1f, 0x8b, ..] => Err(TextError::Compressed("gzip")),
@@ -64,7 +64,7 @@ impl Encoding {
         }
     }
 
-    /// The characters, without a byte order mark.
+    /// Decodes `bytes`, and drops a byte order mark.
     fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
         let text = match (self, bytes.as_chunks()) {
             (Self::Bytes, _) => {
@@ -80,9 +80,10 @@ impl Encoding {
             }
             _ => return Err(TextError::InvalidUtf16),
         };
-        match text.contains('\0') {
-            true => Err(TextError::Binary),
-            false => Ok(text),
+        if text.contains('\0') {
+            Err(TextError::Binary)
+        } else {
+            Ok(text)
         }
     }
 
@@ -106,22 +107,23 @@ fn windows_1252(byte: u8) -> char {
 /// If the bytes are not text.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     let text = Encoding::detect(bytes)?.decode(bytes)?;
-    Ok(match text.contains('\r') {
-        true => text.replace("\r\n", "\n").replace('\r', "\n").into(),
-        false => text,
+    Ok(if text.contains('\r') {
+        text.replace("\r\n", "\n").replace('\r', "\n").into()
+    } else {
+        text
     })
 }
 
 /// One line of [`Lines`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Line {
-    /// Its text, without the line end.
+    /// The line's text, without the line end.
     Text(String),
-    /// It is longer than the limit, and was skipped.
+    /// The line is longer than the limit, and was skipped.
     TooLong,
 }
 
-/// The lines of a text that may have no end. A line is returned as soon as it is complete.
+/// Reads lines from a stream that may never end. A line is returned as soon as it is complete.
 #[derive(Debug)]
 pub struct Lines<R> {
     input: R,
@@ -131,7 +133,7 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    /// A line may have `max_units` code units: so many characters of ASCII.
+    /// Creates a reader for lines of at most `max_units` code units. An ASCII character is one unit.
     pub const fn new(input: R, encoding: Encoding, max_units: usize) -> Self {
         Self {
             input,
@@ -174,9 +176,10 @@ impl<R: BufRead> Lines<R> {
             }
             units = units.saturating_add(1);
         }
-        Ok(Some(match units > self.max_units {
-            true => Line::TooLong,
-            false => Line::Text(self.encoding.decode(&line)?.into_owned()),
+        Ok(Some(if units > self.max_units {
+            Line::TooLong
+        } else {
+            Line::Text(self.encoding.decode(&line)?.into_owned())
         }))
     }
 }
@@ -191,7 +194,11 @@ mod tests {
         let mut forms = Vec::new();
         for end in ["\n", "\r\n", "\r"] {
             let text = text.replace('\n', end);
-            let windows = |it| (0..=255).find(|byte| windows_1252(*byte) == it).unwrap();
+            let windows = |character| {
+                (0..=255)
+                    .find(|byte| windows_1252(*byte) == character)
+                    .unwrap()
+            };
             forms.push(text.chars().map(windows).collect());
             for text in [format!("\u{feff}{text}"), text] {
                 forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
@@ -211,7 +218,7 @@ mod tests {
     #[test]
     fn every_encoding_and_line_end_gives_the_same_text() {
         assert_eq!(decode(b"caf\xe9 \x96 \x80\x9f").unwrap(), "café – €Ÿ");
-        let expected: Vec<_> = TEXT.lines().map(|it| Line::Text(it.into())).collect();
+        let expected: Vec<_> = TEXT.lines().map(|line| Line::Text(line.into())).collect();
         for bytes in forms(TEXT) {
             assert_eq!(decode(&bytes).unwrap(), TEXT, "{bytes:x?}");
             assert_eq!(lines(&bytes, 80).unwrap(), expected, "{bytes:x?}");

@@ -14,7 +14,10 @@ fn about(kind: u8, target: [u8; 16], options: &[u8]) -> Vec<u8> {
 }
 
 fn check_of(note: Notes) -> Check {
-    Check::ALL.into_iter().find(|it| it.note() == note).unwrap()
+    Check::ALL
+        .into_iter()
+        .find(|check| check.note() == note)
+        .unwrap()
 }
 
 #[test]

@@ -36,7 +36,8 @@ fn only_a_syn_and_an_echo_request_are_attempts_and_every_packet_has_a_source() {
         ] {
             let frame = packet(is_ipv6, is_tagged, protocol, &body);
             let bytes = Bytes::from(frame.as_slice());
-            let host = |address: Option<[u8; 16]>| address.map(|it| (it[11] == 0xff, it[15]));
+            let host =
+                |address: Option<[u8; 16]>| address.map(|bytes| (bytes[11] == 0xff, bytes[15]));
             let expected = is_attempt.then_some((!is_ipv6, 2));
             assert_eq!(host(data::attempt(&bytes)), expected, "{frame:02x?}");
             assert_eq!(host(data::source(&bytes)), Some((!is_ipv6, 1)));

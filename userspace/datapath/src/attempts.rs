@@ -7,14 +7,15 @@ use neighsteer_common::abi::{self, Attempts, Expected};
 
 use crate::{error::DatapathError, read::open};
 
-/// An address that attempts were sent to.
+/// An address that this node has sent attempts to: TCP SYNs or echo requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Destination {
-    /// All since its last packet.
+    /// All attempts since the last packet from the address.
     pub attempts: Attempts,
-    /// Those whose service has answered before; zero if no attempt is unanswered.
+    /// The attempts to ports or an echo that have answered before; all zero if no attempt is unanswered.
     pub expected: Expected,
-    /// The first attempt since the last packet from [`Attempts::answered_by`], if this address waits too.
+    /// Time of the first attempt since the last packet from the MAC [`Attempts::answered_by`], in ns since boot. `None`
+    /// unless this address has unanswered attempts.
     pub silent_ns: Option<u64>,
 }
 

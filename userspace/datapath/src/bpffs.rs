@@ -10,7 +10,7 @@ use nix::{
 
 use super::error::DatapathError;
 
-/// Makes sure that `path` is in a bpffs. If it is not, mounts one there, as bpftool does.
+/// Makes sure that `path` is in a bpffs. Otherwise mounts a bpffs there, as bpftool does.
 ///
 /// # Errors
 /// If the directory cannot be made or the mount is refused.
@@ -18,9 +18,12 @@ pub fn ensure(path: &Path) -> Result<(), DatapathError> {
     if is_bpffs(path) {
         return Ok(());
     }
-    let mounted = fs::create_dir_all(path).and_then(|()| match is_bpffs(path) {
-        true => Ok(()),
-        false => Ok(mount_at(path)?),
+    let mounted = fs::create_dir_all(path).and_then(|()| {
+        if is_bpffs(path) {
+            Ok(())
+        } else {
+            Ok(mount_at(path)?)
+        }
     });
     // A process that may attach programs may still not mount: CAP_BPF would be the wrong thing to name.
     mounted.map_err(|source| DatapathError::Refused {

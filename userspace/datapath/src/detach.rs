@@ -44,11 +44,12 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     drop(lock);
     if let Some(interface_index) = interface_index {
         for link in links {
-            parts.push(match link.wait_until_gone(interface_index) {
-                true => Ok(true),
-                false => Err(DatapathError::Held {
+            parts.push(if link.wait_until_gone(interface_index) {
+                Ok(true)
+            } else {
+                Err(DatapathError::Held {
                     interface: interface.to_owned(),
-                }),
+                })
             });
         }
     }

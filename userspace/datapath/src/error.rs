@@ -1,4 +1,4 @@
-//! What can go wrong between neighsteer and the kernel: one clear line each.
+//! The errors of the datapath. Each message is one line.
 
 use std::{
     error::Error,
@@ -12,16 +12,16 @@ use nix::errno::Errno;
 
 pub(crate) type BoxedError = Box<dyn Error + Send + Sync>;
 
-/// The shape of a map: what a program relies on.
+/// The type and sizes of a BPF map, which must match for a program to reuse the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MapShape {
     /// `BPF_MAP_TYPE_*`.
     pub map_type: u32,
-    /// Bytes.
+    /// Size of a key, in bytes.
     pub key_size: u32,
-    /// Bytes.
+    /// Size of a value, in bytes.
     pub value_size: u32,
-    /// Entries.
+    /// The maximum number of entries.
     pub max_entries: u32,
 }
 
@@ -46,7 +46,7 @@ pub enum DatapathError {
     /// No such interface.
     #[error("there is no interface {interface} in this network namespace")]
     NoInterface {
-        /// Its name.
+        /// The name of the missing interface.
         interface: String,
     },
     /// The process may not use BPF.
@@ -55,7 +55,7 @@ pub enum DatapathError {
          programs and attach them to interfaces"
     )]
     Permission,
-    /// The kernel takes no BTF.
+    /// The kernel does not support BTF.
     #[error("the kernel has no BTF support: it needs CONFIG_BPF_SYSCALL and CONFIG_DEBUG_INFO_BTF")]
     NoBtf,
     /// The object and this binary were built from different sources.
@@ -67,7 +67,7 @@ pub enum DatapathError {
     /// The object lacks a program or map.
     #[error("the eBPF object has no {name}: rebuild it with `cargo xtask build-ebpf`")]
     Missing {
-        /// Its name.
+        /// The name of the missing program or map.
         name: &'static str,
     },
     /// A pinned map does not fit the program.
@@ -75,9 +75,9 @@ pub enum DatapathError {
     CountersShape {
         /// The pin.
         path: PathBuf,
-        /// What it holds.
+        /// The shape of the pinned map.
         pinned: MapShape,
-        /// What the program wants.
+        /// The shape that the program needs.
         wanted: MapShape,
     },
     /// The pinned link holds a program on an interface other than the one of that name.
@@ -89,7 +89,7 @@ pub enum DatapathError {
     AttachedElsewhere {
         /// The pin.
         path: PathBuf,
-        /// Where the link is attached, in its own network namespace.
+        /// The index of the link's interface, in that interface's network namespace.
         interface_index: u32,
     },
     /// Another XDP program is attached.
@@ -118,14 +118,14 @@ pub enum DatapathError {
     /// The kernel refused something else.
     #[error("cannot {action}: {source}")]
     Refused {
-        /// What was tried.
+        /// The failed action, as the words after "cannot".
         action: String,
-        /// The kernel's answer.
+        /// The underlying error.
         source: Box<dyn Error + Send + Sync>,
     },
 }
 
-/// Says what could not be done; names a missing capability.
+/// Converts an error into "cannot `action`", or into [`DatapathError::Permission`] for `EPERM` and `EACCES`.
 pub(crate) fn cannot<E: Into<BoxedError>>(action: impl Display) -> impl FnOnce(E) -> DatapathError {
     move |source| {
         let source = source.into();
@@ -139,12 +139,12 @@ pub(crate) fn cannot<E: Into<BoxedError>>(action: impl Display) -> impl FnOnce(E
     }
 }
 
-/// [`cannot`] list the pins.
+/// Converts an error into "cannot list the pins in `bpffs`".
 pub(crate) fn cannot_list(bpffs: &Path) -> impl FnOnce(io::Error) -> DatapathError {
     cannot(format!("list the pins in {}", bpffs.display()))
 }
 
-/// The error number at the bottom of an error, if there is one.
+/// The first errno in an error's chain of causes, if there is one.
 pub(crate) fn errno_of(error: &(dyn Error + 'static)) -> Option<Errno> {
     let causes = iter::successors(Some(error), |&error| error.source());
     let mut io_errors = causes.filter_map(|error| error.downcast_ref::<io::Error>());

@@ -10,27 +10,27 @@ use neighsteer_common::{
 
 use super::{error::DatapathError, read};
 
-/// An ARP/NDP event: the first frame of a neighbour, or one that failed a check.
+/// An ARP or NDP frame that the program has reported: a neighbour's first frame, or a frame that failed a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When it came: ns since boot, time asleep not counted.
+    /// Time of the frame, in ns since boot without suspended time.
     pub at_ns: u64,
-    /// Which way it went.
+    /// Whether the frame entered or left the node.
     pub direction: Direction,
     /// The program's verdict.
     pub verdict: Verdict,
-    /// Its length on the wire, bytes.
+    /// The frame's length on the wire, in bytes.
     pub length: u32,
-    /// Events that were lost before this one: there were too many.
+    /// Number of events dropped just before this event, by the rate limit or a full buffer.
     pub lost: u32,
-    /// The tag that the kernel took off.
+    /// The VLAN tag that the kernel stripped.
     pub outer_tag: Option<OuterTag>,
-    /// Its first bytes, without that tag.
+    /// The frame's first bytes, without a stripped VLAN tag.
     pub bytes: Vec<u8>,
 }
 
 impl Event {
-    /// Reads an [`abi::FrameEvent`]; `None` if a later version wrote what this one does not know.
+    /// Decodes an [`abi::FrameEvent`]; `None` if it is truncated, or has a value that only a later version knows.
     pub(crate) fn read(mut event: &[u8]) -> Option<Self> {
         let rest = &mut event;
         let at_ns = u64::from_ne_bytes(take(rest)?);
@@ -50,12 +50,12 @@ impl Event {
     }
 }
 
-/// Takes the next field off the front.
+/// Removes the first `N` bytes from `rest`, and returns them.
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 
-/// Takes the events since the last call, oldest first. Only one process gets each.
+/// Removes and returns the events since the last call, oldest first. Each event reaches only one process.
 ///
 /// # Errors
 /// If nothing is attached, or the buffer cannot be read.
@@ -103,7 +103,10 @@ mod tests {
             bytes: vec![9; 4],
         };
         assert_eq!(Event::read(&event), Some(expected));
-        assert_eq!(Event::read(&event[..40]).map(|it| it.bytes.len()), Some(4));
+        assert_eq!(
+            Event::read(&event[..40]).map(|event| event.bytes.len()),
+            Some(4)
+        );
         assert_eq!(Event::read(&event[..34]), None);
     }
 }

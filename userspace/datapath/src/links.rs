@@ -15,11 +15,11 @@ use nix::{errno::Errno, net::if_::if_indextoname};
 
 use super::{error::errno_of, netlink, pins::Pins};
 
-/// How long the kernel may take to let a program go; it takes milliseconds.
+/// How long to wait for the kernel to detach a program. It usually takes milliseconds.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 const DETACH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A pinned link and what the kernel says of it.
+/// An open pinned BPF link, with its type, program and interface.
 pub(crate) struct Pinned {
     pub(crate) link: FdLink,
     pub(crate) link_type: Option<LinkType>,
@@ -27,7 +27,7 @@ pub(crate) struct Pinned {
     /// Index of the interface in the network namespace that it belongs to; `None` when the interface
     /// is gone.
     pub(crate) interface_index: Option<u32>,
-    /// Where in tc it is.
+    /// Whether the link is at tc ingress or egress.
     way: TcAttachType,
 }
 
@@ -55,13 +55,14 @@ pub(crate) fn ingress(pins: &Pins) -> Option<Pinned> {
 }
 
 impl Pinned {
-    /// Whether the link is attached to the interface of that index in our network namespace.
+    /// Whether the link is attached to the interface with `interface_index` in our network namespace.
     pub(crate) fn is_on(&self, interface_index: u32) -> bool {
         self.interface_index == Some(interface_index)
             && self.runs_on(interface_index) != Some(false)
     }
 
-    /// Whether an interface here runs the link's program; `None` if this process may not know.
+    /// Whether an interface of our network namespace runs the link's program; `None` without the permission to query
+    /// that.
     pub(crate) fn runs_on(&self, interface_index: u32) -> Option<bool> {
         runs(interface_index, self.link_type, self.way, self.program_id)
     }
@@ -69,12 +70,12 @@ impl Pinned {
     /// Closes a link without a pin. Waits until the kernel has detached its program, which happens some time
     /// after the last reference is gone.
     ///
-    /// Returns whether that happened in time: another process may hold the link.
+    /// Returns whether the program was detached in time: another process may hold the link.
     pub(crate) fn wait_until_gone(self, interface_index: u32) -> bool {
         drop(self.link);
         let deadline = Instant::now() + DETACH_TIMEOUT;
         loop {
-            // Before the look: on a slow machine its answer may be old when it is here.
+            // Checked before the query, whose result may be outdated on a slow machine.
             let is_late = Instant::now() > deadline;
             let runs = runs(interface_index, self.link_type, self.way, self.program_id);
             if runs != Some(true) || is_late {
@@ -85,8 +86,8 @@ impl Pinned {
     }
 }
 
-/// Whether an interface runs a program of ours; `None` if this process may not know: naming
-/// programs takes `CAP_SYS_ADMIN`, which an agent needs for nothing else.
+/// Whether an interface runs the program with `program_id`. `None` if the query is denied: listing TCX programs takes
+/// `CAP_SYS_ADMIN`, which an agent needs for nothing else.
 fn runs(
     interface_index: u32,
     link_type: Option<LinkType>,
@@ -99,7 +100,9 @@ fn runs(
                 return Some(false);
             };
             match SchedClassifier::query_tcx(&interface, way) {
-                Ok((_, programs)) => Some(programs.iter().any(|it| it.id() == program_id)),
+                Ok((_, programs)) => {
+                    Some(programs.iter().any(|program| program.id() == program_id))
+                }
                 Err(error) => match errno_of(&error) {
                     Some(Errno::EPERM | Errno::EACCES) => None,
                     _ => Some(false),
@@ -114,13 +117,12 @@ fn runs(
     }
 }
 
-/// The name of the interface with that index in our network namespace.
+/// The name of the interface with `interface_index` in our network namespace.
 pub(crate) fn name_of(interface_index: u32) -> Option<String> {
     if_indextoname(interface_index).ok()?.into_string().ok()
 }
 
-/// The interface of an open link, and where in tc the link is, from what `/proc` says of this process' file
-/// descriptors.
+/// The interface index and tc direction of a link that this process has open, from `/proc/self/fdinfo`.
 fn place_of(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
     for entry in fs::read_dir("/proc/self/fdinfo").ok()? {
         // A descriptor may be closed meanwhile by another thread.
@@ -128,9 +130,10 @@ fn place_of(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
             continue;
         };
         if field(&text, "link_id:") == Some(link_id) {
-            let way = match text.contains("egress") {
-                true => TcAttachType::Egress,
-                false => TcAttachType::Ingress,
+            let way = if text.contains("egress") {
+                TcAttachType::Egress
+            } else {
+                TcAttachType::Ingress
             };
             let index = field(&text, "ifindex:").filter(|index| *index != 0);
             return Some((index, way));

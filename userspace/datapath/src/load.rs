@@ -26,22 +26,22 @@ use super::{
     refusal,
 };
 
-/// The object that this binary carries.
+/// The eBPF object file that is embedded in this binary.
 pub static OBJECT: &[u8] = aya::include_bytes_aligned!(env!("NEIGHSTEER_BPF_OBJECT_FILE"));
 
 /// `CAP_NET_ADMIN`.
 const CAP_NET_ADMIN: u32 = 12;
-/// `CAP_SYS_ADMIN`, which stands for the two below.
+/// `CAP_SYS_ADMIN`, which implies `CAP_PERFMON` and `CAP_BPF`.
 const CAP_SYS_ADMIN: u32 = 21;
 /// `CAP_PERFMON`: without it the verifier refuses sums of a packet pointer and a variable.
 const CAP_PERFMON: u32 = 38;
 /// `CAP_BPF`.
 const CAP_BPF: u32 = 39;
 
-/// Says what is missing before anything is tried.
+/// Checks that the process and the kernel can load the programs at all.
 ///
 /// # Errors
-/// If the process lacks capabilities, or the kernel BTF.
+/// If the process lacks capabilities, or the kernel lacks BTF.
 pub fn check_preconditions() -> Result<(), DatapathError> {
     check_capabilities()?;
     match aya::features().btf() {
@@ -50,7 +50,7 @@ pub fn check_preconditions() -> Result<(), DatapathError> {
     }
 }
 
-/// Has the kernel verify the program that an uplink gets. Nothing is attached or pinned, so all is gone afterwards.
+/// Runs an uplink's program through the kernel's verifier. Nothing is attached or pinned.
 ///
 /// # Errors
 /// As [`check_preconditions`], or if the kernel refuses a map or the program.
@@ -77,14 +77,15 @@ pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
     }
 }
 
-/// Refuses a process without the capabilities; if that cannot be read, the kernel will say.
+/// Fails if the thread lacks the capabilities for BPF. Succeeds if they cannot be read: a later system call then fails.
 pub(crate) fn check_capabilities() -> Result<(), DatapathError> {
     let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let effective = effective_capabilities(&status).unwrap_or(u64::MAX);
     let has = |capability: u32| effective >> capability & 1 == 1;
-    match has(CAP_NET_ADMIN) && (has(CAP_SYS_ADMIN) || has(CAP_BPF) && has(CAP_PERFMON)) {
-        true => Ok(()),
-        false => Err(DatapathError::Permission),
+    if has(CAP_NET_ADMIN) && (has(CAP_SYS_ADMIN) || has(CAP_BPF) && has(CAP_PERFMON)) {
+        Ok(())
+    } else {
+        Err(DatapathError::Permission)
     }
 }
 
@@ -101,7 +102,7 @@ fn effective_capabilities(status: &str) -> Option<u64> {
 /// `kept` has names of maps with their pins from an earlier load. The programs go on counting in these maps.
 ///
 /// # Errors
-/// If the object is of another ABI, the pin of another shape, or a map cannot be created.
+/// If the object has another ABI version, a pinned map has another shape, or a map cannot be created.
 pub(crate) fn load(
     object: &[u8],
     settings: &Settings,
@@ -131,7 +132,7 @@ fn check_abi(object: &[u8]) -> Result<(), DatapathError> {
         .map_err(|_| DatapathError::ObjectAbi)
 }
 
-/// Compares a pinned map with the one that the object defines.
+/// Fails unless the map at `pin` has the shape that `object` defines for `name`.
 pub(crate) fn check_shape(
     object: &[u8],
     name: &'static str,
@@ -140,11 +141,14 @@ pub(crate) fn check_shape(
     compare(&shapes(&parse(object)?), name, pin)
 }
 
-/// Compares a pinned map with the one of the embedded object.
+/// Fails unless the map at `pin` has the shape that the embedded object defines for `name`.
 pub(crate) fn check_own_shape(name: &'static str, pin: &Path) -> Result<(), DatapathError> {
     // The agent reads its maps every two seconds, and an object takes a millisecond to parse.
-    static SHAPES: LazyLock<BTreeMap<String, MapShape>> =
-        LazyLock::new(|| parse(OBJECT).map(|it| shapes(&it)).unwrap_or_default());
+    static SHAPES: LazyLock<BTreeMap<String, MapShape>> = LazyLock::new(|| {
+        parse(OBJECT)
+            .map(|object| shapes(&object))
+            .unwrap_or_default()
+    });
     compare(&SHAPES, name, pin)
 }
 
@@ -193,7 +197,7 @@ fn shape_of_pin(pin: &Path) -> Result<MapShape, MapError> {
     })
 }
 
-/// A program of an object, which is still to be loaded.
+/// Looks up the program `name` in an object, without loading it into the kernel.
 pub(crate) fn program<'a, P>(
     ebpf: &'a mut Ebpf,
     name: &'static str,
@@ -237,7 +241,7 @@ pub(crate) fn verified(
     load().map_err(explained)
 }
 
-/// Any other failure of a program.
+/// Converts a program's error that is not the verifier's refusal.
 pub(crate) fn refused(source: ProgramError) -> DatapathError {
     cannot("load the program")(source)
 }

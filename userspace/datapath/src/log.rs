@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use aya_log::EbpfLogger;
 
-/// How often the ring buffer is emptied.
+/// The interval at which the ring buffer of log messages is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The program is gone, or it does not log.

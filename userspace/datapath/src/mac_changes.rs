@@ -20,10 +20,10 @@ use crate::{
     read,
 };
 
-/// The maps. The objects of earlier releases have none of them.
+/// The names of the maps for MAC changes. The objects of earlier releases lack them.
 pub(crate) const MAPS: [&str; 3] = [abi::MAC_CHANGES, abi::MAC_LOSSES, abi::LAST_MACS];
 
-/// Where a VLAN tag goes: behind the two MACs.
+/// The offset of a VLAN tag in a frame: after the two MACs.
 const TAG_OFFSET: usize = 12;
 
 /// A valid ARP frame, NS or NA that came in by the uplink, and whose sender is new or has another MAC.
@@ -32,15 +32,17 @@ const TAG_OFFSET: usize = 12;
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MacChange {
-    /// Its first [`abi::EVENT_BYTES`] bytes from the Ethernet header on, and the VLAN tag that it had on the wire.
+    /// The frame's first [`abi::EVENT_BYTES`] bytes from the Ethernet header on, with a stripped VLAN tag put back.
     pub frame: Vec<u8>,
-    /// How long ago it came. Reports outlive the agent.
+    /// Time since the frame arrived. It can be long, because reports survive a restart of the agent.
     pub age: Duration,
-    /// How many frames have found the ring buffer full since the last report was read. They may be newer than this one.
+    /// Number of frames lost to a full ring buffer since the last report was read. The lost frames may be newer than
+    /// this report.
     pub lost: u32,
 }
 
-/// The reader of an uplink's reports. There must be only one at a time: each keeps its own position.
+/// Reads an uplink's [`MacChange`] reports. There must be only one reader at a time, because each keeps its own
+/// position.
 #[doc(hidden)]
 pub struct MacChanges {
     ring: RingBuf<MapData>,
@@ -83,7 +85,7 @@ impl MacChanges {
         })
     }
 
-    /// The losses that no reader has seen yet.
+    /// The number of lost frames that no reader has seen yet. Marks them as seen.
     fn take_losses(&mut self) -> Option<u32> {
         let all = self.losses.get(&abi::MAC_LOSSES_ALL, 0).ok()?;
         let new = all.saturating_sub(self.losses.get(&abi::MAC_LOSSES_READ, 0).ok()?);
@@ -110,18 +112,18 @@ impl fmt::Debug for MacChanges {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MacChangeMaps {
-    /// That of the ring buffer.
+    /// The ID of the ring buffer [`abi::MAC_CHANGES`].
     pub ring: u32,
-    /// That of the last MACs.
+    /// The ID of the map [`abi::LAST_MACS`].
     pub last_macs: u32,
 }
 
 impl MacChangeMaps {
-    /// Reads them from the pins; `None` if there are none.
+    /// Reads the IDs from an interface's pins; `None` if a pin is missing.
     #[must_use]
     pub fn of(interface: &str, bpffs: &Path) -> Option<Self> {
         let pins = Pins::new(bpffs, interface);
-        let id = |name| MapInfo::from_pin(pins.map(name)).ok().map(|it| it.id());
+        let id = |name| MapInfo::from_pin(pins.map(name)).ok().map(|info| info.id());
         Some(Self {
             ring: id(abi::MAC_CHANGES)?,
             last_macs: id(abi::LAST_MACS)?,
@@ -146,7 +148,8 @@ pub(crate) fn reusable_maps(
     // A former member keeps its program, whose frames are not this uplink's any more.
     let is_former_member = |other: &String| {
         (other != interface && !bond.contains(other))
-            && MacChangeMaps::of(other, bpffs).is_some_and(|it| it.ring == maps.ring)
+            && MacChangeMaps::of(other, bpffs)
+                .is_some_and(|other_maps| other_maps.ring == maps.ring)
     };
     let all = pins::interfaces_of_every_version(bpffs).unwrap_or_default();
     let names: &[_] = if first != interface {
@@ -160,8 +163,9 @@ pub(crate) fn reusable_maps(
     let kept = Vec::from_iter(names.iter().map(|name| (*name, pins.map(name))));
     let has_shape =
         |(name, pin): &(&'static str, PathBuf)| load::check_shape(object, name, pin).is_ok();
-    match kept.iter().all(has_shape) {
-        true => kept,
-        false => Vec::new(),
+    if kept.iter().all(has_shape) {
+        kept
+    } else {
+        Vec::new()
     }
 }

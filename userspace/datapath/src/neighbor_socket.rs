@@ -13,12 +13,13 @@ use nix::{
 };
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
-/// Enough for any ARP or NDP header with its link-layer option.
+/// Bytes received of each frame: enough for any ARP or NDP header with its link-layer option.
 const MAX_BYTES: u16 = 256;
 /// `TP_STATUS_VLAN_VALID` in the status of `tpacket_auxdata`.
 const HAS_TAG: u32 = 1 << 4;
 
-/// Classic BPF. Without it, the traffic of a busy uplink would push the replies out of the socket's buffer.
+/// A classic BPF filter that accepts only ARP and ICMPv6. Otherwise a busy uplink's traffic would push the replies out
+/// of the socket's buffer.
 const FILTER: [SockFilter; 7] = [
     SockFilter::new(0x28, 0, 0, 12),     // ldh: the EtherType
     SockFilter::new(0x15, 3, 0, 0x0806), // jeq: ARP, accept
@@ -40,12 +41,12 @@ setsockopt_impl!(
     nix::sys::socket::sockopt::SetBool
 );
 
-/// A packet socket in the network namespace of the thread that opened it.
+/// A packet socket for ARP and ICMPv6 on all interfaces, in the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub struct NeighborSocket(Socket);
 
 impl NeighborSocket {
-    /// Opens it.
+    /// Opens the socket in the current thread's network namespace.
     ///
     /// # Errors
     /// Without CAP_NET_RAW.
@@ -70,7 +71,8 @@ impl NeighborSocket {
         Ok(None)
     }
 
-    /// The same for frames of both directions, with whether the frame leaves.
+    /// The next frame in either direction: its interface's index, whether it is outgoing, and its bytes. `None` once
+    /// `deadline` has passed.
     ///
     /// # Errors
     /// If the socket fails.

@@ -14,7 +14,7 @@ use crate::{
     pins::{self, Pins},
 };
 
-/// The interfaces that have pins under any ABI version, as they are called now.
+/// The interfaces that have pins under any ABI version, by their current names.
 ///
 /// # Errors
 /// If they cannot be listed.
@@ -22,7 +22,7 @@ pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>>
     let mut interfaces = BTreeSet::new();
     for version in pins::version_names(bpffs)? {
         let found = owners::survey(bpffs, &version)?;
-        interfaces.extend(found.iter().map(|it| it.owner().to_owned()));
+        interfaces.extend(found.iter().map(|entry| entry.owner().to_owned()));
     }
     Ok(interfaces)
 }
@@ -39,7 +39,7 @@ pub fn other_version(bpffs: &Path, interface: &str) -> io::Result<Option<PathBuf
 
 /// The pins of `interface` under every ABI version but ours.
 pub(crate) fn find(bpffs: &Path, interface: &str) -> io::Result<Vec<Pins>> {
-    owners::of_interface(bpffs, interface, |it| it != pins::own_version())
+    owners::of_interface(bpffs, interface, |version| version != pins::own_version())
 }
 
 /// The maps that the new program goes on using: ours, and those of another ABI version with the same shape.

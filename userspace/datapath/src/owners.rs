@@ -1,4 +1,4 @@
-//! Finds the interface that each directory of pins belongs to. The interface may have been renamed since its
+//! Finds the interface that each directory of pins belongs to. The interface may have been renamed since owned
 //! program was attached.
 
 use std::{collections::BTreeSet, io, path::Path};
@@ -10,25 +10,25 @@ use super::{
     pins::{self, Pins},
 };
 
-/// The pins of one directory.
+/// One directory of pins, and the interface that it belongs to.
 pub(super) struct Found {
     pub(super) pins: Pins,
     /// The interface that the directory is called after.
     pub(super) name: String,
-    /// Whether they wait until another interface's pins have moved.
+    /// Whether the directory is set aside until another interface's pins have moved.
     pub(super) is_aside: bool,
-    /// The interface here that their link is on, as it is called now.
+    /// The current name of the interface that the pinned link is attached to, if it is in our network namespace.
     pub(super) on: Option<String>,
 }
 
 impl Found {
-    /// The interface that has them: by the link, or else by the directory.
+    /// The interface that owns the pins: the link's interface, or else the one that the directory is named after.
     pub(super) fn owner(&self) -> &str {
         self.on.as_deref().unwrap_or(&self.name)
     }
 }
 
-/// All pins of one ABI version, sorted by name, those that wait last.
+/// All directories of pins of one ABI version, sorted by name. Directories that are set aside come last.
 pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
     let names = pins::entries(&pins::versions(bpffs).join(version))?;
     let places = names.iter().filter_map(|directory| {
@@ -42,9 +42,10 @@ pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
     let mut is_likely = Vec::new();
     let mut indexes = BTreeSet::new();
     for (is_aside, name) in places {
-        let pins = match is_aside {
-            true => Pins::aside(bpffs, version, &name),
-            false => Pins::of_version(bpffs, version, &name),
+        let pins = if is_aside {
+            Pins::aside(bpffs, version, &name)
+        } else {
+            Pins::of_version(bpffs, version, &name)
         };
         let seen = interface_of(&pins);
         indexes.extend(seen.as_ref().map(|(index, ..)| *index));
@@ -56,8 +57,12 @@ pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
             on: seen.map(|(_, on, _)| on),
         });
     }
-    for (found, _) in found.iter_mut().zip(is_likely).filter(|(_, it)| *it) {
-        // An interface keeps the pins of its name while it is here, unless there is another link that is on
+    for (found, _) in found
+        .iter_mut()
+        .zip(is_likely)
+        .filter(|(_, is_likely)| *is_likely)
+    {
+        // An interface keeps the pins of owned name while it is here, unless there is another link that is on
         // it: then names have moved on.
         if if_nametoindex(&*found.name).is_ok_and(|namesake| !indexes.contains(&namesake)) {
             found.on = None;
@@ -66,8 +71,8 @@ pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
     Ok(found)
 }
 
-/// The interface here that a link is on: index, name, and whether it is known to run the link's program.
-/// None if it is known not to: then an interface of another network namespace has that index.
+/// The interface of the pinned link: owned index, owned name, and whether it is known to run the link's program. `None` if
+/// it is known not to, which means that the index belongs to another network namespace.
 fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
     let link = links::ingress(pins)?;
     let index = link.interface_index?;
@@ -76,8 +81,8 @@ fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
     (runs != Some(false)).then_some((index, name, runs.is_some()))
 }
 
-/// The pins of an interface under these ABI versions, whatever their directories are called. If no interface
-/// has that name now, these are the pins in the directories of that name.
+/// An interface's pins in the ABI versions that `is_wanted` accepts, whatever their directories are called. If no
+/// interface has the name now, the pins in the directories of that name.
 pub(super) fn of_interface(
     bpffs: &Path,
     interface: &str,
@@ -86,10 +91,11 @@ pub(super) fn of_interface(
     let is_here = if_nametoindex(interface).is_ok();
     let mut pins = Vec::new();
     let versions = pins::version_names(bpffs)?;
-    for version in versions.iter().filter(|it| is_wanted(it)) {
+    for version in versions.iter().filter(|version| is_wanted(version)) {
         let found = survey(bpffs, version)?.into_iter();
-        let its = found.filter(|it| it.owner() == interface || !is_here && it.name == interface);
-        pins.extend(its.map(|it| it.pins));
+        let owned =
+            found.filter(|entry| entry.owner() == interface || !is_here && entry.name == interface);
+        pins.extend(owned.map(|entry| entry.pins));
     }
     Ok(pins)
 }

@@ -1,4 +1,4 @@
-//! Whole frames by an interface, as packet(7) sends and receives them.
+//! Sends and receives whole Ethernet frames on one interface, through packet(7).
 
 use std::{
     io,
@@ -17,7 +17,7 @@ use nix::{
     },
 };
 
-/// The longest frame.
+/// Size of the receive buffer: the longest frame, in bytes.
 const MAX_FRAME_BYTES: usize = 65_536;
 
 /// A socket on one interface, in the network namespace that the thread which opened it was in.
@@ -28,7 +28,7 @@ pub struct PacketSocket {
 }
 
 impl PacketSocket {
-    /// A socket that sends by this interface, and gets every frame that comes in by it.
+    /// Opens a socket that sends on `interface`, and receives all of its frames.
     ///
     /// # Errors
     /// If there is no such interface, or without CAP_NET_RAW.
@@ -69,10 +69,10 @@ impl PacketSocket {
         }
     }
 
-    /// Sends a frame; says whether it left: the queue of a veth pair may be full.
+    /// Sends a frame. Returns `false` if it was not sent, as when the queue of a veth pair is full.
     ///
     /// # Errors
-    /// If the interface takes no such frame.
+    /// If the interface rejects the frame.
     pub fn try_send(&self, frame: &[u8]) -> io::Result<bool> {
         let socket = self.socket.as_raw_fd();
         match sendto(socket, frame, &self.address, MsgFlags::empty()) {

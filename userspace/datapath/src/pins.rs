@@ -1,4 +1,4 @@
-//! Where the pins of an interface are.
+//! The paths of an interface's pins in bpffs.
 
 use std::{
     fs, io,
@@ -14,8 +14,8 @@ pub use super::other_versions::{interfaces_of_every_version, other_version};
 /// Where bpffs is mounted by convention.
 pub const DEFAULT_BPFFS: &str = "/sys/fs/bpf";
 
-/// The prefix of a directory with pins that wait until another interface's pins have moved. No interface's
-/// own directory begins so: [`escape`] has hex digits behind every `%`.
+/// The prefix of a directory that is set aside until another interface's pins have moved. No interface's own directory
+/// has this prefix, because [`escape`] puts hex digits after every `%`.
 pub(crate) const ASIDE: &str = "%aside-";
 
 /// Both tc hooks, ingress first.
@@ -34,7 +34,7 @@ impl Pins {
         Self::of_version(bpffs, &own_version(), interface)
     }
 
-    /// The same under an ABI version by its directory's name.
+    /// The pins of `interface` under the ABI version whose directory is named `version`, such as `v5`.
     pub(crate) fn of_version(bpffs: &Path, version: &str, interface: &str) -> Self {
         let directory = versions(bpffs).join(version).join(escape(interface));
         Self { directory }
@@ -47,13 +47,13 @@ impl Pins {
         Self { directory }
     }
 
-    /// The directory that holds them.
+    /// The directory that holds the pins.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// A map, by the name that the object gives it: its pin has that name in lower case.
+    /// The path of a map's pin, which has the map's `name` in lower case.
     #[must_use]
     pub fn map(&self, name: &str) -> PathBuf {
         self.directory.join(name.to_ascii_lowercase())
@@ -72,10 +72,10 @@ impl Pins {
             abi::SILENT,
             abi::EVENTS,
         ]
-        .map(|it| (it, self.map(it)))
+        .map(|name| (name, self.map(name)))
     }
 
-    /// Whether the objects of earlier releases lack a map.
+    /// Whether the map `name` may be missing, as in the objects of earlier releases.
     pub(crate) fn is_optional(name: &str) -> bool {
         [
             abi::REQUESTS,
@@ -87,17 +87,17 @@ impl Pins {
         .contains(&name)
     }
 
-    /// The program.
+    /// The path of the attached program's pin.
     pub(crate) fn program(&self) -> PathBuf {
         self.directory.join("program")
     }
 
-    /// A program on its way to [`Self::program`]; one that stays was left by a killed process.
+    /// The temporary pin of a program, before it is renamed to [`Self::program`]. A leftover is from a killed process.
     pub(crate) fn next_program(&self) -> PathBuf {
         self.directory.join("program-next")
     }
 
-    /// The TCX or XDP link at ingress, or the TCX link at egress.
+    /// The path of a link's pin: the TCX or XDP link at ingress, or the TCX link at egress.
     pub(crate) fn link(&self, way: TcAttachType) -> PathBuf {
         self.directory.join(match way {
             TcAttachType::Egress => "link-egress",
@@ -105,14 +105,13 @@ impl Pins {
         })
     }
 
-    /// A link on its way to its place.
+    /// The temporary pin of a link, before it is renamed to [`Self::link`].
     pub(crate) fn next_link(&self) -> PathBuf {
         self.directory.join("link-next")
     }
 
-    /// Removes all pins, the links first: the program must not count any more when the maps go. Returns
-    /// whether there were any. One that cannot be removed does not keep the others; the first error is
-    /// returned.
+    /// Removes all pins, and returns whether there were any. Links go first, so that the program stops before its maps
+    /// go. After a failure the other pins are still removed, and the first error is returned.
     pub(crate) fn remove_all(&self) -> Result<bool, DatapathError> {
         let directory = &self.directory;
         let names = entries(directory).map_err(cannot(format!("list {}", directory.display())));
@@ -131,7 +130,7 @@ impl Pins {
         result
     }
 
-    /// Removes the directory and those above it, as far as they are empty.
+    /// Removes the pins' directory and its two parents, as far as they are empty.
     pub(crate) fn remove_empty_directories(&self) {
         // <interface>, v<ABI>, neighsteer: the first one that is in use ends the walk.
         for directory in self.directory.ancestors().take(3) {
@@ -143,7 +142,7 @@ impl Pins {
     }
 }
 
-/// Removes a pin; says whether it was there.
+/// Removes a pin. Returns whether the pin existed.
 pub(crate) fn remove(pin: &Path) -> io::Result<bool> {
     match fs::remove_file(pin) {
         Ok(()) => Ok(true),
@@ -152,7 +151,7 @@ pub(crate) fn remove(pin: &Path) -> io::Result<bool> {
     }
 }
 
-/// The directory of all versions.
+/// The directory that holds one subdirectory for each ABI version.
 pub(crate) fn versions(bpffs: &Path) -> PathBuf {
     bpffs.join("neighsteer")
 }
@@ -170,7 +169,7 @@ pub(crate) fn own_version() -> String {
     format!("v{}", abi::VERSION)
 }
 
-/// Names in a directory; none if it is missing.
+/// The file names in a directory; empty if the directory is missing.
 pub(crate) fn entries(directory: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
@@ -194,7 +193,7 @@ fn escape(interface: &str) -> String {
         .collect()
 }
 
-/// The interface that [`escape`] made a name of, or `None` for any other name.
+/// The inverse of [`escape`]; `None` for a malformed name.
 pub(crate) fn unescape(name: &str) -> Option<String> {
     let mut parts = name.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
@@ -213,11 +212,11 @@ mod tests {
     use super::*;
     use crate::{owners, renamed::rename};
 
-    /// Those of our own version whose pins are in their place.
+    /// The interfaces with pins of our own version that are not set aside.
     fn interfaces(bpffs: &Path) -> io::Result<Vec<String>> {
         let found = owners::survey(bpffs, &own_version())?.into_iter();
-        let in_place = found.filter(|it| !it.is_aside);
-        Ok(in_place.map(|it| it.name).collect())
+        let in_place = found.filter(|entry| !entry.is_aside);
+        Ok(in_place.map(|entry| entry.name).collect())
     }
 
     #[test]

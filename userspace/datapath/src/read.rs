@@ -39,20 +39,20 @@ use super::{
 pub struct Counter {
     /// Index of the interface that the frames came from.
     pub interface_index: u32,
-    /// Which way they went.
+    /// Whether the frames entered or left the node.
     #[serde(serialize_with = "as_text")]
     pub direction: Direction,
-    /// What they were.
+    /// The frames' type of ARP or NDP message.
     #[serde(serialize_with = "as_text")]
     pub kind: Kind,
-    /// What was decided.
+    /// What the flow table does with the frames.
     #[serde(serialize_with = "as_text")]
     pub decision: Decision,
-    /// How many.
+    /// Number of frames.
     pub packets: u64,
-    /// Their bytes, from the Ethernet header on.
+    /// Bytes of the frames, from the Ethernet header on.
     pub bytes: u64,
-    /// When the last one was seen: ns since boot, time asleep not counted, to the kernel's tick.
+    /// Time of the last frame, in ns since boot without suspended time, at the resolution of the kernel's tick.
     pub last_seen_ns: u64,
 }
 
@@ -61,24 +61,24 @@ pub struct Counter {
 pub struct CheckCounter {
     /// Index of the interface that the frames came from.
     pub interface_index: u32,
-    /// Which way they went.
+    /// Whether the frames entered or left the node.
     #[serde(serialize_with = "as_text")]
     pub direction: Direction,
-    /// What they failed.
+    /// The check that the frames failed.
     #[serde(serialize_with = "as_text")]
     pub check: Check,
     /// Whether every receiver must discard such frames.
     pub invalid: bool,
-    /// How many.
+    /// Number of frames.
     pub packets: u64,
 }
 
-/// What an interface's frames failed.
+/// The counts of failed checks on one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Checks {
-    /// By interface index, direction and check; only checks that a frame has failed.
+    /// One counter for each check that a frame has failed, sorted by interface index, direction and check.
     pub failed: Vec<CheckCounter>,
-    /// Frames that were dropped.
+    /// Number of invalid frames that the program has dropped.
     pub dropped: u64,
 }
 
@@ -94,11 +94,18 @@ pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathE
     let entries = entries(interface, bpffs, abi::COUNTERS)?;
     let counters = entries.iter().filter_map(|(key, values)| sum(*key, values));
     let mut counters: Vec<Counter> = counters.collect();
-    counters.sort_by_key(|it| (it.interface_index, it.direction, it.kind, it.decision));
+    counters.sort_by_key(|counter| {
+        (
+            counter.interface_index,
+            counter.direction,
+            counter.kind,
+            counter.decision,
+        )
+    });
     Ok(counters)
 }
 
-/// A counter; `None` for one with a number that a later version counted here.
+/// Sums a counter over the CPUs; `None` if its key has a number that only a later version knows.
 fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
     Some(Counter {
         interface_index: key.interface_index,
@@ -107,7 +114,11 @@ fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
         decision: Decision::from_number(key.decision)?,
         packets: values.iter().map(|value| value.packets).sum(),
         bytes: values.iter().map(|value| value.bytes).sum(),
-        last_seen_ns: values.iter().map(|it| it.last_seen_ns).max().unwrap_or(0),
+        last_seen_ns: values
+            .iter()
+            .map(|value| value.last_seen_ns)
+            .max()
+            .unwrap_or(0),
     })
 }
 
@@ -133,43 +144,43 @@ pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
             invalid: check.is_of_invalid_frames(),
             packets: sum.failed(check),
         });
-        failed.extend(counters.into_iter().filter(|it| it.packets > 0));
+        failed.extend(counters.into_iter().filter(|counter| counter.packets > 0));
     }
-    // Stable: those of one key keep their order.
-    failed.sort_by_key(|it| (it.interface_index, it.direction));
+    // The sort is stable, so the checks of one key keep their order.
+    failed.sort_by_key(|counter| (counter.interface_index, counter.direction));
     Ok(Checks { failed, dropped })
 }
 
-/// A neighbour as frames claim it, and what it has sent.
+/// A pair of IP and MAC address that ARP or NDP frames claim, with the counts of these frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Sender {
-    /// Which way its frames went.
+    /// Whether the sender's frames entered or left the node.
     #[serde(serialize_with = "as_text")]
     pub direction: Direction,
     /// The VLAN ID, 0 for none.
     pub vlan: u16,
-    /// The address; unspecified if it has none yet.
+    /// The sender's IP address; unspecified if the sender has none yet.
     pub address: IpAddr,
-    /// The MAC address.
+    /// The MAC address that the frames claim for `address`.
     pub mac: Mac,
-    /// Whether its frames come from another MAC address.
+    /// Whether the frames' Ethernet source differs from `mac`, as with VRRP or proxy ARP.
     pub is_proxied: bool,
-    /// ARP requests and neighbour solicitations.
+    /// Number of ARP requests and solicitations.
     pub asked: u64,
-    /// Frames that answered one host.
+    /// Number of unicast replies and advertisements.
     pub answered: u64,
-    /// Frames that announced the address to all.
+    /// Number of gratuitous ARP frames, and of multicast replies and advertisements.
     pub announced: u64,
-    /// When the first one was seen, as [`Counter::last_seen_ns`].
+    /// Time of the sender's first frame, on the clock of [`now_ns`].
     pub first_seen_ns: u64,
-    /// When the last one was seen.
+    /// Time of the sender's last frame, on the clock of [`now_ns`].
     pub last_seen_ns: u64,
-    /// When it last answered one host; 0 for never.
+    /// Time of the last unicast reply or advertisement, on the clock of [`now_ns`]; 0 for never.
     pub last_answer_ns: u64,
 }
 
-/// Who has sent ARP and NDP by an interface, in no order. Of more than
-/// [`abi::NEIGHBOURS_MAX_ENTRIES`] those that were not seen for longest are forgotten.
+/// The senders of ARP and NDP on an interface, in no order. Beyond [`abi::NEIGHBOURS_MAX_ENTRIES`], the least recently
+/// seen senders are forgotten.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -204,11 +215,11 @@ pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathErr
 pub struct Requested {
     /// The VLAN ID, 0 for none.
     pub vlan: u16,
-    /// The target.
+    /// The requested address.
     pub address: IpAddr,
-    /// How many have left.
+    /// Number of requests sent.
     pub requests: u64,
-    /// When the last one did, as [`Counter::last_seen_ns`].
+    /// Time of the last request, on the clock of [`now_ns`].
     pub last_seen_ns: u64,
 }
 
@@ -233,7 +244,7 @@ pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, Datapa
     Ok(requested.collect())
 }
 
-/// The addresses whose last TCP SYNs or echo requests have no answer. With each comes the time of the first attempt
+/// The addresses with unanswered TCP SYNs or echo requests. Each comes with the time ([`now_ns`]) of the first attempt
 /// since the last packet from [`abi::Attempts::answered_by`], if there is one. Empty with XDP.
 ///
 /// # Errors
@@ -245,16 +256,22 @@ pub fn unanswered(
     let attempts: Array<_, abi::Attempts> =
         open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
     let silent: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
-    let waiting = attempts.iter().flatten().filter(|it| it.count > 0);
-    let with_silence = waiting.map(|it| {
-        let since = silent.get(&abi::silent_slot(it.answered_by), 0).ok();
-        (it, since.filter(|ns| *ns > 0 && it.answered_by != [0; 6]))
+    let waiting = attempts
+        .iter()
+        .flatten()
+        .filter(|attempts| attempts.count > 0);
+    let with_silence = waiting.map(|attempts| {
+        let since = silent.get(&abi::silent_slot(attempts.answered_by), 0).ok();
+        (
+            attempts,
+            since.filter(|ns| *ns > 0 && attempts.answered_by != [0; 6]),
+        )
     });
     Ok(with_silence.collect())
 }
 
-/// Those of `macs` from which an ARP reply or NA for `address` has come in by an interface since `since_ns`
-/// ([`now_ns`]). It looks up only their entries.
+/// Filters `macs` to the MACs that have sent a unicast ARP reply or NA for `address` to an interface since `since_ns`
+/// ([`now_ns`]). Looks up only their map entries.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -284,7 +301,7 @@ pub fn answered(
                 reserved: [0; 2],
             };
             map.get(&key, 0)
-                .is_ok_and(|it| it.last_answer_ns >= since_ns)
+                .is_ok_and(|counts| counts.last_answer_ns >= since_ns)
         })
     };
     Ok(macs.iter().copied().filter(has_answered).collect())
@@ -301,7 +318,7 @@ fn entries<K: Pod, V: Pod>(
     })
 }
 
-/// Opens a pinned map of an interface, and returns what `take` makes of it.
+/// Opens a pinned map of an interface, and converts it with `take`.
 pub(crate) fn open<T>(
     interface: &str,
     bpffs: &Path,
@@ -320,7 +337,7 @@ pub(crate) fn open<T>(
     map.and_then(take).map_err(cannot(&action))
 }
 
-/// The clock of [`Counter::last_seen_ns`]: ns since boot, time asleep not counted.
+/// The current time on the eBPF programs' clock: ns since boot, without suspended time.
 #[must_use]
 pub fn now_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).map_or(Duration::ZERO, Duration::from);
@@ -331,9 +348,9 @@ pub fn now_ns() -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
-    /// The program is attached to the interface of that name.
+    /// The program is attached to the interface that the pins are named after.
     Attached,
-    /// There is no interface of that name, or none that the program is attached to.
+    /// The interface that the pins are named after is gone, or does not run the program.
     Stale,
 }
 
@@ -342,7 +359,7 @@ pub enum State {
 pub struct Attachment {
     /// The interface.
     pub interface: String,
-    /// Whether it is attached.
+    /// Whether the program is still attached to `interface`.
     pub state: State,
     /// How the program runs, if it does.
     pub mode: Option<Mode>,
@@ -353,20 +370,22 @@ pub struct Attachment {
     pub renamed: Option<String>,
 }
 
-/// The attachments that are pinned in a bpffs, by interface. A directory with neither a program nor a link
-/// is none.
+/// The attachments that are pinned in a bpffs, sorted by interface. A directory with neither a program nor a link is
+/// skipped.
 ///
 /// # Errors
 /// If the pins cannot be listed.
 pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
     let mut found = owners::survey(bpffs, &pins::own_version()).map_err(cannot_list(bpffs))?;
-    found.retain(|it| !it.is_aside);
+    found.retain(|entry| !entry.is_aside);
     if !found.is_empty() {
         load::check_capabilities()?;
     }
-    found.retain(|it| it.pins.program().exists() || it.pins.link(TcAttachType::Ingress).exists());
-    let attachments = found.into_iter().map(|it| {
-        let running = running(&it);
+    found.retain(|entry| {
+        entry.pins.program().exists() || entry.pins.link(TcAttachType::Ingress).exists()
+    });
+    let attachments = found.into_iter().map(|entry| {
+        let running = running(&entry);
         Attachment {
             state: match running {
                 Some(_) => State::Attached,
@@ -374,14 +393,14 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
             },
             mode: running.map(|(mode, _)| mode),
             program_id: running.map(|(_, program_id)| program_id),
-            renamed: it.on.filter(|on| *on != it.name),
-            interface: it.name,
+            renamed: entry.on.filter(|on| *on != entry.name),
+            interface: entry.name,
         }
     });
     Ok(attachments.collect())
 }
 
-/// How our program runs on the interface that a directory is called after, and its ID.
+/// The mode and ID of our program on the interface that a directory is named after; `None` if it does not run there.
 fn running(found: &Found) -> Option<(Mode, u32)> {
     let interface_index = if_nametoindex(&*found.name).ok()?;
     if let Some(link) = links::ingress(&found.pins)

@@ -4,11 +4,12 @@ use std::io;
 
 use crate::attach::Hook;
 
-/// How many characters of the log's line are shown.
+/// The maximum number of characters quoted from the verifier's log.
 const MAX_REASON: usize = 120;
 
-/// The first Linux with all that a hook's program calls: `bpf_ktime_get_coarse_ns`, and for XDP `bpf_xdp_load_bytes`
-/// and frames in several buffers. A vendor's older kernel may have them too, so only a refusal counts.
+/// The oldest Linux version with all that a hook's program needs: `bpf_ktime_get_coarse_ns`, and for XDP
+/// `bpf_xdp_load_bytes` and frames in several buffers. A vendor's older kernel may have backports, so this only
+/// explains a refusal.
 const fn first_kernel(hook: Hook) -> (u32, u32) {
     match hook {
         Hook::Tc => (5, 11),
@@ -24,7 +25,7 @@ pub fn kernel_release() -> String {
         .unwrap_or_default()
 }
 
-/// Major and minor of a release.
+/// The major and minor version in a kernel release string.
 #[must_use]
 pub fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut parts = release.split(|character: char| !character.is_ascii_digit());

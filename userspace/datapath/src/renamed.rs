@@ -16,7 +16,7 @@ use super::{
     pins::{self, Pins},
 };
 
-/// How long another process may move pins; it takes milliseconds.
+/// How long to wait for another process that is moving pins. A move takes milliseconds.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -24,21 +24,22 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// were any pins. Pins under the new name are removed if their interface is gone.
 ///
 /// # Errors
-/// If they cannot be moved, for example because the pins of an existing interface have the new name.
+/// If the pins cannot be moved, for example because the pins of an existing interface have the new name.
 pub fn rename(bpffs: &Path, from: &str, to: &str) -> Result<bool, DatapathError> {
     let _lock = lock(bpffs);
     put(&Pins::new(bpffs, from), &Pins::new(bpffs, to))
 }
 
-/// Keeps other threads and processes from moving pins until the result is dropped: a list of them would be
-/// out of date. It waits for a thread of this process without a deadline, however slow the machine is.
+/// Keeps other threads and processes from moving pins until the result is dropped, so that a listing of pins stays
+/// valid. Waits for threads of this process without a deadline.
 pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
     static THREADS: Mutex<()> = Mutex::new(());
     let threads = THREADS.lock().unwrap_or_else(PoisonError::into_inner);
     (lock_file(bpffs), threads)
 }
 
-/// Locks bpffs against other processes. `None` after [`LOCK_TIMEOUT`], or if it cannot open bpffs: then it moves nothing either.
+/// Locks bpffs against other processes. `None` after [`LOCK_TIMEOUT`], or if bpffs cannot be opened, in which case this
+/// process cannot move pins either.
 fn lock_file(bpffs: &Path) -> Option<File> {
     let directory = File::open(bpffs).ok()?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
@@ -63,17 +64,18 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
     let _lock = lock(bpffs);
     let version = pins::own_version();
     let found = owners::survey(bpffs, &version).map_err(cannot_list(bpffs))?;
-    let in_place = |it: &owners::Found| !it.is_aside && it.on.as_ref() == Some(&it.name);
+    let in_place =
+        |entry: &owners::Found| !entry.is_aside && entry.on.as_ref() == Some(&entry.name);
     let (settled, others): (Vec<_>, Vec<_>) = found.into_iter().partition(in_place);
-    let mut has_pins: BTreeSet<_> = settled.into_iter().map(|it| it.name).collect();
+    let mut has_pins: BTreeSet<_> = settled.into_iter().map(|entry| entry.name).collect();
     let mut moves = Vec::new();
-    for it in others {
-        let Some(interface) = it.on else { continue };
-        tracing::info!(%interface, former = it.name, "a program is attached under a former name");
+    for entry in others {
+        let Some(interface) = entry.on else { continue };
+        tracing::info!(%interface, former = entry.name, "a program is attached under a former name");
         if has_pins.insert(interface.clone()) {
-            let aside = Pins::aside(bpffs, &version, &it.name);
-            moves.push((it.pins, aside, Pins::new(bpffs, &interface), interface));
-        } else if let Err(error) = it.pins.remove_all() {
+            let aside = Pins::aside(bpffs, &version, &entry.name);
+            moves.push((entry.pins, aside, Pins::new(bpffs, &interface), interface));
+        } else if let Err(error) = entry.pins.remove_all() {
             // Its program runs beside the one of the pins that were first.
             tracing::warn!(%error, %interface, "a second program stays");
         }
@@ -81,9 +83,12 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
     let places = moves.iter().map(|(.., to, _)| to.directory().to_owned());
     let places: BTreeSet<_> = places.collect();
     let mut result = Ok(());
-    let mut note = |error, interface: &str| match interface == attaching {
-        true => result = Err(error),
-        false => tracing::warn!(%error, %interface, "pins keep a former name"),
+    let mut note = |error, interface: &str| {
+        if interface == attaching {
+            result = Err(error)
+        } else {
+            tracing::warn!(%error, %interface, "pins keep a former name")
+        }
     };
     // Renames may form a cycle: pins that block another's directory move aside first.
     for (from, aside, _, interface) in &mut moves {

@@ -21,7 +21,7 @@ use neighsteer_common::plain_file;
 use neighsteer_ovn::nodes;
 pub use released::*;
 
-/// Where objects are taken from.
+/// The source of Node and `UplinkState` objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceConfig {
     /// A Kubernetes API server.

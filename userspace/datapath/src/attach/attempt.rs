@@ -1,4 +1,4 @@
-//! What every attachment does with its pins.
+//! The pinning steps that attachments to tc and XDP share, and their rollback.
 
 use std::{
     fs,
@@ -16,7 +16,7 @@ use crate::{
     pins::{self, Pins},
 };
 
-/// An attachment in the making: removes the pins that it made unless it is kept.
+/// An attachment in progress. Dropping it removes the new pins, unless [`Self::keep`] was called.
 ///
 /// Maps and program are pinned before anything is attached, the link last: a process that is
 /// killed in between leaves at most pins that the next one takes over.
@@ -27,9 +27,10 @@ pub(super) struct Attempt<'a> {
     pub(super) pins: &'a Pins,
     /// The pins of other ABI versions. They are removed once the program is attached.
     pub(super) others: Vec<Pins>,
-    /// The maps of the new program, with their places.
+    /// The maps of the new program, each with the path of its pin.
     pub(super) maps: Vec<(Map, PathBuf)>,
-    /// Further maps, whose places may hold others until the program is attached. `None` if the object lacks one.
+    /// Maps that replace the existing pin at their path once the program is attached. `None` if the object lacks the
+    /// map.
     pub(super) replacing: Vec<(Option<Map>, PathBuf)>,
     /// Pins that are removed unless the attempt succeeds.
     pub(super) made: Vec<PathBuf>,
@@ -53,7 +54,7 @@ impl Attempt<'_> {
         std::mem::take(&mut self.warnings)
     }
 
-    /// Pins the maps, unless they came from their pins, and the program beside its place.
+    /// Pins the maps that are not pinned yet, and pins the program under a temporary name.
     pub(super) fn begin(
         &mut self,
         pin_program: impl FnOnce(&Path) -> Result<(), PinError>,
@@ -73,8 +74,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Puts the program, which is attached now, in its place, and removes what another ABI version has
-    /// pinned.
+    /// Renames the attached program's pin to its final name, pins the replacing maps, and removes the pins of other ABI
+    /// versions.
     pub(super) fn finish(&mut self) -> Result<(), DatapathError> {
         self.put(&self.pins.next_program(), self.pins.program())?;
         for (map, pin) in &self.replacing {
@@ -106,7 +107,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Waits until the kernel has detached a link without a pin, so that no later frame counts twice.
+    /// Waits until the kernel has detached the unpinned link `former`, so that no later frame counts twice. Adds a
+    /// warning on timeout.
     pub(super) fn await_end(&mut self, former: Option<Pinned>) {
         if former.is_some_and(|former| !former.wait_until_gone(self.interface_index)) {
             self.warnings.push(Warning::FormerLinkHeld {
@@ -115,7 +117,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// The kernel's refusal to attach.
+    /// Converts the kernel's refusal to attach into an error that names the interface.
     pub(super) fn refused(&self, source: impl Into<BoxedError>) -> DatapathError {
         let (interface, hook) = (self.options.interface.clone(), self.options.hook);
         let source = source.into();

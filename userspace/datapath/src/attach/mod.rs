@@ -1,5 +1,4 @@
-//! Attaches the programs to interfaces. It pins and replaces them atomically. A failed attempt leaves nothing
-//! behind.
+//! Attaches and pins the eBPF programs, and replaces earlier ones atomically. A failed attempt leaves nothing behind.
 
 use std::{fmt, path::PathBuf};
 
@@ -28,7 +27,7 @@ mod xdp;
 
 use attempt::Attempt;
 
-/// Where in the interface's receive path.
+/// The kernel hook at which the program sees an interface's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hook {
@@ -79,8 +78,8 @@ pub struct AttachOptions {
     pub interface: String,
     /// The hook in its receive path.
     pub hook: Hook,
-    /// The direction of the frames that the interface receives. At a representor of the host, they leave the
-    /// node.
+    /// The direction that the interface's received frames count for. Frames that a DPU's representor of the host
+    /// receives are leaving the node.
     pub direction: Direction,
     /// The policy for decisions. Without one, the program counts kinds and decides nothing.
     pub policy: Option<Policy>,
@@ -90,11 +89,11 @@ pub struct AttachOptions {
     pub validate: Validate,
     /// Where bpffs is, or is to be mounted: [`crate::DEFAULT_BPFFS`].
     pub bpffs: PathBuf,
-    /// Takes clsact although the kernel has TCX.
+    /// Whether to use clsact even if the kernel has TCX.
     pub clsact: bool,
 }
 
-/// Something that the operator should know of an attachment that was made.
+/// A limitation of a successful attachment, for the operator to know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case", tag = "warning")]
 pub enum Warning {
@@ -107,10 +106,10 @@ pub enum Warning {
         /// The interface.
         interface: String,
     },
-    /// The feature could not be read.
+    /// The state of rx-vlan-offload could not be read.
     #[error("cannot read whether rx-vlan-offload is on: {reason}")]
     RxVlanOffloadUnknown {
-        /// Why.
+        /// The error message.
         reason: String,
     },
     /// The program that ran at the other hook before could not be taken off.
@@ -125,35 +124,35 @@ pub enum Warning {
     /// The program could not be attached to tc egress.
     #[error("frames that leave are not counted: {reason}")]
     LeavingNotCounted {
-        /// Why.
+        /// The error message.
         reason: String,
     },
-    /// The driver refused the program.
+    /// The driver refused native XDP, so the program runs as generic XDP.
     #[error(
         "native XDP was refused ({reason}): the program runs in the network stack, more slowly"
     )]
     GenericXdp {
-        /// Why.
+        /// The driver's error message.
         reason: String,
     },
 }
 
-/// An attachment that was made.
+/// The result of a successful [`attach`].
 #[derive(Clone, Debug, Serialize)]
 pub struct Attached {
     /// The interface.
     pub interface: String,
-    /// Its index.
+    /// The interface's index.
     pub interface_index: u32,
     /// How the program runs.
     pub mode: Mode,
     /// The program's ID.
     pub program_id: u32,
-    /// Whether it replaced an earlier one of ours.
+    /// Whether the program replaced an earlier program of ours.
     pub replaced: bool,
-    /// Whether it goes on with the counters of an earlier one.
+    /// Whether the program continues the counters of an earlier program.
     pub counters_kept: bool,
-    /// What the operator should know.
+    /// The attachment's limitations, for the operator to know.
     pub warnings: Vec<Warning>,
 }
 
@@ -168,11 +167,11 @@ pub fn attach(options: &AttachOptions) -> Result<Attached, DatapathError> {
     attach_object(options, load::OBJECT)
 }
 
-/// Attaches the embedded program to a member of an Open vSwitch bond, so that all report through the same
+/// Attaches the embedded program to a member of an Open vSwitch bond, so that all members report through one
 /// [`MacChanges`](crate::MacChanges).
 ///
-/// `bond` names all members, or none for an interface on its own. The others take the maps of the first: attach them
-/// after it, and again whenever it has been attached again.
+/// `bond` names all members, and is empty for an interface on its own. Later members use the first member's maps:
+/// attach them after the first, and again whenever the first is re-attached.
 ///
 /// # Errors
 /// As [`attach`].
@@ -181,7 +180,7 @@ pub fn attach_member(options: &AttachOptions, bond: &[String]) -> Result<Attache
     load_and_attach(options, load::OBJECT, bond)
 }
 
-/// Attaches the program of another object than the embedded one.
+/// Like [`attach`], with the program of the ELF file `object` in place of the embedded one.
 ///
 /// # Errors
 /// As [`attach`].
@@ -266,7 +265,7 @@ impl Earlier {
         way: TcAttachType,
     ) -> Result<Self, DatapathError> {
         let mut link = None;
-        for path in [pins].into_iter().chain(others).map(|it| it.link(way)) {
+        for path in [pins].into_iter().chain(others).map(|pins| pins.link(way)) {
             let opened = links::open(&path).map_err(cannot(format!("use {}", path.display())))?;
             let Some(found) = opened else { continue };
             if found.is_on(interface_index) {

@@ -52,7 +52,7 @@ impl Attempt<'_> {
         Ok((mode, program_id))
     }
 
-    /// Attaches the program for one direction. Returns how, and a former link that is to end.
+    /// Attaches the program for one direction. Returns the mode, and a former link that has yet to be detached.
     fn one_way(
         &mut self,
         program: &mut SchedClassifier,

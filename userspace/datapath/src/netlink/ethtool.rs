@@ -58,9 +58,13 @@ fn family() -> io::Result<u16> {
     bodies.iter().find_map(id).ok_or_else(malformed)
 }
 
-/// Whether a feature is in the list of active ones: that list has no mask and holds set bits only.
+/// Whether a reply lists `feature` as active. That list has no mask, and holds only the bits that are set.
 fn is_active(body: &[u8], feature: &str) -> Option<bool> {
     let active = attribute(body.get(GENERIC_HEADER..)?, FEATURES_ACTIVE)?;
     let mut bits = attributes(attribute(active, BITSET_BITS)?);
-    Some(bits.any(|(_, bit)| attribute(bit, BIT_NAME).is_some_and(|it| read_text(it) == feature)))
+    Some(
+        bits.any(|(_, bit)| {
+            attribute(bit, BIT_NAME).is_some_and(|name| read_text(name) == feature)
+        }),
+    )
 }

@@ -16,9 +16,9 @@ use super::{
     query,
 };
 
-/// Before those that tc numbers itself (49152 and down).
+/// Our filter's tc priority. It runs before the filters that tc numbers itself, from 49152 down.
 pub(crate) const PRIORITY: u16 = 110;
-/// The letters "ns".
+/// Our filter's tc handle: "ns" in ASCII.
 pub(crate) const HANDLE: TcHandle = TcHandle::new(0, 0x6e73);
 
 /// `RTM_GETTFILTER`.
@@ -56,18 +56,18 @@ pub(crate) fn program_id(interface_index: u32, way: TcAttachType) -> io::Result<
     let program = |body: &Vec<u8>| {
         let attributes = body.get(TRAFFIC_HEADER..)?;
         let options = attribute(attributes, OPTIONS)?;
-        let is_it = read_u32(body.get(8..)?)? == u32::from(HANDLE)
+        let is_ours = read_u32(body.get(8..)?)? == u32::from(HANDLE)
             && read_u32(body.get(16..)?)? >> 16 == u32::from(PRIORITY)
             && read_text(attribute(attributes, KIND)?) == "bpf"
             && read_text(attribute(options, BPF_NAME)?) == abi::TC_INGRESS;
-        read_u32(attribute(options, BPF_ID)?).filter(|_| is_it)
+        read_u32(attribute(options, BPF_ID)?).filter(|_| is_ours)
     };
     Ok(bodies.iter().find_map(program))
 }
 
-/// Our filter on an interface, in the form that replaces or removes it.
+/// An aya link to our filter on an interface, for replacing or removing the filter.
 ///
-/// Dropping it removes the filter.
+/// Dropping the link removes the filter.
 pub(crate) fn on(interface: &str, way: TcAttachType) -> io::Result<SchedClassifierLink> {
     SchedClassifierLink::attached(interface, way, PRIORITY, HANDLE, None)
 }

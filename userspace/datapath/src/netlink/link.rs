@@ -28,23 +28,23 @@ const RUNNING: u32 = 0x40;
 const XDP: u16 = 43;
 /// `IFLA_XDP_ATTACHED`.
 const XDP_ATTACHED: u16 = 2;
-/// `IFLA_XDP_PROG_ID`, of the one program; if several modes have one each, `IFLA_XDP_DRV_PROG_ID` and
-/// the same for the other modes.
+/// `IFLA_XDP_PROG_ID`, and the attributes for each mode, such as `IFLA_XDP_DRV_PROG_ID`, if several modes have a
+/// program.
 const XDP_PROGRAMS: [u16; 4] = [4, 5, 6, 7];
 
-/// An interface.
+/// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Its name.
+    /// The interface's name.
     pub name: Arc<str>,
-    /// Its Ethernet address, if it has one.
+    /// The interface's Ethernet address, if it has one.
     pub mac: Option<Mac>,
 }
 
 /// All interfaces by index.
 pub type LinkTable = BTreeMap<u32, Link>;
 
-/// The interfaces now.
+/// Lists the interfaces of this network namespace.
 pub(super) fn links() -> io::Result<LinkTable> {
     let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER]]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
@@ -62,7 +62,7 @@ fn read_link(body: &[u8]) -> Option<(u32, Link)> {
     Some((index, link))
 }
 
-/// Whether an interface is up and has a carrier, and how often it has lost that.
+/// Whether an interface is up and has a carrier, and how often it has lost the carrier.
 ///
 /// # Errors
 /// If there is no such interface in this network namespace.
@@ -80,7 +80,7 @@ pub fn carrier(interface: &str) -> io::Result<(bool, u32)> {
     bodies.iter().find_map(read).ok_or_else(malformed)
 }
 
-/// How the interface of that index runs XDP programs, and their IDs; `None` = it runs none.
+/// An interface's XDP mode and the IDs of its XDP programs; `None` if it has none.
 pub(crate) fn xdp(interface_index: u32) -> io::Result<Option<(Mode, Vec<u32>)>> {
     let request =
         Request::new(GET_LINK).header(&[&[0; 4], &interface_index.to_ne_bytes(), &[0; 8]]);

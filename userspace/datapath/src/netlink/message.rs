@@ -21,7 +21,7 @@ const ATTRIBUTE_FLAGS: u16 = 0xc000;
 /// `NLA_F_NESTED`.
 const NESTED: u16 = 0x8000;
 
-/// A request.
+/// A netlink request under construction.
 pub(super) struct Request {
     kind: u16,
     flags: u16,
@@ -86,7 +86,7 @@ fn push_attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
     body.resize(align(body.len()), 0);
 }
 
-/// Adds the bodies of a datagram's messages; whether nothing more comes.
+/// Appends the bodies of a datagram's messages to `bodies`. Returns whether the reply is complete.
 pub(super) fn take(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> io::Result<bool> {
     while !datagram.is_empty() {
         let (kind, body, rest) = split_message(datagram).ok_or_else(malformed)?;
@@ -104,7 +104,7 @@ pub(super) fn take(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> io::Result
     Ok(false)
 }
 
-/// Type and body of the first message, and what follows it.
+/// Type and body of the first message, and the rest of the datagram.
 fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(read_u32(datagram)?).ok()?;
     let kind = read_u16(datagram.get(4..)?)?;

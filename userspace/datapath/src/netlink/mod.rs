@@ -32,10 +32,10 @@ use message::Request;
 pub use neighbour::neighbours;
 pub use watch::{LinkWatch, LinkWatchEnded};
 
-/// More than the kernel puts into one datagram of a dump (32 KiB).
+/// Size of the receive buffer: more than the kernel puts into one datagram of a dump (32 KiB).
 const RECEIVE_BUFFER_BYTES: usize = 65536;
 
-/// The bodies that answer one request, without their netlink headers.
+/// Sends one request, and returns the bodies of the reply's messages without their netlink headers.
 fn query(protocol: SockProtocol, request: &Request) -> io::Result<Vec<Vec<u8>>> {
     let socket = open(protocol, SockFlag::empty())?;
     send(socket.as_raw_fd(), &request.bytes(), MsgFlags::empty())?;

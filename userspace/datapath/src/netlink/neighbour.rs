@@ -20,11 +20,11 @@ const DESTINATION: u16 = 1;
 const LINK_ADDRESS: u16 = 2;
 /// `NDA_IFINDEX`.
 const INTERFACE: u16 = 8;
-/// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: the kernel sends to this address. It probes before it
-/// uses a stale one.
+/// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: the states of an entry that the kernel is using. A stale
+/// entry is not among them.
 const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
 
-/// To which MAC address the host's kernel sends for each neighbour on an interface.
+/// The MAC address of each neighbour that the host's kernel is using on an interface.
 ///
 /// # Errors
 /// If there is no such interface, or the kernel gives no list.

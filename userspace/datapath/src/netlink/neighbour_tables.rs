@@ -25,18 +25,19 @@ const PERMANENT: u16 = 0x80;
 /// `NTF_EXT_LEARNED`.
 const EXTERNALLY_LEARNT: u8 = 0x10;
 
-/// The entries of one interface.
+/// How many entries one interface has in the kernel's neighbour table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InterfaceEntries {
-    /// Those that count against `gc_thresh3`.
+    /// Entries that count against `gc_thresh3`.
     pub counted: u64,
-    /// Those of them whose address has not answered.
+    /// Counted entries that are incomplete or failed.
     pub unresolved: u64,
-    /// Permanent and externally learnt ones, which do not count since Linux 5.0.
+    /// Permanent and externally learnt entries, which do not count against `gc_thresh3` since Linux 5.0.
     pub exempt: u64,
 }
 
-/// The entries of a family's table in all network namespaces, and its `gc_thresh3`. Unlike `/proc`, this works in any namespace.
+/// The number of entries in a family's neighbour table across all network namespaces, and its `gc_thresh3`. Unlike
+/// `/proc`, this works in any namespace.
 ///
 /// # Errors
 /// If the kernel has no table of this family.

@@ -14,11 +14,11 @@ use super::{LinkTable, link::links, open};
 
 /// `RTMGRP_LINK`.
 const LINK_GROUP: u32 = 1;
-/// The pause between a notification and the next list of interfaces, which answers all notifications until
-/// then. A list takes the kernel's lock on interfaces.
+/// The delay from a notification to the next listing of interfaces, which covers all notifications until then. A
+/// listing takes the kernel's RTNL lock.
 const MIN_LIST_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The interfaces of this network namespace, always the newest. Its task ends with it.
+/// An up-to-date table of this network namespace's interfaces. Dropping it ends its background task.
 #[derive(Debug)]
 pub struct LinkWatch {
     table: watch::Receiver<LinkTable>,
@@ -45,16 +45,16 @@ impl LinkWatch {
         Ok(Self { table, task })
     }
 
-    /// The interfaces now.
+    /// The current interfaces. [`Self::changed`] waits for a change from this table.
     #[must_use]
     pub fn table(&mut self) -> LinkTable {
         self.table.borrow_and_update().clone()
     }
 
-    /// Waits until something about them is different from what [`Self::table`] returned. Cancel-safe.
+    /// Waits until the interfaces differ from what [`Self::table`] last returned. Cancel-safe.
     ///
     /// # Errors
-    /// If nothing more will come.
+    /// If the background task has ended.
     pub async fn changed(&mut self) -> Result<(), LinkWatchEnded> {
         self.table.changed().await.map_err(|_| LinkWatchEnded)
     }
@@ -66,7 +66,7 @@ impl Drop for LinkWatch {
     }
 }
 
-/// Lists the interfaces after any notification. Its content does not matter, and neither do lost
+/// Lists the interfaces after any notification. A notification's content does not matter, and neither do lost
 /// notifications.
 async fn follow(notifications: pipe::Receiver, sender: watch::Sender<LinkTable>) {
     let mut is_known = true;

@@ -1,4 +1,4 @@
-//! The server's address, and our credentials.
+//! Creates API clients from a kubeconfig or the pod's service account.
 
 use std::path::PathBuf;
 
@@ -8,8 +8,8 @@ use tower::BoxError;
 use super::kubeconfig;
 use crate::SourceError;
 
-/// Where a client's configuration is: the pod's service account, or a kubeconfig. It is read anew for each
-/// client: tokens, authorities and addresses change.
+/// The origin of an API client's configuration: the pod's service account, or a kubeconfig. The configuration is read
+/// again for each client, because tokens, certificate authorities and addresses change.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     kubeconfig: Option<PathBuf>,
@@ -34,7 +34,9 @@ impl Access {
     /// The server's address, without a user name and password.
     pub(crate) fn url(&self) -> Result<String, SourceError> {
         let url = self.config()?.cluster_url;
-        let user = url.authority().and_then(|it| it.as_str().rsplit_once('@'));
+        let user = url
+            .authority()
+            .and_then(|authority| authority.as_str().rsplit_once('@'));
         Ok(match user {
             Some((user, _)) => url.to_string().replacen(&format!("{user}@"), "", 1),
             None => url.to_string(),

@@ -1,4 +1,4 @@
-//! Why objects are not known.
+//! The failures of requests to the API server.
 
 use std::{error::Error, time::Duration};
 
@@ -8,20 +8,20 @@ use crate::{feed::NoNodes, with_causes};
 /// Why a list or a watch has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    /// There is no answer, or no end of it. The next attempt reads the client's configuration anew.
+    /// The response is missing, incomplete or late. The next attempt reads the client's configuration again.
     #[error("{0}")]
     Lost(String),
-    /// The answer cannot be used.
+    /// The response is malformed or implausible.
     #[error("{0}")]
     Unusable(String),
-    /// The server refuses.
+    /// The server has responded with an error status.
     #[error("the API server says {status}: {message}")]
     Refused {
         /// The HTTP status.
         status: u16,
-        /// In the server's words.
+        /// The server's error message.
         message: String,
-        /// The server wants no further request before this.
+        /// The delay in the `Retry-After` header.
         retry_after: Option<Duration>,
     },
 }

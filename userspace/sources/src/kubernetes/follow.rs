@@ -1,8 +1,8 @@
 //! Follows all objects of one kind: a list, then watches, and a list again if a watch cannot go on.
 //!
-//! `kube::runtime::watcher` (5.0) does the same, and does not fit. It begins a watch anew as soon as one has
-//! ended, without a pause or an event: a server or proxy that ends each watch gets requests without end from
-//! every node. It reads lists and lines of any length into memory. It logs each broken connection itself.
+//! `kube::runtime::watcher` (5.0) does the same, but does not fit. It restarts a watch at once, without a pause or an
+//! event, so a server or proxy that ends each watch gets endless requests from every node. It also reads lists and
+//! lines of any length into memory, and logs each broken connection itself.
 
 use std::{collections::BTreeMap, marker::PhantomData, sync::Arc, time::Duration};
 
@@ -24,13 +24,13 @@ use crate::{
     nodes::manifest::Kind,
 };
 
-/// A watch that ends earlier than this, without an event, has failed.
+/// A watch that the server ends sooner than this counts as a failure.
 const SHORTEST_WATCH: Duration = Duration::from_secs(1);
-/// After so many failures in a row the version of the last answer is not trusted: a list is wanted.
-const LIST_ANEW: u32 = 5;
-/// The server must say so many times in a row that known objects are gone.
+/// Consecutive failures after which the last `resourceVersion` is dropped, and the objects are listed again.
+const RELIST_AFTER_FAILURES: u32 = 5;
+/// Consecutive responses without objects that it takes to drop the known objects of an optional kind.
 const CONFIRMATIONS: u32 = 3;
-/// The server cannot make us wait longer than this.
+/// The upper limit for a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Follows the objects of type `T`.
@@ -39,15 +39,15 @@ pub(super) struct Follower<'a, T> {
     timeouts: Timeouts,
     publisher: &'a Publisher,
     server: Option<Server>,
-    /// Up to where all is known; `None` = a list is wanted.
+    /// The `resourceVersion` that the next watch starts from; `None` if a list is needed.
     version: Option<String>,
-    /// Whether there was a list: the next one must not be older.
+    /// Whether a list has succeeded. Later lists bypass the server's cache, which may be older.
     was_listed: bool,
-    /// How often in a row the server has said that there are none.
+    /// Consecutive responses that had no objects of this kind, or denied access to it.
     denials: u32,
-    /// Failures in a row.
+    /// Consecutive failed requests.
     failures: u32,
-    /// The failures since the objects were last followed.
+    /// The current period of failures, which gets one warning.
     outage: Option<Outage>,
     kind: PhantomData<T>,
 }
@@ -55,11 +55,11 @@ pub(super) struct Follower<'a, T> {
 struct Outage {
     since: Instant,
     warned: bool,
-    /// Since when objects are followed again: the outage is over once that has lasted.
+    /// When a watch succeeded again. The outage is over once the watch has lasted for the longest backoff.
     followed: Option<Instant>,
 }
 
-/// A list as the API gives it; objects are read one by one, so that an odd one costs only itself.
+/// A list response with its items unparsed, so that a malformed object does not fail the whole list.
 #[derive(Deserialize)]
 struct List<'a> {
     metadata: ListMeta,
@@ -68,8 +68,8 @@ struct List<'a> {
 }
 
 impl List<'_> {
-    /// The metadata of a list, and each of its objects.
-    fn cut(bytes: &Bytes) -> serde_json::Result<(ListMeta, Vec<Bytes>)> {
+    /// Splits a list response into its metadata and the JSON of each object.
+    fn split(bytes: &Bytes) -> serde_json::Result<(ListMeta, Vec<Bytes>)> {
         let List { metadata, items } = serde_json::from_slice(bytes)?;
         let items = items.into_iter().flatten();
         let items = items.map(|item| bytes.slice_ref(item.get().as_bytes()));
@@ -84,7 +84,7 @@ struct Event {
     object: Value,
 }
 
-/// Where all objects of a kind are.
+/// The API path of the collection of `kind`.
 const fn path(kind: Kind) -> &'static str {
     match kind {
         Kind::Node => "/api/v1/nodes",
@@ -93,10 +93,10 @@ const fn path(kind: Kind) -> &'static str {
 }
 
 impl<'a, T: Object> Follower<'a, T> {
-    /// Every server has nodes; not every one knows the other kind.
+    /// Whether a server may lack this kind. Only `UplinkState` is optional.
     const IS_OPTIONAL: bool = matches!(T::KIND, Kind::UplinkState);
 
-    /// Never ends.
+    /// Lists and watches the objects, and publishes them. Never returns.
     pub(super) async fn run(access: &'a Access, timeouts: Timeouts, publisher: &'a Publisher) {
         let mut follower = Self {
             access,
@@ -118,7 +118,7 @@ impl<'a, T: Object> Follower<'a, T> {
         }
     }
 
-    /// Takes the failure of an attempt that began at `since`; returns how long to wait.
+    /// Handles the failure of an attempt that began at `since`. Returns the delay before the next attempt.
     fn recover(&mut self, failure: &Failure, since: Instant) -> Duration {
         if since.elapsed() >= self.timeouts.backoff.longest {
             self.failures = 0;
@@ -126,7 +126,7 @@ impl<'a, T: Object> Follower<'a, T> {
         if matches!(failure, Failure::Lost(_)) || failure.status() == Some(401) {
             self.server = None;
         }
-        // The server says 403 also of a kind that it does not know.
+        // The server returns 403 for an unknown kind too.
         let is_absence = matches!(failure.status(), Some(403 | 404));
         if Self::IS_OPTIONAL && self.version.is_none() && is_absence {
             self.absent(failure)
@@ -135,7 +135,7 @@ impl<'a, T: Object> Follower<'a, T> {
         }
     }
 
-    /// One list, or one watch to its end.
+    /// Runs one list, or one watch until it ends.
     async fn advance(&mut self) -> Result<(), Failure> {
         let server = match &self.server {
             Some(server) => server.clone(),
@@ -157,18 +157,21 @@ impl<'a, T: Object> Follower<'a, T> {
     async fn list(&mut self, server: &Server) -> Result<(), Failure> {
         // The first list may come from the server's cache, which costs the server less. A later one must
         // not be older than the known objects.
-        let mut params = match self.was_listed {
-            true => ListParams::default().limit(self.timeouts.page),
-            false => ListParams::default().at("0"),
+        let mut params = if self.was_listed {
+            ListParams::default().limit(self.timeouts.page)
+        } else {
+            ListParams::default().at("0")
         };
         let mut all = BTreeMap::new();
         let version = loop {
             self.publisher.count(T::KIND, |status| status.lists += 1);
             let bytes = server.list(path(T::KIND), &params).await?;
             // 5,000 nodes come as one page, and take seconds to read: other tasks go on meanwhile.
-            let page = spawn_blocking(move || List::cut(&bytes)).await;
+            let page = spawn_blocking(move || List::split(&bytes)).await;
             let (metadata, items) = page.map_err(Failure::unusable)??;
-            let version = metadata.resource_version.filter(|it| !it.is_empty());
+            let version = metadata
+                .resource_version
+                .filter(|version| !version.is_empty());
             let version =
                 version.ok_or_else(|| Failure::unusable("a list without resourceVersion"))?;
             for item in items {
@@ -176,7 +179,7 @@ impl<'a, T: Object> Follower<'a, T> {
                 all.extend(self.read(&object));
                 yield_now().await;
             }
-            params.continue_token = metadata.continue_.filter(|it| !it.is_empty());
+            params.continue_token = metadata.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {
                 break version;
             }
@@ -214,7 +217,7 @@ impl<'a, T: Object> Follower<'a, T> {
         while let Some(line) = answer.line().await? {
             self.take(serde_json::from_slice(&line)?)?;
         }
-        // It may end whenever the server likes, but not at once time and again.
+        // The server may end a watch at any time, but watches that end at once must not be repeated without a pause.
         if since.elapsed() < SHORTEST_WATCH {
             return Err(Failure::unusable("each watch ends at once"));
         }
@@ -265,14 +268,14 @@ impl<'a, T: Object> Follower<'a, T> {
         T::read(object).map_err(refuse).ok()
     }
 
-    /// Says that the server does not have the kind; returns how long to leave it at that. If objects are
-    /// known, the server must say it several times.
+    /// Publishes that the server lacks this kind, and returns the delay before the next request. Known objects are
+    /// dropped only after [`CONFIRMATIONS`] such responses.
     fn absent(&mut self, failure: &Failure) -> Duration {
         self.denials = self.denials.saturating_add(1);
         self.failures = 0;
         let known = self.publisher.known::<T>();
         if known == 0 || self.denials >= CONFIRMATIONS {
-            // Fails only if there must be some.
+            // Only an empty list of nodes is refused, and nodes are not optional.
             let _replaced = self.publisher.replace::<T>(BTreeMap::new());
             self.publisher.current(T::KIND, Some(failure.to_string()));
             self.outage = None;
@@ -288,7 +291,7 @@ impl<'a, T: Object> Follower<'a, T> {
         self.failures = self.failures.saturating_add(1);
         // The server has forgotten the changes since that version.
         let is_expired = failure.status() == Some(410);
-        if is_expired || self.failures >= LIST_ANEW {
+        if is_expired || self.failures >= RELIST_AFTER_FAILURES {
             self.version = None;
         }
         if is_expired {
@@ -309,7 +312,7 @@ impl<'a, T: Object> Follower<'a, T> {
         }
     }
 
-    /// One warning for each outage; none for a server that is busy no longer than its start takes.
+    /// Logs one warning for each outage, and none while the server has been busy for less than [`Timeouts::busy`].
     fn log_failure(&mut self, failure: &Failure) {
         let (kind, mut error) = (T::KIND, failure.to_string());
         let lasted = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;

@@ -12,12 +12,12 @@ use secrecy::ExposeSecret as _;
 
 use crate::{SourceError, plain_file, plain_file::text};
 
-/// Bytes. A kubeconfig has keys and certificates, not data.
+/// The size limit of a kubeconfig, in bytes: ample for keys and certificates.
 const MAX_KUBECONFIG: u64 = 16 << 20;
-/// Bytes. No server accepts a longer header.
+/// The size limit of a token file, in bytes. No server accepts a longer header.
 const MAX_TOKEN: u64 = 1 << 20;
 
-/// The configuration of a context; `None` is the kubeconfig's current one.
+/// Reads the client configuration of `context`, or of the kubeconfig's current context for `None`.
 pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceError> {
     let name = path.display();
     // kube's own reader would wait for the writer of a FIFO, and read a device for ever.
@@ -45,10 +45,12 @@ pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceE
 /// Makes paths relative to the kubeconfig's directory, as kubectl does.
 fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
     let clusters = kubeconfig.clusters.iter_mut();
-    let clusters = clusters.filter_map(|it| it.cluster.as_mut());
-    let mut paths: Vec<_> = clusters.map(|it| &mut it.certificate_authority).collect();
+    let clusters = clusters.filter_map(|named| named.cluster.as_mut());
+    let mut paths: Vec<_> = clusters
+        .map(|cluster| &mut cluster.certificate_authority)
+        .collect();
     let users = kubeconfig.auth_infos.iter_mut();
-    for user in users.filter_map(|it| it.auth_info.as_mut()) {
+    for user in users.filter_map(|named| named.auth_info.as_mut()) {
         paths.extend([
             &mut user.client_certificate,
             &mut user.client_key,
@@ -56,7 +58,9 @@ fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
         ]);
         // A command without a slash is looked up in PATH.
         let command = user.exec.as_mut().map(|exec| &mut exec.command);
-        paths.extend(command.filter(|it| it.as_ref().is_some_and(|it| it.contains('/'))));
+        paths.extend(
+            command.filter(|command| command.as_ref().is_some_and(|path| path.contains('/'))),
+        );
     }
     for path in paths.into_iter().flatten().filter(|path| !path.is_empty()) {
         *path = directory.join(&*path).to_string_lossy().into_owned();
@@ -86,8 +90,8 @@ pub(super) fn trim_token(user: &mut AuthInfo) -> Result<(), SourceError> {
     }
 }
 
-/// Our words for an error of kube that may quote the kubeconfig, a key or the output of a credential
-/// plugin; `None` for any other error.
+/// A message without secrets for a kube error that may quote the kubeconfig, a key or a credential plugin's output;
+/// `None` for any other error.
 pub(super) fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
     let mut causes = std::iter::successors(Some(error), |&error| error.source());
     causes.find_map(|error| {

@@ -22,20 +22,20 @@ pub use report::{NodeEvent, Reporter};
 /// The timeouts and retry intervals for a Kubernetes API server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// Between attempts that fail.
+    /// The delay between failed attempts.
     pub backoff: Backoff,
     /// How long the server may take to begin an answer.
     pub answer: Duration,
-    /// How long an answer may pause.
+    /// How long the body of a response may stall.
     pub pause: Duration,
     /// How long a credential plugin may take, or a list with all its pages.
     pub whole: Duration,
-    /// How long a watch lasts, in whole seconds, less up to a fifth by chance; 290 at most. A silent
-    /// connection is given up after that and [`Timeouts::pause`].
+    /// How long a watch lasts: whole seconds, at most 290, shortened at random by up to a fifth. A silent connection is
+    /// closed after this time plus [`Timeouts::pause`].
     pub watch: Duration,
-    /// Between requests for a kind that the server does not have.
+    /// The interval between requests for a kind that the server does not have.
     pub absent: Duration,
-    /// How long a server may be busy (429, 503), as it is while it starts, before that is a warning.
+    /// How long a server may respond with 429 or 503, as while it starts, before a warning is logged.
     pub busy: Duration,
     /// How many objects are requested at once, if a list cannot come from the server's cache.
     pub page: u32,
@@ -59,7 +59,7 @@ impl Default for Timeouts {
     }
 }
 
-/// Publishes the objects of a server. Never ends.
+/// Follows a server's Node and `UplinkState` objects, and publishes them. Never returns.
 pub(super) async fn follow(access: Access, timeouts: Timeouts, publisher: Publisher) {
     tokio::join!(
         Follower::<Node>::run(&access, timeouts, &publisher),

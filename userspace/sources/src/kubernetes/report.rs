@@ -6,9 +6,10 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::{Timeouts, access::Access, server::Server};
 
-/// How many events wait for the server. More are lost: the agent's log and `neighsteer incidents` have them.
-const WAITING: usize = 64;
-/// Where events about nodes are, which belong to no namespace.
+/// Capacity of the queue of unsent events. Further events are dropped; the agent's log and `neighsteer incidents` still
+/// have them.
+const QUEUE_LEN: usize = 64;
+/// The API path for events about nodes. Nodes have no namespace, so their events go to `default`.
 const EVENTS: &str = "/api/v1/namespaces/default/events";
 /// The longest message that the API takes, bytes.
 const MAX_MESSAGE_LEN: usize = 1024;
@@ -18,27 +19,27 @@ const MAX_MESSAGE_LEN: usize = 1024;
 pub struct NodeEvent {
     /// The Node object's name.
     pub node: String,
-    /// Why it was written, in one word, such as `AddressDisputed`.
+    /// The event's reason, in one word, such as `AddressDisputed`.
     pub reason: String,
-    /// What has happened.
+    /// The event's text, for people.
     pub message: String,
-    /// Whether it is a warning.
+    /// Whether the event's type is `Warning`, not `Normal`.
     pub is_warning: bool,
 }
 
-/// Takes events about this node. Its task ends with it.
+/// Sends Kubernetes events about this node from a background task, which ends after the reporter is dropped.
 #[derive(Debug)]
 pub struct Reporter(mpsc::Sender<NodeEvent>);
 
 impl Reporter {
-    /// Must be called on a tokio runtime.
+    /// Starts the background task. Must be called on a tokio runtime.
     pub(crate) fn start(access: Access) -> Self {
-        let (sender, events) = mpsc::channel(WAITING);
+        let (sender, events) = mpsc::channel(QUEUE_LEN);
         tokio::spawn(send_all(access, events));
         Self(sender)
     }
 
-    /// Has an event written soon. If the server does not keep up, the event is lost.
+    /// Queues an event for the API server. If the queue is full, the event is dropped.
     pub fn report(&self, event: NodeEvent) {
         match self.0.try_send(event) {
             Ok(()) => {}
@@ -74,7 +75,7 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
     }
 }
 
-/// The event as an object (`Event`, v1).
+/// Builds the `v1` `Event` object for `event`.
 fn object(event: &NodeEvent, now: Timestamp) -> serde_json::Value {
     let NodeEvent { node, reason, .. } = event;
     let end = event.message.floor_char_boundary(MAX_MESSAGE_LEN);

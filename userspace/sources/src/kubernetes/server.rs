@@ -15,26 +15,26 @@ use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
 use super::{Timeouts, access::Access, error::Failure};
 
-/// No list may be longer, in bytes: some 10,000 nodes as large as nodes get.
+/// The size limit of a list response, in bytes: some 10,000 of the largest Node objects.
 const MAX_LIST_LEN: usize = 128 << 20;
-/// No event may be longer: etcd takes no object of more than 1.5 MiB.
+/// The size limit of a watch event, in bytes. etcd stores no object of more than 1.5 MiB.
 const MAX_EVENT_LEN: usize = 16 << 20;
-/// No more is read of a refusal.
+/// The size limit of an error response's body, in bytes.
 const MAX_STATUS_LEN: usize = 64 << 10;
 
-/// Threads that make clients. If a credential plugin hangs, each attempt leaves one behind.
-static MAKERS: Semaphore = Semaphore::const_new(32);
+/// Limits the threads that create clients. If a credential plugin hangs, each attempt leaves one thread behind.
+static CLIENT_THREADS: Semaphore = Semaphore::const_new(32);
 
 const BROKE_OFF: &str = "the answer of the API server broke off";
 
-/// An API server.
+/// A client of an API server, with its timeouts.
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) client: Client,
     pub(super) timeouts: Timeouts,
 }
 
-/// The body of an answer.
+/// The body of a response, read as it arrives.
 pub(super) struct Answer {
     body: Body,
     buffer: BytesMut,
@@ -44,11 +44,11 @@ pub(super) struct Answer {
 }
 
 impl Server {
-    /// Makes a client of the configuration as it is now.
+    /// Creates a client from the current content of the kubeconfig or service account.
     pub(super) async fn connect(access: &Access, timeouts: Timeouts) -> Result<Self, Failure> {
         let access = access.clone();
         let make = async {
-            let thread = MAKERS.acquire().await;
+            let thread = CLIENT_THREADS.acquire().await;
             let make = move || {
                 let _thread = thread;
                 access.client()
@@ -74,7 +74,7 @@ impl Server {
         answer.whole(MAX_EVENT_LEN).await.map(drop)
     }
 
-    /// Takes a list, or one page of it.
+    /// Fetches a list, or one page of a list.
     pub(super) async fn list(&self, path: &str, list: &ListParams) -> Result<Bytes, Failure> {
         let request = Request::new(path).list(list).map_err(Failure::unusable)?;
         self.send(request).await?.whole(MAX_LIST_LEN).await
@@ -113,13 +113,13 @@ impl Server {
         if status.is_success() {
             return Ok(answer);
         }
-        // The answer's words are good to have, and no more.
-        let said = answer.whole(MAX_STATUS_LEN).await.unwrap_or_default();
-        let said = serde_json::from_slice(&said).map(|said: Status| said.message);
+        // The server's message is optional: a failure to read it is ignored.
+        let body = answer.whole(MAX_STATUS_LEN).await.unwrap_or_default();
+        let body = serde_json::from_slice(&body).map(|body: Status| body.message);
         let reason = || status.canonical_reason().unwrap_or_default().to_owned();
         Err(Failure::Refused {
             status: status.as_u16(),
-            message: said.unwrap_or_else(|_| reason()),
+            message: body.unwrap_or_else(|_| reason()),
             retry_after: retry_after.map(Duration::from_secs),
         })
     }
@@ -138,9 +138,10 @@ impl Answer {
             }
             self.searched = self.buffer.len();
             if !self.read(MAX_EVENT_LEN).await? {
-                return match self.buffer.is_empty() {
-                    true => Ok(None),
-                    false => Err(Failure::Lost(BROKE_OFF.to_owned())),
+                return if self.buffer.is_empty() {
+                    Ok(None)
+                } else {
+                    Err(Failure::Lost(BROKE_OFF.to_owned()))
                 };
             }
         }
@@ -151,7 +152,7 @@ impl Answer {
         Ok(self.buffer.freeze())
     }
 
-    /// Adds what comes next to the buffer; whether there was more.
+    /// Appends the next chunk to the buffer, which may hold `max` bytes. Returns `false` at the end of the body.
     async fn read(&mut self, max: usize) -> Result<bool, Failure> {
         let frame = timeout(self.pause, self.body.frame())
             .await
@@ -160,7 +161,7 @@ impl Answer {
             return Ok(false);
         };
         let frame = frame.map_err(|error| Failure::lost(BROKE_OFF, &error))?;
-        // Trailers say nothing.
+        // Trailers are ignored.
         self.buffer
             .extend_from_slice(&frame.into_data().unwrap_or_default());
         if self.buffer.len() > max {
