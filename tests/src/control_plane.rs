@@ -9,11 +9,9 @@ use std::{
 
 use serde_json::{Value, json};
 
+pub use crate::lab::COPP_RATE as RATE;
 use crate::lab::{Daemon, Lab, Network};
 
-/// What OVN-Kubernetes allows: packets a second for which OVN resolves a neighbour, or learns one, of all
-/// routers of a node.
-pub const RATE: u32 = 25;
 /// What is limited, each by a meter of its own.
 const PROTOCOLS: [&str; 2] = ["arp", "arp-resolve"];
 

@@ -4,6 +4,7 @@
 mod capture;
 mod flow_text;
 mod framing;
+mod input;
 mod openflow;
 mod rows;
 mod schema;
@@ -58,9 +59,4 @@ pub fn run(name: &str, data: &[u8]) {
     let mut targets = TARGETS.iter();
     let target = targets.find(|target| target.name == name);
     (target.expect("a target of this name").run)(data);
-}
-
-/// The lines of an input.
-fn lines(data: &[u8]) -> impl Iterator<Item = &[u8]> {
-    data.split(|byte| *byte == b'\n')
 }

@@ -15,7 +15,7 @@ use neighsteer::{
     topology::{self, Incumbents, Topology},
 };
 
-use super::lines;
+use super::input::lines;
 
 /// The columns that are monitored, as the schemas of OVN 23.03 and Open vSwitch 3.1 have them.
 const SCHEMA: &str = include_str!("rows/schema.json");

@@ -11,7 +11,7 @@ use neighsteer::ovsdb::{
     wire::schema::{Layout, layouts},
 };
 
-use super::lines;
+use super::input::lines;
 
 /// A table with a column of every kind, and one to confuse it with.
 const SCHEMA: &str = r#"{"tables": {

@@ -9,8 +9,8 @@ use tokio::{
 };
 
 use super::{
-    Fault, Recorded, Shared, Verb,
-    http::{Request, chunk, head},
+    http::{Request, chunk, gone, head, say},
+    state::{Fault, Recorded, Shared, Verb},
     store::{EVENTS, NODES, Page, UPLINK_STATES},
 };
 
@@ -127,18 +127,6 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         }
         (status, _) => say(stream, status, &failure(status)).await,
     }
-}
-
-pub(super) async fn say<S: AsyncWrite + Unpin>(
-    stream: &mut S,
-    status: u16,
-    body: &Value,
-) -> io::Result<bool> {
-    let body = body.to_string();
-    head(stream, status, Some(body.len())).await?;
-    stream.write_all(body.as_bytes()).await?;
-    stream.flush().await?;
-    Ok(true)
 }
 
 async fn list<S: AsyncRead + AsyncWrite + Unpin>(
@@ -271,13 +259,6 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             _gone = stream.read(&mut byte) => return Ok(false),
         }
     }
-}
-
-/// Waits until the client goes.
-pub(super) async fn gone<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<bool> {
-    let mut byte = [0];
-    while stream.read(&mut byte).await? > 0 {}
-    Ok(false)
 }
 
 /// Why there is no answer, as the API puts it.

@@ -8,7 +8,11 @@ use tokio::{
     task::spawn_blocking,
 };
 
-use super::{answer::say, exec::Exec, forward, http::Request};
+use super::{
+    exec::Exec,
+    forward,
+    http::{Request, refuse, say},
+};
 
 type Commands = dyn Fn(&str, &[&str]) -> Exec + Send + Sync;
 type Ports = dyn Fn(&str, u16, &str) -> Option<String> + Send + Sync;
@@ -181,13 +185,4 @@ impl Cluster {
         };
         json!({"metadata": metadata, "items": items})
     }
-}
-
-pub(super) async fn refuse<S: AsyncWrite + Unpin>(
-    stream: &mut S,
-    code: u16,
-    message: &str,
-) -> io::Result<bool> {
-    let status = json!({"kind": "Status", "status": "Failure", "message": message, "code": code});
-    say(stream, code, &status).await
 }

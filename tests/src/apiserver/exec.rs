@@ -13,7 +13,7 @@ use tokio_tungstenite::{
     tungstenite::protocol::{Message, Role},
 };
 
-use super::{answer::gone, cluster::refuse};
+use super::http::{gone, refuse};
 
 /// A kubelet's messages have at most this size.
 const CHUNK: usize = 32 << 10;

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, io};
 
+use serde_json::{Value, json};
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };
@@ -88,4 +89,32 @@ pub(super) async fn chunk<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -
     stream.write_all(bytes).await?;
     stream.write_all(b"\r\n").await?;
     stream.flush().await
+}
+
+pub(super) async fn say<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    status: u16,
+    body: &Value,
+) -> io::Result<bool> {
+    let body = body.to_string();
+    head(stream, status, Some(body.len())).await?;
+    stream.write_all(body.as_bytes()).await?;
+    stream.flush().await?;
+    Ok(true)
+}
+
+/// Waits until the client goes.
+pub(super) async fn gone<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<bool> {
+    let mut byte = [0];
+    while stream.read(&mut byte).await? > 0 {}
+    Ok(false)
+}
+
+pub(super) async fn refuse<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    code: u16,
+    message: &str,
+) -> io::Result<bool> {
+    let status = json!({"kind": "Status", "status": "Failure", "message": message, "code": code});
+    say(stream, code, &status).await
 }

@@ -8,6 +8,7 @@ mod exec;
 mod forward;
 mod http;
 mod objects;
+mod state;
 mod store;
 mod tls;
 
@@ -15,7 +16,7 @@ use std::{
     fs, io,
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use serde_json::Value;
@@ -29,8 +30,8 @@ use tokio_rustls::TlsAcceptor;
 
 pub use cluster::{Cluster, Right};
 pub use exec::Exec;
-use objects::Objects;
-use store::Store;
+pub use state::{Fault, Recorded, Verb};
+use state::{Shared, State};
 pub use store::{NODES, UPLINK_STATES};
 
 /// A server on a loopback address; it ends with it.
@@ -43,51 +44,6 @@ pub struct ApiServer {
     listening: Option<JoinHandle<()>>,
 }
 
-/// What a request was, and how it was answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recorded {
-    /// `GET`, if all is well.
-    pub method: String,
-    /// Without the query.
-    pub path: String,
-    /// As it was sent.
-    pub query: String,
-    /// The HTTP status; 0 = it was left without an answer.
-    pub status: u16,
-}
-
-/// What a server does instead of answering as it should.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// This HTTP status.
-    Status(u16),
-    /// 503, with a `Retry-After` of so many seconds.
-    Later(u64),
-    /// The connection is closed before the answer.
-    Close,
-    /// The answer breaks off in its middle.
-    Truncate,
-    /// The answer comes in pieces of so many bytes, with a pause of 1 ms between.
-    Trickle(usize),
-    /// There is no object, says the list.
-    Empty,
-    /// Nothing is said until the client goes.
-    Silence,
-    /// A watch begins, and nothing is said in it until the client goes.
-    Mute,
-    /// This is the answer's body, or one line of the watch's.
-    Say(String),
-}
-
-/// Which requests a fault is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
-    /// Lists.
-    List,
-    /// Watches.
-    Watch,
-}
-
 #[derive(Clone)]
 struct Acceptor(TlsAcceptor);
 
@@ -95,30 +51,6 @@ impl std::fmt::Debug for Acceptor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Acceptor")
     }
-}
-
-#[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
-    /// Changes whenever the state does.
-    changes: watch::Sender<u64>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    store: Store,
-    token: String,
-    recorded: Vec<Recorded>,
-    events: Vec<Value>,
-    objects: Objects,
-    cluster: Option<Arc<Cluster>>,
-    faults: Vec<(&'static str, Verb, Fault)>,
-    /// Connections of former ones are cut.
-    epoch: u64,
-    /// Connections that stand.
-    connections: usize,
-    /// Watches that go on.
-    watches: usize,
 }
 
 impl ApiServer {
@@ -347,11 +279,5 @@ impl ApiServer {
 impl Drop for ApiServer {
     fn drop(&mut self) {
         self.stop();
-    }
-}
-
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

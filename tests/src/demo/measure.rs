@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
 use neighsteer::ids::Mac;
+use serde::Serialize;
 
 use crate::control_plane;
 use crate::frames::{self, who_has};
@@ -12,8 +13,6 @@ use crate::lab::{
     BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Result,
     wait_until,
 };
-
-use super::report::Translation;
 
 /// Frames sent to measure what new neighbours cost: enough for a tick of CPU time each way.
 pub(super) const FRAMES: u8 = 50;
@@ -225,4 +224,15 @@ pub(crate) fn first_ping(lab: &Lab, network: Network, host: IpAddr) -> Result<Op
     control_plane::wait_for_refill();
     lab.add_external_host(host)?;
     lab.ping(network, host, PING)
+}
+
+/// What Open vSwitch does with one inbound frame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Translation {
+    /// Lookups in flow tables.
+    pub lookups: usize,
+    /// Whether the limit of 4,096 was hit.
+    pub over_limit: bool,
+    /// Gateway routers that learn the binding from the frame itself.
+    pub routers_that_learn: usize,
 }

@@ -12,11 +12,12 @@ use std::time::Duration;
 use crate::lab::{Lab, LabError, Network, OvnVersion, Result};
 
 pub use self::agent::{Latency, wait_until_steered};
+pub use self::measure::Translation;
 pub use self::measure::{
     Addresses, Neighbours, arp_reply, known_neighbours, new_neighbours, wait_until_idle,
 };
 pub use self::progress::{Progress, say};
-pub use self::report::{FirstPing, Mode, Report, Translation};
+pub use self::report::{FirstPing, Mode, Report};
 
 /// How long the agent may take to end.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,23 +5,12 @@ use std::fmt::{self, Display};
 use serde::Serialize;
 
 use super::agent::Latency;
-use super::measure::FRAMES;
+use super::measure::{FRAMES, Translation};
 use super::together::{self, EACH, Together};
 use crate::lab::Versions;
 
 /// How many lookups Open vSwitch makes for one frame before it gives up.
 const LIMIT: usize = 4096;
-
-/// What Open vSwitch does with one inbound frame.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Translation {
-    /// Lookups in flow tables.
-    pub lookups: usize,
-    /// Whether the limit of 4,096 was hit.
-    pub over_limit: bool,
-    /// Gateway routers that learn the binding from the frame itself.
-    pub routers_that_learn: usize,
-}
 
 /// One packet to an unresolved host.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]

@@ -5,7 +5,8 @@ use std::net::Ipv4Addr;
 use etherparse::{ArpEthIpv4Packet, ArpOperation};
 
 use super::{
-    EthernetFrame, Framing, Mac, ZERO_MAC,
+    EthernetFrame, Framing, Mac,
+    addresses::ZERO_MAC,
     ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV4},
 };
 

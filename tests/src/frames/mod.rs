@@ -3,6 +3,7 @@
 //! Every builder starts from what a well-behaved host sends; its fields are public, so that a test
 //! can spoil exactly one of them. Nothing here knows how the classifier reads a frame.
 
+mod addresses;
 pub mod arp;
 pub mod ethernet;
 pub mod ipv6;
@@ -11,28 +12,14 @@ pub mod tcp;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+pub use addresses::{
+    BRIDGE_MAC, BROADCAST, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, ZERO_MAC,
+};
 pub use arp::Arp;
 pub use ethernet::{EthernetFrame, Framing, Tag};
 pub use ipv6::{Extension, Ipv6};
 pub use ndp::{Ndp, NdpOption};
 pub use neighsteer::ids::Mac;
-
-/// `ff:ff:ff:ff:ff:ff`.
-pub const BROADCAST: Mac = Mac([0xff; 6]);
-/// Six zero bytes: what the target hardware address of an ARP request holds.
-pub const ZERO_MAC: Mac = Mac([0; 6]);
-/// The MAC address that the bridge and its gateway routers share, in tests without a lab.
-pub const BRIDGE_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x03]);
-/// A host on the external network, in tests without a lab.
-pub const HOST_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x63]);
-/// The node's address.
-pub const NODE_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 3);
-/// The external host's address.
-pub const HOST_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 99);
-/// The node's IPv6 address.
-pub const NODE_IP6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 3);
-/// The external host's IPv6 address.
-pub const HOST_IP6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x99);
 
 /// Bytes as hex digits, as `ovs-appctl ofproto/trace` takes a frame.
 #[must_use]

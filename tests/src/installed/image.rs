@@ -5,7 +5,10 @@ use std::{fmt::Write as _, future, io, path::Path, sync::mpsc, thread};
 use serde_json::json;
 use tokio::runtime::Builder;
 
-use super::{Machine, TIMEOUT, write};
+use super::{
+    Machine,
+    common::{TIMEOUT, write},
+};
 use crate::{
     apiserver::{ApiServer, NODES},
     chart,

@@ -1,11 +1,11 @@
 //! The packages on a Debian with systemd: the service steers, and is upgraded, killed, rolled back and removed
 //! while frames come in. Then the image steers there.
 
+mod common;
 mod image;
 mod machine;
 
 use std::{
-    fs,
     net::Ipv4Addr,
     path::Path,
     time::{Duration, Instant},
@@ -21,8 +21,8 @@ use crate::{
     lab::{BRIDGE, BRIDGE_MAC, Lab, LabError, NODE_IPV4, Result, wait_until},
     stream::in_a_stream,
 };
+use common::{TIMEOUT, write};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The host has got all that will come.
 const QUIET: Duration = Duration::from_secs(1);
 /// The operator's `WatchdogSec`: shorter than the unit's, so that a frozen agent is soon replaced.
@@ -245,10 +245,4 @@ fn expect<T: PartialEq + std::fmt::Debug>(what: &str, seen: &T, wanted: &T) -> R
             "{what}: {seen:?}, not {wanted:?}"
         ))),
     }
-}
-
-fn write(file: &Path, text: &str) -> Result<()> {
-    let made = file.parent().map_or(Ok(()), fs::create_dir_all);
-    made.and_then(|()| fs::write(file, text))
-        .map_err(LabError::io("write", file.display()))
 }

@@ -13,8 +13,9 @@ use serde_json::Value;
 
 use super::Lab;
 use super::daemon::{Daemon, Process, cpu_time, last_lines, memory_bytes};
-use super::directory::{MEMBER, pins};
+use super::directory::pins;
 use super::error::{LabError, Result, wait_until};
+use super::members::MEMBER;
 
 /// Flags of an agent that steers and mirrors, and attaches to nothing.
 pub const STEERING: [&str; 3] = [

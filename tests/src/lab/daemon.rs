@@ -11,9 +11,11 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::directory::{MEMBER, pids_of_members};
-use super::error::{LabError, Result, wait_until, wait_until_clean};
-use crate::schema::Schema;
+use super::schema::Schema;
+use super::{
+    error::{LabError, Result, wait_until, wait_until_clean},
+    members::{MEMBER, pids_of_members},
+};
 
 /// How long a daemon may take to start or to end.
 const TIMEOUT: Duration = Duration::from_secs(30);

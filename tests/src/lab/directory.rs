@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,8 +11,6 @@ use super::error::{LabError, Result};
 use super::namespace::Namespace;
 use super::programs::OvnVersion;
 
-/// In the environment of every process that belongs to a lab: the lab's directory.
-pub(crate) const MEMBER: &str = "NEIGHSTEER_LAB_MEMBER";
 const PREFIX: &str = "neighsteer-lab-";
 const STATE: &str = "lab.json";
 /// Where the agent pins its programs and maps.
@@ -175,26 +173,6 @@ impl Directory {
 /// Where a lab's shell has its pins.
 pub(crate) fn pins(id: &str) -> PathBuf {
     PathBuf::from(format!("{PINS}-lab-{id}"))
-}
-
-/// The processes whose environment says that they belong to the lab in `directory`.
-pub(crate) fn pids_of_members(directory: &Path) -> Vec<u32> {
-    let wanted = format!("{MEMBER}={}", directory.display());
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    entries
-        .filter_map(|entry| {
-            let entry = entry.ok()?;
-            let pid = entry.file_name().to_str()?.parse().ok()?;
-            // Zombies have no environment any more.
-            let environment = fs::read(entry.path().join("environ")).ok()?;
-            environment
-                .split(|byte| *byte == 0)
-                .any(|variable| variable == wanted.as_bytes())
-                .then_some(pid)
-        })
-        .collect()
 }
 
 /// This process as an owner.

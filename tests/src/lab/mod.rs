@@ -22,6 +22,7 @@ mod labs;
 mod layouts;
 mod manager;
 mod masquerade;
+mod members;
 mod namespace;
 mod network;
 mod node;
@@ -31,6 +32,9 @@ mod packet;
 mod peers;
 mod programs;
 mod rows;
+mod running;
+pub mod schema;
+mod secondary_localnet;
 mod services;
 mod several;
 mod signals;
@@ -38,16 +42,12 @@ mod sockets;
 mod static_rows;
 mod trace;
 mod uplink;
+mod versions;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 
-use self::daemon::Process;
-use self::directory::Directory;
 use self::northbound::RouterOptions;
-use self::programs::Programs;
 
 pub use self::agent::{AgentProcess, STEERING, binary};
 pub use self::builder::Builder;
@@ -65,32 +65,19 @@ pub use self::layouts::*;
 pub use self::manager::Manager;
 pub use self::namespace::Namespace;
 pub use self::network::*;
-pub use self::northbound::SecondaryLocalnet;
+pub use self::northbound::COPP_RATE;
 pub use self::packet::{Capture, packet_socket};
 pub use self::peers::{Manifests, PeerNode, node_manifest, uplink_manifest};
-pub use self::programs::{OvnVersion, VERSION_VARIABLE, Versions};
+pub use self::programs::{OvnVersion, VERSION_VARIABLE};
 pub use self::rows::MacBinding;
+pub use self::running::Lab;
+pub use self::secondary_localnet::SecondaryLocalnet;
 pub(crate) use self::several::Addresses;
 pub use self::signals::end_labs_on_signals;
 pub use self::static_rows::StaticBinding;
 pub use self::trace::{Lookup, Trace};
 pub use self::uplink::UPLINK_BRIDGE;
-
-/// A running lab. Dropping it ends all that it started and removes its namespaces and directory.
-#[derive(Debug)]
-pub struct Lab {
-    directory: Directory,
-    state: State,
-    programs: Programs,
-    node: Namespace,
-    external: Namespace,
-    networks: BTreeSet<Network>,
-    daemons: BTreeMap<Daemon, Process>,
-    /// What replaces the flows, if this process has started it.
-    manager: Option<Process>,
-    databases: Mutex<BTreeMap<Daemon, Database>>,
-    secondaries: Vec<SecondaryLocalnet>,
-}
+pub use self::versions::Versions;
 
 impl Lab {
     /// A lab's description, to be filled in and started.

@@ -16,7 +16,8 @@ use super::network::{
     BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV4,
     NODE_IPV6, Network, PHYSICAL_NETWORK, POD_IPV4, POD_IPV6, POD_MAC,
 };
-use super::northbound::{self, SecondaryLocalnet};
+use super::northbound;
+use super::secondary_localnet::SecondaryLocalnet;
 use super::{Database, Lab};
 
 /// How long ovn-controller may take to make patch ports after it has caught up.

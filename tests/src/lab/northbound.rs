@@ -13,8 +13,12 @@ use super::network::{
     BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, NODE_IPV4, NODE_IPV6, Network, PHYSICAL_NETWORK,
     POD_IPV4, POD_IPV6, POD_MAC,
 };
+use super::secondary_localnet::SecondaryLocalnet;
 use super::static_rows;
 
+/// What OVN-Kubernetes allows: packets a second for which OVN resolves a neighbour, or learns one, of all
+/// routers of a node.
+pub const COPP_RATE: u32 = 25;
 /// Networks in one transaction: few enough for the server to stay responsive.
 const NETWORKS_PER_TRANSACTION: usize = 100;
 /// The name of the control-plane policy that all routers share.
@@ -51,7 +55,7 @@ pub(crate) fn add_policy(northbound: &Database) -> Result<()> {
         insert(
             "Meter_Band",
             "band",
-            json!({"action": "drop", "rate": crate::control_plane::RATE}),
+            json!({"action": "drop", "rate": COPP_RATE}),
         ),
         insert(
             "Copp",
@@ -131,44 +135,6 @@ pub(crate) fn add_secondary_localnet(
             json!({"op": "insert", "table": "Logical_Switch", "row": switch}),
         ])
         .map(drop)
-}
-
-/// The names of a secondary localnet network.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SecondaryLocalnet {
-    pub(crate) name: String,
-}
-
-impl SecondaryLocalnet {
-    /// The network's name.
-    #[must_use]
-    pub fn network(&self) -> String {
-        format!("cluster_udn_{}", self.name)
-    }
-
-    fn prefix(&self) -> String {
-        self.network().replace(['-', '/'], ".") + "_"
-    }
-
-    fn switch(&self) -> String {
-        format!("{}ovn_localnet_switch", self.prefix())
-    }
-
-    /// The localnet port.
-    #[must_use]
-    pub fn localnet_port(&self) -> String {
-        format!("{}ovn_localnet_port", self.prefix())
-    }
-
-    /// The patch port on the external bridge.
-    #[must_use]
-    pub fn patch_port(&self) -> String {
-        format!("patch-{}-to-br-int", self.localnet_port())
-    }
-
-    pub(crate) fn pod_port(&self) -> String {
-        format!("{}lab_pod", self.prefix())
-    }
 }
 
 fn insert(table: &str, uuid_name: &str, row: Value) -> Value {

@@ -1,16 +1,17 @@
 //! Which Open vSwitch and OVN a lab runs: those of a tree that `cargo xtask` has fetched.
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::str::FromStr;
+use std::{
+    path::{Path, PathBuf},
+    sync::LazyLock,
+};
 
 use serde::{Deserialize, Serialize};
 
-use super::Lab;
 use super::command::run;
-use super::daemon::Daemon;
 use super::error::{LabError, Result};
-use crate::schema::Schema;
+use super::schema::Schema;
 
 /// Names a lab's versions if its [`super::Builder`] does not.
 pub const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
@@ -133,40 +134,6 @@ impl From<OvnVersion> for String {
     }
 }
 
-/// What the running daemons say of themselves.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Versions {
-    /// ovn-controller's release.
-    pub ovn: String,
-    /// ovs-vswitchd's release.
-    pub open_vswitch: String,
-}
-
-impl Lab {
-    /// Queries the running daemons for their versions.
-    ///
-    /// # Errors
-    /// When one does not answer.
-    pub fn versions(&self) -> Result<Versions> {
-        let query = |daemon| -> Result<String> {
-            let text = self.appctl(daemon, &["version"])?;
-            // `ovs-vswitchd (Open vSwitch) 3.1.0`, and perhaps lines on libraries.
-            let first = text.lines().next().unwrap_or_default();
-            match first.rsplit_once(' ') {
-                Some((_, version)) => Ok(version.to_owned()),
-                None => Err(LabError::Unexpected {
-                    what: "a daemon's version",
-                    text,
-                }),
-            }
-        };
-        Ok(Versions {
-            ovn: query(Daemon::Controller)?,
-            open_vswitch: query(Daemon::Vswitchd)?,
-        })
-    }
-}
-
 /// The programs and schemas of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Programs {
@@ -202,6 +169,25 @@ impl Programs {
     /// The file of a schema.
     pub(crate) fn schema(&self, schema: Schema) -> PathBuf {
         self.tree.join(schema.installed().trim_start_matches('/'))
+    }
+}
+
+impl AsRef<Path> for Schema {
+    /// # Panics
+    /// When the programs are not there.
+    fn as_ref(&self) -> &Path {
+        static FILES: LazyLock<[PathBuf; 3]> = LazyLock::new(|| {
+            let programs = OvnVersion::V23_03.programs();
+            let programs = programs.unwrap_or_else(|error| panic!("{error}"));
+            [Schema::OpenVswitch, Schema::Northbound, Schema::Southbound]
+                .map(|schema| programs.schema(schema))
+        });
+        let [open_vswitch, northbound, southbound] = &*FILES;
+        match self {
+            Self::OpenVswitch => open_vswitch,
+            Self::Northbound => northbound,
+            Self::Southbound => southbound,
+        }
     }
 }
 

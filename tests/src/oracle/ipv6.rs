@@ -7,7 +7,7 @@ use etherparse::{
 };
 use neighsteer_common::{Kind, Notes, wire::MAX_EXTENSION_HEADERS};
 
-use super::Datapath;
+use super::datapath::Datapath;
 
 const NOT_NDP: Kind = Kind::NotNeighbour;
 

@@ -3,7 +3,7 @@
 use etherparse::{Ethernet2HeaderSlice, SingleVlanHeaderSlice};
 use neighsteer_common::{Notes, OuterTag};
 
-use super::Datapath;
+use super::datapath::Datapath;
 
 /// A frame down to what it carries.
 pub(super) struct Link<'a> {

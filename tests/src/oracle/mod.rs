@@ -6,21 +6,14 @@
 
 mod announced;
 mod arp;
+mod datapath;
 mod ipv6;
 mod link;
 
 use neighsteer_common::{Decision, Kind, Notes, OuterTag, Policy, Verdict};
 
 use self::announced::Announced;
-
-/// A datapath that reads frames. The two differ on few frames, see `neighsteer_common::classify`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Datapath {
-    /// The `openvswitch` module, whose reading the classifier follows.
-    Kernel,
-    /// ovs-vswitchd's own, which `ofproto/trace` uses.
-    Userspace,
-}
+pub use datapath::Datapath;
 
 /// The parts of a frame that can be read.
 struct Reading {

@@ -4,7 +4,11 @@ use std::fmt::Write as _;
 
 use plotters::{coord::Shift, prelude::*, style::text_anchor};
 
-use super::{Figure, number, table::Table, variant};
+use super::{
+    figure::{Figure, number},
+    table::Table,
+    variant,
+};
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 

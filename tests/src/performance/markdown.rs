@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, fmt::Write as _};
 use pulldown_cmark::{Options, Parser, html::push_html};
 
 use super::{
-    FOLDER, Run, SCENARIOS, Scenario, chart,
+    SCENARIOS, Scenario, chart,
+    run::{FOLDER, Run},
     scenarios::README,
     table::{LEGEND, Table, tables},
 };

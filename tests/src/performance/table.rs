@@ -2,7 +2,12 @@
 
 use std::fmt::Write as _;
 
-use super::{Chart, Figure, Run, Scenario, X, number, variant};
+use super::{
+    Chart, Scenario,
+    figure::{Figure, X, number},
+    run::Run,
+    variant,
+};
 
 /// The figures of one chart.
 pub(super) struct Table<'a> {

@@ -13,7 +13,6 @@ use nix::{
     sys::socket::{MsgFlags, recv, send},
 };
 
-use super::addresses;
 use crate::{
     frames::{Arp, EthernetFrame, Mac, arp},
     lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, Lab, Network, PeerNode, packet_socket, run, wait_until},
@@ -159,4 +158,9 @@ fn request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
     );
     let is_request = body.operation().0 == arp::REQUEST && Mac(link.source()) == BRIDGE_MAC;
     is_request.then(|| (Mac(link.destination()), sender, target))
+}
+
+pub(super) fn addresses(host: u8) -> [IpAddr; 2] {
+    let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host.into());
+    [Ipv4Addr::new(172, 18, 7, host).into(), ipv6.into()]
 }

@@ -3,7 +3,7 @@
 mod lookalikes;
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::Ipv4Addr,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
@@ -21,6 +21,7 @@ use crate::{
     },
     monitoring::Prometheus,
 };
+use lookalikes::addresses;
 
 const GATES: [&str; 2] = [
     "--enable-network-segmentation",
@@ -139,11 +140,6 @@ pub fn run(
         report.pings = traffic.join().ok().context("the traffic has panicked")??;
         Ok(report)
     })
-}
-
-fn addresses(host: u8) -> [IpAddr; 2] {
-    let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host.into());
-    [Ipv4Addr::new(172, 18, 7, host).into(), ipv6.into()]
 }
 
 /// Pods ping hosts and gateways, hosts resolve the node and each other, an address fails over, and a network comes and

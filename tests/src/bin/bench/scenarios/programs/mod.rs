@@ -3,6 +3,7 @@
 //! The programs take turns in short rounds of `BPF_PROG_TEST_RUN`. The fastest round counts, because nothing else on the
 //! machine disturbed it.
 
+mod clock;
 mod veth;
 
 use std::{process::Command, time::Duration};
@@ -16,9 +17,9 @@ use neighsteer_tests::{
     kernel::{self, BENCH, Programs, SHIPPED},
     performance::{Figure, variant},
 };
-use nix::time::{ClockId, clock_gettime};
 
 use crate::plan::Plan;
+use clock::thread_cpu_time;
 
 /// All features are on: the program also tags frames, and looks for the node's addresses.
 const TAG: u32 = 0x50;
@@ -123,9 +124,4 @@ where
         }
     }
     Ok(figures)
-}
-
-/// Unlike wall time, it does not include what other processes do meanwhile.
-fn thread_cpu_time() -> nix::Result<Duration> {
-    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from)
 }

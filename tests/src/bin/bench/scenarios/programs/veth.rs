@@ -12,7 +12,7 @@ use neighsteer_tests::{
     performance::{Figure, variant},
 };
 
-use super::thread_cpu_time;
+use super::clock::thread_cpu_time;
 
 /// The CPU time of one round.
 const ROUND: Duration = Duration::from_millis(250);

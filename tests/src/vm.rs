@@ -1,10 +1,8 @@
 //! What tests share that run in the virtual machines of `cargo xtask vm run`.
 
-mod switch;
-
 use std::{env, time::Duration};
 
-pub use switch::KernelSwitch;
+pub use crate::kernel_switch::KernelSwitch;
 
 /// Set in a machine: the version of its kernel, as `--kernel` takes it.
 const VARIABLE: &str = "NEIGHSTEER_VM";

@@ -1,0 +1,32 @@
+//! The parts of a running lab. The other files add its methods.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Mutex,
+};
+
+use super::{
+    daemon::{Daemon, Process},
+    database::Database,
+    directory::{Directory, State},
+    namespace::Namespace,
+    network::Network,
+    programs::Programs,
+    secondary_localnet::SecondaryLocalnet,
+};
+
+/// A running lab. Dropping it ends all that it started and removes its namespaces and directory.
+#[derive(Debug)]
+pub struct Lab {
+    pub(super) directory: Directory,
+    pub(super) state: State,
+    pub(super) programs: Programs,
+    pub(super) node: Namespace,
+    pub(super) external: Namespace,
+    pub(super) networks: BTreeSet<Network>,
+    pub(super) daemons: BTreeMap<Daemon, Process>,
+    /// What replaces the flows, if this process has started it.
+    pub(super) manager: Option<Process>,
+    pub(super) databases: Mutex<BTreeMap<Daemon, Database>>,
+    pub(super) secondaries: Vec<SecondaryLocalnet>,
+}

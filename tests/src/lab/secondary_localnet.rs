@@ -1,0 +1,39 @@
+//! The names and addresses of a secondary localnet network.
+
+/// The names of a secondary localnet network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SecondaryLocalnet {
+    pub(crate) name: String,
+}
+
+impl SecondaryLocalnet {
+    /// The network's name.
+    #[must_use]
+    pub fn network(&self) -> String {
+        format!("cluster_udn_{}", self.name)
+    }
+
+    pub(super) fn prefix(&self) -> String {
+        self.network().replace(['-', '/'], ".") + "_"
+    }
+
+    pub(super) fn switch(&self) -> String {
+        format!("{}ovn_localnet_switch", self.prefix())
+    }
+
+    /// The localnet port.
+    #[must_use]
+    pub fn localnet_port(&self) -> String {
+        format!("{}ovn_localnet_port", self.prefix())
+    }
+
+    /// The patch port on the external bridge.
+    #[must_use]
+    pub fn patch_port(&self) -> String {
+        format!("patch-{}-to-br-int", self.localnet_port())
+    }
+
+    pub(crate) fn pod_port(&self) -> String {
+        format!("{}lab_pod", self.prefix())
+    }
+}

@@ -1,0 +1,136 @@
+//! One measured figure, and how numbers are written.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// One point of one chart.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Figure {
+    /// The chart, by its name in [`SCENARIOS`].
+    pub scenario: String,
+    /// What is compared: `legacy`, `neighsteer`, …
+    pub variant: String,
+    /// The size or category.
+    pub x: X,
+    /// The unit of `median` and `spread`.
+    pub unit: String,
+    /// The median of all rounds; none if the measured event never happened.
+    pub median: Option<f64>,
+    /// The minimum and maximum of all rounds.
+    pub spread: Option<[f64; 2]>,
+    /// How often it was measured.
+    pub rounds: usize,
+    /// The median divided by the baseline's at the same size; none for the baseline itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ratio: Option<f64>,
+    /// A remark, such as the number of lost pings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+/// A value on a chart's x axis.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum X {
+    /// A size, such as a number of networks.
+    Size(u32),
+    /// A category, such as a kind of frame.
+    Name(String),
+}
+
+impl X {
+    pub(super) fn size(&self) -> Option<u32> {
+        match self {
+            Self::Size(size) => Some(*size),
+            Self::Name(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for X {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Size(size) => f.write_str(&number(f64::from(*size))),
+            Self::Name(name) => f.write_str(name),
+        }
+    }
+}
+
+impl From<u16> for X {
+    fn from(size: u16) -> Self {
+        Self::Size(size.into())
+    }
+}
+
+impl From<u32> for X {
+    fn from(size: u32) -> Self {
+        Self::Size(size)
+    }
+}
+
+impl From<&str> for X {
+    fn from(name: &str) -> Self {
+        Self::Name(name.to_owned())
+    }
+}
+
+impl Figure {
+    /// A figure of all rounds.
+    #[must_use]
+    pub fn new(
+        scenario: &str,
+        variant: &str,
+        x: impl Into<X>,
+        unit: &str,
+        mut samples: Vec<f64>,
+    ) -> Self {
+        samples.sort_unstable_by(f64::total_cmp);
+        let ends = samples.first().zip(samples.last());
+        Self {
+            scenario: scenario.to_owned(),
+            variant: variant.to_owned(),
+            x: x.into(),
+            unit: unit.to_owned(),
+            median: samples.get(samples.len() / 2).copied().map(rounded),
+            spread: ends.map(|(min, max)| [rounded(*min), rounded(*max)]),
+            rounds: samples.len(),
+            ratio: None,
+            note: None,
+        }
+    }
+
+    /// The same with a remark.
+    #[must_use]
+    pub fn note(self, note: Option<String>) -> Self {
+        Self { note, ..self }
+    }
+}
+
+/// No measurement here is precise to more than four digits.
+pub(super) fn rounded(value: f64) -> f64 {
+    format!("{value:.3e}").parse().unwrap_or(value)
+}
+
+/// A number with thousands separators and three digits; without decimals from 100 on.
+pub(super) fn number(value: f64) -> String {
+    let digits = match value.abs() {
+        100.0.. => 0,
+        10.0.. => 1,
+        1.0.. => 2,
+        _ => 3,
+    };
+    let text = format!("{value:.digits$}");
+    let (whole, rest) = text.split_once('.').unwrap_or((&text, ""));
+    let mut grouped = String::new();
+    for (place, digit) in whole.chars().enumerate() {
+        if place > 0 && (whole.len() - place).is_multiple_of(3) && !grouped.ends_with('-') {
+            grouped.push(',');
+        }
+        grouped.push(digit);
+    }
+    match rest.trim_end_matches('0') {
+        "" => grouped,
+        rest => format!("{grouped}.{rest}"),
+    }
+}
