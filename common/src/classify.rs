@@ -1,19 +1,7 @@
 //! The classifier of ARP and NDP frames, which the eBPF programs, the commands and the tests all use.
 
-use crate::{
-    Decision, Frame, Kind, NodeAddresses, Notes, Verdict, arp, ethernet, ipv6, node_addresses, wire,
-};
-
-/// What the classifier must know of the bridge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Policy {
-    /// The MAC address that every gateway router shares with the bridge.
-    pub bridge_mac: [u8; 6],
-    /// The gateway VLAN ID (1..=4094), if the node has one.
-    pub gateway_vlan: Option<u16>,
-    /// The node's own addresses. A frame that announces one with another MAC gets a note; no decision depends on them.
-    pub node_addresses: NodeAddresses,
-}
+pub use crate::policy::Policy;
+use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, ipv6, wire};
 
 /// Classifies one frame. Without a policy every decision is [`Decision::Undecided`].
 ///
@@ -137,7 +125,7 @@ impl Recognised {
         if let Some(policy) = policy
             && !policy.node_addresses.is_empty()
             && self.is_in_own_vlan(frame, policy)
-            && node_addresses::announced_elsewhere(frame, self.kind, self.message, policy)
+            && announcement::announced_elsewhere(frame, self.kind, self.message, policy)
         {
             notes |= Notes::NODE_ADDRESS_ANNOUNCED;
         }

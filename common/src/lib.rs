@@ -8,6 +8,7 @@
 #![cfg_attr(not(feature = "std"), no_std)]
 
 pub mod abi;
+mod announcement;
 mod arp;
 #[cfg(feature = "std")]
 pub mod backoff;
@@ -23,6 +24,7 @@ mod neighbour;
 mod node_addresses;
 #[cfg(feature = "std")]
 pub mod plain_file;
+mod policy;
 mod released;
 pub mod verdict;
 pub mod wire;
@@ -31,9 +33,10 @@ pub mod wire;
 mod tests;
 
 pub use check::{Check, Validate};
-pub use classify::{Policy, Recognised, classify};
+pub use classify::{Recognised, classify};
 pub use frame::{Bytes, Frame, OuterTag};
 pub use neighbour::{Act, Sender};
 pub use node_addresses::NodeAddresses;
+pub use policy::Policy;
 pub use verdict::{Decision, Kind, Notes, Verdict};
 pub use wire::MAX_EXTENSION_HEADERS;

@@ -38,6 +38,7 @@ pub mod bpffs;
 mod detach;
 pub mod error;
 mod events;
+mod hook;
 mod links;
 pub mod load;
 #[cfg(feature = "log")]
@@ -53,12 +54,13 @@ pub mod read;
 mod refusal;
 mod renamed;
 
-pub use attach::{AttachOptions, Attached, Hook, Mode, Warning, attach};
+pub use attach::{AttachOptions, Attached, Warning, attach};
 #[doc(hidden)]
 pub use attempts::{Destination, destinations};
 pub use detach::detach;
 pub use error::DatapathError;
 pub use events::{Event, events};
+pub use hook::{Hook, Mode};
 #[doc(hidden)]
 pub use mac_changes::{MacChange, MacChangeMaps, MacChanges};
 pub use neighsteer_common::abi::Direction;

@@ -21,8 +21,8 @@ use nix::errno::Errno;
 #[doc(hidden)]
 pub use super::refusal::{kernel_release, kernel_version};
 use super::{
-    attach::Hook,
     error::{DatapathError, MapShape, cannot, errno_of},
+    hook::Hook,
     refusal,
 };
 

@@ -15,7 +15,7 @@ use neighsteer_common::abi;
 use nix::time::{ClockId, clock_gettime};
 
 use crate::{
-    AttachOptions, DatapathError, Event, load,
+    DatapathError, Event, load,
     pins::{self, Pins},
     read,
 };
@@ -131,18 +131,18 @@ impl MacChangeMaps {
     }
 }
 
-/// The pinned maps that a new program goes on using. `bond` is as for [`crate::attach::attach_member`].
+/// The pinned maps that an uplink's new program goes on using. `bond` is as for [`crate::attach::attach_member`].
 ///
 /// Unread reports are kept. The last MACs are not: while an earlier release's program ran, or none, they may have
 /// become wrong, and a wrong one hides a change.
 pub(crate) fn reusable_maps(
     object: &[u8],
-    options: &AttachOptions,
+    interface: &str,
+    bpffs: &Path,
     bond: &[String],
 ) -> Vec<(&'static str, PathBuf)> {
-    let (interface, bpffs) = (&options.interface, &options.bpffs);
-    let first = bond.first().unwrap_or(interface);
-    let Some(maps) = MacChangeMaps::of(first, bpffs).filter(|_| options.policy.is_some()) else {
+    let first = bond.first().map_or(interface, String::as_str);
+    let Some(maps) = MacChangeMaps::of(first, bpffs) else {
         return Vec::new();
     };
     // A former member keeps its program, whose frames are not this uplink's any more.

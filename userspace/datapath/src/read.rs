@@ -26,8 +26,8 @@ use nix::{
 use serde::{Serialize, Serializer};
 
 use super::{
-    attach::Mode,
     error::{DatapathError, cannot, cannot_list},
+    hook::Mode,
     links, load,
     netlink::{self, filter},
     owners::{self, Found},

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::attach::Hook;
+use super::hook::Hook;
 
 /// The maximum number of characters quoted from the verifier's log.
 const MAX_REASON: usize = 120;

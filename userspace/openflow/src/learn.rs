@@ -33,7 +33,7 @@ pub enum Request {
 }
 
 impl fmt::Display for LearnReply {
-    /// As ovs-ofctl prints it.
+    /// Writes the action as ovs-ofctl prints it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reply = match self.request {
             Request::Arp => "eth_type=0x806,arp_op=2,NXM_OF_ARP_SPA[0..9]=NXM_OF_ARP_TPA[0..9]",

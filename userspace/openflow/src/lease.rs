@@ -45,7 +45,7 @@ impl Lease {
 }
 
 impl fmt::Display for Lease {
-    /// As ovs-ofctl prints it.
+    /// Writes the lease's `learn` action as ovs-ofctl prints it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

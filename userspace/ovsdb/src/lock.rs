@@ -14,7 +14,7 @@ pub struct LockNameError {
     pub name: String,
 }
 
-/// A request for a lock, which lasts until this is dropped. The lock belongs to the connection that
+/// A request for a lock, which lasts until this handle is dropped. The lock belongs to the connection that
 /// sends transactions.
 ///
 /// Each server keeps its own locks. In a cluster, a lock therefore excludes other clients only if

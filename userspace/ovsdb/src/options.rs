@@ -44,7 +44,7 @@ pub struct Options {
     pub dedicated_writer: bool,
     /// The delay after all remotes have failed, before they are tried again.
     pub backoff: Backoff,
-    /// Never called.
+    /// Unused: the client never calls this function. The field exists for compatibility with earlier releases.
     #[deprecated(note = "it is never called: leave it out")]
     pub on_step: fn(usize),
 }

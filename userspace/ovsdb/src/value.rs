@@ -212,7 +212,7 @@ impl<T: Into<Atom>> From<T> for Datum {
 pub struct Row {
     /// The column names, in the order of `values`.
     columns: Arc<[Arc<str>]>,
-    /// Shared, so that the cache and its readers hold one copy.
+    /// The columns' values. They are shared, so that the cache and its readers hold one copy.
     values: Arc<[Datum]>,
 }
 

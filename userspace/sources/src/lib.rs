@@ -5,13 +5,15 @@
 //! former inventory stays.
 #![forbid(unsafe_code)]
 
+mod error;
 mod feed;
 mod files;
 mod kubernetes;
 mod released;
 
-use std::{error::Error, path::PathBuf};
+use std::path::PathBuf;
 
+pub use error::SourceError;
 use feed::feed;
 pub use feed::{KindStatus, NodeFeed, SourceEnded, SourceStatus};
 use files::Files;
@@ -34,23 +36,6 @@ pub enum SourceConfig {
     /// A file of Node and `UplinkState` manifests, or a directory of such files (`*.yaml`, `*.yml` and
     /// `*.json` in either case, without subdirectories). It may be created later, and is read again when it changes.
     Files(PathBuf),
-}
-
-/// A source's configuration is invalid.
-#[derive(Debug, thiserror::Error)]
-#[error("{what}")]
-pub struct SourceError {
-    what: String,
-    source: Option<Box<dyn Error + Send + Sync>>,
-}
-
-impl SourceError {
-    fn new(what: impl Into<String>, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Self {
-            what: what.into(),
-            source: Some(source.into()),
-        }
-    }
 }
 
 /// Starts to follow a source. An unreachable source is no error; the feed's status reports it.
@@ -99,18 +84,4 @@ pub fn reporter(config: &SourceConfig) -> Result<Option<Reporter>, SourceError> 
     };
     let access = Access::new(kubeconfig.clone(), context.clone())?;
     Ok(Some(Reporter::start(access)))
-}
-
-/// Joins an error and its causes into one text. A cause that its parent already quotes is not repeated.
-fn with_causes(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let next = error.to_string();
-        if !text.ends_with(&next) {
-            text = format!("{text}: {next}");
-        }
-        cause = error.source();
-    }
-    text
 }

@@ -8,9 +8,10 @@ use std::{
 use aya::{maps::Map, pin::PinError, programs::links::FdLink};
 use nix::errno::Errno;
 
-use super::{AttachOptions, Hook, Warning};
+use super::{options::AttachOptions, warning::Warning};
 use crate::{
     error::{BoxedError, DatapathError, cannot, errno_of},
+    hook::Hook,
     links::Pinned,
     other_versions,
     pins::{self, Pins},

@@ -1,141 +1,30 @@
 //! Attaches and pins the eBPF programs, and replaces earlier ones atomically. A failed attempt leaves nothing behind.
 
-use std::{fmt, path::PathBuf};
-
 use aya::programs::TcAttachType;
-use neighsteer_common::{
-    Policy, Validate,
-    abi::{self, Direction, Settings},
-};
+use neighsteer_common::abi::{self, Settings};
 use nix::net::if_::if_nametoindex;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::{
     bpffs,
-    error::{DatapathError, cannot, cannot_list},
-    links::{self, Pinned},
-    load, mac_changes,
-    netlink::filter,
-    other_versions,
+    error::{DatapathError, cannot_list},
+    load, mac_changes, other_versions,
     pins::Pins,
     renamed,
 };
 
 mod attempt;
+mod earlier;
+mod options;
 mod tc;
+mod warning;
 mod xdp;
 
+pub use crate::hook::{Hook, Mode};
 use attempt::Attempt;
-
-/// The kernel hook at which the program sees an interface's frames.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum Hook {
-    /// tc ingress, for Open vSwitch's kernel datapath; and tc egress, where frames are counted and no more.
-    Tc,
-    /// XDP, for userspace datapaths, which take frames before tc. What leaves is not seen.
-    Xdp,
-}
-
-impl fmt::Display for Hook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tc => "tc",
-            Self::Xdp => "XDP",
-        })
-    }
-}
-
-/// How the kernel runs the program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Mode {
-    /// A TCX link (Linux 6.6 and newer).
-    Tcx,
-    /// A filter of the clsact qdisc.
-    Clsact,
-    /// XDP in the driver.
-    XdpNative,
-    /// XDP in the network stack.
-    XdpGeneric,
-}
-
-impl fmt::Display for Mode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tcx => "tc (TCX)",
-            Self::Clsact => "tc (clsact)",
-            Self::XdpNative => "XDP (native)",
-            Self::XdpGeneric => "XDP (generic)",
-        })
-    }
-}
-
-/// What to attach, and where.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AttachOptions {
-    /// The interface, in this network namespace.
-    pub interface: String,
-    /// The hook in its receive path.
-    pub hook: Hook,
-    /// The direction that the interface's received frames count for. Frames that a DPU's representor of the host
-    /// receives are leaving the node.
-    pub direction: Direction,
-    /// The policy for decisions. Without one, the program counts kinds and decides nothing.
-    pub policy: Option<Policy>,
-    /// Sets `skb->mark` of ARP and NDP to this number plus the decision's (tc only).
-    pub tag: Option<u32>,
-    /// What the program does with frames that every receiver must discard.
-    pub validate: Validate,
-    /// Where bpffs is, or is to be mounted: [`crate::DEFAULT_BPFFS`].
-    pub bpffs: PathBuf,
-    /// Whether to use clsact even if the kernel has TCX.
-    pub clsact: bool,
-}
-
-/// A limitation of a successful attachment, for the operator to know.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
-#[serde(rename_all = "kebab-case", tag = "warning")]
-pub enum Warning {
-    /// XDP does not see tags that were stripped before it.
-    #[error(
-        "rx-vlan-offload is on: XDP sees tagged frames without their tag, and judges them as \
-         untagged; `ethtool -K {interface} rxvlan off` ends that"
-    )]
-    RxVlanOffload {
-        /// The interface.
-        interface: String,
-    },
-    /// The state of rx-vlan-offload could not be read.
-    #[error("cannot read whether rx-vlan-offload is on: {reason}")]
-    RxVlanOffloadUnknown {
-        /// The error message.
-        reason: String,
-    },
-    /// The program that ran at the other hook before could not be taken off.
-    #[error(
-        "another process holds the link of the program that ran on {interface} before: every frame \
-         counts twice until that process ends (`bpftool link` names it)"
-    )]
-    FormerLinkHeld {
-        /// The interface.
-        interface: String,
-    },
-    /// The program could not be attached to tc egress.
-    #[error("frames that leave are not counted: {reason}")]
-    LeavingNotCounted {
-        /// The error message.
-        reason: String,
-    },
-    /// The driver refused native XDP, so the program runs as generic XDP.
-    #[error(
-        "native XDP was refused ({reason}): the program runs in the network stack, more slowly"
-    )]
-    GenericXdp {
-        /// The driver's error message.
-        reason: String,
-    },
-}
+use earlier::Earlier;
+pub use options::AttachOptions;
+pub use warning::Warning;
 
 /// The result of a successful [`attach`].
 #[derive(Clone, Debug, Serialize)]
@@ -207,7 +96,14 @@ fn load_and_attach(
     let earlier = Earlier::find(interface_index, &pins, &others, TcAttachType::Ingress)?;
     let leaving = Earlier::find(interface_index, &pins, &others, TcAttachType::Egress)?;
     let mut kept = other_versions::reusable_maps(object, &pins, &others);
-    kept.extend(mac_changes::reusable_maps(object, options, bond));
+    if options.policy.is_some() {
+        kept.extend(mac_changes::reusable_maps(
+            object,
+            interface,
+            &options.bpffs,
+            bond,
+        ));
+    }
     let settings = Settings::new(
         options.direction,
         options.policy.as_ref(),
@@ -249,40 +145,4 @@ fn load_and_attach(
         counters_kept: kept.iter().any(|(name, _)| *name == abi::COUNTERS),
         warnings: attempt.keep(),
     })
-}
-
-/// What an earlier process left attached to an interface, for one direction.
-struct Earlier {
-    link: Option<Pinned>,
-    has_filter: bool,
-}
-
-impl Earlier {
-    fn find(
-        interface_index: u32,
-        pins: &Pins,
-        others: &[Pins],
-        way: TcAttachType,
-    ) -> Result<Self, DatapathError> {
-        let mut link = None;
-        for path in [pins].into_iter().chain(others).map(|pins| pins.link(way)) {
-            let opened = links::open(&path).map_err(cannot(format!("use {}", path.display())))?;
-            let Some(found) = opened else { continue };
-            if found.is_on(interface_index) {
-                link.get_or_insert(found);
-            } else if let Some(interface_index) = found.interface_index {
-                return Err(DatapathError::AttachedElsewhere {
-                    path,
-                    interface_index,
-                });
-            }
-            // Otherwise the interface of a former link is gone; its pin gives way to the new one.
-        }
-        let program =
-            filter::program_id(interface_index, way).map_err(cannot("list the tc filters"))?;
-        Ok(Self {
-            link,
-            has_filter: program.is_some(),
-        })
-    }
 }

@@ -14,9 +14,10 @@ use aya::{
 use neighsteer_common::abi;
 use nix::errno::Errno;
 
-use super::{Attempt, Earlier, Hook, Mode, Warning};
+use super::{Attempt, earlier::Earlier, warning::Warning};
 use crate::{
     error::{DatapathError, cannot, errno_of},
+    hook::{Hook, Mode},
     links::Pinned,
     load,
     netlink::filter,

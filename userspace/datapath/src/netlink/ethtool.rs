@@ -5,9 +5,8 @@ use std::io;
 use nix::sys::socket::SockProtocol;
 
 use super::{
-    malformed,
-    message::{Request, attribute, attributes, read_text, read_u16},
-    query,
+    message::{Request, attribute, attributes, malformed, read_text, read_u16},
+    socket::query,
 };
 
 /// `GENL_ID_CTRL`.

@@ -13,7 +13,7 @@ use nix::sys::socket::SockProtocol;
 
 use super::{
     message::{Request, attribute, read_text, read_u32},
-    query,
+    socket::query,
 };
 
 /// Our filter's tc priority. It runs before the filters that tc numbers itself, from 49152 down.

@@ -6,11 +6,10 @@ use neighsteer_common::ids::Mac;
 use nix::{net::if_::if_nametoindex, sys::socket::SockProtocol};
 
 use super::{
-    malformed,
-    message::{Request, attribute, read_text, read_u32},
-    query,
+    message::{Request, attribute, malformed, read_text, read_u32},
+    socket::query,
 };
-use crate::attach::Mode;
+use crate::hook::Mode;
 
 /// `RTM_GETLINK`.
 const GET_LINK: u16 = 18;

@@ -2,8 +2,6 @@
 
 use std::io;
 
-use super::malformed;
-
 /// `NLM_F_REQUEST | NLM_F_ACK`: every request ends with an acknowledgement or the end of a dump.
 const REQUEST_AND_ACK: u16 = 0x1 | 0x4;
 /// `NLM_F_ROOT | NLM_F_MATCH`.
@@ -145,6 +143,13 @@ pub(super) fn read_text(bytes: &[u8]) -> String {
 
 const fn align(length: usize) -> usize {
     length.next_multiple_of(4)
+}
+
+pub(super) fn malformed() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the kernel's answer is malformed",
+    )
 }
 
 #[cfg(test)]

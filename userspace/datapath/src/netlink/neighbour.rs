@@ -7,7 +7,7 @@ use nix::{net::if_::if_nametoindex, sys::socket::SockProtocol};
 
 use super::{
     message::{Request, attribute, read_u16, read_u32},
-    query,
+    socket::query,
 };
 
 /// `RTM_GETNEIGH`.

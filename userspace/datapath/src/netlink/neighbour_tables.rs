@@ -5,9 +5,8 @@ use std::{collections::BTreeMap, io};
 use nix::sys::socket::{AddressFamily, SockProtocol};
 
 use super::{
-    malformed,
-    message::{Request, attribute, read_u16, read_u32},
-    query,
+    message::{Request, attribute, malformed, read_u16, read_u32},
+    socket::query,
 };
 
 /// `RTM_GETNEIGH`.

@@ -31,11 +31,11 @@ proptest! {
         let encoded: Vec<_> = messages.iter().map(encode).collect();
         let datagram = encoded.concat();
         let end = if is_cut { end.index(datagram.len()) } else { datagram.len() };
-        let ends = encoded.iter().scan(0, |sum, it| {
-            *sum += it.len();
+        let ends = encoded.iter().scan(0, |sum, message| {
+            *sum += message.len();
             Some(*sum)
         });
-        let whole: Vec<_> = ends.filter(|it| *it <= end).collect();
+        let whole: Vec<_> = ends.filter(|message_end| *message_end <= end).collect();
         let mut bodies = Vec::new();
         let ended = take(&datagram[..end], &mut bodies).ok();
         prop_assert_eq!(ended, (whole.last().unwrap_or(&0) == &end).then_some(false));

@@ -10,7 +10,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{LinkTable, link::links, open};
+use super::{LinkTable, link::links, socket::open};
 
 /// `RTMGRP_LINK`.
 const LINK_GROUP: u32 = 1;

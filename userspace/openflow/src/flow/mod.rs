@@ -159,6 +159,6 @@ pub struct InstalledFlow {
     pub flow: Flow,
     /// How many frames have matched the flow.
     pub packets: u64,
-    /// The total size of the frames that have matched.
+    /// The total size of the frames that have matched, in bytes.
     pub bytes: u64,
 }

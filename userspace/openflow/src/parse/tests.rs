@@ -20,7 +20,7 @@ fn what_dump_flows_prints_reads_back_normalised() {
     let shown: Vec<String> = parse_dump(DUMP)
         .unwrap()
         .iter()
-        .map(|it| it.flow.to_string())
+        .map(|installed| installed.flow.to_string())
         .collect();
     assert_eq!(
         shown,
@@ -49,7 +49,10 @@ fn different_spellings_of_one_flow_are_one_flow() {
         "table=0 priority=52 cookie=0x07 icmp_type=0x88 icmp6 in_port=1 \
          dl_dst=02:42:ac:12:00:03 actions=output:2, NORMAL",
     ];
-    let flows: Vec<Flow> = spellings.iter().map(|it| it.parse().unwrap()).collect();
+    let flows: Vec<Flow> = spellings
+        .iter()
+        .map(|spelling| spelling.parse().unwrap())
+        .collect();
     assert_eq!(flows[0], flows[1]);
     assert_eq!(flows[0], flows[2]);
 

@@ -115,7 +115,7 @@ pub(super) fn put_resubmit(table: u8, to: &mut BytesMut) {
     to.put_bytes(0, 3);
 }
 
-/// Decodes all remaining instructions into one list of actions. One without an [`Action`] variant
+/// Decodes all remaining instructions into one list of actions. An action without an [`Action`] variant
 /// becomes [`Action::Other`]: in ovs-ofctl(8) syntax if it is common, else as its type and bytes.
 pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireError> {
     let mut actions = Vec::new();

@@ -37,13 +37,13 @@ const CONTROLLER: u16 = 0xfffd;
 /// A message to a bridge. Each variant names the OpenFlow version that it needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request<'a> {
-    /// Offer only the connection's version (both).
+    /// Offer only the connection's version (1.0 and 1.3).
     Hello,
-    /// An echo request (both).
+    /// An echo request (1.0 and 1.3).
     Probe,
-    /// The reply to the bridge's echo request (both).
+    /// The reply to the bridge's echo request (1.0 and 1.3).
     EchoReply(&'a [u8]),
-    /// Finish all earlier requests, then reply (both).
+    /// Finish all earlier requests, then reply (1.0 and 1.3).
     Barrier,
     /// List the ports (1.0).
     Ports,

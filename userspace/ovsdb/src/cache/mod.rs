@@ -34,7 +34,7 @@ pub struct Change {
 /// The rows of every monitored table.
 #[derive(Debug, Default)]
 pub struct Cache {
-    /// In the order of the monitor request.
+    /// The cached tables, in the order of the monitor request.
     tables: Vec<Table>,
     interner: Interner,
 }
@@ -42,7 +42,7 @@ pub struct Cache {
 #[derive(Debug)]
 struct Table {
     layout: Layout,
-    /// Not a hash table: under inserts and deletes, its tombstones make it double its capacity
+    /// The table's rows. Not a hash table: under inserts and deletes, its tombstones make it double its capacity
     /// although it holds no more rows.
     rows: BTreeMap<Uuid, Row>,
 }

@@ -78,7 +78,7 @@ impl NodeFeed {
         self.inventory.borrow().clone()
     }
 
-    /// Waits for an inventory that this has not returned yet. Cancel-safe.
+    /// Waits for an inventory that this method has not returned yet. Cancel-safe.
     ///
     /// # Errors
     /// When the source's task has ended.

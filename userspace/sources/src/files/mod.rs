@@ -11,9 +11,12 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{NodeFeed, SourceError, feed::Publisher, feed::feed};
-use crate::nodes::manifest::Kind;
-use scan::Scanner;
+use super::{
+    NodeFeed,
+    error::SourceError,
+    feed::{Publisher, feed},
+};
+use scan::{KINDS, Scanner};
 
 /// A file is read only after it has been unchanged this long, since its writer may not be done.
 const SETTLE: Duration = Duration::from_millis(100);
@@ -22,8 +25,6 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many consecutive scans that find changes, the objects are published without waiting
 /// for all files to settle.
 const MAX_UNSETTLED_SCANS: u32 = 50;
-
-const KINDS: [Kind; 2] = [Kind::Node, Kind::UplinkState];
 
 /// A file or directory of manifests.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{nodes::manifest::Manifest, plain_file::text, with_causes};
+use crate::{error::with_causes, nodes::manifest::Manifest, plain_file::text};
 
 /// Parses a sequence of JSON or YAML documents.
 ///

@@ -8,15 +8,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{KINDS, parse::parse};
+use super::parse::parse;
 use crate::{
+    error::with_causes,
     feed::Publisher,
     nodes::{
         Inventory,
         manifest::{Kind, Manifest},
     },
-    plain_file, with_causes,
+    plain_file,
 };
+
+/// The kinds of objects that manifests can hold.
+pub(super) const KINDS: [Kind; 2] = [Kind::Node, Kind::UplinkState];
 
 /// No file may be larger than this, in bytes.
 const MAX_FILE_SIZE: u64 = 256 << 20;

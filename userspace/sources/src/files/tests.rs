@@ -262,7 +262,7 @@ async fn read_once(path: &Path) -> (Vec<String>, Vec<String>) {
     let inventory = timeout(DEADLINE, feed.changed()).await.unwrap().unwrap();
     let names = inventory.nodes.keys().map(ToString::to_string).collect();
     let warnings = feed.warnings().into_iter();
-    let warnings = warnings.map(|it| it.replace(path.to_str().unwrap(), ""));
+    let warnings = warnings.map(|warning| warning.replace(path.to_str().unwrap(), ""));
     (names, warnings.collect())
 }
 

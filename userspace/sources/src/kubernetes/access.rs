@@ -6,7 +6,7 @@ use kube::{Client, Config};
 use tower::BoxError;
 
 use super::kubeconfig;
-use crate::SourceError;
+use crate::error::SourceError;
 
 /// The origin of an API client's configuration: the pod's service account, or a kubeconfig. The configuration is read
 /// again for each client, because tokens, certificate authorities and addresses change.

@@ -3,7 +3,7 @@
 use std::{error::Error, time::Duration};
 
 use super::kubeconfig::redacted;
-use crate::{feed::NoNodes, with_causes};
+use crate::{error::with_causes, feed::NoNodes};
 
 /// Why a list or a watch has failed.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Timeouts, access::Access, error::Failure, server::Server};
+use super::{access::Access, error::Failure, server::Server, timeouts::Timeouts};
 use crate::{
     feed::{Object, Publisher},
     nodes::manifest::Kind,

@@ -10,7 +10,10 @@ use kube::{
 use neighsteer_kubeclient::Error as ClientError;
 use secrecy::ExposeSecret as _;
 
-use crate::{SourceError, plain_file, plain_file::text};
+use crate::{
+    error::SourceError,
+    plain_file::{self, text},
+};
 
 /// The size limit of a kubeconfig, in bytes: ample for keys and certificates.
 const MAX_KUBECONFIG: u64 = 16 << 20;

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::{Timeouts, access::Access, server::Server};
+use super::{access::Access, server::Server, timeouts::Timeouts};
 
 /// Capacity of the queue of unsent events. Further events are dropped; the agent's log and `neighsteer incidents` still
 /// have them.

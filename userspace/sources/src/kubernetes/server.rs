@@ -13,7 +13,7 @@ use kube::{
 use serde_json::Value;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
-use super::{Timeouts, access::Access, error::Failure};
+use super::{access::Access, error::Failure, timeouts::Timeouts};
 
 /// The size limit of a list response, in bytes: some 10,000 of the largest Node objects.
 const MAX_LIST_LEN: usize = 128 << 20;

@@ -2,7 +2,8 @@ use std::{fs, path::Path};
 
 use tempfile::TempDir;
 
-use super::super::{SourceConfig, start, with_causes};
+use super::super::{SourceConfig, start};
+use crate::error::with_causes;
 
 fn kubeconfig(directory: &Path, text: &str) -> SourceConfig {
     let path = directory.join("kubeconfig");

@@ -9,44 +9,21 @@ mod contention;
 mod damage;
 pub mod reconcile;
 mod record;
+mod shared;
 mod task;
 mod watches;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
-use tokio::{
-    sync::watch,
-    task::{AbortHandle, JoinSet},
-};
+use tokio::task::{AbortHandle, JoinSet};
 
 pub use record::BridgeSteering;
 
 pub use crate::released::steering::*;
 
 use self::task::BridgeTask;
-use super::{
-    process::watchdog,
-    state::{BridgeState, StateFile},
-};
-use crate::openflow::Switch;
-
-/// The steering status of every bridge, by name.
-pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;
-
-/// The shared parts of all bridges' tasks.
-#[derive(Debug)]
-pub struct Steering {
-    /// The OpenFlow client for the bridges' flows and ports.
-    pub switch: Switch,
-    /// The record of the port flags and FDB entries that we changed.
-    pub state: StateFile,
-    /// How often each bridge is compared with its plan, even without an event.
-    pub check_interval: Duration,
-    /// The desired state of every bridge.
-    pub desired: watch::Receiver<Arc<Desired>>,
-    /// Publishes the steering status of every bridge.
-    pub statuses: watch::Sender<Statuses>,
-}
+use super::{process::watchdog, state::BridgeState};
+pub use shared::{Statuses, Steering};
 
 impl Steering {
     /// Runs one task for each bridge in `desired`. Returns when the sender of `desired` is dropped,

@@ -94,7 +94,7 @@ pub struct Wait {
     columns: Vec<Name>,
     until: &'static str,
     rows: Vec<BTreeMap<Name, Datum>>,
-    /// Milliseconds.
+    /// How long the server may wait for the condition, in milliseconds.
     timeout: u64,
 }
 

@@ -1,8 +1,6 @@
 //! Reconciles a bridge's static FDB entry, and restores the entry that ours replaced.
 
-use std::fmt;
-
-use super::{Bridge, Difference};
+use super::{Bridge, Difference, FdbWrite};
 use crate::{
     agent::state::FdbEntry,
     openflow::{
@@ -11,25 +9,6 @@ use crate::{
     },
     plan::{BridgePlan, MANAGER_COOKIE},
 };
-
-/// One change to a bridge's static FDB entries.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FdbWrite {
-    /// Adds an entry, replacing any with the same MAC and VLAN.
-    Add(FdbEntry),
-    /// Removes an entry.
-    Delete(FdbEntry),
-}
-
-impl fmt::Display for FdbWrite {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (verb, FdbEntry { mac, vlan, port }) = match self {
-            Self::Add(entry) => ("add", entry),
-            Self::Delete(entry) => ("delete", entry),
-        };
-        write!(f, "{verb} the static entry {mac} in VLAN {vlan} to {port}")
-    }
-}
 
 impl Bridge<'_> {
     /// Connects to ovs-vswitchd's control socket. The path is looked up each time, because it

@@ -1,27 +1,26 @@
 //! One pass over one bridge: compare, then write only what differs.
 
+mod bridge;
+mod difference;
 mod fdb;
 mod flags;
 
-use std::collections::BTreeMap;
-
 use anyhow::Context as _;
-
-pub use fdb::FdbWrite;
 
 use crate::{
     agent::{
         config::AgentConfig,
         model::{DesiredBridge, Model},
-        state::{BridgeState, StateFile},
+        state::BridgeState,
     },
-    ids::OfPort,
-    openflow::{Action, Flow, FlowChanges, InstalledFlow, Match, Switch, SwitchError},
+    openflow::{Action, Flow, InstalledFlow, Match, Switch, SwitchError},
     plan::{
         self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, ServiceFlows, ServiceScope,
         awaits_manager, is_steered_by_others, is_steering, manager_flows,
     },
 };
+pub use bridge::Bridge;
+pub use difference::{Difference, FdbWrite};
 
 /// The error for `--flows complete` on a bridge that OVN-Kubernetes manages.
 #[derive(Debug, thiserror::Error)]
@@ -64,73 +63,6 @@ pub async fn refuse_managed(
         }
     }
     Ok(())
-}
-
-/// The changes that bring a bridge to its plan.
-#[derive(Debug, Default)]
-pub struct Difference {
-    /// The flows to add and delete. If another program has a flow with the table, priority and
-    /// match of one of ours, its flow stays and all of ours are deleted.
-    pub flows: FlowChanges,
-    /// The no-flood flags to set (`true`) or clear, by port.
-    pub no_flood: BTreeMap<OfPort, bool>,
-    /// Our meters to delete, because no wanted flow uses them. Meters remain when a manager removes
-    /// our flows.
-    pub meters: Vec<u32>,
-    /// All wanted flows for service addresses, installed or not.
-    pub services: ServiceFlows,
-    /// The write that adds the wanted static FDB entry, if it is missing.
-    fdb_missing: Option<FdbWrite>,
-    /// The writes that undo our static FDB entries that are no longer wanted.
-    fdb_undone: Vec<FdbWrite>,
-    /// Whether another program steers the bridge.
-    taken_over: bool,
-    /// With `--flows complete`, a description of OVN-Kubernetes' flows if the bridge has any.
-    managed: Option<String>,
-    /// Whether the bridge still lacks ovnkube-node's flows.
-    awaits_manager: bool,
-    /// The bridge's record in the state file once this difference is applied.
-    record: BridgeState,
-}
-
-impl Difference {
-    /// Whether the bridge matches its plan.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.flows.is_empty()
-            && self.meters.is_empty()
-            && self.no_flood.is_empty()
-            && self.fdb().next().is_none()
-    }
-
-    /// Changes to static FDB entries.
-    pub fn fdb(&self) -> impl Iterator<Item = &FdbWrite> {
-        self.fdb_missing.iter().chain(&self.fdb_undone)
-    }
-
-    /// Whether the agent installs nothing yet, because the bridge still lacks ovnkube-node's flows.
-    #[must_use]
-    pub const fn awaits_manager(&self) -> bool {
-        self.awaits_manager
-    }
-
-    /// Whether the agent stands down: another program steers the bridge.
-    #[must_use]
-    pub fn stands_down(&self) -> bool {
-        self.taken_over || !self.flows.foreign.is_empty()
-    }
-}
-
-/// Everything that one pass over one bridge needs.
-pub struct Bridge<'a> {
-    /// The bridge's name.
-    pub name: &'a str,
-    /// The bridge's desired state.
-    pub desired: &'a DesiredBridge,
-    /// The OpenFlow client. Its run directory also locates ovs-vswitchd's control socket.
-    pub switch: &'a Switch,
-    /// The record of the port flags and FDB entries that we changed.
-    pub state: &'a StateFile,
 }
 
 impl Bridge<'_> {

@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{BridgeSteering, Steering, contention::Contention, damage, watches::Watches};
+use super::{BridgeSteering, contention::Contention, damage, shared::Steering, watches::Watches};
 use crate::{
     agent::{
         model::{Desired, DesiredBridge},

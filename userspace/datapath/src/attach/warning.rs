@@ -1,0 +1,47 @@
+//! The limitations that a successful attachment can have.
+
+use serde::Serialize;
+
+/// A limitation of a successful attachment, for the operator to know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case", tag = "warning")]
+pub enum Warning {
+    /// XDP does not see tags that were stripped before it.
+    #[error(
+        "rx-vlan-offload is on: XDP sees tagged frames without their tag, and judges them as \
+         untagged; `ethtool -K {interface} rxvlan off` ends that"
+    )]
+    RxVlanOffload {
+        /// The interface.
+        interface: String,
+    },
+    /// The state of rx-vlan-offload could not be read.
+    #[error("cannot read whether rx-vlan-offload is on: {reason}")]
+    RxVlanOffloadUnknown {
+        /// The error message.
+        reason: String,
+    },
+    /// The program that ran at the other hook before could not be taken off.
+    #[error(
+        "another process holds the link of the program that ran on {interface} before: every frame \
+         counts twice until that process ends (`bpftool link` names it)"
+    )]
+    FormerLinkHeld {
+        /// The interface.
+        interface: String,
+    },
+    /// The program could not be attached to tc egress.
+    #[error("frames that leave are not counted: {reason}")]
+    LeavingNotCounted {
+        /// The error message.
+        reason: String,
+    },
+    /// The driver refused native XDP, so the program runs as generic XDP.
+    #[error(
+        "native XDP was refused ({reason}): the program runs in the network stack, more slowly"
+    )]
+    GenericXdp {
+        /// The driver's error message.
+        reason: String,
+    },
+}

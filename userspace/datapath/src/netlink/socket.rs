@@ -1,0 +1,39 @@
+//! Opens netlink sockets, and exchanges one request for its reply.
+
+use std::{
+    io,
+    os::fd::{AsRawFd as _, OwnedFd},
+};
+
+use nix::{
+    errno::Errno,
+    sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket},
+};
+
+use super::message::{self, Request};
+
+/// Size of the receive buffer: more than the kernel puts into one datagram of a dump (32 KiB).
+const RECEIVE_BUFFER_BYTES: usize = 65536;
+
+/// Sends one request, and returns the bodies of the reply's messages without their netlink headers.
+pub(super) fn query(protocol: SockProtocol, request: &Request) -> io::Result<Vec<Vec<u8>>> {
+    let socket = open(protocol, SockFlag::empty())?;
+    send(socket.as_raw_fd(), &request.bytes(), MsgFlags::empty())?;
+    let mut bodies = Vec::new();
+    let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
+    loop {
+        let length = match recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
+            Err(Errno::EINTR) => continue,
+            length => length?,
+        };
+        let received = buffer.get(..length).unwrap_or_default();
+        if message::take(received, &mut bodies)? {
+            return Ok(bodies);
+        }
+    }
+}
+
+pub(super) fn open(protocol: SockProtocol, flags: SockFlag) -> nix::Result<OwnedFd> {
+    let flags = flags | SockFlag::SOCK_CLOEXEC;
+    socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)
+}

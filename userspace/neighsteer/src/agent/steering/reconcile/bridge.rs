@@ -1,0 +1,18 @@
+//! The inputs of one pass over one bridge.
+
+use crate::{
+    agent::{model::DesiredBridge, state::StateFile},
+    openflow::Switch,
+};
+
+/// Everything that one pass over one bridge needs.
+pub struct Bridge<'a> {
+    /// The bridge's name.
+    pub name: &'a str,
+    /// The bridge's desired state.
+    pub desired: &'a DesiredBridge,
+    /// The OpenFlow client. Its run directory also locates ovs-vswitchd's control socket.
+    pub switch: &'a Switch,
+    /// The record of the port flags and FDB entries that we changed.
+    pub state: &'a StateFile,
+}

@@ -1,0 +1,84 @@
+//! The changes that bring a bridge to its plan.
+
+use std::{collections::BTreeMap, fmt};
+
+use crate::{
+    agent::state::{BridgeState, FdbEntry},
+    ids::OfPort,
+    openflow::FlowChanges,
+    plan::ServiceFlows,
+};
+
+/// One change to a bridge's static FDB entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FdbWrite {
+    /// Adds an entry, replacing any with the same MAC and VLAN.
+    Add(FdbEntry),
+    /// Removes an entry.
+    Delete(FdbEntry),
+}
+
+impl fmt::Display for FdbWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (verb, FdbEntry { mac, vlan, port }) = match self {
+            Self::Add(entry) => ("add", entry),
+            Self::Delete(entry) => ("delete", entry),
+        };
+        write!(f, "{verb} the static entry {mac} in VLAN {vlan} to {port}")
+    }
+}
+
+/// The changes that bring a bridge to its plan.
+#[derive(Debug, Default)]
+pub struct Difference {
+    /// The flows to add and delete. If another program has a flow with the table, priority and
+    /// match of one of ours, its flow stays and all of ours are deleted.
+    pub flows: FlowChanges,
+    /// The no-flood flags to set (`true`) or clear, by port.
+    pub no_flood: BTreeMap<OfPort, bool>,
+    /// Our meters to delete, because no wanted flow uses them. Meters remain when a manager removes
+    /// our flows.
+    pub meters: Vec<u32>,
+    /// All wanted flows for service addresses, installed or not.
+    pub services: ServiceFlows,
+    /// The write that adds the wanted static FDB entry, if it is missing.
+    pub(super) fdb_missing: Option<FdbWrite>,
+    /// The writes that undo our static FDB entries that are no longer wanted.
+    pub(super) fdb_undone: Vec<FdbWrite>,
+    /// Whether another program steers the bridge.
+    pub(super) taken_over: bool,
+    /// With `--flows complete`, a description of OVN-Kubernetes' flows if the bridge has any.
+    pub(super) managed: Option<String>,
+    /// Whether the bridge still lacks ovnkube-node's flows.
+    pub(super) awaits_manager: bool,
+    /// The bridge's record in the state file once this difference is applied.
+    pub(super) record: BridgeState,
+}
+
+impl Difference {
+    /// Whether the bridge matches its plan.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.flows.is_empty()
+            && self.meters.is_empty()
+            && self.no_flood.is_empty()
+            && self.fdb().next().is_none()
+    }
+
+    /// Changes to static FDB entries.
+    pub fn fdb(&self) -> impl Iterator<Item = &FdbWrite> {
+        self.fdb_missing.iter().chain(&self.fdb_undone)
+    }
+
+    /// Whether the agent installs nothing yet, because the bridge still lacks ovnkube-node's flows.
+    #[must_use]
+    pub const fn awaits_manager(&self) -> bool {
+        self.awaits_manager
+    }
+
+    /// Whether the agent stands down: another program steers the bridge.
+    #[must_use]
+    pub fn stands_down(&self) -> bool {
+        self.taken_over || !self.flows.foreign.is_empty()
+    }
+}
