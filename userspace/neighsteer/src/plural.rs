@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-/// `1 flow`, `2 flows`, `0 entries`.
+/// Formats a number with its noun: `1 flow`, `2 flows`, `0 entries`.
 pub(crate) fn count<N: Copy + Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     match noun.strip_suffix("ry") {
         _ if number == N::from(1) => format!("{number} {noun}"),

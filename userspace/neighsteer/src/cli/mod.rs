@@ -22,9 +22,9 @@ use self::{
 };
 pub use crate::released::cli::*;
 
-/// How long threads that read files may go on after a command has ended: a file or a credential plugin that
-/// hangs must not keep it.
-const SHUTDOWN: Duration = Duration::from_secs(1);
+/// How long the process waits for blocking threads after a command has ended. A file or a credential plugin that hangs
+/// must not keep the process alive.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Steers ARP and NDP to one OVN gateway router and mirrors its bindings to the others
 #[derive(Debug, Parser)]
@@ -38,7 +38,7 @@ Examples:
   neighsteer agent                 observe: attach to the uplink and count
   neighsteer agent --steer         steer and mirror
   neighsteer agent --steer --dry-run   print what that would write
-  neighsteer stats                 what the datapath has counted
+  neighsteer stats                 what the eBPF program has counted
   neighsteer incidents             what is wrong on the external network
   neighsteer neighbors             the hosts there, with their MACs
   neighsteer events                ARP and NDP events, as they come
@@ -69,12 +69,11 @@ struct Cli {
     /// The file with the agent's settings [default: /etc/neighsteer/config.toml, if it exists]
     #[arg(long, value_name = "FILE", global = true, env = "NEIGHSTEER_CONFIG")]
     config: Option<PathBuf>,
-    /// What to do
     #[command(subcommand)]
     command: Command,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the daemon: observe, or steer and mirror
@@ -98,7 +97,7 @@ enum Command {
     ///
     /// A frame that cannot be read is left out. The exit code is then 1.
     Classify(commands::classify::ClassifyArgs),
-    /// Show a bridge's desired flows, or compare them with its own
+    /// Show a bridge's desired flows, or compare them with the installed ones
     Flows(commands::flows::FlowsArgs),
     /// Show the source's bindings, and which followers lack them
     Bindings(commands::bindings::BindingsArgs),
@@ -107,7 +106,7 @@ enum Command {
     /// The eBPF program counts the ARP and NDP frames of each host by the address that it claims. This command
     /// queries the running agent, and sends nothing.
     Neighbors(commands::neighbors::NeighborsArgs),
-    /// Show rates, incidents and neighbours, again every two seconds
+    /// Show rates, incidents and neighbours, refreshed every two seconds
     Top(commands::top::TopArgs),
     /// Show ARP and NDP events as they come: new hosts, changed MACs, invalid frames
     Events(commands::events::EventsArgs),
@@ -182,7 +181,7 @@ pub fn main() -> ExitCode {
 #[must_use]
 pub fn main_of(commit: Option<&str>) -> ExitCode {
     let parsed = args::parse::parse(Cli::command().version(commands::version::short(commit)));
-    let parsed = parsed.and_then(|it| Ok((Cli::from_arg_matches(&it.matches)?, it)));
+    let parsed = parsed.and_then(|parsed| Ok((Cli::from_arg_matches(&parsed.matches)?, parsed)));
     let (cli, parsed) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => match error.downcast_ref::<clap::Error>() {
@@ -208,7 +207,7 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
     match result {
         Ok(Finding::Clean) => ExitCode::SUCCESS,
         Ok(Finding::Found) => ExitCode::from(1),
-        // The reader of standard output has seen enough.
+        // The reader has closed standard output, as `head` does.
         Err(_) if stdout.reader_left() => ExitCode::SUCCESS,
         Err(error) => failed(&error),
     }
@@ -270,7 +269,7 @@ fn block_on(command: impl Future<Output = anyhow::Result<Finding>>) -> anyhow::R
     let runtime = runtime.enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;
     let result = runtime.block_on(command);
-    runtime.shutdown_timeout(SHUTDOWN);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 

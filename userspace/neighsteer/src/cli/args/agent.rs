@@ -23,7 +23,7 @@ use crate::{
     topology::Prefix,
 };
 
-/// The agent's settings. `doctor` has them, too.
+/// The agent's settings, as flags of `agent`, `doctor` and `config show`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct AgentSettings {
     #[command(flatten)]
@@ -40,7 +40,7 @@ pub struct AgentSettings {
         help_heading = "Feature gates"
     )]
     pub(crate) flows: Install,
-    /// Where the program attaches to the uplink
+    /// Where the eBPF program attaches to the uplink
     #[arg(
         long,
         env = "NEIGHSTEER_DATAPATH",
@@ -92,7 +92,7 @@ pub struct AgentSettings {
         value_parser = seconds(1..=3600)
     )]
     check_interval: u64,
-    /// The timeout for each database at start. The databases of a node that boots may come late
+    /// The timeout for each database at start. On a booting node the databases may start late
     #[arg(
         long,
         env = "NEIGHSTEER_STARTUP_TIMEOUT",
@@ -105,8 +105,8 @@ pub struct AgentSettings {
     /// flag hands over, and comes back if the new one ends; any other must end first. If a check fails, the exit code is 2
     #[arg(long, env = "NEIGHSTEER_WAIT_FOR_LOCK", switch())]
     pub(crate) wait_for_lock: bool,
-    /// Give a router that scans a meter of its own for ARP requests, so that other networks can still resolve new
-    /// neighbours. This writes the router's column copp, which ovnkube owns
+    /// Give a gateway router that scans for addresses its own meter for ARP requests, so that other networks can still
+    /// resolve new neighbours. This writes the router's column copp, which ovnkube owns
     #[arg(long, env = "NEIGHSTEER_SCAN_LIMIT", switch())]
     scan_limit: bool,
     /// Give no router a meter of its own, even with --scan-limit
@@ -144,7 +144,7 @@ pub struct AgentSettings {
     pub(crate) bpffs: BpffsArgs,
 }
 
-/// A port that only this machine reaches: the answers name networks and addresses of tenants.
+/// Parses `--http`. Only a loopback address is allowed, because the responses name tenants' networks and addresses.
 fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => Ok(address),
@@ -155,7 +155,7 @@ fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
     }
 }
 
-/// How bindings are mirrored.
+/// The `--mirror` flags: which followers get copies of the source's bindings, and how fast.
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
 pub struct MirrorArgs {
@@ -188,7 +188,7 @@ pub struct MirrorArgs {
         value_parser = seconds(1..=3600)
     )]
     mirror_compare_interval: u64,
-    /// The maximum number of rows in a transaction
+    /// The maximum number of MAC_Binding rows in a transaction
     #[arg(
         long,
         env = "NEIGHSTEER_MIRROR_ROWS",
@@ -208,14 +208,14 @@ pub struct MirrorArgs {
     mirror_neighbours: Option<usize>,
 }
 
-/// Where the datapath attaches.
+/// The values of `--datapath`: where the eBPF program attaches to the uplink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum HookArg {
     /// TCX, or clsact before Linux 6.6
     Tc,
-    /// Before a userspace datapath takes the frames
+    /// XDP, which sees frames before a userspace datapath of Open vSwitch takes them
     Xdp,
-    /// Count nothing
+    /// Attach no program, and count nothing
     None,
 }
 

@@ -1,4 +1,5 @@
-//! `-h`: the flags of everyday use, on two screens. `--help`, the man pages and the reference have all.
+//! Shortens `-h` to the flags of everyday use, on two screens. `--help`, the man pages and the reference have all
+//! flags.
 
 use std::ffi::OsString;
 
@@ -23,7 +24,7 @@ const COMMON_SETTINGS: [&str; 8] = [
 ];
 const MORE: &str = "--help has the other flags, the environment variables and examples.";
 
-/// Shortens the help if these arguments can print the short one. What is accepted stays the same.
+/// Hides rare flags from the help if `arguments` are empty or have `-h`. Hidden flags are still accepted.
 pub(super) fn apply(command: Command, arguments: &[OsString]) -> Command {
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         shorten(command)

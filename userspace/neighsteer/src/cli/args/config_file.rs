@@ -12,7 +12,7 @@ use clap::{Arg, Command, error::ErrorKind};
 use super::spelling;
 use crate::plain_file;
 
-/// The file that is read if no other one is named. It need not exist.
+/// The file that is read without `--config`. It need not exist.
 const DEFAULT_FILE: &str = "/etc/neighsteer/config.toml";
 const MAX_BYTES: u64 = 1 << 20;
 
@@ -20,15 +20,15 @@ const MAX_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConfigFile {
     path: PathBuf,
-    /// By the flags' names, as they would stand on the command line.
+    /// Each flag's values as command-line text, by the flag's long name.
     values: BTreeMap<String, Vec<String>>,
 }
 
 impl ConfigFile {
-    /// Reads the named file, or the default one.
+    /// Reads the file that `--config` names, or else the default file.
     ///
     /// # Errors
-    /// If it cannot be read, or has keys or values that the agent does not accept: all of them are named.
+    /// If the file cannot be read, or has keys or values that the agent does not accept. The error names all of them.
     pub(super) fn read(named: Option<&Path>, command: &Command) -> anyhow::Result<Self> {
         let path = named.unwrap_or(Path::new(DEFAULT_FILE)).to_owned();
         let text = match plain_file::read_text(&path, MAX_BYTES) {
@@ -48,7 +48,7 @@ impl ConfigFile {
         self.values.contains_key(setting).then_some(&self.path)
     }
 
-    /// Makes the file's values the defaults of the flags with their names, in all commands.
+    /// Makes each setting of the file the default of the flag with the same name, in all subcommands.
     pub(super) fn as_defaults(&self, command: Command) -> Command {
         // The rows that an observing agent keeps must not survive `cleanup`.
         let is_cleanup = command.get_name() == "cleanup";
@@ -94,7 +94,7 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
     Ok(values)
 }
 
-/// One line that does not quote the file: it may be another one, with secrets.
+/// Describes a TOML error in one line. The file is not quoted: `--config` may name a file with secrets by mistake.
 fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let before = error.span().and_then(|span| text.get(..span.start));
     let before = before.unwrap_or_default();
@@ -106,19 +106,21 @@ fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
     )
 }
 
-/// The flag that a key stands for, and its values.
+/// Checks one key of the file, and returns its flag's long name and its values as command-line text.
 fn setting<'a>(
     key: &str,
     value: &toml::Value,
     agent: &'a Command,
 ) -> Result<(&'a str, Vec<String>), String> {
-    let flags = agent.get_arguments().filter(|it| it.get_id() != "dry_run");
+    let flags = agent
+        .get_arguments()
+        .filter(|flag| flag.get_id() != "dry_run");
     let names: Vec<&str> = flags.filter_map(Arg::get_long).collect();
     let written = key.to_ascii_lowercase().replace('_', "-");
     let other = spelling::other(&written);
     let name = names
         .iter()
-        .find(|it| **it == written || Some(**it) == other.as_deref());
+        .find(|name| **name == written || Some(**name) == other.as_deref());
     let name = *name.ok_or_else(|| match value {
         toml::Value::Table(_) => {
             format!("[{key}] is a table, but settings must be at the top level")
@@ -145,7 +147,7 @@ fn setting<'a>(
     let given = texts.iter().map(|text| format!("--{name}={text}"));
     let line = ["agent".to_owned()].into_iter().chain(given);
     match agent.clone().try_get_matches_from(line) {
-        // The flag that it requires may be on the command line.
+        // A flag that this one requires may be on the command line.
         Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => {
             Err(in_one_line(&error))
         }
@@ -153,7 +155,7 @@ fn setting<'a>(
     }
 }
 
-/// The first paragraph of clap's message.
+/// The first paragraph of a clap error, joined into one line.
 pub(super) fn in_one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let lines = text

@@ -1,4 +1,4 @@
-//! The flags that say where databases, switch and state are.
+//! The flags with the addresses of the databases, of ovs-vswitchd and of the agent's state directory.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,12 +10,12 @@ use crate::{
     ovsdb::{Remote, TlsFiles},
 };
 
-/// One value of a flag. clap takes a type that is called `Vec` for a flag that is repeated.
+/// A list that is one value of a flag. clap would make a flag repeatable if its type were spelt `Vec`.
 type List<T> = Vec<T>;
 
-/// Where the databases and the switch are.
+/// The flags for connecting to the three databases and to ovs-vswitchd.
 #[derive(Clone, Debug, clap::Args)]
-#[command(next_help_heading = "Where things are")]
+#[command(next_help_heading = "Connections")]
 pub struct ConnectionArgs {
     /// The Open_vSwitch database: `unix:<path>`, `tcp:<host>:<port>` or `ssl:<host>:<port>`. Separate the
     /// members of a cluster by commas
@@ -61,7 +61,8 @@ pub struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
-    /// The connection; `startup_timeout` is what the agent gives a database at start.
+    /// Checks the flags and builds the connection settings. `startup_timeout` is how long each database may take to
+    /// answer at start.
     pub(crate) fn parse(&self, startup_timeout: Duration) -> anyhow::Result<Connection> {
         let tls = match (&self.private_key, &self.certificate, &self.ca_cert) {
             (Some(private_key), Some(certificate), Some(ca_cert)) => Some(TlsFiles {
@@ -74,7 +75,7 @@ impl ConnectionArgs {
         };
         let southbound = self.ovn_sb.iter().flatten();
         let mut remotes = self.ovs_db.iter().chain(&self.ovn_nb).chain(southbound);
-        if let Some(remote) = remotes.find(|it| it.is_tls() && tls.is_none()) {
+        if let Some(remote) = remotes.find(|remote| remote.is_tls() && tls.is_none()) {
             bail!("{remote} needs --private-key, --certificate and --ca-cert");
         }
         Ok(Connection {
@@ -89,7 +90,7 @@ impl ConnectionArgs {
     }
 }
 
-/// Where the agent's state is.
+/// The flag `--state-dir`, by which commands also find the running agent.
 #[derive(Clone, Debug, clap::Args)]
 pub struct StateArgs {
     /// The agent's directory for its state file, lock and control socket

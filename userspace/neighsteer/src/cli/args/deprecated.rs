@@ -9,32 +9,33 @@ use clap::{
 use crate::statics::Strategy;
 
 /// A flag that has no effect any more.
-struct Ignored {
+struct IgnoredFlag {
     long: &'static str,
     variable: &'static str,
     commands: &'static [&'static str],
+    /// What applies instead of the flag, for the warning.
     instead: &'static str,
 }
 
-/// The commands that have the agent's settings.
+/// The commands that have the agent's settings. `show` is `config show`.
 const AGENT: &[&str] = &["agent", "doctor", "show"];
 const STEERING: &[&str] = &["agent", "doctor", "show", "flows"];
 const BY_HEADERS: &str = "frames are always steered by their headers";
 
-const IGNORED: [Ignored; 3] = [
-    Ignored {
+const IGNORED: [IgnoredFlag; 3] = [
+    IgnoredFlag {
         long: "match",
         variable: "NEIGHSTEER_MATCH",
         commands: STEERING,
         instead: BY_HEADERS,
     },
-    Ignored {
+    IgnoredFlag {
         long: "steering-mark",
         variable: "NEIGHSTEER_STEERING_MARK",
         commands: STEERING,
         instead: BY_HEADERS,
     },
-    Ignored {
+    IgnoredFlag {
         long: "mirror-first-rows",
         variable: "NEIGHSTEER_MIRROR_FIRST_ROWS",
         commands: AGENT,
@@ -42,21 +43,26 @@ const IGNORED: [Ignored; 3] = [
     },
 ];
 
-/// Former values of `--node-bindings`, and the nearest ones of today.
+/// Former values of `--node-bindings`, each with the present value that it is read as.
 const NODE_BINDINGS: [(&str, Strategy); 2] =
     [("auto", Strategy::Static), ("dynamic", Strategy::Asked)];
 
-/// Adds the flags to the commands that had them.
+/// Adds the ignored flags, hidden, to the commands that had them.
 pub(super) fn add_flags(command: Command) -> Command {
     let flags = IGNORED
         .iter()
-        .filter(|it| it.commands.contains(&command.get_name()));
-    let flags = flags.map(|it| Arg::new(it.long).long(it.long).env(it.variable).hide(true));
+        .filter(|flag| flag.commands.contains(&command.get_name()));
+    let flags = flags.map(|flag| {
+        Arg::new(flag.long)
+            .long(flag.long)
+            .env(flag.variable)
+            .hide(true)
+    });
     let flags: Vec<Arg> = flags.collect();
     command.args(flags).mut_subcommands(add_flags)
 }
 
-/// Reads `--node-bindings`.
+/// The parser of `--node-bindings`, which also accepts the former values.
 pub(super) fn node_bindings() -> impl TypedValueParser<Value = Strategy> {
     let present = [("static", Strategy::Static), ("asked", Strategy::Asked)];
     let former = NODE_BINDINGS.map(|(name, _)| PossibleValue::new(name).hide(true));
@@ -67,7 +73,7 @@ pub(super) fn node_bindings() -> impl TypedValueParser<Value = Strategy> {
     PossibleValuesParser::new(names).try_map(move |given| {
         let mut all = present.into_iter().chain(NODE_BINDINGS);
         all.find(|(name, _)| *name == given)
-            .map(|(_, it)| it)
+            .map(|(_, strategy)| strategy)
             .ok_or("expected static or asked")
     })
 }
@@ -78,17 +84,17 @@ pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
         return warnings(matches);
     }
     let value = |id| matches.try_get_raw(id).ok()??.next();
-    let used = IGNORED.iter().filter(|it| value(it.long).is_some());
-    let ignored = used.map(|it| {
-        let name = match matches.value_source(it.long) {
-            Some(ValueSource::EnvVariable) => it.variable.to_owned(),
-            _ => format!("--{}", it.long),
+    let used = IGNORED.iter().filter(|flag| value(flag.long).is_some());
+    let ignored = used.map(|flag| {
+        let name = match matches.value_source(flag.long) {
+            Some(ValueSource::EnvVariable) => flag.variable.to_owned(),
+            _ => format!("--{}", flag.long),
         };
-        format!("{name} is deprecated and has no effect: {}", it.instead)
+        format!("{name} is deprecated and has no effect: {}", flag.instead)
     });
     let replaced = NODE_BINDINGS
         .iter()
-        .filter(|(name, _)| value("node_bindings").is_some_and(|it| it == *name));
+        .filter(|(name, _)| value("node_bindings").is_some_and(|given| given == *name));
     let replaced = replaced
         .map(|(name, now)| format!("--node-bindings {name} is deprecated and is taken as {now}"));
     ignored.chain(replaced).collect()

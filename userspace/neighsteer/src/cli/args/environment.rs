@@ -10,8 +10,8 @@ use clap::{
 use super::spelling;
 
 const PREFIX: &str = "NEIGHSTEER_";
-/// How the variables of the build, the lab and the tests go on after the prefix.
-const OF_DEVELOPMENT: [&str; 8] = [
+/// The variables of the build, the lab and the tests, without the prefix. They cause no warning.
+const DEVELOPMENT_VARIABLES: [&str; 8] = [
     "BIN",
     "BPF_OBJECT",
     "LAB_",
@@ -22,9 +22,9 @@ const OF_DEVELOPMENT: [&str; 8] = [
     "VM",
 ];
 
-/// Has each flag read its variable in either spelling. An empty variable counts as not set.
+/// Makes each flag read its variable with either spelling of "neighbor". An empty variable counts as not set.
 pub(super) fn apply(command: Command) -> Command {
-    let is_set = |name: &String| env::var_os(name).is_some_and(|it| !it.is_empty());
+    let is_set = |name: &String| env::var_os(name).is_some_and(|value| !value.is_empty());
     let flag = |flag: Arg| {
         let Some(name) = name(&flag) else { return flag };
         match names(name).find(is_set) {
@@ -49,7 +49,8 @@ fn flags(command: &Command) -> Vec<&Arg> {
     command.get_arguments().chain(below).collect()
 }
 
-/// A warning for each variable with our prefix that no command reads, or that has a Windows line end. No warning has a variable's value.
+/// A warning for each `NEIGHSTEER_` variable that no command reads, or that ends with a carriage return. Values are
+/// never quoted.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
     let known = flags(command).into_iter().filter_map(name).flat_map(names);
     let known: BTreeSet<String> = known.collect();
@@ -62,30 +63,32 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
         .iter()
         .filter_map(|name| name.strip_suffix("SERVICE_HOST"))
         .collect();
-    let is_of_others = |name: &str| {
+    let is_foreign = |name: &str| {
         let has = |prefix: &str, rests: &[&str]| {
             name.strip_prefix(prefix)
-                .is_some_and(|rest| rests.iter().any(|it| rest.starts_with(it)))
+                .is_some_and(|rest| rests.iter().any(|start| rest.starts_with(start)))
         };
         let rest = name.strip_prefix(PREFIX).unwrap_or_default();
-        let is_named = |it: &str| {
-            rest.strip_prefix(it)
-                .is_some_and(|end| it.ends_with('_') || end.is_empty() || end.starts_with('_'))
+        let is_named = |known: &str| {
+            rest.strip_prefix(known)
+                .is_some_and(|end| known.ends_with('_') || end.is_empty() || end.starts_with('_'))
         };
-        OF_DEVELOPMENT.into_iter().any(is_named)
-            || services.iter().any(|it| has(it, &["SERVICE_", "PORT"]))
+        DEVELOPMENT_VARIABLES.into_iter().any(is_named)
+            || services
+                .iter()
+                .any(|service| has(service, &["SERVICE_", "PORT"]))
     };
     let warning = |name: &String| {
         let suggestion =
             spelling::suggestion(&name.to_ascii_uppercase(), known.iter().map(String::as_str));
         format!("the environment variable {name} is unknown and ignored{suggestion}")
     };
-    let has_cr = |name: &&String| env::var(name).is_ok_and(|it| it.ends_with('\r'));
+    let has_cr = |name: &&String| env::var(name).is_ok_and(|value| value.ends_with('\r'));
     let with_cr = set
         .intersection(&known)
         .filter(has_cr)
         .map(|name| carriage_return(name));
-    let unknown = set.difference(&known).filter(|name| !is_of_others(name));
+    let unknown = set.difference(&known).filter(|name| !is_foreign(name));
     unknown.map(warning).chain(with_cr).collect()
 }
 
@@ -96,7 +99,7 @@ pub(super) fn carriage_return(name: &str) -> String {
     )
 }
 
-/// The variable whose value clap has refused, if the error is about one.
+/// The name of the environment variable whose value caused a clap error; `None` if no variable did.
 pub(super) fn refused<'a>(
     error: &clap::Error,
     command: &'a Command,
@@ -107,15 +110,15 @@ pub(super) fn refused<'a>(
     };
     let long = flag.split([' ', '[']).next()?;
     let is_given = |long: String| {
-        let mut arguments = arguments.iter().map(|it| it.to_string_lossy());
-        arguments.any(|it| it.split('=').next() == Some(&long))
+        let mut arguments = arguments.iter().map(|argument| argument.to_string_lossy());
+        arguments.any(|argument| argument.split('=').next() == Some(&long))
     };
     if names(long).any(is_given) {
         return None;
     }
     let flags = flags(command)
         .into_iter()
-        .filter(|it| it.get_long() == long.strip_prefix("--"));
+        .filter(|flag| flag.get_long() == long.strip_prefix("--"));
     flags
         .filter_map(name)
         .find(|name| env::var_os(name).is_some())

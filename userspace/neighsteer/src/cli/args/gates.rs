@@ -12,12 +12,13 @@ const STEER: &str = "steer";
 const SEGMENTATION: &str = "enable_network_segmentation";
 const STEERING: &str = "disable_udn_arp_ndp_flood";
 
-/// The gates, after `--steer` has been applied. clap's derive cannot make it, since it needs each value's source.
+/// The two feature gates, after `--steer` has been applied. clap's traits are implemented by hand, because the result
+/// depends on each value's source.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GateArgs {
     segmentation: bool,
     steering: bool,
-    /// `--node-bindings`, if that is not set.
+    /// The default of `--node-bindings`.
     pub(crate) node_bindings: Strategy,
 }
 
@@ -27,14 +28,16 @@ impl GateArgs {
     }
 }
 
-/// The value that `--steer` gives the flag with this ID. A gate keeps its own if that has a source that goes first.
+/// The value that `--steer` gives the gate flag `id`; `None` if `id` is no gate, or is itself set by a source of higher
+/// precedence (command line, environment, file).
 pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     let steers = *matches.get_one::<bool>(STEER)?;
     let is_gate = id == STEERING || (steers && id == SEGMENTATION);
     (is_gate && matches.value_source(STEER) >= matches.value_source(id)).then_some(steers)
 }
 
-/// The default of `--node-bindings` is the chart's. Released settings, which have no `steer`, keep their static rows.
+/// The default of `--node-bindings`: the Helm chart's `asked` if `--steer` is set. Otherwise `static`, as in the
+/// releases before `--steer`.
 pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {
     if matches.contains_id(STEER) {
         Strategy::Asked

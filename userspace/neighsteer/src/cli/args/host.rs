@@ -1,4 +1,4 @@
-//! The flags that say what kind of node this is.
+//! `--mode` and the flags for DPUs.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -9,7 +9,7 @@ use crate::{
     representor::{HostRepresentor, is_interface_name},
 };
 
-/// What kind of node this is.
+/// The flags that say whether this machine is a full node, a DPU or the host of a DPU.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Kind of node")]
 pub struct HostArgs {
@@ -47,7 +47,7 @@ pub struct HostArgs {
 }
 
 impl HostArgs {
-    /// The configuration.
+    /// Checks the flags against `--mode`, and builds the host's settings.
     ///
     /// # Errors
     /// If a flag belongs to another mode: `--mode` may have been forgotten.
@@ -71,9 +71,10 @@ impl HostArgs {
 }
 
 fn interface(text: &str) -> Result<Arc<str>, &'static str> {
-    match is_interface_name(text) {
-        true => Ok(text.into()),
-        false => Err("not a valid interface name"),
+    if is_interface_name(text) {
+        Ok(text.into())
+    } else {
+        Err("not a valid interface name")
     }
 }
 
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_mode_is_for_is_refused() {
+    fn a_flag_of_another_mode_is_refused() {
         for (arguments, named) in [
             ("--host-representor pf0hpf", "--mode dpu,"),
             ("--mode dpu-host --host-representor pf0hpf", "--mode dpu,"),

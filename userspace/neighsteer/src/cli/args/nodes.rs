@@ -1,4 +1,4 @@
-//! The flags about the cluster's nodes, and what is known of these.
+//! The flags about the cluster's other nodes and their static bindings.
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 
@@ -23,7 +23,7 @@ use crate::{
     topology::{BridgeGroup, Prefix},
 };
 
-/// What is known of nodes.
+/// The flags for reading Node objects and for static bindings of node IPs.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Node IPs")]
 pub struct NodeArgs {
@@ -55,7 +55,7 @@ pub struct NodeArgs {
         env = "NEIGHSTEER_NODE_BINDINGS"
     )]
     node_bindings: Option<Strategy>,
-    /// The maximum number of static bindings on an OVN before 25.03. If more are needed it gets none, as with
+    /// The maximum number of static bindings on an OVN before 25.03. If more are needed, none are written, as with
     /// --node-bindings asked
     #[arg(
         long,
@@ -110,7 +110,7 @@ impl NodeArgs {
     }
 }
 
-/// Reads the nodes once, with warnings about what was skipped.
+/// Reads the Node and UplinkState objects once. Also returns a warning for each object that was skipped.
 pub(crate) async fn inventory(
     source: SourceConfig,
 ) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {
@@ -130,19 +130,19 @@ pub(crate) async fn inventory(
     anyhow::bail!("no node is known from {}: {error}", status.source)
 }
 
-/// What the running agent does not mirror; nothing without an agent.
+/// The addresses and followers that the running agent leaves out of mirroring. Empty if no agent answers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NotMirrored {
-    /// By bridge.
+    /// The node IPs of each bridge.
     nodes: BTreeMap<Arc<str>, NodeIps>,
-    /// By bridge.
+    /// The mirror's status of each bridge.
     mirrors: BTreeMap<String, mirror::Status>,
 }
 
 impl NotMirrored {
-    /// Asks the agent.
-    pub(crate) async fn ask(state: &StateArgs) -> Self {
-        let log = |error: &ControlError| tracing::debug!(%error, "the agent does not say what it mirrors");
+    /// Queries the running agent.
+    pub(crate) async fn query(state: &StateArgs) -> Self {
+        let log = |error: &ControlError| tracing::debug!(%error, "cannot query the agent for what it mirrors");
         let nodes = request_as(&state.state_dir, Command::Nodes).await;
         let status = request_as::<AgentStatus>(&state.state_dir, Command::Status).await;
         Self::of(
@@ -151,26 +151,29 @@ impl NotMirrored {
         )
     }
 
-    /// Takes the agent's answers.
+    /// Builds the value from the agent's answers to `Nodes` and `Status`.
     pub(crate) fn of(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
         let mirrors = status.mirror;
         Self { nodes, mirrors }
     }
 
-    /// A group as the agent mirrors it; `others` are further addresses that it leaves alone.
+    /// A bridge's routers as the agent mirrors them. `others` are further addresses that are not mirrored
+    /// (`--node-address`).
     pub(crate) fn members(&self, group: &BridgeGroup, others: &[IpAddr]) -> GroupMembers {
         let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
         known.not_mirrored.extend(others);
         let mirror = self.mirrors.get(&*group.bridge);
         GroupMembers {
             nodes: Arc::new(known.asked),
-            recipients: mirror.map(|it| it.recipients).unwrap_or_default(),
+            recipients: mirror.map(|mirror| mirror.recipients).unwrap_or_default(),
             ..GroupMembers::of(group, Arc::new(known.not_mirrored))
         }
     }
 
     /// How many neighbours of a bridge are not mirrored because there are too many.
     pub(crate) fn waiting(&self, bridge: &str) -> u64 {
-        self.mirrors.get(bridge).map_or(0, |it| it.left_out as u64)
+        self.mirrors
+            .get(bridge)
+            .map_or(0, |mirror| mirror.left_out as u64)
     }
 }

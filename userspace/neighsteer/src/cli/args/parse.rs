@@ -1,4 +1,5 @@
-//! Merges the three sources of a value. The command line overrides the environment, and that the configuration file.
+//! Merges the three sources of a setting. The command line overrides the environment, which overrides the configuration
+//! file.
 
 use std::{env, ffi::OsString, path::PathBuf};
 
@@ -12,16 +13,15 @@ use super::{
 };
 use crate::agent::chain;
 
-/// What this process was given.
+/// This process' settings, merged from the command line, the environment and the configuration file.
 #[derive(Debug)]
 pub(crate) struct Parsed {
-    /// The values, from whichever source.
+    /// The value of each flag, from whichever source.
     pub(crate) matches: ArgMatches,
-    /// The commands and flags that were matched.
+    /// The definition of all commands and flags, with the file's values as defaults.
     pub(crate) command: Command,
-    /// The configuration file.
     pub(crate) file: ConfigFile,
-    /// What was ignored or replaced.
+    /// Warnings about unknown variables, deprecated flags and an ignored configuration file.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -58,7 +58,9 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let matches =
         matches.map_err(
             |error| match environment::refused(&error, &command, &arguments) {
-                Some(variable) if std::env::var(variable).is_ok_and(|it| it.ends_with('\r')) => {
+                Some(variable)
+                    if std::env::var(variable).is_ok_and(|value| value.ends_with('\r')) =>
+                {
                     anyhow!("{}", environment::carriage_return(variable))
                 }
                 Some(variable) => anyhow!(

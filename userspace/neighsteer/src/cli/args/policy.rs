@@ -1,4 +1,4 @@
-//! Flags of the datapath that several commands have.
+//! The eBPF program's flags that several commands share: the classifier's policy, `--validate`, `--tag` and `--bpffs`.
 
 use std::{net::IpAddr, path::PathBuf};
 
@@ -7,7 +7,7 @@ use neighsteer_common::{Decision, Policy, Validate};
 
 use crate::ids::Mac;
 
-/// What the classifier decides by.
+/// The flags that describe the bridge to the classifier: its MAC, VLAN and IP addresses.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct PolicyArgs {
     /// The MAC address that the gateway routers share with the bridge. Without it frames are classified by
@@ -22,14 +22,14 @@ pub struct PolicyArgs {
         value_parser = clap::value_parser!(u16).range(1..=4094)
     )]
     pub vlan: Option<u16>,
-    /// An address of this node on the bridge's network: one of IPv4, two of IPv6. ARP and NDP that announce
-    /// it from another MAC address are noted. Repeatable
+    /// An address of this node on the bridge's network: at most one IPv4 and two IPv6 addresses. ARP and NDP frames
+    /// that claim it for another MAC get a note. Repeatable
     #[arg(long, value_name = "IP", requires = "bridge_mac")]
     pub own_address: Vec<IpAddr>,
 }
 
 impl PolicyArgs {
-    /// The policy that the flags give, if any.
+    /// The classifier's policy; `None` without `--bridge-mac`.
     #[must_use]
     pub fn policy(&self) -> Option<Policy> {
         self.bridge_mac.map(|mac| Policy {
@@ -43,15 +43,15 @@ impl PolicyArgs {
 fn parse_bridge_mac(text: &str) -> Result<Mac, String> {
     let mac: Mac = text.parse().map_err(|error| format!("{error}"))?;
     if mac.is_multicast() || mac.is_zero() {
-        return Err("the MAC of a bridge is a unicast address".to_owned());
+        return Err("the MAC of a bridge must be a unicast address".to_owned());
     }
     Ok(mac)
 }
 
-/// Reads `--validate`.
+/// The parser of `--validate`.
 pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
-    let values = Validate::ALL.map(|it| {
-        PossibleValue::new(it.name()).help(match it {
+    let values = Validate::ALL.map(|action| {
+        PossibleValue::new(action.name()).help(match action {
             Validate::Off => "Pass it, and count no failed check",
             Validate::Count => "Pass it, and count each failed check",
             Validate::Drop => "Drop it, and count each failed check",
@@ -59,11 +59,12 @@ pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
     });
     PossibleValuesParser::new(values).try_map(|name| {
         let mut all = Validate::ALL.into_iter();
-        all.find(|it| it.name() == name).ok_or("no such action")
+        all.find(|action| action.name() == name)
+            .ok_or("no such action")
     })
 }
 
-/// Reads the number of `--tag`: decimal, or hexadecimal after `0x`.
+/// Parses the number of `--tag`: decimal, or hexadecimal after `0x`.
 pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
     let parsed = match text.strip_prefix("0x") {
         Some(digits) => u32::from_str_radix(digits, 16),
@@ -72,13 +73,14 @@ pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
     let tag = parsed.map_err(|error| format!("not a 32-bit number, decimal or 0x…: {error}"))?;
     let last = Decision::ALL.iter().map(|decision| *decision as u32).max();
     let max = u32::MAX - last.unwrap_or_default();
-    match tag <= max {
-        true => Ok(tag),
-        false => Err(format!("more than {max:#x}: the decision is added to it")),
+    if tag <= max {
+        Ok(tag)
+    } else {
+        Err(format!("more than {max:#x}: the decision is added to it"))
     }
 }
 
-/// Where the pins are.
+/// The flag `--bpffs`: where the eBPF programs and maps are pinned.
 #[derive(Clone, Debug, clap::Args)]
 pub struct BpffsArgs {
     /// The BPF file system. It is mounted if it is missing

@@ -15,7 +15,7 @@ pub(super) fn add_aliases(command: Command) -> Command {
         .mut_subcommands(add_aliases)
 }
 
-/// The name with the other spelling of "neighbor", if it has that word.
+/// Swaps "neighbor" and "neighbour" in a name; `None` if the name has neither.
 pub(super) fn other(name: &str) -> Option<String> {
     let spellings = [("neighbor", "neighbour"), ("NEIGHBOR", "NEIGHBOUR")];
     let mut both_ways = spellings
@@ -25,7 +25,7 @@ pub(super) fn other(name: &str) -> Option<String> {
     Some(name.replace(from, to))
 }
 
-/// "(did you mean …?)" after a space, if one of the known names is close to a mistyped one.
+/// Returns " (did you mean …?)" with the known name that is closest to a mistyped one, or "" if none is close.
 pub(super) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let distances = known
         .into_iter()

@@ -1,13 +1,13 @@
-//! Booleans and durations, which read the same in a flag, a variable and the configuration file.
+//! Parsers of booleans and durations, for flags, variables and the configuration file alike.
 
 use std::{ops::RangeInclusive, time::Duration};
 
 use clap::{Arg, ArgAction, builder::TypedValueParser};
 use jiff::SignedDuration;
 
-/// For `#[arg]`, which calls methods of a flag.
+/// Adds `switch()` to clap's `Arg`, for use in `#[arg(…)]`.
 pub(crate) trait Switch {
-    /// A boolean as OVN-Kubernetes reads it: `--flag`, `--flag=true` or `--flag=false`.
+    /// Makes the flag a boolean as OVN-Kubernetes has them: `--flag`, `--flag=true` or `--flag=false`.
     fn switch(self) -> Self;
 }
 
@@ -31,12 +31,12 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// A duration in whole seconds: `90`, `90s` or `1m30s`.
+/// A parser of durations in whole seconds within `range`: `90`, `90s` or `1m30s`.
 pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
     move |text: &str| duration(text, Duration::from_secs(1), "seconds", &range)
 }
 
-/// A duration in whole milliseconds: `1500`, `1500ms` or `1.5s`.
+/// A parser of durations in whole milliseconds within `range`: `1500`, `1500ms` or `1.5s`.
 pub(crate) fn milliseconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
     move |text: &str| duration(text, Duration::from_millis(1), "milliseconds", &range)
 }
@@ -105,6 +105,10 @@ mod tests {
         ] {
             assert_eq!(texts.map(boolean), [Ok(value); 4]);
         }
-        assert!(["", "2", "ture"].into_iter().all(|it| boolean(it).is_err()));
+        assert!(
+            ["", "2", "ture"]
+                .into_iter()
+                .all(|text| boolean(text).is_err())
+        );
     }
 }

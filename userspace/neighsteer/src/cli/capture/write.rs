@@ -7,17 +7,17 @@ const INTERFACE: u32 = 1;
 const ENHANCED_PACKET: u32 = 6;
 const END_OF_OPTIONS: u16 = 0;
 const COMMENT: u16 = 1;
-/// Whether the frame was received (1) or sent (2).
+/// The option `epb_flags`, which says whether a frame was received (1) or sent (2).
 const FLAGS: u16 = 2;
 /// LINKTYPE_ETHERNET.
 const ETHERNET: u16 = 1;
 
-/// A file that is being written, in the byte order of little-endian machines.
+/// A writer of a little-endian pcapng file.
 #[derive(Debug)]
 pub(crate) struct Pcapng<W>(W);
 
 impl<W: Write> Pcapng<W> {
-    /// Begins the section.
+    /// Writes the section header and the description of the one interface.
     pub(crate) fn new(writer: W) -> io::Result<Self> {
         let mut file = Self(writer);
         // Byte-order magic, version 1.0, and a length that is not known.
@@ -32,7 +32,8 @@ impl<W: Write> Pcapng<W> {
         Ok(file)
     }
 
-    /// Adds a frame that came `at_ms` after the epoch, with its length on the wire and a comment.
+    /// Writes a frame with a comment. `at_ms` counts from the Unix epoch, and `length` is the length on the wire in
+    /// bytes.
     pub(crate) fn frame(
         &mut self,
         at_ms: u64,
@@ -69,7 +70,7 @@ impl<W: Write> Pcapng<W> {
     }
 }
 
-/// Adds an option, with as much of its value as an option holds.
+/// Appends an option to a block's body. A value is truncated at 65,535 bytes.
 fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
     let length = u16::try_from(value.len()).unwrap_or(u16::MAX);
     body.extend([code, length].into_iter().flat_map(u16::to_le_bytes));
@@ -77,7 +78,7 @@ fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
     pad(body);
 }
 
-/// Fills up to a multiple of four bytes.
+/// Pads a block's body with zeros to a multiple of four bytes.
 fn pad(body: &mut Vec<u8>) {
     body.resize(body.len().next_multiple_of(4), 0);
 }

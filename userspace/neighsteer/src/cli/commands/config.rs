@@ -14,7 +14,7 @@ use crate::{
     statics::Strategy,
 };
 
-/// `neighsteer config`.
+/// The arguments of `neighsteer config`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,9 +31,9 @@ enum Verb {
     Show(Box<AgentSettings>),
 }
 
-/// A setting, and where it comes from.
+/// One setting of the agent, with its value and the source of that value.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Shown {
+pub(super) struct Setting {
     name: String,
     value: Option<String>,
     from: String,
@@ -52,17 +52,17 @@ pub(crate) fn show(
     settings.config()?;
     let shown = all(parsed, &parsed.matches)?;
     output.report(&shown, |output| {
-        let rows = shown.iter().map(|it| {
-            let value = it.value.as_deref().unwrap_or("-");
-            [it.name.clone(), value.to_owned(), it.from.clone()]
+        let rows = shown.iter().map(|setting| {
+            let value = setting.value.as_deref().unwrap_or("-");
+            [setting.name.clone(), value.to_owned(), setting.from.clone()]
         });
         output.table("setting|value|from", rows, [])
     })?;
     Ok(())
 }
 
-/// What `neighsteer config show` prints without flags.
-pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Shown>> {
+/// The settings that `neighsteer config show` prints without flags: from the environment and the configuration file.
+pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Setting>> {
     let arguments = ["neighsteer", "config", "show"];
     all(
         parsed,
@@ -70,7 +70,7 @@ pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Shown>> {
     )
 }
 
-fn all(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Shown>> {
+fn all(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Setting>> {
     let given = matches.subcommand_matches("config");
     let given = given.and_then(|matches| matches.subcommand_matches("show"));
     let given = given.context("there is nothing to show")?;
@@ -80,7 +80,7 @@ fn all(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Shown>> {
     Ok(shown.collect())
 }
 
-fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Shown> {
+fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setting> {
     let (id, name) = (arg.get_id().as_str(), arg.get_long()?);
     if arg.is_hide_set() || ["config", "dry_run", "help", "log", "output", "version"].contains(&id)
     {
@@ -88,14 +88,14 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Shown
     }
     let values = given.try_get_raw(id).ok()?;
     if let Some(is_on) = gates::set_by_steer(given, id) {
-        return Some(Shown {
+        return Some(Setting {
             name: name.to_owned(),
             value: Some(is_on.to_string()),
             from: "steer".to_owned(),
         });
     }
-    let values = values.map(|it| Vec::from_iter(it.map(OsStr::to_string_lossy)).join(","));
-    // As the agent takes it, for values that can be written in several ways.
+    let values = values.map(|values| Vec::from_iter(values.map(OsStr::to_string_lossy)).join(","));
+    // Values with several spellings are shown as parsed.
     let value = typed::<bool>(given, id)
         .or_else(|| typed::<u64>(given, id))
         .or_else(|| typed::<Strategy>(given, id))
@@ -111,9 +111,9 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Shown
         }
         _ => file
             .source_of(name)
-            .map_or("default".to_owned(), |it| it.display().to_string()),
+            .map_or("default".to_owned(), |path| path.display().to_string()),
     };
-    Some(Shown {
+    Some(Setting {
         name: name.to_owned(),
         value,
         from,

@@ -73,7 +73,7 @@ Examples:
 pub struct StatsArgs {
     /// Only this interface [default: every interface that has pins]
     pub interface: Option<String>,
-    /// Where the pins are
+    /// Where the eBPF programs and maps are pinned
     #[command(flatten)]
     pub bpffs: BpffsArgs,
 }
@@ -115,14 +115,17 @@ pub(crate) fn detach(args: &DetachArgs, output: &mut Output<'_>) -> anyhow::Resu
     let interface = &args.interface;
     let detached = datapath::detach(interface, &args.bpffs.bpffs)?;
     let report = serde_json::json!({ "interface": interface, "detached": detached });
-    output.report(&report, |output| match detached {
-        true => writeln!(output, "detached from {interface}"),
-        false => writeln!(output, "nothing was attached to {interface}"),
+    output.report(&report, |output| {
+        if detached {
+            writeln!(output, "detached from {interface}")
+        } else {
+            writeln!(output, "nothing was attached to {interface}")
+        }
     })?;
     Ok(Finding::Clean)
 }
 
-/// An attachment with what it counted.
+/// The output of `stats` for one interface: its eBPF program and that program's counters.
 #[derive(Serialize)]
 struct Stats {
     #[serde(flatten)]
@@ -134,8 +137,8 @@ struct Stats {
 /// Prints the counters: a table, or a JSON array with an object for each interface.
 ///
 /// # Errors
-/// If nothing is attached to the named interface, the counters of an interface cannot be read (those of
-/// the others are printed before), or the output cannot be written.
+/// If nothing is attached to the named interface, if the output cannot be written, or if an interface's counters cannot
+/// be read. The other interfaces are still printed then.
 pub fn stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let bpffs = &args.bpffs.bpffs;
     let mut attachments = datapath::attachments(bpffs)?;
@@ -185,7 +188,8 @@ fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, datapath::D
     })
 }
 
-/// The interfaces that have a program of another version, and where its pins are. Its maps cannot be read.
+/// Each interface whose eBPF program another version of neighsteer attached, with the path of its pins. This version
+/// cannot read these maps.
 pub(crate) fn of_other_versions(bpffs: &Path) -> anyhow::Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     for interface in pins::interfaces_of_every_version(bpffs)? {
@@ -231,9 +235,10 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         return Ok(());
     }
     let rows = failed.iter().map(|counter| {
-        let verdict = match counter.invalid {
-            true => "invalid",
-            false => "suspicious",
+        let verdict = if counter.invalid {
+            "invalid"
+        } else {
+            "suspicious"
         };
         let check = counter.check.to_string();
         [check, verdict.to_owned(), counter.packets.to_string()]
@@ -242,13 +247,13 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
     writeln!(output, "invalid frames dropped: {dropped}")
 }
 
-/// How long ago, of two instants in ms.
+/// Formats the time between two instants in ms as `5 s ago`, `3 min ago` and so on.
 pub(crate) fn age_ms(now_ms: i64, then_ms: i64) -> String {
     let ms = u64::try_from(now_ms.saturating_sub(then_ms)).unwrap_or(0);
     age(ms.saturating_mul(1_000_000), 0)
 }
 
-/// How long ago, in the largest unit that gives two or more.
+/// Formats the time between two instants in ns, in the largest unit of which it has at least two.
 fn age(now_ns: u64, then_ns: u64) -> String {
     let seconds = Duration::from_nanos(now_ns.saturating_sub(then_ns)).as_secs();
     match seconds {
@@ -329,7 +334,10 @@ mod tests {
             ["fd00::3", "fd00::4"].map(|address| address.parse().unwrap()),
         );
         assert_eq!(policy.node_addresses, expected);
-        assert!(parse(&["--own-address=172.18.0.3"]).is_err(), "whose?");
+        assert!(
+            parse(&["--own-address=172.18.0.3"]).is_err(),
+            "needs --bridge-mac"
+        );
     }
 
     #[test]

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use tokio::time::timeout;
 
-use super::{bindings::follow::dismissed, classify::addresses::Addresses};
+use super::classify::addresses::Addresses;
 use crate::{
     agent::{
         api::socket::{Command, request_as},
@@ -17,10 +17,11 @@ use crate::{
         capture::write::Pcapng,
         client::answer::Answer,
         output::{Finding, Output, terminal::say},
+        signals,
     },
 };
 
-/// How often the agent is polled. It collects the frames every two seconds.
+/// How often the agent is polled. The agent collects new frames every two seconds.
 const POLL: Duration = Duration::from_secs(1);
 
 /// The flags of `neighsteer events`.
@@ -34,7 +35,7 @@ Examples:
   neighsteer events --recent
   neighsteer events --write segment.pcapng          for Wireshark and tcpdump")]
 pub(crate) struct EventsArgs {
-    /// Only those that the agent has kept; do not wait for more
+    /// Print only the events that the agent has kept, and do not wait for more
     #[arg(long)]
     recent: bool,
     /// Also write the frames to this pcapng file, each with its verdict as a comment
@@ -44,14 +45,14 @@ pub(crate) struct EventsArgs {
     state: StateArgs,
 }
 
-/// Prints frames until SIGTERM, SIGINT or the end of the reader.
+/// Prints events until SIGTERM or SIGINT, or until standard output is closed.
 pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let create = |path: &PathBuf| {
         let file = File::create(path).and_then(|file| Pcapng::new(BufWriter::new(file)));
         file.with_context(|| format!("cannot write {}", path.display()))
     };
     let mut file = args.write.as_ref().map(create).transpose()?;
-    let mut dismissed = pin!(dismissed()?);
+    let mut stop = pin!(signals::ended_or_stdout_closed()?);
     let mut last = 0;
     loop {
         let events: Vec<Answer<KeptEvent>> =
@@ -71,13 +72,13 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
         if args.recent && last == 0 {
             say("the agent has seen no ARP/NDP event yet");
         }
-        if args.recent || timeout(POLL, &mut dismissed).await.is_ok() {
+        if args.recent || timeout(POLL, &mut stop).await.is_ok() {
             return Ok(Finding::Clean);
         }
     }
 }
 
-/// Adds an event's frame to a capture, with its line as a comment.
+/// Writes an event's frame to a pcapng file, with the event's line of text as the comment.
 pub(super) fn write_frame(
     file: &mut Pcapng<impl std::io::Write>,
     event: &KeptEvent,
@@ -92,7 +93,7 @@ pub(super) fn write_frame(
     file.frame(at_ms, &bytes, event.length.into(), is_leaving, &text)
 }
 
-/// The frame's bytes, and a line about it.
+/// Returns an event's frame as bytes, and the event's line of text.
 fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
     let digits = event.frame.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
@@ -116,7 +117,7 @@ fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
     if !addresses.is_empty() {
         line += &format!(": {addresses}");
     }
-    // Flows are for what comes in.
+    // Only incoming frames have a decision.
     if decision != "undecided" {
         line += &format!("; {decision}");
     }

@@ -27,7 +27,7 @@ Examples:
   neighsteer incidents --from case.tar.gz
   neighsteer incidents --output json | jq '.open[].what'")]
 pub(crate) struct IncidentsArgs {
-    /// Also those that are over
+    /// Also show incidents that are over
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         if let more @ 1.. = report.left_out {
             writeln!(
                 output,
-                "{more} more were not followed: there are too many at a time"
+                "{more} more are not tracked: there are too many incidents at a time"
             )?;
         }
         Ok(())
@@ -86,6 +86,6 @@ fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Resul
     writeln!(output, "  effect: {}", issue.effect)?;
     writeln!(output, "  to do:  {}", issue.advice)?;
     // An agent of an earlier release sends no link.
-    let link = Some(&incident.runbook).filter(|it| !it.is_empty());
+    let link = Some(&incident.runbook).filter(|link| !link.is_empty());
     output.lines("  see:    ", link)
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, pin::pin, time::Duration};
 use clap::builder::TypedValueParser as _;
 use tokio::time::timeout;
 
-use super::{bindings::follow::dismissed, datapath::age_ms};
+use super::datapath::age_ms;
 use crate::{
     agent::{
         api::socket::{Command, request_as},
@@ -125,7 +125,7 @@ async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Entry>>> {
 
 /// Prints neighbours that are new, that get another MAC, and that begin or cease to be in dispute.
 async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    let mut dismissed = pin!(dismissed()?);
+    let mut stop = pin!(crate::cli::signals::ended_or_stdout_closed()?);
     let mut known: Option<BTreeMap<[String; 3], Seen>> = None;
     loop {
         let neighbours = fetch(args).await?;
@@ -147,7 +147,7 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
                 .map(|neighbour| Seen::of(neighbour))
                 .collect(),
         );
-        if timeout(PERIOD, &mut dismissed).await.is_ok() {
+        if timeout(PERIOD, &mut stop).await.is_ok() {
             return Ok(Finding::Clean);
         }
     }

@@ -1,4 +1,5 @@
-//! `neighsteer pause` and `neighsteer resume`: a switch at run time, kept for later runs.
+//! `neighsteer pause` and `neighsteer resume`: stop and restart the running agent's steering. A pause outlasts a
+//! restart.
 
 use std::time::Duration;
 
@@ -18,9 +19,9 @@ use crate::{
     rows::Database,
 };
 
-/// How long the bridges may take to converge.
+/// How long the command waits for the bridges to converge.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How often the status is polled meanwhile.
+/// How often the agent's status is polled during the wait.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The flags of `neighsteer pause` and `neighsteer resume`.
@@ -40,25 +41,26 @@ pub struct PauseArgs {
     state: StateArgs,
 }
 
-/// The result.
+/// The output of `pause` and `resume`.
 #[derive(Debug, Serialize)]
 struct Report {
     paused: bool,
+    /// Whether this command changed the pause state.
     changed: bool,
     /// Whether every bridge has converged.
     settled: bool,
-    /// Static bindings of node IPs that are still there although the agent is paused.
+    /// How many static bindings of node IPs remain although the agent is paused.
     static_bindings_left: usize,
-    /// The same for scan limits.
+    /// How many scan limits remain although the agent is paused.
     scan_limits_left: usize,
-    /// Why they cannot be deleted.
+    /// Why the northbound database is disconnected, which keeps static bindings and scan limits from being deleted.
     northbound_error: Option<String>,
     #[serde(skip)]
     activity: &'static str,
 }
 
-/// Pauses or resumes, and waits until every bridge has converged and static bindings and scan limits are deleted;
-/// [`Finding::Found`] if that is not so in time (`neighsteer status` says what).
+/// Pauses or resumes the agent, and waits until every bridge has converged and, for a pause, static bindings and scan
+/// limits are deleted. Returns [`Finding::Found`] if that takes more than 15 s or cannot happen.
 ///
 /// # Errors
 /// If no agent answers.
@@ -68,9 +70,10 @@ pub(crate) async fn run(
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     let directory = &args.state.state_dir;
-    let command = match pause {
-        true => Command::Pause,
-        false => Command::Resume,
+    let command = if pause {
+        Command::Pause
+    } else {
+        Command::Resume
     };
     let answer: PauseAnswer = request_as(directory, command).await?;
     if let Some(warning) = &answer.warning {
@@ -92,23 +95,26 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
     let nodes = status
         .nodes
         .as_ref()
-        .filter(|it| answer.paused && !it.keep_rows);
+        .filter(|nodes| answer.paused && !nodes.keep_rows);
     let northbound = status.databases.get(Database::Northbound.name());
     Report {
         paused: answer.paused,
         changed: answer.changed,
         settled: status.settled,
-        static_bindings_left: nodes.map_or(0, |it| it.static_rows.ours),
-        scan_limits_left: match answer.paused {
+        static_bindings_left: nodes.map_or(0, |nodes| nodes.static_rows.ours),
+        scan_limits_left: if answer.paused {
             // A limit that is being written is not listed yet.
-            true => (status.limited_routers.len()).max(status.scan_limits_pending.into()),
-            false => 0,
+            (status.limited_routers.len()).max(status.scan_limits_pending.into())
+        } else {
+            0
         },
         activity: activity(status),
-        northbound_error: northbound.filter(|it| !it.connected).map(|it| {
-            let error = it.last_error.as_deref();
-            error.unwrap_or("it is not connected").to_owned()
-        }),
+        northbound_error: northbound
+            .filter(|database| !database.connected)
+            .map(|database| {
+                let error = database.last_error.as_deref();
+                error.unwrap_or("it is not connected").to_owned()
+            }),
     }
 }
 
@@ -117,7 +123,7 @@ impl Report {
         self.settled && self.static_bindings_left == 0 && self.scan_limits_left == 0
     }
 
-    /// Whether waiting any longer is useless.
+    /// Whether the wait can end: the change is complete, or the rest needs the disconnected northbound database.
     const fn is_final(&self) -> bool {
         self.is_done() || (self.settled && self.northbound_error.is_some())
     }

@@ -52,18 +52,18 @@ pub(crate) struct TopArgs {
     state: StateArgs,
 }
 
-/// What is shown.
+/// The data on the screen, from the agent's last answers.
 #[derive(Debug, Default)]
 struct View {
     status: AgentStatus,
     neighbours: Vec<Listed>,
-    /// By bridge: the time in ms, and frames a second.
+    /// For each bridge, pairs of a time in ms and the ARP and NDP frames a second.
     rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
     table: TableState,
 }
 
-/// Shows it until `q`, Ctrl-C or a lost agent.
+/// Shows the screen until `q` or Ctrl-C, or until the agent stops answering.
 pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<Finding> {
     ensure!(
         std::io::stdout().is_terminal() && !output.is_json(),
@@ -76,7 +76,7 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
         let mut due = Instant::now() + PERIOD;
         loop {
             terminal.draw(|frame| view.draw(frame))?;
-            // Nothing else runs in this process: it may wait for keys.
+            // Nothing else runs in this process, so waiting for a key may block.
             if !event::poll(due.saturating_duration_since(Instant::now()))? {
                 view.update(&args.state.state_dir).await?;
                 due = Instant::now() + PERIOD;
@@ -99,11 +99,13 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
 
 fn frames(neighbour: &Listed) -> u64 {
     let claims = neighbour.claims.iter();
-    claims.map(|it| it.asked + it.answered + it.announced).sum()
+    claims
+        .map(|claim| claim.asked + claim.answered + claim.announced)
+        .sum()
 }
 
-/// The width of each column of [`HEADER`]; `None` = it has no room. Other columns go before an address is cut, since two
-/// IPv6 addresses often differ only at their end.
+/// The width of each column of [`HEADER`] within `room` characters; `None` for a column that does not fit. Columns are
+/// dropped before an address is cut, since IPv6 addresses often differ only at their end.
 fn widths(longest_address: u16, room: u16) -> [Option<u16>; 6] {
     let address = longest_address.max(15);
     let mut left = room.saturating_sub(address);
@@ -115,7 +117,7 @@ fn widths(longest_address: u16, room: u16) -> [Option<u16>; 6] {
     [Some(address), mac, frames, last_seen, routers, note]
 }
 
-/// The cells whose columns have room.
+/// The cells of a row whose columns fit on the screen.
 fn shown<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<Item = T> {
     let cells = cells.into_iter().zip(widths);
     cells.filter_map(|(cell, width)| width.map(|_| cell))
@@ -126,7 +128,7 @@ impl View {
         self.status = request_as(directory, Command::Status).await?;
         self.rates = request_as(directory, Command::Rates).await?;
         self.neighbours = request_as(directory, Command::Neighbours).await?;
-        let order = |it: &Listed| Reverse((it.is_disputed, frames(it)));
+        let order = |neighbour: &Listed| Reverse((neighbour.is_disputed, frames(neighbour)));
         self.neighbours.sort_by_key(order);
         self.now_ms = Clock::start().now().wall_ms;
         Ok(())
@@ -134,7 +136,7 @@ impl View {
 
     fn draw(&mut self, frame: &mut Frame<'_>) {
         let incidents =
-            u16::try_from(self.status.incidents.len() * 2).map_or(8, |it| it.clamp(1, 8));
+            u16::try_from(self.status.incidents.len() * 2).map_or(8, |lines| lines.clamp(1, 8));
         let [head, rates, incidents_area, table_area] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(4),
@@ -156,7 +158,7 @@ impl View {
             frame.render_widget(Sparkline::default().data(last).block(block), *area);
         }
 
-        let line = |it: &Incident| format!("! {}", on_one_line(&it.issue.what)).into();
+        let line = |incident: &Incident| format!("! {}", on_one_line(&incident.issue.what)).into();
         let lines: Vec<Line<'_>> = match self.status.incidents.as_slice() {
             [] => vec!["none".into()],
             incidents => incidents.iter().map(line).collect(),
@@ -187,20 +189,25 @@ impl View {
             (false, true) => "paused",
             (false, false) => "steering and mirroring",
         };
-        let lag = status.mirror.values().filter_map(|it| it.lag_ms).max();
+        let lag = status
+            .mirror
+            .values()
+            .filter_map(|mirror| mirror.lag_ms)
+            .max();
         let lag = lag.map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
         format!("neighsteer: {doing}{lag}; q ends")
     }
 
     fn row(&self, neighbour: &Listed) -> [String; 6] {
         let claim = neighbour.claims.first();
-        let note = match neighbour.is_disputed {
-            true => "disputed",
-            false => neighbour.role.map_or("", role_name),
+        let note = if neighbour.is_disputed {
+            "disputed"
+        } else {
+            neighbour.role.map_or("", role_name)
         };
         [
             neighbour.address.to_string(),
-            or_dash(claim.map(|it| it.mac).or(neighbour.source)),
+            or_dash(claim.map(|claim| claim.mac).or(neighbour.source)),
             frames(neighbour).to_string(),
             last_seen(claim, self.now_ms),
             neighbour.routers.to_string(),

@@ -26,9 +26,9 @@ pub enum Format {
 
 /// Standard output, and the requested format. `write!` and `writeln!` print text to it.
 pub struct Output<'a> {
-    /// The format.
+    /// Text or JSON, as `--output` has chosen.
     pub format: Format,
-    /// Where it goes.
+    /// The destination: standard output, or a buffer in tests.
     pub writer: &'a mut dyn Write,
 }
 
@@ -38,7 +38,7 @@ impl Output<'_> {
         self.format == Format::Json
     }
 
-    /// Prints a report: one JSON document that names the node, or what `text` prints.
+    /// Prints a command's one result: as a JSON document with the node's name added, or by calling `text`.
     pub(super) fn report(
         &mut self,
         report: &impl Serialize,
@@ -51,7 +51,7 @@ impl Output<'_> {
         writeln!(self.writer, "{json}")
     }
 
-    /// Prints one record of many: a line of JSON that names the node, or what `text` prints.
+    /// Prints one record of a stream: as a line of JSON with the node's name added, or by calling `text`.
     pub(super) fn record(
         &mut self,
         record: &impl Serialize,
@@ -60,7 +60,7 @@ impl Output<'_> {
         self.record_naming(Some("node"), record, text)
     }
 
-    /// The same with the node's name in another field, or in none.
+    /// Like [`Self::record`], but adds the node's name as `field`, or not at all for `None`.
     pub(super) fn record_naming(
         &mut self,
         field: Option<&str>,
@@ -77,7 +77,8 @@ impl Output<'_> {
         writeln!(self.writer, "{json}")
     }
 
-    /// Prints a line of text. A line break inside it is escaped, since names out of databases may hold some.
+    /// Prints text for `write!` and `writeln!`. Every line break but a final one is escaped, since names from databases
+    /// may contain some.
     pub(super) fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
         let text = text.to_string();
         match text.strip_suffix('\n') {
@@ -96,7 +97,8 @@ impl Output<'_> {
         items.try_for_each(|item| writeln!(self, "{prefix}{item}"))
     }
 
-    /// Prints rows below a header, whose titles `|` separates. The columns in `numbers` are aligned to the right.
+    /// Prints a table. `header` has the column titles, separated by `|`. The columns whose indices are in `numbers` are
+    /// aligned to the right.
     pub(super) fn table<const N: usize>(
         &mut self,
         header: &str,
@@ -121,12 +123,12 @@ impl Output<'_> {
     }
 }
 
-/// What a command found.
+/// Whether a command that ran to its end found a problem. This decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// Nothing: exit code 0.
+    /// No problem: exit code 0.
     Clean,
-    /// A difference, a missing binding, a bad frame: exit code 1.
+    /// A problem, such as a missing binding or a bad frame: exit code 1.
     Found,
 }
 
@@ -143,7 +145,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// What a command prints in a form, and what it returns.
+    /// Runs `print` in a format, and returns its result and its output.
     pub(in crate::cli) fn printed_as<T, E: Debug>(
         format: Format,
         print: impl FnOnce(&mut Output<'_>) -> Result<T, E>,
@@ -157,7 +159,7 @@ pub(super) mod tests {
         (returned, String::from_utf8(bytes).unwrap())
     }
 
-    /// What a command prints as text.
+    /// Runs `print`, and returns its text output.
     pub(in crate::cli) fn printed<E: Debug>(
         print: impl FnOnce(&mut Output<'_>) -> Result<(), E>,
     ) -> String {

@@ -18,13 +18,15 @@ use crate::{
 };
 
 static NAME: OnceLock<String> = OnceLock::new();
-/// `--node-name` and `--state-dir`. Unset unless this process is the command line.
+/// The values of `--node-name` and `--state-dir`. Unset if this crate is used as a library.
 static SETTINGS: OnceLock<(Option<String>, Option<PathBuf>)> = OnceLock::new();
 
-/// Takes the settings that lead to the name. A command without these flags has their variables and the file.
+/// Stores `--node-name` and `--state-dir`, from which [`name`] finds the node's name. For a command without these
+/// flags, their variables and the configuration file count.
 pub(in crate::cli) fn configure(parsed: &Parsed) {
     fn value<T: Clone + Send + Sync + 'static>(of: [&ArgMatches; 2], id: &str) -> Option<T> {
-        of.iter().find_map(|it| it.try_get_one(id).ok()?.cloned())
+        of.iter()
+            .find_map(|matches| matches.try_get_one(id).ok()?.cloned())
     }
     let mut given = &parsed.matches;
     while let Some((_, below)) = given.subcommand() {
@@ -32,7 +34,7 @@ pub(in crate::cli) fn configure(parsed: &Parsed) {
     }
     let agent = parsed.command.find_subcommand("agent");
     let flags = agent.into_iter().flat_map(clap::Command::get_arguments);
-    let flags = flags.filter(|it| ["node_name", "state_dir"].contains(&it.get_id().as_str()));
+    let flags = flags.filter(|flag| ["node_name", "state_dir"].contains(&flag.get_id().as_str()));
     let defaults = clap::Command::new("")
         .args(flags)
         .try_get_matches_from([""]);
@@ -40,12 +42,13 @@ pub(in crate::cli) fn configure(parsed: &Parsed) {
     SETTINGS.get_or_init(|| (value(all, "node_name"), value(all, "state_dir")));
 }
 
-/// Has the output name this node, such as a bundle's.
+/// Sets the node's name for JSON output, as when a bundle is read. Has no effect once a name is in use.
 pub(in crate::cli) fn set(name: String) {
     NAME.get_or_init(|| name);
 }
 
-/// The configured name, else the running agent's, else the host name.
+/// The node's name for JSON output: `--node-name`, else the running agent's name, else the host name. `None` if this
+/// crate is used as a library.
 pub(in crate::cli) fn name() -> Option<&'static str> {
     let (name, state_dir) = SETTINGS.get()?;
     let name = NAME.get_or_init(|| {
@@ -55,7 +58,7 @@ pub(in crate::cli) fn name() -> Option<&'static str> {
     Some(name)
 }
 
-/// The name that was configured.
+/// The value of `--node-name`, if it is set.
 pub(in crate::cli) fn configured() -> Option<String> {
     SETTINGS.get()?.0.clone()
 }
@@ -75,26 +78,27 @@ fn of_agent(state_dir: PathBuf) -> Option<String> {
     request.ok()?.join().ok()?
 }
 
-/// Adds `field` to a JSON object, or to each object of an array, unless it has that field. The text is edited,
-/// because a `Value` would sort the other fields.
+/// Adds the node's name as `field` to a JSON object, or to each object of an array, unless the object has that field.
+/// The text is edited, because a `Value` would sort the other fields.
 pub(super) fn add<'a>(
     json: String,
     field: &str,
     name: impl Fn() -> Option<&'a str>,
 ) -> serde_json::Result<String> {
-    let values: Vec<&RawValue> = match json.starts_with('[') {
-        true => serde_json::from_str(&json)?,
-        false => vec![serde_json::from_str(&json)?],
+    let values: Vec<&RawValue> = if json.starts_with('[') {
+        serde_json::from_str(&json)?
+    } else {
+        vec![serde_json::from_str(&json)?]
     };
     let (mut named, mut rest) = (String::new(), &*json);
-    for value in values.iter().map(|it| it.get()) {
+    for value in values.iter().map(|raw| raw.get()) {
         let Some((before, after)) = rest.split_once(value) else {
             break;
         };
         named += before;
         rest = after;
         let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(value).ok();
-        let fields = fields.filter(|it| !it.contains_key(field));
+        let fields = fields.filter(|fields| !fields.contains_key(field));
         match (value.strip_prefix('{'), fields) {
             (Some(body), Some(fields)) if let Some(name) = name() => {
                 let indent = body.strip_suffix(body.trim_start()).unwrap_or_default();

@@ -1,22 +1,22 @@
-//! Standard output and standard error, safe for a terminal: names out of databases and words of other
-//! programs may hold sequences that a terminal obeys.
+//! Standard output and standard error, safe for a terminal: names from databases and messages of other programs may
+//! contain escape sequences.
 
 use std::io::{self, Write};
 
-use crate::one_line::{escape, is_obeyed, on_one_line};
+use crate::one_line::{escape, is_terminal_control, on_one_line};
 
-/// Prints one line on standard error.
+/// Prints one line on standard error, with terminal controls escaped.
 pub(crate) fn say(text: &str) {
     // A closed standard error cannot be reported anywhere.
     let _ = writeln!(io::stderr(), "{}", on_one_line(text));
 }
 
 fn is_escaped(c: char) -> bool {
-    is_obeyed(c) && !matches!(c, '\n' | '\t')
+    is_terminal_control(c) && !matches!(c, '\n' | '\t')
 }
 
-/// The text without what a terminal might obey, sequences for colours aside.
-fn but_colours(text: &str) -> String {
+/// Escapes the terminal controls in a text, but keeps colour sequences, line breaks and tabs.
+fn escape_except_colours(text: &str) -> String {
     let is_parameter = |c: char| c.is_ascii_digit() || c == ';';
     let is_colour = |rest: &str| {
         let rest = rest.strip_prefix('[');
@@ -31,7 +31,7 @@ fn but_colours(text: &str) -> String {
     kept
 }
 
-/// A writer that escapes what a terminal might obey, lines and tabs aside. JSON stays the same JSON.
+/// A writer that escapes terminal controls as `\uXXXX`, except line breaks and tabs. JSON keeps its meaning.
 #[derive(Debug)]
 pub(crate) struct Terminal<W> {
     inner: W,
@@ -48,13 +48,13 @@ impl<W: Write> Terminal<W> {
         }
     }
 
-    /// Lets colours through: the log has some of its own.
+    /// Sets whether colour sequences pass unescaped, as the log needs.
     pub(crate) const fn with_colours(mut self, has_colours: bool) -> Self {
         self.has_colours = has_colours;
         self
     }
 
-    /// Whether the reader of the output has gone.
+    /// Whether a write has failed with a broken pipe, because the reader has closed the output.
     pub(crate) const fn reader_left(&self) -> bool {
         self.reader_left
     }
@@ -67,12 +67,13 @@ impl<W: Write> Terminal<W> {
 }
 
 impl<W: Write> Write for Terminal<W> {
-    /// Takes whole characters: every writer of ours passes texts on.
+    /// `bytes` must not end inside a UTF-8 character. All our callers write whole strings.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(bytes);
-        let text = match self.has_colours {
-            true => but_colours(&text).into(),
-            false => escape(&text, is_escaped),
+        let text = if self.has_colours {
+            escape_except_colours(&text).into()
+        } else {
+            escape(&text, is_escaped)
         };
         let result = self.inner.write_all(text.as_bytes());
         self.note(result).map(|()| bytes.len())
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_terminal_obeys_is_escaped_and_the_rest_stays() {
+    fn terminal_controls_are_escaped_and_the_rest_stays() {
         let text = "GR_\x1b]0;evil\x07\x1b[31m\u{9b}1m \u{202e}net 😀 ü\tx\r\n";
         assert_eq!(
             written(&[text.as_bytes()]),
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_keeps_its_colours_and_nothing_else_that_a_terminal_obeys() {
+    fn a_log_keeps_its_colours_and_no_other_terminal_control() {
         let mut terminal = Terminal::new(Vec::new()).with_colours(true);
         let text = "\x1b[2mtime\x1b[0m \x1b[1;32mINFO\x1b[0m a\x1b]0;evil\x07 \x1b[2J\n";
         terminal.write_all(text.as_bytes()).unwrap();

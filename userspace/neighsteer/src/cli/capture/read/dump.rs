@@ -1,9 +1,9 @@
-//! Single lines of hex text: plain bytes, and the rows of tcpdump, Wireshark, xxd, hexdump and od.
+//! Parses one line of hex text: plain bytes, or a row of tcpdump, Wireshark, xxd, hexdump or od.
 
-/// A row of a dump: an offset, bytes in groups, and maybe the same bytes as characters.
+/// A row of a hex dump: an offset, bytes in groups, and maybe the same bytes as characters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row<'a> {
-    /// Its digits: hex, or octal if od wrote them.
+    /// The digits of the offset: hex, or octal if od wrote them.
     pub(super) offset: &'a str,
     rest: &'a str,
 }
@@ -13,7 +13,8 @@ fn is_hex(text: &str) -> bool {
 }
 
 impl<'a> Row<'a> {
-    /// The line as a row, unless it is more likely plain hex: `0000 5e00 0101` is VRRP's MAC address.
+    /// Reads a line as a dump's row; `None` if it is more likely plain hex, such as VRRP's MAC `0000 5e00 0101`.
+    /// `in_dump` is whether the previous line was a row.
     pub(super) fn of(line: &'a str, in_dump: bool) -> Option<Self> {
         let line = line.trim();
         let (first, rest) = line.split_at(line.find(char::is_whitespace).unwrap_or(line.len()));
@@ -28,7 +29,7 @@ impl<'a> Row<'a> {
         // At most 16 bytes, and their characters.
         let has_single_bytes = rest
             .split_whitespace()
-            .all(|it| it.len() <= 18 || !is_hex(it));
+            .all(|group| group.len() <= 18 || !is_hex(group));
         let is_row = match group.len() {
             // The last row of hexdump and od has only the length.
             0 => in_dump,
@@ -42,14 +43,14 @@ impl<'a> Row<'a> {
         is_row.then_some(Self { offset, rest })
     }
 
-    /// Whether it has the 16-bit words that hexdump and od print by default. Their byte order is that of
-    /// a machine that we do not know.
+    /// Whether the row has the 16-bit words that hexdump and od print by default. Their byte order depends on the
+    /// machine that printed them.
     pub(super) fn has_words(self) -> bool {
         let group = self.rest.split_whitespace().next().unwrap_or_default();
         matches!(self.offset.len(), 6 | 7) && group.len() > 2 && !self.rest.starts_with("  ")
     }
 
-    /// Its bytes.
+    /// The row's bytes, without the offset and the characters.
     pub(super) fn bytes(self) -> Result<Vec<u8>, String> {
         let (mut bytes, mut rest) = (Vec::new(), self.rest.trim_start());
         while !rest.is_empty() {
@@ -74,8 +75,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Reads pairs of digits. Blanks, `:`, `-`, `.` and `,` may stand between bytes, and `0x` or `\x` before
-/// them.
+/// Parses a line of plain hex. Blanks, `:`, `-`, `.` and `,` may stand between bytes, and `0x` or `\x` before them.
 pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
     let (mut bytes, mut high) = (Vec::new(), None);
     // The blank at the end finds a last byte of one digit.
@@ -84,7 +84,7 @@ pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
         let is_prefix = high.is_none() && matches!(character, '0' | '\\');
         if is_prefix
             && characters
-                .next_if(|(_, it)| matches!(it, 'x' | 'X'))
+                .next_if(|(_, next)| matches!(next, 'x' | 'X'))
                 .is_some()
         {
             continue;
@@ -108,7 +108,7 @@ pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// The shape of a line without offset that a tool may have wrapped.
+/// The format of a hex dump without offsets, which wraps one frame over several lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wrapped {
     /// `xxd -p`: 30 bytes without gaps.
@@ -118,8 +118,8 @@ pub(super) enum Wrapped {
 }
 
 impl Wrapped {
-    /// The shape of a line that is full, so that its frame may go on. No whole ARP or NDP frame is so
-    /// short.
+    /// The format of a line that has a tool's full width, so that the frame may continue on the next line. No whole ARP
+    /// or NDP frame is that short.
     pub(super) fn of_full(line: &str) -> Option<Self> {
         let digits = line.bytes().filter(u8::is_ascii_hexdigit).count();
         let shape = match digits {
@@ -130,7 +130,7 @@ impl Wrapped {
         shape.fits(line).then_some(shape)
     }
 
-    /// Whether a line has this shape, full or not.
+    /// Whether a line has this format, at its full width or less.
     pub(super) fn fits(self, line: &str) -> bool {
         let mut groups = line.split_whitespace();
         match self {

@@ -12,43 +12,44 @@ use crate::plain_file::text::{Encoding, Line, Lines};
 
 /// The longest line (characters): three for each byte, and room for a comment.
 const MAX_LINE: usize = 4 * MAX_FRAME;
-/// How many lines may describe the dump that follows them. `tshark -V` prints hundreds.
+/// How many lines of prose may precede a dump. `tshark -V` prints hundreds.
 const MAX_DESCRIPTION: usize = 1_000;
 
-/// The bytes of an ARP frame: with none of the padding, and with a tag and all of it.
+/// The length of an ARP frame in bytes: from unpadded to padded with a VLAN tag.
 const ARP_BYTES: std::ops::RangeInclusive<usize> = 42..=64;
-/// The digits of an Ethernet header.
+/// The number of hex digits of an Ethernet header.
 const HEADER_DIGITS: usize = 28;
 
 type Parsed = Result<CapturedFrame, CaptureError>;
 
-/// Hex text that is being read.
+/// A reader of frames in hex text.
 pub(super) struct HexText<'a> {
     lines: Lines<Input<'a>>,
     /// The first bytes of the input in hex, for errors.
     start: String,
     line: u64,
-    /// Whether nothing so far was hex, so that the input may be any other text.
+    /// Whether no line so far was hex, so that the input may be some other text.
     is_foreign: bool,
-    /// Why the last lines are not hex. They are errors unless a dump follows, which they describe.
+    /// An error for each of the latest lines that are not hex. If a dump follows, these lines describe it, and the
+    /// errors are dropped.
     description: Vec<String>,
-    /// Whether the description says that the capture cut the frame.
+    /// Whether the lines before the dump say that the capture truncated the frame.
     is_cut: bool,
-    /// Whether the last line of the description is one of tcpdump about an NDP option.
+    /// Whether the previous line was tcpdump's heading of an NDP option.
     is_about_option: bool,
-    /// The last line that was a frame of its own, and too short for ARP or NDP.
+    /// The number of the last line that was read as a whole frame, but is too short for ARP or NDP.
     short_line: Option<u64>,
     has_warned: bool,
     open: Option<Dump>,
     ready: VecDeque<Parsed>,
 }
 
-/// A frame whose lines are being read.
+/// A frame of several lines, while these are being read.
 struct Dump {
     layout: Layout,
     first_line: u64,
     is_cut: bool,
-    /// The first error stands for the whole frame.
+    /// The frame's bytes so far, or the first error in its lines.
     bytes: Result<Vec<u8>, String>,
     last_row: Vec<u8>,
     /// Whether a `*` says that the last row repeats up to the next offset.
@@ -57,12 +58,12 @@ struct Dump {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Layout {
-    /// Rows with offsets in this radix.
+    /// Rows that begin with an offset in this radix.
     Rows(u32),
     Wrapped(Wrapped),
     /// A C array, as `xxd -i` and Wireshark write it.
     Array,
-    /// The same without its braces, as `xxd -i` writes it for a pipe.
+    /// A C array without braces, as `xxd -i` writes it for a pipe.
     BareArray,
 }
 
@@ -158,7 +159,7 @@ impl<'a> HexText<'a> {
             self.is_foreign &= 10 * digits <= 8 * all;
             self.is_cut |= line.contains("[|");
             self.take_plain(plain(text));
-            // Nor does it describe the dump that follows.
+            // A frame with a typo is an error, not the description of the dump that follows.
             if digits >= HEADER_DIGITS && 20 * digits > 19 * all && !line.starts_with([' ', '\t']) {
                 self.reject_description();
             }
@@ -172,7 +173,7 @@ impl<'a> HexText<'a> {
             Ok(bytes) if bytes.len() <= MAX_FRAME => {
                 self.is_foreign = false;
                 self.reject_description();
-                if let Some(line) = self.short_line.filter(|it| it + 1 == self.line) {
+                if let Some(line) = self.short_line.filter(|line| line + 1 == self.line) {
                     self.warn(format_args!("line {line} is too short for ARP or NDP, and is read as a frame of its own; if one frame is wrapped over several lines, join them"));
                 }
                 self.short_line = (bytes.len() < *ARP_BYTES.start()).then_some(self.line);
@@ -216,14 +217,14 @@ impl<'a> HexText<'a> {
         self.ready.push_back(dump.into_frame());
     }
 
-    /// Says once that the line breaks may mean something else than they are taken for.
+    /// Logs a warning about ambiguous line breaks, at most once for each input.
     fn warn(&mut self, text: std::fmt::Arguments<'_>) {
         if !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!("{text}");
         }
     }
 
-    /// No dump follows the lines that are not hex.
+    /// Reports the pending lines that are not hex as errors, because no dump follows them.
     fn reject_description(&mut self) {
         self.is_cut = false;
         let mut errors = self.description.drain(..);
@@ -236,15 +237,17 @@ impl<'a> HexText<'a> {
     }
 
     fn unreadable(&self, error: &io::Error) -> CaptureError {
-        match self.is_foreign && error.kind() == io::ErrorKind::InvalidData {
-            true => unknown_format(&format!("it starts with the bytes {}", self.start)),
-            false => CaptureError::File(format!("cannot read line {}: {error}", self.line)),
+        if self.is_foreign && error.kind() == io::ErrorKind::InvalidData {
+            unknown_format(&format!("it starts with the bytes {}", self.start))
+        } else {
+            CaptureError::File(format!("cannot read line {}: {error}", self.line))
         }
     }
 }
 
 impl Dump {
-    /// Adds a line, or returns `false` if it is not of this dump. `text` is the line without comment.
+    /// Adds a line to the dump, or returns `false` if the line is not part of it. `text` is the line without its
+    /// comment.
     fn take(&mut self, line: &str, text: &str, number: u64) -> bool {
         let bytes = match self.layout {
             Layout::BareArray if !text.trim_start().starts_with("0x") => return false,
@@ -333,11 +336,12 @@ impl Dump {
     }
 }
 
-/// Without the colours of a terminal, which xxd has, and the no-break spaces of a web page.
+/// Strips a line of terminal colours, which xxd prints, and of a web page's no-break spaces.
 fn without_formatting(line: String) -> String {
-    let line = match line.contains('\x1b') {
-        true => anstream::adapter::strip_str(&line).to_string(),
-        false => line,
+    let line = if line.contains('\x1b') {
+        anstream::adapter::strip_str(&line).to_string()
+    } else {
+        line
     };
     line.replace('\u{a0}', " ")
 }
@@ -345,7 +349,7 @@ fn without_formatting(line: String) -> String {
 /// Whether a line is one that tcpdump or `xxd -i` prints after the last frame.
 fn is_summary(line: &str) -> bool {
     let line = line.trim_start_matches("^C");
-    let counted = line.trim_start_matches(|it: char| it.is_ascii_digit());
+    let counted = line.trim_start_matches(|c: char| c.is_ascii_digit());
     line.is_empty() || counted.starts_with(" packet") || line.starts_with("unsigned int ")
 }
 

@@ -8,19 +8,19 @@ use crate::ids::Mac;
 /// One frame of a capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapturedFrame {
-    /// From the destination MAC on, as far as it was captured. MACs that the capture lacks are zero.
+    /// The frame from the destination MAC on, as far as it was captured. MACs that the capture lacks are zero.
     pub bytes: Vec<u8>,
-    /// Its length on the wire (bytes), as far as the capture says.
+    /// The frame's length on the wire in bytes, as far as the capture records it.
     pub length: usize,
-    /// Whether the capture has only its beginning.
+    /// Whether the capture truncated the frame.
     pub is_cut: bool,
-    /// When it was captured.
+    /// The time of capture; `None` if the input records none.
     pub time: Option<Timestamp>,
-    /// Its source. A cooked header of a tunnel has none.
+    /// The source MAC. A tunnel's cooked header has none.
     pub source: Option<Mac>,
-    /// Its destination. A cooked header has none.
+    /// The destination MAC. A cooked header has none.
     pub destination: Option<Mac>,
-    /// Whether it was captured with a cooked header.
+    /// Whether the frame was captured with Linux's cooked header (SLL or SLL2), as on the interface `any`.
     pub is_cooked: bool,
 }
 
@@ -33,7 +33,7 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// The error continues a sentence about the record.
+    /// The header for a pcap link type. The error is a predicate, to follow "the record …".
     pub(super) fn of(link_type: Linktype) -> Result<Self, String> {
         // The upper bits describe a frame check sequence.
         match link_type.0 & 0xffff {
@@ -46,8 +46,8 @@ impl Link {
         }
     }
 
-    /// The header that a hex dump starts with, since a dump does not name it. `None` if it starts with
-    /// ARP or IP. No real MAC address looks like one of these starts.
+    /// Guesses the link-layer header of a hex dump from its first bytes; `None` if the dump begins with the ARP or IP
+    /// header. No real MAC address looks like one of these beginnings.
     pub(super) fn detect(bytes: &[u8], is_cut: bool) -> Option<Self> {
         let is_length = |high, low, header: usize| {
             let length = header + usize::from(u16::from_be_bytes([high, low]));
@@ -85,8 +85,8 @@ impl Link {
         }
     }
 
-    /// A frame of which `captured` was kept out of `length` bytes, with an Ethernet header. The error
-    /// continues a sentence about the record.
+    /// Converts captured bytes to an Ethernet frame. `length` is the length on the wire in bytes. The error is a
+    /// predicate, to follow "the record …".
     pub(super) fn frame(self, captured: &[u8], length: usize) -> Result<CapturedFrame, String> {
         let mac = |at: usize| captured.get(at..)?.first_chunk().copied().map(Mac);
         let missing = length.saturating_sub(captured.len());

@@ -30,15 +30,15 @@ type Input<'a> = Box<dyn BufRead + 'a>;
 /// Why a capture, or one frame of it, cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum CaptureError {
-    /// One frame cannot be read. The next call returns the frame after it.
+    /// One frame cannot be read. Reading may continue with the next frame.
     #[error("{0}")]
     Frame(String),
-    /// Nothing from here on can be read.
+    /// The rest of the input cannot be read.
     #[error("{0}")]
     File(String),
 }
 
-/// A capture that is being read.
+/// A reader of frames from a pcap, a pcapng or hex text.
 pub struct Capture<'a>(Format<'a>);
 
 enum Format<'a> {
@@ -78,7 +78,7 @@ impl<'a> Capture<'a> {
     /// The next frame, `None` at the end.
     ///
     /// # Errors
-    /// If it cannot be read. Only after [`CaptureError::Frame`] can reading go on.
+    /// If the frame cannot be read. Reading may continue only after [`CaptureError::Frame`].
     pub fn next_frame(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         match &mut self.0 {
             Format::Pcap(file) => file.next_frame(),
@@ -88,7 +88,7 @@ impl<'a> Capture<'a> {
     }
 }
 
-/// The first four bytes, and the whole input.
+/// Returns the first four bytes, and a reader that still yields them.
 fn peek<'a>(reader: impl Read + 'a) -> Result<(Vec<u8>, Input<'a>), CaptureError> {
     let mut input = BufReader::with_capacity(CHUNK, reader);
     let mut start = Vec::new();
@@ -97,7 +97,7 @@ fn peek<'a>(reader: impl Read + 'a) -> Result<(Vec<u8>, Input<'a>), CaptureError
     Ok((start.clone(), Box::new(Cursor::new(start).chain(input))))
 }
 
-/// Bytes in hex.
+/// Formats bytes as lower-case hex without separators.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

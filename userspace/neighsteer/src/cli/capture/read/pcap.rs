@@ -15,21 +15,21 @@ use super::{CaptureError, CapturedFrame, Input, MAX_FRAME, link::Link};
 const MAX_BLOCK: usize = 16 << 20;
 /// The longest block that is parsed (bytes). Parsed options take up to eight times their size.
 const MAX_PARSED_BLOCK: usize = 4 * MAX_FRAME;
-/// How many interfaces a pcapng section may describe. Each of them is kept.
+/// How many interfaces a pcapng section may describe. This bounds the memory for them.
 const MAX_INTERFACES: usize = 65_536;
-/// Type, length and length again (bytes): no pcapng block is shorter.
+/// The shortest pcapng block in bytes: its type, its length, and its length again.
 const MIN_BLOCK: usize = 12;
-/// The block type of frames that pcapng has withdrawn.
+/// The type of pcapng's obsolete Packet Block.
 const OBSOLETE_PACKET: u32 = 2;
 
 type ParseRecord = fn(&[u8]) -> nom::IResult<&[u8], LegacyPcapBlock<'_>, PcapError<&[u8]>>;
 
-/// A file, one record at a time.
+/// Reads a pcap or pcapng file one record at a time.
 struct Records<'a> {
     input: Input<'a>,
     format: &'static str,
     record: Vec<u8>,
-    /// The offset of the record in the file.
+    /// The offset of the current record in the file, in bytes.
     offset: u64,
 }
 
@@ -50,7 +50,7 @@ impl<'a> Records<'a> {
         self.fill(length)
     }
 
-    /// Reads on until the record has `needed` bytes.
+    /// Reads until the current record has `needed` bytes; `false` if the file ends before the record.
     fn fill(&mut self, needed: usize) -> Result<bool, CaptureError> {
         let missing = needed.saturating_sub(self.record.len()) as u64;
         let read = (&mut self.input)
@@ -66,7 +66,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Refuses a length that no capture has, before anything is read for it.
+    /// Fails if a record claims more than `limit` bytes. Called before the record's content is read.
     fn check_length(&self, length: usize, limit: usize) -> Result<(), CaptureError> {
         if length <= limit {
             return Ok(());
@@ -110,7 +110,7 @@ fn time(seconds: i64, ticks: u64, ticks_per_second: u64) -> Option<Timestamp> {
     Timestamp::new(seconds, (fraction % 1_000_000_000).try_into().ok()?).ok()
 }
 
-/// A file header, then one record for each frame.
+/// A reader of a pcap file.
 pub(super) struct Pcap<'a> {
     file: Records<'a>,
     header: PcapHeader,
@@ -143,30 +143,31 @@ impl<'a> Pcap<'a> {
         }
         let record = parse(&file.record);
         let (_, record) = record.map_err(|_| file.malformed("its length is impossible"))?;
-        let per_second = match header.is_nanosecond_precision() {
-            true => 1_000_000_000,
-            false => 1_000_000,
+        let per_second = if header.is_nanosecond_precision() {
+            1_000_000_000
+        } else {
+            1_000_000
         };
         let time = time(record.ts_sec.into(), record.ts_usec.into(), per_second);
         file.frame(header.network, record.data, record.origlen, time)
     }
 }
 
-/// Blocks, some of which hold a frame.
+/// A reader of a pcapng file.
 pub(super) struct Pcapng<'a> {
     file: Records<'a>,
     big_endian: bool,
-    /// Those of the current section.
+    /// The interfaces that the current section has described.
     interfaces: Vec<Interface>,
 }
 
 struct Interface {
     link_type: Linktype,
-    /// 0 for no limit.
+    /// The maximum number of bytes captured of a frame; 0 for no limit.
     snapshot_length: u32,
-    /// 0 if unknown.
+    /// The resolution of timestamps; 0 if unknown.
     ticks_per_second: u64,
-    /// Seconds to add to each time.
+    /// Seconds to add to each timestamp.
     time_offset: i64,
 }
 
@@ -225,13 +226,14 @@ impl<'a> Pcapng<'a> {
         Ok(Some(kind))
     }
 
-    /// Returns the block's frame, or remembers its interface.
+    /// Parses the current block. Returns a packet block's frame; an interface description is only stored.
     fn parse_block(&mut self) -> Result<Option<CapturedFrame>, CaptureError> {
         let file = &self.file;
         file.check_length(file.record.len(), MAX_PARSED_BLOCK)?;
-        let block = match self.big_endian {
-            true => parse_block_be(&file.record),
-            false => parse_block_le(&file.record),
+        let block = if self.big_endian {
+            parse_block_be(&file.record)
+        } else {
+            parse_block_le(&file.record)
         };
         let (_, block) = block.map_err(|_| file.malformed("its content does not fit into it"))?;
         let interface = |index: u32| {
@@ -275,13 +277,14 @@ impl<'a> Pcapng<'a> {
         }
     }
 
-    /// The four bytes at an offset of the block as a number.
+    /// The 32-bit number at byte `at` of the current block, in the section's byte order.
     fn word(&self, at: usize) -> u32 {
         let bytes = self.file.record.get(at..).and_then(<[u8]>::first_chunk);
         let bytes = bytes.copied().unwrap_or_default();
-        match self.big_endian {
-            true => u32::from_be_bytes(bytes),
-            false => u32::from_le_bytes(bytes),
+        if self.big_endian {
+            u32::from_be_bytes(bytes)
+        } else {
+            u32::from_le_bytes(bytes)
         }
     }
 }

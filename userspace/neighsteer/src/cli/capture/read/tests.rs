@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A writer of captures, in either byte order.
+/// A byte order, as functions that encode 32-bit and 16-bit numbers.
 #[derive(Clone, Copy)]
 pub(crate) struct Order(pub(crate) fn(u32) -> [u8; 4], pub(crate) fn(u16) -> [u8; 2]);
 
@@ -64,7 +64,7 @@ pub(crate) fn enhanced(order: Order, interface: u32, frame: &[u8], length: u32) 
     block(order, 6, &body)
 }
 
-/// What reading a whole capture gives: frames, and the error that ended it or was passed over.
+/// Reads a whole capture, and returns its frames and all errors.
 fn read_all(file: &[u8]) -> (Vec<Vec<u8>>, Vec<String>) {
     let (mut frames, mut errors) = (Vec::new(), Vec::new());
     let mut capture = match Capture::new(file) {
@@ -349,7 +349,7 @@ fn a_capture_that_trickles_in_reads_the_same() {
 }
 
 proptest! {
-    /// Bytes behind a good start, so that the blocks' parsers get them.
+    /// Random bytes follow a valid header, so that they reach the parsers of blocks.
     #[test]
     fn no_bytes_make_the_reader_panic(
         start in prop::sample::select(vec![
@@ -379,7 +379,7 @@ fn a_section_with_more_interfaces_than_any_machine_has_is_refused() {
     file.extend(interface.repeat(65_536));
     file.extend(&frame);
     assert_eq!(read_good(&file), [ONE]);
-    // Each section describes its own.
+    // Each section has its own interfaces.
     file.extend([section(LITTLE), interface.clone()].concat());
     assert_eq!(read_good(&file).len(), 1);
     file.extend(interface.repeat(65_536));

@@ -18,11 +18,11 @@ Examples:
   neighsteer agent --steer
       steer unicast ARP and NDP to the source, and mirror its bindings to the followers
   neighsteer agent --steer --nodes kubernetes --node-bindings static
-      the same, and give every follower the addresses of the other nodes
+      also give every follower static bindings of the other nodes
   neighsteer agent --steer --dry-run
-      print what that would write, and write nothing
+      print what the agent would write, and write nothing
   neighsteer agent --steer --mode dpu --host-representor pf0hpf
-      the same on a DPU: pf0hpf leads to the host")]
+      steer and mirror on a DPU, whose port pf0hpf leads to the host")]
 pub struct AgentArgs {
     #[command(flatten)]
     settings: AgentSettings,
@@ -34,7 +34,7 @@ pub struct AgentArgs {
     dry_run: Option<dry_run::Detail>,
 }
 
-/// Runs the daemon, or prints what it would write. `command` is the whole command line, for a reload.
+/// Runs the daemon, or prints what it would write. `command` defines all flags, to parse them again at SIGHUP.
 pub(crate) async fn run(
     args: &AgentArgs,
     command: &clap::Command,

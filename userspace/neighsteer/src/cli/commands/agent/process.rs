@@ -30,8 +30,8 @@ use crate::{
     },
 };
 
-/// Runs the daemon until SIGTERM or SIGINT. At SIGHUP it restarts with the current settings, unless no agent
-/// would start with them.
+/// Runs the daemon until SIGTERM or SIGINT. At SIGHUP the daemon restarts with the current settings, unless these are
+/// invalid.
 pub(super) async fn run(
     config: AgentConfig,
     waits_for_lock: bool,
@@ -39,7 +39,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let ended = signals::ended()?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
-    // A signal to end may come after the agent has stopped for a reload.
+    // SIGTERM or SIGINT may arrive after the agent has stopped for a reload.
     let is_ending = Arc::new(AtomicBool::new(false));
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         signal_hook::flag::register(signal as i32, Arc::clone(&is_ending))
@@ -111,17 +111,18 @@ fn this_command() -> Command {
     command
 }
 
-/// Replaces this process, unless a signal to end has come. The new one keeps only the PID, and the signals that
-/// arrive until it catches them. The datapath keeps running.
+/// Replaces this process by `exec`, unless SIGTERM or SIGINT has arrived. The new program inherits the PID; signals
+/// stay blocked until it has handlers. The eBPF programs keep running.
 fn restart(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
     caught().thread_block()?;
-    match is_ending.load(Ordering::SeqCst) {
-        true => Ok(()),
-        false => Err(command.exec()),
+    if is_ending.load(Ordering::SeqCst) {
+        Ok(())
+    } else {
+        Err(command.exec())
     }
 }
 
-/// Fails if an agent with this command line could not take the place of the former one now.
+/// Fails if an agent with the current settings could not replace the running one, whose settings are `former`.
 async fn check_settings(former: &AgentConfig, command: &clap::Command) -> anyhow::Result<()> {
     let now = settings_now(command)?;
     anyhow::ensure!(
@@ -130,11 +131,11 @@ async fn check_settings(former: &AgentConfig, command: &clap::Command) -> anyhow
         "state-dir and ovs-rundir change only with a restart"
     );
     dry_run::check(&now).await?;
-    // That may have taken seconds, and the new agent reads the file again.
+    // The check may have taken seconds, and the new agent reads the configuration file again.
     settings_now(command).map(drop)
 }
 
-/// The configuration that an agent with this command line would have now.
+/// Parses the command line, the environment and the configuration file again.
 fn settings_now(command: &clap::Command) -> anyhow::Result<AgentConfig> {
     let matches = parse(command.clone())?.matches;
     let agent = matches

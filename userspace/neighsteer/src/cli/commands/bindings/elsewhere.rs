@@ -1,4 +1,4 @@
-//! Rows that a router brought along from another bridge.
+//! Recognises `MAC_Binding` rows that a gateway router learned on another bridge, and kept when it moved.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -7,21 +7,21 @@ use crate::{
     mirror::{BindingRow, Member},
 };
 
-/// How much later than its source's row a follower's may be stamped, ms: it carries the time at which
-/// the mirror wrote it.
+/// How much later than the source's row its copy may be stamped, in ms. A copy carries the time at which the mirror
+/// wrote it.
 const WRITTEN_WITHIN_MS: i64 = 5_000;
 
-/// What the sources of all bridges but one know.
+/// The bindings of the source routers of all other bridges, for comparison with the rows of one bridge.
 #[derive(Clone, Debug, Default)]
 pub struct OtherSources<'a> {
-    /// By neighbour: the bridge, the MAC and the timestamp of its source's row.
+    /// For each neighbour: the bridge, MAC and timestamp of each source's row.
     known: BTreeMap<IpAddr, Vec<(&'a str, Mac, i64)>>,
-    /// Whether the source of the bridge in question was never a follower of another one.
-    is_first: bool,
+    /// Whether the examined bridge's source is the default network's router, which never was a follower.
+    is_default_router: bool,
 }
 
 impl<'a> OtherSources<'a> {
-    /// The rows of `sources`, each with its bridge; rows of other ports are left out.
+    /// Collects the rows that belong to `sources`, which are pairs of a bridge and its source router.
     #[must_use]
     pub fn of(sources: &[(&'a str, &Member)], rows: &[&BindingRow]) -> Self {
         let mut found = Self::default();
@@ -36,34 +36,35 @@ impl<'a> OtherSources<'a> {
         found
     }
 
-    /// The same for the bridge of the default network's gateway router. This router is never a follower: it
-    /// has learned its rows by itself, whatever the timestamps say.
+    /// Sets whether the examined bridge's source is the default network's gateway router. That router is never a
+    /// follower, so none of its rows is a copy, whatever the timestamps say.
     #[must_use]
     pub fn for_the_default_router(mut self, is_default: bool) -> Self {
-        self.is_first = is_default;
+        self.is_default_router = is_default;
         self
     }
 
-    /// The bridge on which a follower's row was learned: the source there knows the same MAC, and its row is
-    /// not older, but for the time that the mirror takes to write.
+    /// The other bridge on which a follower's row was learned: that bridge's source has the same MAC, in a row that is
+    /// at most 5 s older.
     pub(super) fn learned(&self, row: &BindingRow) -> Option<&'a str> {
         self.newest(row, |later| later <= WRITTEN_WITHIN_MS)
     }
 
-    /// The bridge on which a source's row was learned, if it is a copy. A fresh copy is later than its
-    /// original. It is older once the other source has refreshed the original.
+    /// The other bridge on which a source's row was learned, if the row is a copy. A fresh copy is up to 5 s newer than
+    /// its original. It is older once the other source has refreshed the original.
     pub(super) fn copied(&self, row: &BindingRow) -> Option<&'a str> {
         let is_copy =
             |later| later < -WRITTEN_WITHIN_MS || (0..=WRITTEN_WITHIN_MS).contains(&later);
-        self.newest(row, is_copy).filter(|_| !self.is_first)
+        self.newest(row, is_copy)
+            .filter(|_| !self.is_default_router)
     }
 
-    /// The bridge with the newest row of the same neighbour and MAC, among rows than which this one is so many
-    /// ms later.
-    fn newest(&self, row: &BindingRow, is_so_late: impl Fn(i64) -> bool) -> Option<&'a str> {
+    /// The bridge whose source has the newest row with the address and MAC of `row`. A row counts only if
+    /// `accepts_delay` holds for the ms by which `row` is newer.
+    fn newest(&self, row: &BindingRow, accepts_delay: impl Fn(i64) -> bool) -> Option<&'a str> {
         let known = self.known.get(&row.ip)?.iter();
         let same = known.filter(|(_, mac, timestamp)| {
-            row.mac == Some(*mac) && is_so_late(row.timestamp.saturating_sub(*timestamp))
+            row.mac == Some(*mac) && accepts_delay(row.timestamp.saturating_sub(*timestamp))
         });
         let newest = same.max_by_key(|(_, _, timestamp)| timestamp);
         newest.map(|(bridge, ..)| *bridge)

@@ -1,15 +1,13 @@
-//! `neighsteer bindings --watch`: follows the databases and prints what changes.
+//! `neighsteer bindings --watch`: monitors the databases, and prints the changes of bindings.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    os::fd::AsFd as _,
     sync::Arc,
     time::Duration,
 };
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::{BindingsArgs, Watch};
 use crate::{
@@ -27,24 +25,26 @@ use crate::{
         args::nodes::NotMirrored,
         client::live,
         output::{Finding, Output, terminal::say},
+        signals,
     },
     mirror::{BindingRow, GroupMembers, Settings},
     ovsdb::{Batch, Event},
     rows::Database,
 };
 
-/// For how long changes are gathered: a neighbour that is learnt and mirrored meanwhile is one line.
+/// How long changes are collected before they are printed. A neighbour that is learnt and mirrored within this time is
+/// one line.
 const GATHER: Duration = Duration::from_millis(100);
 
-/// Watches until SIGTERM, SIGINT or the end of the reader.
+/// Prints changes until SIGTERM or SIGINT, or until standard output is closed.
 pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     tokio::select! {
-        () = dismissed()? => Ok(Finding::Clean),
+        () = signals::ended_or_stdout_closed()? => Ok(Finding::Clean),
         error = watch(args, output) => error,
     }
 }
 
-/// Follows the databases for ever.
+/// Monitors the databases, and returns only with an error.
 async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     if connection.host.mode == NodeMode::DpuHost {
@@ -58,7 +58,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
         host: HostSide::of(&connection.host),
         watch: Watch::new(Settings::default()),
         clock: Clock::start(),
-        agent: NotMirrored::ask(&args.state).await,
+        agent: NotMirrored::query(&args.state).await,
         groups: BTreeMap::new(),
         covered: CoveredPorts::of(MAC_BINDING),
         due: None,
@@ -82,25 +82,25 @@ struct Watcher<'a> {
     args: &'a BindingsArgs,
     databases: Databases,
     model: Model,
-    /// What is known of the host, on its DPU.
+    /// The host's representors, if this machine is a DPU.
     host: Option<HostSide>,
     watch: Watch,
     clock: Clock,
-    /// What the agent did not mirror at the start.
+    /// What the running agent left out of mirroring when this command started.
     agent: NotMirrored,
-    /// The groups that are wanted; the watch has them once the rows of their ports are known.
+    /// The routers of each selected bridge. `watch` gets them once the monitor has the rows of their ports.
     groups: BTreeMap<Arc<str>, GroupMembers>,
     covered: CoveredPorts,
-    /// When to print.
+    /// When the collected changes are printed.
     due: Option<Instant>,
-    /// Databases that are disconnected.
+    /// The names of the databases that are disconnected.
     lost: BTreeSet<&'static str>,
 }
 
 impl Watcher<'_> {
     async fn step(&mut self, output: &mut Output<'_>) -> anyhow::Result<()> {
         tokio::select! {
-            // However many changes come: what is due is printed.
+            // Printing comes first, so that a flood of changes cannot delay it.
             biased;
             () = sleep_until(self.due.unwrap_or_else(Instant::now)), if self.due.is_some() => self.print(output)?,
             event = self.databases.next() => {
@@ -108,7 +108,7 @@ impl Watcher<'_> {
                 self.event(database, event).await?;
             }
         }
-        // Rows of ports that come under the monitor, or leave it, may arrive in pieces.
+        // After a change of the monitor's conditions, the rows may arrive in several updates.
         if self.due.is_none() && self.covered.are_known() && self.watch.is_pending() {
             self.due = Some(Instant::now() + GATHER);
         }
@@ -144,7 +144,11 @@ impl Watcher<'_> {
 
     fn bindings_changed(&mut self, batch: &Batch, live: bool) {
         let now = self.clock.now();
-        for change in batch.changes.iter().filter(|it| &*it.table == MAC_BINDING) {
+        for change in batch
+            .changes
+            .iter()
+            .filter(|change| &*change.table == MAC_BINDING)
+        {
             let row = change.new.as_ref();
             // The mirror ignores rows without an address, and on a DPU rows of IPv6.
             match row.map(|row| BindingRow::parse(change.uuid, row)) {
@@ -158,10 +162,10 @@ impl Watcher<'_> {
         }
     }
 
-    /// Takes the groups as they are now, and asks for the rows of their routers.
+    /// Updates the routers of each bridge from the topology, and monitors the rows of their ports.
     fn regroup(&mut self) -> anyhow::Result<()> {
         let groups = self.model.topology().groups.iter();
-        let wanted = |bridge: &str| self.args.bridge.as_ref().is_none_or(|it| it == bridge);
+        let wanted = |bridge: &str| self.args.bridge.as_ref().is_none_or(|name| name == bridge);
         self.groups = groups
             .filter(|group| wanted(&group.bridge))
             .map(|group| {
@@ -192,29 +196,5 @@ impl Watcher<'_> {
             })?;
         }
         output.writer.flush()
-    }
-}
-
-/// Ready at SIGTERM, SIGINT or the end of the reader.
-pub(crate) fn dismissed() -> anyhow::Result<impl Future<Output = ()>> {
-    let ended = crate::cli::signals::ended()?;
-    Ok(async {
-        tokio::select! {
-            () = ended => {}
-            () = reader_left() => {}
-        }
-    })
-}
-
-/// Ready once standard output has no reader. While nothing is printed, no write tells.
-async fn reader_left() {
-    let stdout = io::stdout();
-    loop {
-        // `poll` tells of a closed pipe, socket or terminal in any case. A file is never closed.
-        let mut polled = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
-        if poll(&mut polled, PollTimeout::ZERO).is_ok_and(|closed| closed > 0) {
-            return;
-        }
-        sleep(GATHER).await;
     }
 }

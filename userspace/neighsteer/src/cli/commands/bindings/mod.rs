@@ -1,4 +1,4 @@
-//! `neighsteer bindings`: what the source of a bridge has learnt, and which follower lacks what.
+//! `neighsteer bindings`: compares the `MAC_Binding` rows of each bridge's followers with those of its source.
 
 mod elsewhere;
 pub(crate) mod follow;
@@ -39,7 +39,7 @@ use crate::{
     time::Now,
 };
 
-/// A difference counts once it has lasted this long. The mirror leaves a row to OVN for 2 s after a request.
+/// How long a difference must last to count as a fault. The mirror leaves a row to OVN for 2 s after a request.
 pub(super) const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -65,7 +65,7 @@ pub struct BindingsArgs {
         value_name = "IP"
     )]
     pub(crate) node_address: Vec<IpAddr>,
-    /// List followers that lack nothing, too
+    /// Also list followers whose rows are all right
     #[arg(long, conflicts_with = "watch")]
     pub(crate) all: bool,
     /// Print the state of each bridge, then one line for each change. Changes within 100 ms are one line
@@ -133,7 +133,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     Ok(Finding::if_any(!lasting.is_empty()))
 }
 
-/// Whether this command would read the rows again, to see if a difference lasts.
+/// Whether a follower's row differs from the source's, so that `bindings` would read the rows a second time.
 pub(super) async fn has_differences(source: &Source) -> bool {
     let reports = read(source, None, &[]).await.unwrap_or_default();
     !faults(&reports, is_unmirrored(source, &reports).await).is_empty()
@@ -141,12 +141,13 @@ pub(super) async fn has_differences(source: &Source) -> bool {
 
 fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<(String, IpAddr, RowState)> {
     let mut faults = differences(reports);
-    // Without a mirror each router resolves what it needs, and no row is due.
+    // Without a mirror each router resolves only what it needs, so missing and stale rows are normal.
     faults.retain(|(.., state)| !is_unmirrored || *state == RowState::Wrong);
     faults
 }
 
-/// The rows that differ from the source's although the agent knows neither MAC to be old, as when routers share load.
+/// The followers' rows whose MAC differs from the source's although both MACs are current, as when hosts share the load
+/// of an address.
 async fn shared_rows(
     source: &Source,
     reports: &[BindingsReport],
@@ -179,7 +180,7 @@ async fn shared_rows(
     shared
 }
 
-/// Each follower's port, neighbor and state of a row that differs from the source's.
+/// The port, the neighbour's address and the state of each follower's row that differs from the source's.
 fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState)> {
     let followers = reports.iter().flat_map(|report| &report.followers);
     let rows = followers.flat_map(|follower| {
@@ -189,7 +190,7 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState
     rows.collect()
 }
 
-/// Whether the running agent only observes, and no other program steers one of the bridges.
+/// Whether nothing mirrors: the running agent only observes, and no other program steers any of the bridges.
 async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
     let status = source.agent::<AgentStatus>(Command::Status).await;
     if !status.is_ok_and(|status| !status.steering_gate) {
@@ -197,7 +198,7 @@ async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
     }
     for report in reports {
         let flows = source.flows(&report.bridge).await;
-        if !flows.is_ok_and(|flows| flows.iter().all(|it| !is_steering(&it.flow))) {
+        if !flows.is_ok_and(|flows| flows.iter().all(|installed| !is_steering(&installed.flow))) {
             return false;
         }
     }
@@ -215,7 +216,7 @@ async fn read(
         source.agent(Command::Nodes).await.unwrap_or_default(),
         source.agent(Command::Status).await.unwrap_or_default(),
     );
-    // Sources of other bridges, too: what they know tells which rows a router brought along from there.
+    // The sources of other bridges are read too: their rows show which rows a router learned there.
     let all = model.topology().groups.iter();
     let members: BTreeMap<&str, GroupMembers> = all
         .map(|group| (&*group.bridge, agent.members(group, node_addresses)))
@@ -239,22 +240,22 @@ async fn read(
     Ok(reports.collect())
 }
 
-/// How many rows stand how.
+/// The number of followers' rows in each state, compared with the source's rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 struct Tally {
-    /// Right and fresh.
+    /// Rows with the source's MAC and a fresh timestamp.
     right: usize,
-    /// Right, but due for a refresh.
+    /// Rows with the source's MAC that are due for a refresh.
     stale: usize,
-    /// Not there.
+    /// Rows that a follower should have and lacks.
     missing: usize,
-    /// Not there, and not to be put there: the source's row is about to expire.
+    /// Absent rows that are not written, because the source's row is about to expire.
     expiring: usize,
-    /// Not there, since the router has not resolved the neighbour.
+    /// Absent rows that are not written, because the follower has not requested the neighbour (mode `asked`).
     unasked: usize,
-    /// With another MAC than the source's, or one that cannot be read.
+    /// Rows with another MAC than the source's, or with an invalid one.
     wrong: usize,
-    /// Left by a former router with the same port.
+    /// Rows that a deleted router with the same port name has left.
     other_datapath: usize,
 }
 
@@ -271,7 +272,7 @@ impl Tally {
         } += 1;
     }
 
-    /// Whether nothing is to be written.
+    /// Whether no row needs to be written.
     const fn is_settled(&self) -> bool {
         self.stale == 0 && self.missing == 0 && self.wrong == 0 && self.other_datapath == 0
     }
@@ -279,47 +280,45 @@ impl Tally {
 
 impl std::iter::Sum for Tally {
     fn sum<I: Iterator<Item = Self>>(tallies: I) -> Self {
-        tallies.fold(Self::default(), |sum, it| Self {
-            right: sum.right + it.right,
-            stale: sum.stale + it.stale,
-            missing: sum.missing + it.missing,
-            expiring: sum.expiring + it.expiring,
-            unasked: sum.unasked + it.unasked,
-            wrong: sum.wrong + it.wrong,
-            other_datapath: sum.other_datapath + it.other_datapath,
+        tallies.fold(Self::default(), |sum, tally| Self {
+            right: sum.right + tally.right,
+            stale: sum.stale + tally.stale,
+            missing: sum.missing + tally.missing,
+            expiring: sum.expiring + tally.expiring,
+            unasked: sum.unasked + tally.unasked,
+            wrong: sum.wrong + tally.wrong,
+            other_datapath: sum.other_datapath + tally.other_datapath,
         })
     }
 }
 
-/// A binding of the source.
+/// A `MAC_Binding` row of the source router, and the state of the followers' copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct SourceBinding {
     ip: IpAddr,
-    /// Its MAC; `None` if the row has none that can be read.
+    /// The neighbour's MAC; `None` if the row's MAC is invalid.
     mac: Option<Mac>,
-    /// Since when the source's row was not refreshed, ms; `None` if it has no timestamp.
+    /// The time since the row was last refreshed, in ms; `None` if the row has no timestamp.
     age_ms: Option<i64>,
-    /// Whether it is a node's address: the source's row for it is not mirrored.
+    /// Whether `ip` is a node's address, for which the source's row is not mirrored.
     node: bool,
     /// Always `source`. Earlier releases also had `node`.
     origin: &'static str,
-    /// Why followers get no row for it.
+    /// Why the row is not mirrored; `None` if it is.
     refused: Option<Skip>,
-    /// The other bridge on which it was learned, if any: the router came from there and has kept its
-    /// rows. See [`report`].
+    /// The other bridge on which the router learned this row before it moved here, if any. See [`report`].
     learned_on: Option<String>,
-    /// How the followers' rows stand to it.
+    /// The states of the followers' rows for this neighbour.
     followers: Tally,
 }
 
-/// A follower's row that is not as it should be.
+/// A follower's row that is missing, stale or wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Difference {
     ip: IpAddr,
-    /// How the row stands to the source's.
     state: RowState,
     mac: Option<Mac>,
-    /// Since when it was not refreshed, ms.
+    /// The time since the row was last refreshed, in ms.
     age_ms: Option<i64>,
 }
 
@@ -327,36 +326,35 @@ struct Difference {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Elsewhere {
     ip: IpAddr,
-    /// The bridge on which it was learned.
+    /// The bridge on which the row was learned.
     bridge: String,
 }
 
-/// A follower.
+/// One follower's `MAC_Binding` rows, compared with the source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FollowerBindings {
     port: String,
-    /// How its rows stand to the source's.
+    /// The states of the follower's rows for the source's neighbours.
     rows: Tally,
-    /// Its rows about neighbours that the source does not know (any more). They age by
-    /// themselves.
+    /// How many rows the follower has for neighbours that the source has no row for. OVN ages them out.
     own: usize,
-    /// Those that are not as they should be.
+    /// The follower's rows that are missing, stale or wrong.
     differences: Vec<Difference>,
-    /// Those that were learned on another bridge. See [`report`].
+    /// The follower's rows that were learned on another bridge. See [`report`].
     learned_elsewhere: Vec<Elsewhere>,
 }
 
-/// One bridge's bindings.
+/// The comparison of one bridge's followers with its source, as `neighsteer bindings` prints it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BindingsReport {
     bridge: String,
     /// The source's external port; `None` if the group has no source with a datapath.
     source: Option<String>,
-    /// The source's bindings, by address.
+    /// The source's bindings, sorted by address.
     bindings: Vec<SourceBinding>,
-    /// The followers.
+    /// The rows of each follower, sorted by port name.
     pub followers: Vec<FollowerBindings>,
-    /// All followers' rows together.
+    /// The states of all followers' rows together.
     total: Tally,
     /// How many rows, the source's and the followers', were learned on another bridge.
     learned_elsewhere: usize,
@@ -365,12 +363,14 @@ pub struct BindingsReport {
     left_out: u64,
 }
 
-/// Compares the rows of a bridge's routers. Rows of other ports are left out.
+/// Compares the rows of a bridge's followers with those of its source. Rows of other ports are ignored.
 ///
-/// A row is learned elsewhere where another bridge's source has the same address at the same MAC no
-/// less recently, while its own source has not learned it by itself: it lacks the address, or its own
-/// row is the older one (of two within 5 s the later one, since a copy is stamped when it is written). Nodes' addresses
-/// are never mirrored, so their rows are no copies: routers of every bridge learn this node's from OVN's announcements.
+/// A row counts as learned on another bridge if that bridge's source has the same address and MAC at least as recently,
+/// and this bridge's source has not learned them itself: it has no such row, or the older one. Of two rows within 5 s
+/// the later one is the copy, since a copy is stamped when it is written.
+///
+/// Node IPs are never mirrored, so their rows are no copies: routers of every bridge learn this node's addresses from
+/// OVN's announcements.
 #[must_use]
 pub fn report(
     bridge: &str,
@@ -414,13 +414,20 @@ pub fn report(
         }
     }
     for follower in followers.values_mut() {
-        follower.learned_elsewhere.sort_by_key(|it| it.ip);
+        follower.learned_elsewhere.sort_by_key(|row| row.ip);
     }
-    let of_source = bindings.values().filter(|it| it.learned_on.is_some());
-    let of_followers = followers.values().map(|it| it.learned_elsewhere.len());
+    let of_source = bindings
+        .values()
+        .filter(|binding| binding.learned_on.is_some());
+    let of_followers = followers
+        .values()
+        .map(|follower| follower.learned_elsewhere.len());
     BindingsReport {
         bridge: bridge.to_owned(),
-        source: members.source.as_ref().map(|it| it.port.to_string()),
+        source: members
+            .source
+            .as_ref()
+            .map(|source| source.port.to_string()),
         learned_elsewhere: of_source.count() + of_followers.sum::<usize>(),
         bindings: bindings.into_values().collect(),
         followers: followers.into_values().collect(),
@@ -429,7 +436,7 @@ pub fn report(
     }
 }
 
-/// The source's rows, the newest where several spell the same address.
+/// The source's rows by address. If several rows spell the same address, the newest one with a valid MAC counts.
 fn source_bindings(
     members: &GroupMembers,
     rows: &[&BindingRow],

@@ -1,4 +1,4 @@
-//! The report as text.
+//! Prints the report of `neighsteer bindings` as text.
 
 use std::{collections::BTreeMap, io};
 
@@ -8,8 +8,8 @@ use crate::{
     mirror::{RowState, Skip},
 };
 
-/// How many addresses are named for each follower and kind.
-const NAMED: usize = 3;
+/// How many addresses are listed for each follower and state.
+const MAX_LISTED: usize = 3;
 
 pub(super) fn print(
     reports: &[BindingsReport],
@@ -64,15 +64,24 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
         let header = "neighbour|mac|age|right|stale|missing|wrong|";
         output.table(header, rows, 2..7)?;
     }
-    let listed =
-        |it: &&FollowerBindings| all || !it.rows.is_settled() || !it.learned_elsewhere.is_empty();
+    let listed = |follower: &&FollowerBindings| {
+        all || !follower.rows.is_settled() || !follower.learned_elsewhere.is_empty()
+    };
     let mut followers = report.followers.iter().filter(listed).peekable();
     if followers.peek().is_some() {
         writeln!(output)?;
-        let rows = followers.map(|it| {
-            let [right, stale, missing, wrong] = counts(it.rows);
-            let (port, own) = (it.port.clone(), it.own.to_string());
-            [port, right, stale, missing, wrong, own, what(it)]
+        let rows = followers.map(|follower| {
+            let [right, stale, missing, wrong] = counts(follower.rows);
+            let (port, own) = (follower.port.clone(), follower.own.to_string());
+            [
+                port,
+                right,
+                stale,
+                missing,
+                wrong,
+                own,
+                describe_differences(follower),
+            ]
         });
         let header = "follower|right|stale|missing|wrong|own|what";
         output.table(header, rows, 1..6)?;
@@ -85,7 +94,7 @@ fn counts(tally: Tally) -> [String; 4] {
     [tally.right, tally.stale, tally.missing, wrong].map(|count| count.to_string())
 }
 
-/// How many rows stand how. Kinds that do not occur are left out, but for the right ones.
+/// Formats the counts as `3 right, 1 missing`. Zero counts are left out, except for `right`.
 pub(super) fn sum(tally: Tally) -> String {
     let mut text = format!("{} right", tally.right);
     for (count, kind) in [
@@ -117,7 +126,7 @@ fn note(binding: &SourceBinding) -> String {
     }
 }
 
-fn what(follower: &FollowerBindings) -> String {
+fn describe_differences(follower: &FollowerBindings) -> String {
     let states = [
         (RowState::Missing, "missing"),
         (RowState::Wrong, "wrong"),
@@ -127,7 +136,7 @@ fn what(follower: &FollowerBindings) -> String {
     let mut kinds: Vec<(String, Vec<String>)> = Vec::new();
     for (state, name) in states {
         let differences = follower.differences.iter();
-        let differences = differences.filter(|it| it.state == state).map(name_row);
+        let differences = differences.filter(|row| row.state == state).map(name_row);
         kinds.push((name.to_owned(), differences.collect()));
     }
     let mut by_bridge: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -138,7 +147,7 @@ fn what(follower: &FollowerBindings) -> String {
     let by_bridge = by_bridge.into_iter();
     kinds.extend(by_bridge.map(|(bridge, ips)| (format!("learned on {bridge}"), ips)));
     let named = kinds.iter().filter(|(_, rows)| !rows.is_empty());
-    let named = named.map(|(kind, rows)| match rows.split_at_checked(NAMED) {
+    let named = named.map(|(kind, rows)| match rows.split_at_checked(MAX_LISTED) {
         Some((first, more @ [_, ..])) => {
             format!("{kind}: {} and {} more", first.join(", "), more.len())
         }
@@ -157,7 +166,7 @@ fn name_row(difference: &Difference) -> String {
     }
 }
 
-/// Seconds, or what else there is to say.
+/// Formats a row's age in seconds: `-` without a timestamp, `future` if the age is negative.
 fn age(age_ms: Option<i64>) -> String {
     match age_ms {
         None => "-".to_owned(),

@@ -110,7 +110,7 @@ fn the_report_says_which_follower_lacks_what() {
     let green = &report.followers[1];
     assert_eq!(green.own, 1);
     let states: Vec<(String, RowState)> = (green.differences.iter())
-        .map(|it| (it.ip.to_string(), it.state))
+        .map(|row| (row.ip.to_string(), row.state))
         .collect();
     assert_eq!(
         states,
@@ -169,7 +169,7 @@ const SOURCE: &str = "rtoe-GR_node";
 const BLUE: &str = "rtoe-GR_blue_node";
 const OTHER: &str = "rtoe-GR_up_node";
 
-/// What is flagged of the source's and blue's rows, where another bridge's source is [`OTHER`].
+/// The addresses that the source and blue are reported to have learned on breth1, whose source is [`OTHER`].
 fn flagged(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
     let report = reported_of(&members(), rows, &[("breth1", &member(OTHER, 8))]);
     let source: Vec<IpAddr> = (report.bindings.iter())
@@ -179,11 +179,15 @@ fn flagged(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
     let [blue, others @ ..] = report.followers.as_slice() else {
         panic!("no followers");
     };
-    assert!(others.iter().all(|it| it.learned_elsewhere.is_empty()));
+    assert!(
+        others
+            .iter()
+            .all(|follower| follower.learned_elsewhere.is_empty())
+    );
     let blue: Vec<IpAddr> = (blue.learned_elsewhere.iter())
-        .map(|it| {
-            assert_eq!(it.bridge, "breth1");
-            it.ip
+        .map(|row| {
+            assert_eq!(row.bridge, "breth1");
+            row.ip
         })
         .collect();
     assert_eq!(report.learned_elsewhere, source.len() + blue.len());
@@ -207,7 +211,7 @@ fn a_followers_row_that_only_another_bridges_source_knows_is_learned_elsewhere()
 }
 
 #[test]
-fn a_row_is_not_learned_elsewhere_where_the_other_source_has_another_mac_or_an_older_row() {
+fn a_row_is_not_learned_elsewhere_if_the_other_source_has_another_mac_or_an_older_row() {
     for (mac, age) in [("02:42:ac:12:00:99", 8_000), (GATEWAY, 15_000)] {
         let (source, blue) = flagged(&[
             row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),

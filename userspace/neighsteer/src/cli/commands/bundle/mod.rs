@@ -1,5 +1,6 @@
 //! `neighsteer bundle`: records the node in one archive.
 
+mod part;
 mod record;
 mod rows;
 mod switch;
@@ -59,7 +60,7 @@ pub(crate) async fn run(
         !is_piped || !io::stdout().is_terminal(),
         "standard output is a terminal: redirect it to a file, and run `kubectl exec` without --tty"
     );
-    let bundle = record::node(args, &connection, parsed).await?;
+    let bundle = record::node(&args.state.state_dir, &args.address, &connection, parsed).await?;
     let (manifest, packed) = (&bundle.manifest, bundle.pack()?);
     let mut by_reason = std::collections::BTreeMap::<&str, Vec<&str>>::new();
     for (part, reason) in &manifest.missing {
@@ -102,7 +103,8 @@ pub(crate) async fn run(
     Ok(Finding::Clean)
 }
 
-/// Only the owner can read the file: it names tenants' networks, pods and addresses.
+/// Creates the bundle's file, and fails if it exists. Only the owner can read it: it names tenants' networks, pods and
+/// addresses.
 fn write_new(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let failed = |error: io::Error| {
         let path = path.display();

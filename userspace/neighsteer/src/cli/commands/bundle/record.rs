@@ -1,11 +1,14 @@
 //! Reads all parts of a node. A daemon that has failed once is not queried again: each attempt may be a timeout.
 
-use std::{io, path::Path};
+use std::{io, net::IpAddr, path::Path};
 
 use anyhow::bail;
 use serde_json::Value;
 
-use super::{BundleArgs, rows, switch};
+use super::{
+    part::{add, reason},
+    rows, switch,
+};
 use crate::{
     agent::{
         Connection,
@@ -13,7 +16,6 @@ use crate::{
             socket::{Command, ControlError, request},
             status::host_name,
         },
-        chain,
         clock::Clock,
         model::Model,
         monitor::{frame_log::KeptEvent, kernel},
@@ -35,34 +37,24 @@ use crate::{
 
 const MAX_STATE_BYTES: u64 = 8 << 20;
 
-/// A part's content, or why there is none.
-pub(super) type Content = Result<Vec<u8>, String>;
-
-pub(super) fn reason(error: impl Into<anyhow::Error>) -> String {
-    chain(&*error.into())
-}
-
-pub(super) fn add(bundle: &mut Bundle, name: &str, content: Content) {
-    bundle.add(name, Clock::start().now().wall_ms, content);
-}
-
+/// Records the agent, the databases and ovs-vswitchd. The frames of `addresses` are traced first.
 pub(super) async fn node(
-    args: &BundleArgs,
+    state_dir: &Path,
+    addresses: &[IpAddr],
     connection: &Connection,
     parsed: &Parsed,
 ) -> anyhow::Result<Bundle> {
     let mut bundle = Bundle::new(String::new(), Clock::start().now().wall_ms);
-    let state_dir = &args.state.state_dir;
     agent(&mut bundle, state_dir).await;
     let status = bundle.answer::<Value>(Command::Status);
     let of_status = |field| Some(status.as_ref().ok()?.get(field)?.as_str()?.to_owned());
     let name = of_status("node").or_else(node::configured);
     bundle.manifest.node = name.unwrap_or_else(host_name);
 
-    let settings = config::settings(parsed).and_then(|it| Ok(parts::json(&it)?));
+    let settings = config::settings(parsed).and_then(|settings| Ok(parts::json(&settings)?));
     add(&mut bundle, parts::SETTINGS, settings.map_err(reason));
     match plain_file::read(&state_dir.join("state.json"), MAX_STATE_BYTES) {
-        // An agent that has changed nothing has none.
+        // An agent that has changed nothing has no state file.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         state => add(&mut bundle, parts::STATE, state.map_err(reason)),
     }
@@ -77,19 +69,19 @@ pub(super) async fn node(
     add(&mut bundle, parts::HOST, host.map_err(reason));
 
     let northd = model.rows().nb_global.values().next();
-    let northd = northd.and_then(|it| it.options.get("northd_internal_version"));
+    let northd = northd.and_then(|global| global.options.get("northd_internal_version"));
     let linux = plain_file::read_text(Path::new("/proc/sys/kernel/osrelease"), 256);
     let versions = [
         ("neighsteer", Some(env!("CARGO_PKG_VERSION").to_owned())),
         ("agent", of_status("version")),
         ("ovn-northd", northd.map(ToString::to_string)),
-        ("linux", linux.ok().map(|it| it.trim().to_owned())),
+        ("linux", linux.ok().map(|release| release.trim().to_owned())),
     ];
     let versions = versions.into_iter();
-    let versions = versions.filter_map(|(program, it)| Some((program.to_owned(), it?)));
+    let versions = versions.filter_map(|(program, version)| Some((program.to_owned(), version?)));
     bundle.manifest.versions.extend(versions);
 
-    switch::record(&mut bundle, connection, &model, &args.address).await;
+    switch::record(&mut bundle, connection, &model, addresses).await;
     Ok(rows::record_later(bundle, connection, &model).await)
 }
 
@@ -99,7 +91,7 @@ async fn agent(bundle: &mut Bundle, state_dir: &Path) {
         let answer = match failed.clone() {
             Some(reason) => Err(reason),
             None => request(state_dir, command).await.map_err(|error| {
-                // The message has its cause.
+                // The error's text already includes its cause.
                 let reason = error.to_string();
                 if !matches!(error, ControlError::Refused { .. }) {
                     failed = Some(reason.clone());
@@ -108,7 +100,9 @@ async fn agent(bundle: &mut Bundle, state_dir: &Path) {
             }),
         };
         if matches!(command, Command::Events(_)) {
-            let frames = answer.clone().and_then(|it| pcapng(it).map_err(reason));
+            let frames = answer
+                .clone()
+                .and_then(|events| pcapng(events).map_err(reason));
             add(bundle, parts::FRAMES, frames);
         }
         let content = answer.and_then(|answer| match answer {
@@ -131,14 +125,15 @@ fn pcapng(events: Value) -> io::Result<Vec<u8>> {
 fn host(connection: &Connection, model: &Model) -> Host {
     let configured = &connection.host.representors;
     let named = configured.bridges();
-    let named = named.filter_map(|it| Some(format!("{it}={}", configured.of(it, false)?)));
+    let named =
+        named.filter_map(|bridge| Some(format!("{bridge}={}", configured.of(bridge, false)?)));
     let of_default = configured.of("", true).map(ToString::to_string);
-    let readings = model.dpu.iter().flat_map(|it| it.representors.readings());
+    let readings = model.dpu.iter().flat_map(|dpu| dpu.representors.readings());
     Host {
         mode: connection.host.mode,
         addresses: kernel::addresses(),
         without_carrier: without_carrier(),
         representors: named.chain(of_default).collect(),
-        switch_ports: (readings.map(|(name, it)| (name.clone(), it.clone()))).collect(),
+        switch_ports: (readings.map(|(name, reading)| (name.clone(), reading.clone()))).collect(),
     }
 }

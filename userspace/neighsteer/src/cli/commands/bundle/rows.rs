@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::time::sleep;
 
-use super::record::{Content, add, reason};
+use super::part::{Content, add, reason};
 use crate::{
     agent::{
         Connection,
@@ -24,21 +24,22 @@ use crate::{
     rows::Database,
 };
 
-/// Of each table of bindings: about 100,000 rows. In a pod, this command shares the agent's memory limit.
+/// The maximum size of each table of bindings in a bundle: about 100,000 rows. In a pod, this command shares the
+/// agent's memory limit.
 const MAX_BINDINGS_BYTES: usize = 24 << 20;
-/// How many rows one request should bring, for the same reason.
+/// How many rows one database request should return, to bound this command's memory.
 const ROWS_PER_REQUEST: usize = 20_000;
 
-/// A table with rows for each router port.
-type Bindings = (Database, &'static str, &'static [&'static str]);
-const LEARNT: Bindings = (Database::Southbound, MAC_BINDING, &MAC_BINDING_COLUMNS);
-const STATIC: Bindings = (
+/// A table of MAC bindings: its database, its name and its recorded columns.
+type BindingTable = (Database, &'static str, &'static [&'static str]);
+const LEARNT: BindingTable = (Database::Southbound, MAC_BINDING, &MAC_BINDING_COLUMNS);
+const STATIC: BindingTable = (
     Database::Northbound,
     STATIC_MAC_BINDING,
     &STATIC_MAC_BINDING_COLUMNS,
 );
 
-/// Returns the model of the databases that have answered.
+/// Adds the rows of the three databases to the bundle. Returns the model of the databases that have answered.
 pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Model {
     let mut model = Model::default();
     let encode = |changes: Vec<Change>| parts::encode_rows(&changes).map_err(reason);
@@ -48,7 +49,7 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
             None => Ok(()),
         };
     for database in live::DATABASES {
-        // The switch's database names the chassis.
+        // The other two databases need the chassis name from `Open_vSwitch`.
         let changes = match failure(bundle, Database::OpenVSwitch) {
             Ok(()) => (live::of_every_chassis(connection, &model, database).await).map_err(reason),
             Err(reason) => Err(reason),
@@ -85,7 +86,7 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
     model
 }
 
-/// Reads the `MAC_Binding` rows again if `neighsteer bindings` would: a row that differs may be in flight.
+/// Records the `MAC_Binding` rows a second time, 4 s later, if a follower's row differs: that row may be in flight.
 pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model: &Model) -> Bundle {
     let bundle = Arc::new(bundle);
     let differs = bindings::has_differences(&Source::from(Arc::clone(&bundle))).await;
@@ -99,17 +100,18 @@ pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model:
     bundle
 }
 
-/// The rows of the gateway routers, of the sources first. Adds the ports whose rows do not fit to `left_out`.
+/// Reads and encodes one table's rows of all gateway routers, the sources first. Ports whose rows exceed the size limit
+/// are added to `left_out`.
 async fn of_routers(
     connection: &Connection,
     model: &Model,
-    (database, table, columns): Bindings,
+    (database, table, columns): BindingTable,
     left_out: &mut BTreeSet<Arc<str>>,
 ) -> Content {
     let groups = model.topology().groups.iter();
-    let followers = groups.clone().flat_map(|it| &it.followers);
-    let routers = groups.map(|it| &it.source).chain(followers);
-    let ports = Vec::from_iter(routers.map(|it| &it.external_port));
+    let followers = groups.clone().flat_map(|group| &group.followers);
+    let routers = groups.map(|group| &group.source).chain(followers);
+    let ports = Vec::from_iter(routers.map(|router| &router.external_port));
     let (mut bytes, mut rest, mut count) = (Vec::new(), &*ports, 2);
     while let Some((next, later)) = rest.split_at_checked(count.min(rest.len()))
         && !next.is_empty()

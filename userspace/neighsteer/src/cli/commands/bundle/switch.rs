@@ -1,4 +1,4 @@
-//! Records what ovs-vswitchd has: flows, ports, forwarding tables, and traces of the frames that commands look at.
+//! Records the state of ovs-vswitchd: flows, ports, FDBs, and the traces that `audit` and `why` need.
 
 use std::{
     net::IpAddr,
@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{anyhow, ensure};
 
-use super::record::{add, reason};
+use super::part::{add, reason};
 use crate::{
     agent::{
         Connection,
@@ -29,11 +29,12 @@ use crate::{
     },
 };
 
-/// A trace takes the main thread of ovs-vswitchd, and has up to 1 MiB.
+/// The time limit for all traces together. Each trace blocks the main thread of ovs-vswitchd.
 const MAX_TRACING_TIME: Duration = Duration::from_secs(10);
+/// The size limit for all traces together. One trace has up to 1 MiB.
 const MAX_TRACES_BYTES: usize = 24 << 20;
 
-/// The control socket, or why it is of no use.
+/// The connection to the control socket of ovs-vswitchd, or the error that ended it.
 struct Control(Result<UnixCtlSession, String>);
 
 impl Control {
@@ -58,7 +59,11 @@ pub(super) async fn record(
 ) {
     let mut control = Control(live::control(connection).await.map_err(reason));
     let version = control.call("version", &[]).await.unwrap_or_default();
-    if let Some(version) = version.lines().next().and_then(|it| it.rsplit(' ').next()) {
+    if let Some(version) = version
+        .lines()
+        .next()
+        .and_then(|line| line.rsplit(' ').next())
+    {
         let versions = &mut bundle.manifest.versions;
         versions.insert("ovs-vswitchd".to_owned(), version.to_owned());
     }
@@ -67,9 +72,9 @@ pub(super) async fn record(
 
     // The integration bridge has hundreds of thousands of flows, and the traces show those that matter.
     let integration = live::id(model, "ovn-bridge").unwrap_or_else(|_| "br-int".into());
-    let bridges = model.rows().bridges.values().map(|it| &it.name);
+    let bridges = model.rows().bridges.values().map(|bridge| &bridge.name);
     let switch = Switch::new(&connection.ovs_run_directory);
-    for bridge in bridges.filter(|it| **it != integration) {
+    for bridge in bridges.filter(|name| **name != integration) {
         let fdb = control.call("fdb/show", &[bridge]).await;
         add(bundle, &parts::fdb(bridge), fdb.map(String::into_bytes));
         let flows = match &control.0 {
@@ -80,9 +85,9 @@ pub(super) async fn record(
             Ok(_) => switch.ports(bridge).await.map_err(reason),
             Err(reason) => Err(reason.clone()),
         };
-        let flows = flows.map(|it| parts::encode_flows(&it));
+        let flows = flows.map(|flows| parts::encode_flows(&flows));
         add(bundle, &parts::flows(bridge), flows);
-        let ports = ports.and_then(|it| parts::encode_ports(it).map_err(reason));
+        let ports = ports.and_then(|ports| parts::encode_ports(ports).map_err(reason));
         add(bundle, &parts::ports(bridge), ports);
     }
 
@@ -101,7 +106,7 @@ pub(super) async fn record(
     add(bundle, parts::TRACES, traces);
 }
 
-/// Traces each flow once, within the limits, and keeps the output.
+/// Runs `ofproto/trace` once for each flow, within the limits of time and size, and keeps the output.
 struct Recorder {
     control: Control,
     traces: Traces,
@@ -120,7 +125,7 @@ impl Recorder {
             measure(group, &PortNames::of(model.rows(), &group.bridge), self).await?;
         }
         let record = async |bridge: &str, flow: &str| {
-            // Parsing the rows comes first, and costs ovs-vswitchd nothing.
+            // The time limit starts at the first trace: parsing the rows before it costs ovs-vswitchd nothing.
             (self.deadline).get_or_insert_with(|| Instant::now() + MAX_TRACING_TIME);
             self.record(bridge, flow).await.map(drop)
         };
@@ -129,7 +134,8 @@ impl Recorder {
 
     async fn record(&mut self, bridge: &str, flow: &str) -> anyhow::Result<&str> {
         ensure!(
-            self.deadline.is_none_or(|it| Instant::now() < it),
+            self.deadline
+                .is_none_or(|deadline| Instant::now() < deadline),
             "tracing took more than {} s",
             MAX_TRACING_TIME.as_secs()
         );

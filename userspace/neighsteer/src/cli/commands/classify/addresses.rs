@@ -10,10 +10,10 @@ use serde::Serialize;
 
 use crate::ids::Mac;
 
-/// What a message says; nothing for other frames, and for parts that were not captured.
+/// The addresses in an ARP or NDP message. A field is `None` for other frames, or if it was not captured.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Addresses {
-    /// The address that the message binds to `sender_mac`: of a Neighbor Advertisement, its target.
+    /// The address that the message binds to `sender_mac`. In a Neighbor Advertisement this is the target address.
     sender_ip: Option<IpAddr>,
     sender_mac: Option<Mac>,
     /// The address that an ARP request or a Neighbor Solicitation resolves.
@@ -28,10 +28,10 @@ impl Addresses {
         let message = Recognised::in_frame(&frame);
         let sender = message.sender(&frame);
         Self {
-            sender_ip: sender.map(|it| Ipv6Addr::from(it.address).to_canonical()),
-            sender_mac: sender.map(|it| Mac(it.mac)),
+            sender_ip: sender.map(|sender| Ipv6Addr::from(sender.address).to_canonical()),
+            sender_mac: sender.map(|sender| Mac(sender.mac)),
             target_ip: message.target(&frame),
-            act: sender.map(|it| it.act),
+            act: sender.map(|sender| sender.act),
         }
     }
 
@@ -40,7 +40,7 @@ impl Addresses {
     }
 }
 
-/// In tcpdump's words.
+/// Formats the addresses as tcpdump does.
 impl fmt::Display for Addresses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some((ip, mac)) = self.sender_ip.zip(self.sender_mac) else {

@@ -45,7 +45,7 @@ pub struct ClassifyArgs {
     policy: PolicyArgs,
 }
 
-/// What the classifier says of a frame.
+/// The classifier's verdict on a frame, as names for printing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Classified {
     pub(crate) kind: &'static str,
@@ -63,17 +63,17 @@ impl From<Verdict> for Classified {
     }
 }
 
-/// A frame's line of JSON.
+/// The output of `classify` for one frame.
 #[derive(Serialize)]
 struct Line {
     index: u64,
     #[serde(flatten)]
     classified: Classified,
-    /// Bytes on the wire.
+    /// The frame's length on the wire, in bytes.
     length: usize,
-    /// Bytes in the capture. The verdict is about these.
+    /// How many bytes were captured. Only these are classified.
     captured: usize,
-    /// RFC 3339, in UTC. Hex text has none.
+    /// The time of capture in RFC 3339 and UTC; `None` for hex text.
     time: Option<String>,
     source: Option<Mac>,
     destination: Option<Mac>,
@@ -91,8 +91,8 @@ pub(crate) fn run(args: &ClassifyArgs, output: &mut Output<'_>) -> anyhow::Resul
     Ok(Finding::if_any(unread.is_some()))
 }
 
-/// Prints a line for each frame that can be read, as soon as it is read. Returns the number of frames, and what
-/// is wrong with the others.
+/// Prints a line for each readable frame, as soon as it is read. Returns the number of all frames, and an error text if
+/// some were unreadable.
 fn print_all(
     policy: Option<&Policy>,
     input: impl Read,
@@ -127,7 +127,7 @@ fn print_all(
             destination: frame.destination,
             addresses: Addresses::of(&frame.bytes),
         };
-        // A capture may be of any node.
+        // The record names no node, because a capture may come from any.
         let printed = output.record_naming(None, &line, |output| {
             print(&line, verdict, frame.is_cut, output)
         });
@@ -141,7 +141,7 @@ fn print_all(
     Ok((index, unread))
 }
 
-/// The verdict, without failed checks that are only due to the way the frame was captured.
+/// Classifies a frame, and drops the failed checks that only truncation or a cooked header has caused.
 pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict {
     let policy = policy.filter(|_| !frame.is_cooked);
     let mut verdict = classify(&Bytes::from(&*frame.bytes), policy);
@@ -165,9 +165,10 @@ pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict
 
 fn print(line: &Line, verdict: Verdict, is_cut: bool, output: &mut Output<'_>) -> io::Result<()> {
     let (index, kind, decision) = (line.index, verdict.kind, verdict.decision);
-    let mut details = vec![match verdict.notes.is_empty() {
-        true => "-".to_owned(),
-        false => verdict.notes.to_string(),
+    let mut details = vec![if verdict.notes.is_empty() {
+        "-".to_owned()
+    } else {
+        verdict.notes.to_string()
     }];
     details.extend(line.time.clone());
     details.extend(line.source.map(|source| match line.destination {

@@ -179,7 +179,7 @@ fn an_output_that_cannot_be_written_is_an_error() {
     assert_eq!(error.to_string(), "cannot write the verdicts");
 }
 
-/// A live capture: checks at each read that what came before was shown.
+/// A live capture, which asserts at each read that all earlier frames have been printed.
 struct Live<'a> {
     lines: std::slice::Iter<'a, &'a str>,
     shown: &'a RefCell<Vec<u8>>,

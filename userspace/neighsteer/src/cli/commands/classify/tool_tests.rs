@@ -12,7 +12,7 @@ fn file(name: &str) -> Vec<u8> {
     fs::read(format!("{corpus}/{name}")).unwrap()
 }
 
-/// The frames, and what is wrong with the others.
+/// The JSON of each frame, and the error text about unreadable frames.
 fn classified(bytes: &[u8]) -> (Vec<Value>, String) {
     let (output, result) = run_on(&[BRIDGE], Format::Json, bytes);
     let frames = output.lines().map(|line| line.parse().unwrap()).collect();
@@ -26,7 +26,7 @@ fn summary(bytes: &[u8]) -> Vec<String> {
     let fields = ["kind", "decision", "notes", "captured", "target_ip"];
     let line = |frame: &Value| {
         fields
-            .map(|it| frame[it].to_string().replace('"', ""))
+            .map(|field| frame[field].to_string().replace('"', ""))
             .join(" ")
     };
     let error = Some(error).filter(|error| !error.is_empty());
@@ -98,7 +98,7 @@ fn a_dump_gives_the_same_frames_when_it_is_saved_on_windows_or_pasted_from_a_pag
         if !name.contains("evv") {
             let squeezed = text
                 .lines()
-                .map(|it| Vec::from_iter(it.split_whitespace()).join(" "));
+                .map(|line| Vec::from_iter(line.split_whitespace()).join(" "));
             let squeezed = Vec::from_iter(squeezed).join("\n");
             assert_eq!(summary(squeezed.as_bytes()), *expected, "{name}");
         }
@@ -132,7 +132,7 @@ fn a_dump_with_a_missing_row_is_an_error_and_the_next_dump_is_read() {
     for name in ["real-tcpdump-xx.txt", "real-tshark-x.txt"] {
         let text = String::from_utf8(file(name)).unwrap();
         let mut lines: Vec<_> = text.lines().collect();
-        lines.remove(lines.iter().position(|it| it.contains("0010")).unwrap());
+        lines.remove(lines.iter().position(|line| line.contains("0010")).unwrap());
         let read = summary(lines.join("\n").as_bytes());
         assert_eq!((read.len(), &*read[0]), (2, NS));
         assert!(

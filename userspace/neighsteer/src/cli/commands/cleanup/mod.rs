@@ -32,9 +32,9 @@ use crate::{
     topology::Prefix,
 };
 
-/// How many static bindings that stay are listed.
+/// How many static bindings without our mark are listed in the text output.
 const MAX_LISTED: usize = 10;
-/// Prints the command that deletes each of them.
+/// A shell command that prints the deletion command for each static binding without our mark.
 pub(crate) const LIST_NOT_OURS: &str =
     "neighsteer cleanup --dry-run --output json | jq -r '.static_bindings_not_ours[].command'";
 
@@ -81,24 +81,26 @@ pub struct CleanupArgs {
     bpffs: BpffsArgs,
 }
 
-/// What was removed, and what was not.
+/// The output of `cleanup`: what was removed, and what was not.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     /// Whether the report only says what would be removed.
     dry_run: bool,
     bridges: Vec<BridgeReport>,
+    /// The interfaces from which the eBPF program was detached.
     detached: Vec<String>,
     static_bindings_deleted: usize,
-    /// Left by `--keep-rows`, or to another program that steers.
+    /// How many static bindings of ours stay, because of `--keep-rows` or because another program steers.
     static_bindings_kept: usize,
-    /// Left because nothing shows that neighsteer wrote them; OVN-Kubernetes' are not listed.
+    /// The static bindings that stay because nothing shows that neighsteer wrote them. OVN-Kubernetes' own are not
+    /// listed.
     static_bindings_not_ours: Vec<static_rows::NotOurs>,
-    /// Whether there is a sign of static bindings of ours.
+    /// Whether anything suggests that static bindings of ours exist, such as flows of ours.
     #[serde(skip)]
     may_have_rows: bool,
-    /// Why static bindings and limits were not looked for.
+    /// Why static bindings and scan limits could not be checked.
     static_bindings_unknown: Option<String>,
-    /// Limits of routers that scan.
+    /// How many scan limits were deleted.
     limits_deleted: usize,
     errors: Vec<String>,
 }
@@ -113,7 +115,7 @@ struct BridgeReport {
 }
 
 impl Report {
-    /// The result of a step; `None` if it failed, and then the error is recorded.
+    /// Returns a step's value, or records its error and returns `None`.
     fn step<T>(&mut self, part: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
         part.map_err(|error| self.errors.push(chain(error.into().as_ref())))
             .ok()
@@ -135,9 +137,9 @@ impl Report {
 /// Cleans up. Each step runs even if another has failed.
 ///
 /// # Errors
-/// If an agent runs, or something could not be removed; the rest is removed by then.
+/// If an agent runs, or if something could not be removed. In the second case everything else has been removed.
 pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
-    // The host of a DPU has nothing but what is attached.
+    // The host of a DPU has only eBPF programs to remove.
     let has_switch = args.connection.host.mode != NodeMode::DpuHost;
     let switch = has_switch.then_some(&*args.connection.ovs_rundir);
     let lock = || NodeLock::acquire(&args.state.state_dir, switch);
@@ -167,15 +169,16 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
         static_rows::clean(args, &mut report).await;
         let deleted = clean_limits(args).await;
         let deleted = deleted.context("could not delete scan limits");
-        // The report says already that the database was not read.
+        // An unreachable database is reported only once.
         if deleted.is_ok() || report.static_bindings_unknown.is_none() {
             report.limits_deleted = report.step(deleted).unwrap_or_default();
         }
     }
     output.report(&report, |output| print(&report, output))?;
-    let hint = match has_switch && !args.connection.ovs_rundir.exists() {
-        true => "; if this is the host of a DPU, which has no Open vSwitch, use --mode dpu-host",
-        false => "",
+    let hint = if has_switch && !args.connection.ovs_rundir.exists() {
+        "; if this is the host of a DPU, which has no Open vSwitch, use --mode dpu-host"
+    } else {
+        ""
     };
     anyhow::ensure!(
         report.errors.is_empty(),
@@ -197,9 +200,10 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
     };
     let model = report.step(model.context(left));
-    let damage = match args.dry_run {
-        true => StateFile::damage,
-        false => StateFile::put_aside,
+    let damage = if args.dry_run {
+        StateFile::damage
+    } else {
+        StateFile::put_aside
     };
     let damage = state.as_ref().and_then(damage);
     report.errors.extend(damage);
@@ -214,7 +218,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
         }
     }
     for (name, desired) in &bridges {
-        // Without a daemon there is neither a flow nor a flag left.
+        // Flows and port flags do not outlive ovs-vswitchd.
         UnixCtl::of_vswitchd(&connection.ovs_run_directory)
             .context("flows, flags and static FDB entries were not checked")?;
         let bridge = Bridge {
@@ -223,23 +227,29 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             switch: &switch,
             state: &state,
         };
-        let difference = match args.dry_run {
-            true => bridge.compare().await,
-            false => bridge.converge().await,
+        let difference = if args.dry_run {
+            bridge.compare().await
+        } else {
+            bridge.converge().await
         };
-        if let Some(it) = report.step(difference) {
+        if let Some(done) = report.step(difference) {
             let redirects = clean_redirects(&switch, name, args.dry_run).await;
-            let flows = it.flows.delete.len() + report.step(redirects).unwrap_or_default();
+            let flows = done.flows.delete.len() + report.step(redirects).unwrap_or_default();
             report.add(
                 name,
-                [flows, it.meters.len(), it.no_flood.len(), it.fdb().count()],
+                [
+                    flows,
+                    done.meters.len(),
+                    done.no_flood.len(),
+                    done.fdb().count(),
+                ],
             );
         }
     }
     Ok(())
 }
 
-/// Deletes the flows of redirects, which outlive an agent by some seconds. Returns how many.
+/// Deletes a bridge's redirect flows, which outlive an agent by some seconds. Returns their number.
 async fn clean_redirects(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::Result<usize> {
     let cookie = crate::redirect::COOKIE;
     let flows = switch.dump_flows(bridge, Some(cookie)).await?.len();
@@ -249,7 +259,7 @@ async fn clean_redirects(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow
     Ok(flows)
 }
 
-/// Gives routers that scan their former policy back. Returns how many.
+/// Deletes the scan limits, so that their routers get their former control-plane policy back. Returns their number.
 async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
@@ -257,8 +267,8 @@ async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await
 }
 
-/// Deletes our flows on every bridge that has a management socket. Steering without a mirror must not stay,
-/// and the cookie alone identifies our flows.
+/// Deletes our flows and meters on every bridge that has a management socket, if the databases or the state file cannot
+/// be read. The cookie alone identifies our flows, and steering must not stay without a mirror.
 async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
     let directory = switch.rundir();
     let entries = std::fs::read_dir(directory)
@@ -270,9 +280,10 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
         };
         if let Some(ours) = report.step(switch.dump_flows(bridge, Some(COOKIE)).await) {
             let ours: Vec<Flow> = ours.into_iter().map(|installed| installed.flow).collect();
-            let deleted = match report.dry_run {
-                true => Some(()),
-                false => report.step(switch.delete_flows(bridge, &ours).await),
+            let deleted = if report.dry_run {
+                Some(())
+            } else {
+                report.step(switch.delete_flows(bridge, &ours).await)
             };
             let meters = report.step(switch.packet_in_meters(bridge, &METERS).await);
             let mut meters = meters.filter(|_| deleted.is_some()).unwrap_or_default();
@@ -302,15 +313,15 @@ fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
             "--dry-run has changed nothing; without it, this would be done:"
         )?;
     }
-    for it in &report.bridges {
+    for bridge in &report.bridges {
         writeln!(
             output,
             "bridge {}: {} deleted, {} restored, {} deleted, {} deleted",
-            it.bridge,
-            count(it.flows_deleted, "flow"),
-            count(it.no_flood_flags_restored, "no-flood flag"),
-            count(it.static_fdb_entries_deleted, "static FDB entry"),
-            count(it.meters_deleted, "meter")
+            bridge.bridge,
+            count(bridge.flows_deleted, "flow"),
+            count(bridge.no_flood_flags_restored, "no-flood flag"),
+            count(bridge.static_fdb_entries_deleted, "static FDB entry"),
+            count(bridge.meters_deleted, "meter")
         )?;
     }
     for interface in &report.detached {

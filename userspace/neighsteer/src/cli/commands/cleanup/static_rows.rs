@@ -19,15 +19,15 @@ use crate::{
     statics::{Masquerade, Mode, RowOperation, StaticRow, Target, recompute, targets},
 };
 
-/// Rows deleted in one transaction.
+/// The maximum number of rows that one transaction deletes.
 const CHUNK: usize = 5_000;
 
-/// A row that stays, because nothing shows that neighsteer wrote it.
+/// A `Static_MAC_Binding` row that stays, because nothing shows that neighsteer wrote it.
 #[derive(Debug, Serialize)]
 pub(super) struct NotOurs {
     pub(super) port: Arc<str>,
     pub(super) ip: Option<IpAddr>,
-    /// The command that deletes it.
+    /// The shell command that deletes the row.
     pub(super) command: String,
 }
 
@@ -41,10 +41,11 @@ impl From<&StaticRow> for NotOurs {
     }
 }
 
-/// Deletes ours. A failure is an error only if there is a sign of such rows: most nodes never had any.
+/// Deletes our static bindings. A failure is an error only if something suggests that such rows exist: most nodes never
+/// had any.
 pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     let state = StateFile::open(&args.state.state_dir).ok();
-    report.may_have_rows = report.bridges.iter().any(|it| it.flows_deleted > 0);
+    report.may_have_rows = report.bridges.iter().any(|bridge| bridge.flows_deleted > 0);
     let recorded = state.as_ref().map(StateFile::static_ports);
     match delete(args, &recorded.clone().unwrap_or_default(), report).await {
         Ok(ends_record) => {
@@ -59,7 +60,8 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     }
 }
 
-/// Returns whether the record of an earlier release is of no further use.
+/// Deletes our static bindings. Returns whether the state file may now forget `recorded`, the ports at which an earlier
+/// release wrote rows.
 async fn delete(
     args: &CleanupArgs,
     recorded: &BTreeSet<Arc<str>>,
@@ -68,8 +70,12 @@ async fn delete(
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::Northbound, &connection).await?;
     let mut gates = gates(&connection, &model).await;
-    for cleaned in report.bridges.iter().filter(|it| it.flows_deleted > 0) {
-        // Its only flows were ours.
+    for cleaned in report
+        .bridges
+        .iter()
+        .filter(|bridge| bridge.flows_deleted > 0)
+    {
+        // The bridge has no flows only because this command has just deleted ours.
         if let Some(gate @ Gate::NoFlows) = gates.get_mut(&*cleaned.bridge) {
             *gate = Gate::Off;
         }
@@ -98,7 +104,11 @@ async fn delete(
     };
     let all = deletions(&targets).len();
     for target in &mut targets {
-        match target.bridge.as_ref().and_then(|it| survey.gates.get(it)) {
+        match target
+            .bridge
+            .as_ref()
+            .and_then(|bridge| survey.gates.get(bridge))
+        {
             // OVN-Kubernetes relies on the rows too, and may not write them again.
             Some(Gate::On) => target.leave_alone(),
             Some(Gate::Unknown(error)) => {

@@ -1,4 +1,4 @@
-//! The bridges that gateway routers share: their ports, and which program steers.
+//! `doctor`'s checks of the bridges that gateway routers share: their ports, and which program steers.
 
 use super::report::Report;
 use crate::{
@@ -14,14 +14,14 @@ use crate::{
     topology::{BridgeGroup, HostEndpoint, UplinkPath},
 };
 
-/// What bridges should be like.
+/// The state that `doctor` expects of the bridges, from the settings and the running agent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
-    /// Whether they are to be steered now.
+    /// Whether the bridges should be steered now.
     pub(super) steering: bool,
     /// Whether an agent runs, even if it does not answer.
     pub(super) is_running: bool,
-    /// Which flows there are.
+    /// The set of flows that the agent installs (`--flows`).
     pub(super) install: Install,
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn check(
         let check = format!("steering on {}", group.bridge);
         let advice = "check ovs-vswitchd and the bridge's management socket";
         match switch.dump_flows(&group.bridge, None).await {
-            Ok(flows) => owner(report, &check, group, &flows, expected),
+            Ok(flows) => check_steering(report, &check, group, &flows, expected),
             Err(error) => report.error(&check, chain(&error), advice),
         }
     }
@@ -122,8 +122,8 @@ fn describe_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
     }
 }
 
-/// Which program steers on the bridge, by its flows.
-pub(super) fn owner(
+/// Reports which program steers a bridge, judged by its flows, and whether that is as expected.
+pub(super) fn check_steering(
     report: &mut Report,
     check: &str,
     group: &BridgeGroup,
@@ -136,7 +136,10 @@ pub(super) fn owner(
     };
     let wanted = plan(group, gates, Install::Overlay);
     let foreign = foreign_gate(&wanted, flows).len();
-    let ours = flows.iter().filter(|it| it.flow.cookie == COOKIE).count();
+    let ours = flows
+        .iter()
+        .filter(|installed| installed.flow.cookie == COOKIE)
+        .count();
     let (our_flows, foreign_flows) = (count(ours, "flow"), count(foreign, "flow"));
     let manager = match manager_flows(flows) {
         Some(flows) => format!("; OVN-Kubernetes manages the bridge ({flows})"),
@@ -145,11 +148,10 @@ pub(super) fn owner(
     // With the complete set and the gate off, our flows do not steer.
     let may_steer = steering || expected.install == Install::Overlay;
     if ours > 0 && may_steer && !expected.is_running {
-        let effect = match manager.is_empty() {
-            true => {
-                "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
-            }
-            false => "ovnkube-node removes them within 15 s, and the fan-out is back",
+        let effect = if manager.is_empty() {
+            "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
+        } else {
+            "ovnkube-node removes them within 15 s, and the fan-out is back"
         };
         let found =
             format!("the bridge has {our_flows} of ours, but no agent runs: {effect}{manager}");
@@ -162,9 +164,10 @@ pub(super) fn owner(
             "turn the gate off in neighsteer or in that program; until then the agent does not steer this bridge",
         )
     } else if ours == 0 && foreign == 0 && steering {
-        let advice = match expected.is_running {
-            true => "see `neighsteer status` and the agent's log",
-            false => "start the agent, then see `neighsteer status`",
+        let advice = if expected.is_running {
+            "see `neighsteer status` and the agent's log"
+        } else {
+            "start the agent, then see `neighsteer status`"
         };
         ("the bridge has no flow of ours".to_owned(), advice)
     } else if ours > 0 && foreign == 0 && !steering && expected.install == Install::Overlay {

@@ -1,4 +1,4 @@
-//! Whether this OVN is tested, which followers an agent with these settings would give rows, and what that costs on this OVN.
+//! `doctor`'s checks of mirroring: whether this OVN release is tested, and which mirror mode the agent would use.
 
 use std::sync::Arc;
 

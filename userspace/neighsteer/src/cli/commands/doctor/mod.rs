@@ -52,13 +52,13 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     let settings = &args.settings;
     let connection = settings.connection.parse(live::TIMEOUT)?;
     let mut report = Report::default();
-    let config = flags(&mut report, settings);
+    let config = check_flags(&mut report, settings);
     system::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
     tables::check_kernel(&mut report);
     let directory = &settings.state.state_dir;
     let agent = request_as(directory, Command::Status).await;
     if connection.host.mode == NodeMode::DpuHost {
-        interfaces(&mut report, &connection.host);
+        check_interfaces(&mut report, &connection.host);
     } else {
         let gate = settings.gates().is_ok_and(Gates::steering);
         let expected = Expected {
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
             is_running: !matches!(agent, Err(ControlError::Connect { .. })),
             install: settings.flows,
         };
-        let model = node(&mut report, config.as_ref(), &connection, expected).await;
+        let model = check_ovs_and_ovn(&mut report, config.as_ref(), &connection, expected).await;
         let nodes = settings.node_config();
         let annotated = nodes::check(&mut report, &nodes, model.as_ref()).await;
         if let Some(model) = &model {
@@ -82,8 +82,9 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     Ok(Finding::if_any(report.has_errors()))
 }
 
-/// Whether the agent starts with these flags, and what its mode does not do.
-fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
+/// Checks that the agent starts with these settings, and reports its gates and mode. Returns the configuration if it is
+/// valid.
+fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
     let config = settings.config();
     match config.as_ref().map(|config| config.gates.steering()) {
         Ok(true) => report.ok(
@@ -112,7 +113,7 @@ fn flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
     config.ok()
 }
 
-fn interfaces(report: &mut Report, host: &HostConfig) {
+fn check_interfaces(report: &mut Report, host: &HostConfig) {
     let names = match observed_interfaces(host) {
         Ok(names) => names,
         Err(error) => return report.error("interface", chain(&*error), "use --host-interface"),
@@ -129,8 +130,9 @@ fn interfaces(report: &mut Report, host: &HostConfig) {
     }
 }
 
-/// Databases, the switch, and what they say.
-async fn node(
+/// Checks ovs-vswitchd, the databases, ovn-northd, the bridges and the mirror. Returns the model if all databases
+/// answer.
+async fn check_ovs_and_ovn(
     report: &mut Report,
     config: Option<&AgentConfig>,
     connection: &Connection,
@@ -146,7 +148,7 @@ async fn node(
         Ok(version) => report.ok("ovs-vswitchd", format!("answers: {}", version.trim())),
         Err(error) => report.unreached("ovs-vswitchd", &chain(&error), advice),
     }
-    let model = databases(report, connection).await?;
+    let model = check_databases(report, connection).await?;
     northd::check(report, connection, &model).await;
     bridges::check(report, &model, connection, config, expected).await;
     tables::check_bridges(report, connection, &model).await;
@@ -159,8 +161,8 @@ async fn node(
     Some(model)
 }
 
-/// Each database by itself, so that the one at fault is named.
-async fn databases(report: &mut Report, connection: &Connection) -> Option<Model> {
+/// Reads the databases one after another, so that the report names the one that fails.
+async fn check_databases(report: &mut Report, connection: &Connection) -> Option<Model> {
     let mut model = None;
     for database in live::DATABASES {
         let name = database.name();
@@ -176,7 +178,10 @@ async fn databases(report: &mut Report, connection: &Connection) -> Option<Model
                     Database::Southbound => "use --ovn-sb with this zone's southbound database",
                 };
                 report.unreached(name, &chain(error.as_ref()), advice);
-                for other in live::DATABASES.into_iter().filter(|it| *it > database) {
+                for other in live::DATABASES
+                    .into_iter()
+                    .filter(|other| *other > database)
+                {
                     let found = format!("not checked, because {name} does not answer");
                     report.warn(other.name(), found, format!("repair {name} first"));
                 }

@@ -1,4 +1,4 @@
-//! Whether the Node objects can be read, and what is wrong with some of them.
+//! `doctor`'s check of the Node and UplinkState objects.
 
 use super::report::Report;
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     topology::Prefix,
 };
 
-/// Returns the masquerade subnets of this node's Node object. Reports nothing if no source is named.
+/// Checks the objects of `--nodes`, if that is set. Returns the masquerade subnets in this node's Node object.
 pub(super) async fn check(
     report: &mut Report,
     config: &NodeConfig,
@@ -52,7 +52,7 @@ pub(super) async fn check(
         model.topology(),
         own,
     );
-    for warning in bindings.into_iter().flat_map(|it| it.warnings) {
+    for warning in bindings.into_iter().flat_map(|bindings| bindings.warnings) {
         let advice = match &warning {
             Warning::OwnNodeUnknown => {
                 let chassis = model.topology().chassis.as_deref().unwrap_or_default();

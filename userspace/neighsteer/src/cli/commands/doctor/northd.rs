@@ -1,4 +1,4 @@
-//! Whether ovn-northd works: without it no row of the northbound database gets to a router.
+//! `doctor`'s check of ovn-northd, without which no northbound row reaches a router.
 
 use std::{
     collections::BTreeSet,
@@ -18,14 +18,16 @@ use crate::{
 };
 
 const DAEMON: &str = "ovn-northd";
-/// Its monitor starts it again within a second, and a change is on its way for a moment.
+/// How often northd is probed before it counts as failed. Its monitor restarts it within a second, and copying a change
+/// takes a moment.
 const TRIES: usize = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The time in `NB_Global.options` that ovnkube renews every half minute, and how old it may be, seconds.
+/// The key in `NB_Global.options` that ovnkube sets to the current time every 30 s.
 const HEARTBEAT: &str = "e2e_timestamp";
+/// The age in seconds up to which the copied heartbeat shows that northd works.
 const MAX_HEARTBEAT_AGE: u64 = 120;
 
-/// What is known of it.
+/// The state of ovn-northd, with the evidence as text.
 #[derive(Debug, PartialEq, Eq)]
 enum Northd {
     Works(String),
@@ -51,7 +53,9 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
             "see its log, then restart or resume it",
         ),
         Northd::Unknown => {
-            let names = directories.iter().map(|it| it.display().to_string());
+            let names = directories
+                .iter()
+                .map(|directory| directory.display().to_string());
             let found = format!(
                 "its state is not known: it has no pid file in {}, and no change shows whether it copies \
                  the northbound options",
@@ -63,7 +67,7 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
     }
 }
 
-/// Where its control socket may be: beside those of the databases, or of Open vSwitch.
+/// The directories that may have northd's control socket: those of OVN's database sockets, and that of Open vSwitch.
 fn directories(connection: &Connection) -> BTreeSet<PathBuf> {
     let southbound = connection.southbound.iter().flatten();
     let sockets = connection.northbound.iter().chain(southbound);
@@ -72,12 +76,14 @@ fn directories(connection: &Connection) -> BTreeSet<PathBuf> {
         Remote::Tcp { .. } | Remote::Ssl { .. } => None,
     });
     let directories = beside.chain([connection.ovs_run_directory.clone()]);
-    // Two names of one folder, as pods have them, are looked at once.
-    BTreeSet::from_iter(directories.map(|it| it.canonicalize().unwrap_or(it)))
+    // In a pod, one directory may have two names.
+    BTreeSet::from_iter(directories.map(|path| path.canonicalize().unwrap_or(path)))
 }
 
 async fn probe(directories: &BTreeSet<PathBuf>, connection: &Connection, model: &Model) -> Northd {
-    let mut sockets = directories.iter().map(|it| UnixCtl::of_daemon(it, DAEMON));
+    let mut sockets = directories
+        .iter()
+        .map(|path| UnixCtl::of_daemon(path, DAEMON));
     if let Some(control) = sockets.find_map(Result::ok) {
         return from_status(control.call("status", &[]).await);
     }
@@ -88,7 +94,7 @@ async fn probe(directories: &BTreeSet<PathBuf>, connection: &Connection, model: 
     }
 }
 
-/// What its answer to `status` means.
+/// The state of northd, from its reply to `ovn-appctl status`.
 fn from_status(status: Result<String, UnixCtlError>) -> Northd {
     match status {
         Ok(status) if status.contains("paused") => Northd::Fails("it is paused".to_owned()),
@@ -97,14 +103,20 @@ fn from_status(status: Result<String, UnixCtlError>) -> Northd {
     }
 }
 
-/// The state of northd, from the options that it copies from one database to the other. `now` is in seconds.
+/// The state of northd, from whether it has copied the northbound options (`wanted`) to the southbound database. `now`
+/// is in seconds since the Unix epoch.
 fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
-    if let Some((key, _)) = wanted.iter().find(|(key, it)| copied.get(*key) != Some(it)) {
+    if let Some((key, _)) = wanted
+        .iter()
+        .find(|(key, value)| copied.get(*key) != Some(value))
+    {
         return Northd::Fails(format!(
             "it has not copied NB_Global.options:{key} to the southbound database"
         ));
     }
-    let heartbeat = copied.get(HEARTBEAT).and_then(|it| it.parse::<u64>().ok());
+    let heartbeat = copied
+        .get(HEARTBEAT)
+        .and_then(|time| time.parse::<u64>().ok());
     match heartbeat.map(|time| now.saturating_sub(time)) {
         Some(age) if age <= MAX_HEARTBEAT_AGE => {
             Northd::Works(format!("copied what ovnkube wrote {age} s ago"))
@@ -130,7 +142,7 @@ mod tests {
         let copied = |wanted, copied| from_options(&options(wanted), &options(copied), 1_000);
         assert!(matches!(copied("990", "990"), Northd::Works(_)));
         assert!(matches!(copied("990", "960"), Northd::Fails(_)));
-        // ovnkube is away, too: nothing was there to be copied.
+        // ovnkube is down too, so northd had nothing to copy.
         assert_eq!(copied("500", "500"), Northd::Unknown);
         assert_eq!(
             from_options(&StringMap::new(), &options("990"), 5_000),

@@ -1,4 +1,4 @@
-//! What was found, one line each.
+//! The output of `doctor`: one line for each check.
 
 use std::{
     fmt::{self, Display},
@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use crate::cli::output::Output;
 
-/// How bad it is.
+/// The severity of a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Verdict {
-    /// As it should be.
+    /// The check has passed.
     Ok,
     /// The agent works with restrictions.
     Warning,
@@ -36,11 +36,11 @@ pub(super) struct Check {
     pub(super) check: String,
     pub(super) verdict: Verdict,
     pub(super) found: String,
-    /// What to do; `None` if all is well.
+    /// What the user should do; `None` if the check has passed.
     pub(super) advice: Option<String>,
 }
 
-/// All checks, in their order.
+/// The results of all checks of `doctor`, in the order in which they ran.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(transparent)]
 pub(super) struct Report {
@@ -60,11 +60,13 @@ impl Report {
         self.add(check, Verdict::Error, found, Some(advice.to_string()));
     }
 
-    /// An error of something that is not there, or that this user has no access to.
+    /// Reports a daemon that cannot be reached. If `found` is "Permission denied", the advice is to run as root
+    /// instead.
     pub(super) fn unreached(&mut self, check: impl Display, found: &str, advice: &str) {
-        let advice = match found.contains("Permission denied") {
-            true => "run this as root, or as a user with access",
-            false => advice,
+        let advice = if found.contains("Permission denied") {
+            "run this as root, or as a user with access"
+        } else {
+            advice
         };
         self.error(check, found, advice);
     }
@@ -84,27 +86,35 @@ impl Report {
         });
     }
 
-    /// Whether an earlier warning or error says the same as `found`, or as a part of it.
+    /// Whether `found` contains the text of an earlier warning or error.
     pub(super) fn lists(&self, found: &str) -> bool {
-        let mut faults = self.checks.iter().filter(|it| it.verdict != Verdict::Ok);
-        faults.any(|it| found.contains(&it.found))
+        let mut faults = self
+            .checks
+            .iter()
+            .filter(|fault| fault.verdict != Verdict::Ok);
+        faults.any(|fault| found.contains(&fault.found))
     }
 
     pub(super) fn has_warning(&self, check: &str) -> bool {
         let mut checks = self.checks.iter();
-        checks.any(|it| it.check == check && it.verdict == Verdict::Warning)
+        checks.any(|earlier| earlier.check == check && earlier.verdict == Verdict::Warning)
     }
 
     pub(super) fn has_errors(&self) -> bool {
-        self.checks.iter().any(|it| it.verdict == Verdict::Error)
+        self.checks
+            .iter()
+            .any(|check| check.verdict == Verdict::Error)
     }
 
     pub(super) fn print(&self, output: &mut Output<'_>) -> io::Result<()> {
         output.report(self, |output| {
-            for it in &self.checks {
-                let advice = it.advice.iter().map(|advice| format!("; to do: {advice}"));
+            for line in &self.checks {
+                let advice = line
+                    .advice
+                    .iter()
+                    .map(|advice| format!("; to do: {advice}"));
                 let advice: String = advice.collect();
-                let (verdict, check, found) = (it.verdict, &it.check, &it.found);
+                let (verdict, check, found) = (line.verdict, &line.check, &line.found);
                 writeln!(output, "{verdict:<8}{check}: {found}{advice}")?;
             }
             Ok(())

@@ -1,4 +1,4 @@
-//! The agent that runs here, if any, and how it differs from the settings given to `doctor`.
+//! `doctor`'s check of the running agent: whether it answers, has problems, or has other settings than `doctor`.
 
 use std::path::Path;
 
@@ -13,10 +13,11 @@ use crate::{
     cli::args::agent::AgentSettings,
 };
 
-/// The agent's status.
+/// The running agent's status, or why it cannot be queried.
 pub(super) type Answer = Result<AgentStatus, ControlError>;
 
-/// Whether bridges are to be steered now: by the running agent's status, else by `gate`.
+/// Whether the bridges should be steered now. The running agent's status decides; without one, the feature gate `gate`
+/// and a pause in the state file do.
 pub(super) fn steers(agent: &Answer, directory: &Path, gate: bool) -> bool {
     match agent {
         Ok(status) => status.should_steer(),
@@ -73,12 +74,14 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
     }
 }
 
-/// How the running agent differs from the settings given to `doctor`, and what is wrong with it.
+/// Reports the running agent's problems, and where its mode and gates differ from the settings given to `doctor`.
 fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
     let mode = settings.connection.host.mode;
     let is_on = status.steering_gate;
-    let other_mode = Some(status.mode).filter(|it| *it != mode);
-    let other_gate = settings.gates().is_ok_and(|it| it.steering() != is_on);
+    let other_mode = Some(status.mode).filter(|running| *running != mode);
+    let other_gate = settings
+        .gates()
+        .is_ok_and(|gates| gates.steering() != is_on);
     if let Some(mode) = other_mode {
         let found = format!("it runs in mode {mode}, and this check has another mode");
         report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
@@ -114,7 +117,7 @@ fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettin
     }
     for (bridge, mirror) in &status.mirror {
         let check = format!("mirror on {bridge}");
-        if let Some(warning) = mirror.mode.as_ref().and_then(|it| it.warning.as_ref())
+        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref())
             && !report.has_warning(&check)
         {
             report.warn(check, warning, "restart the agent with --mirror auto");

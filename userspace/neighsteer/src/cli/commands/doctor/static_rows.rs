@@ -1,4 +1,4 @@
-//! Static rows that stop an older northd, and those that nothing shows to be ours.
+//! `doctor`'s check of `Static_MAC_Binding` rows: those that stop northd before OVN 25.03, and those without our mark.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -28,7 +28,7 @@ pub(super) async fn check(
     masquerade: &Masquerade,
 ) {
     let state = StateFile::open(&settings.state.state_dir);
-    let recorded = state.map(|it| it.static_ports()).unwrap_or_default();
+    let recorded = state.map(|state| state.static_ports()).unwrap_or_default();
     let gates = gates(connection, model).await;
     let survey = match Survey::read(
         connection,
@@ -43,7 +43,7 @@ pub(super) async fn check(
         Err(error) => return report.warn(CHECK, chain(&error), "check the northbound database"),
     };
     let is_orphan = |row: &&StaticRow| survey.gone.contains(&row.port);
-    let ours = survey.rows.iter().filter(|it| it.owner != Owner::Foreign);
+    let ours = survey.rows.iter().filter(|row| row.owner != Owner::Foreign);
     let ours: Vec<_> = ours.filter(is_orphan).collect();
     if let Some(found) = orphans(&ours) {
         let advice = "run `neighsteer cleanup` while no agent runs, then start the agent again";
@@ -69,7 +69,7 @@ pub(super) async fn check(
     }
 }
 
-/// What is wrong with these rows of deleted ports.
+/// The error text for static rows whose router ports are deleted; `None` if `rows` is empty.
 fn orphans(rows: &[&StaticRow]) -> Option<String> {
     let ports: BTreeSet<&Arc<str>> = rows.iter().map(|row| &row.port).collect();
     Some(format!(

@@ -1,4 +1,4 @@
-//! What the datapath needs of the kernel.
+//! `doctor`'s checks of the kernel: its version, whether it loads the eBPF program, and the BPF file system.
 
 use std::path::Path;
 
@@ -9,16 +9,16 @@ use crate::{
     datapath::{DatapathError, Hook, bpffs, load},
 };
 
-/// The first kernel with TCX.
+/// The first Linux version with TCX.
 const TCX: (u32, u32) = (6, 6);
-/// The oldest kernel of the tests.
+/// The oldest Linux version that the tests run on.
 const TESTED: (u32, u32) = (6, 1);
 
 pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
-    kernel(report, &load::kernel_release());
+    check_release(report, &load::kernel_release());
     match datapath {
-        HookArg::Tc => program(report, Hook::Tc),
-        HookArg::Xdp => program(report, Hook::Xdp),
+        HookArg::Tc => check_program(report, Hook::Tc),
+        HookArg::Xdp => check_program(report, Hook::Xdp),
         HookArg::None => report.ok(
             "datapath",
             "no eBPF program is attached with --datapath none, so no frame is counted",
@@ -32,17 +32,18 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
         );
     }
     let path = bpffs.display();
-    match bpffs::is_bpffs(bpffs) {
-        true => report.ok("bpffs", format!("mounted at {path}")),
-        false => report.warn(
+    if bpffs::is_bpffs(bpffs) {
+        report.ok("bpffs", format!("mounted at {path}"))
+    } else {
+        report.warn(
             "bpffs",
             format!("no BPF file system is mounted at {path}"),
             "nothing on a node, where the agent mounts it when it attaches; in a pod, mount the node's bpffs, or the pins are lost with the pod",
-        ),
+        )
     }
 }
 
-fn program(report: &mut Report, hook: Hook) {
+fn check_program(report: &mut Report, hook: Hook) {
     let Err(error) = load::check_program(hook) else {
         return report.ok("datapath", format!("the kernel loads the {hook} program"));
     };
@@ -58,7 +59,7 @@ fn program(report: &mut Report, hook: Hook) {
     report.error("datapath", chain(&error), advice);
 }
 
-pub(super) fn kernel(report: &mut Report, release: &str) {
+pub(super) fn check_release(report: &mut Report, release: &str) {
     match load::kernel_version(release) {
         Some(version) if version >= TCX => report.ok("kernel", format!("{release}: TCX")),
         Some(version) if version >= TESTED => {

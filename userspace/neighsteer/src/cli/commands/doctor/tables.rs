@@ -1,4 +1,5 @@
-//! The tables that can fill: each with its entries, its limit and what fills it.
+//! `doctor`'s checks of the tables that can fill up: the kernel's neighbour tables, each bridge's FDB, and
+//! `MAC_Binding`.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The host's neighbour tables.
+/// Checks how full the kernel's neighbour tables are.
 pub(super) fn check_kernel(report: &mut Report) {
     for table in kernel::listed_tables() {
         let check = format!("{} neighbour table", table.table.family);
@@ -27,7 +28,7 @@ pub(super) fn check_kernel(report: &mut Report) {
     }
 }
 
-/// Each bridge's FDB, and its routers' rows.
+/// Checks how full each bridge's FDB is, and how many `MAC_Binding` rows its routers have.
 pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, model: &Model) {
     for group in &model.topology().groups {
         // Another check reports an ovs-vswitchd that does not answer.

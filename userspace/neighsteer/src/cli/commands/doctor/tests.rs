@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use super::{
-    bridges::owner,
+    bridges::check_steering,
     report::{Report, Verdict},
     *,
 };
@@ -15,7 +15,7 @@ use crate::{
 
 fn verdicts(report: &Report) -> Vec<(&str, Verdict)> {
     let checks = report.checks.iter();
-    checks.map(|it| (&*it.check, it.verdict)).collect()
+    checks.map(|check| (&*check.check, check.verdict)).collect()
 }
 
 /// The arguments of `neighsteer doctor`.
@@ -32,12 +32,12 @@ fn arguments(flags: impl IntoIterator<Item = String>) -> DoctorArgs {
 fn of(text: &str) -> Report {
     let mut report = Report::default();
     let arguments = arguments(text.split_whitespace().map(str::to_owned));
-    flags(&mut report, &arguments.settings);
+    check_flags(&mut report, &arguments.settings);
     report
 }
 
 #[test]
-fn a_dpu_is_told_why_there_is_no_ipv6_and_a_host_why_it_may_not_steer() {
+fn a_dpu_gets_a_warning_about_ipv6_and_its_host_an_error_about_steering() {
     let on = "--enable-network-segmentation --disable-udn-arp-ndp-flood";
     let dpu = of(&format!("--mode dpu {on}"));
     assert_eq!(
@@ -69,7 +69,7 @@ fn installed(cookie: &str) -> Vec<InstalledFlow> {
 }
 
 #[test]
-fn who_steers_on_a_bridge_is_told_by_its_flows() {
+fn the_flows_of_a_bridge_show_which_program_steers() {
     let ours = format!("{}", crate::plan::COOKIE);
     let expected = |steering, is_running| Expected {
         steering,
@@ -89,7 +89,7 @@ fn who_steers_on_a_bridge_is_told_by_its_flows() {
     ] {
         let mut report = Report::default();
         let expected = expected(steering, is_running);
-        owner(&mut report, "steering", &group(), &flows, expected);
+        check_steering(&mut report, "steering", &group(), &flows, expected);
         assert_eq!(verdicts(&report), [("steering", verdict)], "{report:?}");
     }
     let mut report = Report::default();
@@ -97,7 +97,7 @@ fn who_steers_on_a_bridge_is_told_by_its_flows() {
         install: Install::Complete,
         ..expected(false, false)
     };
-    owner(
+    check_steering(
         &mut report,
         "fan-out",
         &group(),
@@ -120,7 +120,7 @@ fn kernels_are_told_apart_by_their_release() {
         ("", "its release is \"\""),
     ] {
         let mut report = Report::default();
-        system::kernel(&mut report, release);
+        system::check_release(&mut report, release);
         assert_eq!(report.checks[0].found, found);
     }
 }
@@ -167,7 +167,7 @@ async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
     assert_eq!(run(&args, &mut output).await.unwrap(), Finding::Found);
     let checks: Vec<serde_json::Value> = serde_json::from_slice(&bytes).unwrap();
     let of = |check: &str| -> Option<Arc<str>> {
-        let line = checks.iter().find(|it| it["check"] == check)?;
+        let line = checks.iter().find(|line| line["check"] == check)?;
         line["verdict"].as_str().map(Arc::from)
     };
     assert_eq!(of("ovs-vswitchd").as_deref(), Some("error"));
@@ -175,7 +175,7 @@ async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
     assert_eq!(
         of("OVN_Northbound").as_deref(),
         Some("warning"),
-        "not asked"
+        "not checked"
     );
     assert_eq!(of("bpffs").as_deref(), Some("warning"));
     assert_eq!(of("agent").as_deref(), Some("warning"));
@@ -195,8 +195,8 @@ fn what_the_checks_and_the_running_agent_both_find_is_listed_once() {
     let warnings = report
         .checks
         .iter()
-        .filter(|it| it.verdict == Verdict::Warning);
-    let found: Vec<_> = warnings.map(|it| &it.found).collect();
+        .filter(|check| check.verdict == Verdict::Warning);
+    let found: Vec<_> = warnings.map(|check| &check.found).collect();
     assert_eq!(
         found,
         ["10 probes", "node a has no MAC", "node b has no MAC"]

@@ -43,15 +43,15 @@ pub struct FlowsArgs {
     connection: ConnectionArgs,
 }
 
-/// One bridge.
+/// The output of `flows` for one bridge.
 #[derive(Serialize)]
 struct BridgeFlows {
     bridge: Arc<str>,
-    /// The desired flows.
+    /// The flows that the bridge should have.
     flows: Vec<Flow>,
     #[serde(skip)]
     installed: Vec<InstalledFlow>,
-    /// With `--diff`: what makes the installed flows the desired ones.
+    /// With `--diff`: the additions and deletions that turn the installed flows into the desired ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<FlowChanges>,
 }
@@ -96,12 +96,12 @@ async fn show(
         bridges.try_for_each(|bridge| print(bridge, output))
     })?;
     let mut changes = bridges.iter().filter_map(|bridge| bridge.changes.as_ref());
-    let differs = changes.any(|it| !it.is_empty() || !it.foreign.is_empty());
+    let differs = changes.any(|changes| !changes.is_empty() || !changes.foreign.is_empty());
     Ok(Finding::if_any(differs))
 }
 
-/// The flows of one bridge, or how they differ. Comments begin with `#`, so that the output without
-/// `--diff` is a file for `ovs-ofctl add-flows`.
+/// Prints one bridge's desired flows, or with `--diff` how the installed ones differ. Comments begin with `#`, so that
+/// the output without `--diff` is a file for `ovs-ofctl add-flows`.
 fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
     let BridgeFlows { bridge, flows, .. } = shown;
     let Some(changes) = &shown.changes else {
@@ -113,11 +113,14 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
     output.lines("-", &changes.delete)?;
     for flow in flows {
         let key = flow.key();
-        let there = shown.installed.iter().find(|it| it.flow.key() == key);
-        match there.map(|it| &it.flow) {
+        let there = shown
+            .installed
+            .iter()
+            .find(|installed| installed.flow.key() == key);
+        match there.map(|installed| &installed.flow) {
             None => writeln!(output, "+{flow}")?,
             Some(there) if changes.foreign.contains(there) => writeln!(output, "!{there}")?,
-            // Another program's, if the owner does not matter.
+            // Another program's flow, which the plan accepts in place of ours.
             Some(there) if there.cookie != COOKIE => writeln!(output, " {there}")?,
             Some(there) if there == flow => writeln!(output, " {flow}")?,
             Some(there) => {

@@ -44,7 +44,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     let mut status: Answer<AgentStatus> =
         request_as(&args.state.state_dir, Command::Status).await?;
     let problems = problems(&status);
-    // An older agent sends none.
+    // An older agent's status has no `problems`.
     status.set("problems", serde_json::to_value(&problems)?);
     output.report(&status, |output| {
         print(&status, output)?;
@@ -53,11 +53,12 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     Ok(Finding::if_any(!problems.is_empty()))
 }
 
-/// What the agent does now, to follow "the agent is".
+/// Describes what the agent does now, in words that follow "the agent is".
 pub(super) fn activity(status: &AgentStatus) -> &'static str {
     let bridges = &status.steering;
-    let is_left_to_others = !bridges.is_empty() && bridges.iter().all(|it| it.standing_down);
-    let waits = bridges.iter().any(|it| it.waits_for_manager);
+    let is_left_to_others =
+        !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
+    let waits = bridges.iter().any(|bridge| bridge.waits_for_manager);
     match (status.steering_gate, status.paused) {
         (false, true) => "observing, and paused until `neighsteer resume`",
         (true, true) => "paused until `neighsteer resume`",
@@ -72,33 +73,37 @@ pub(super) fn activity(status: &AgentStatus) -> &'static str {
 
 fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
     writeln!(output, "{} is {}", heading(status), activity(status))?;
-    for it in &status.groups {
-        let followers = count(it.followers.len(), "follower");
-        let ports = count(it.external_ingress_ports.len(), "external-ingress port");
-        let (bridge, mac, source, host) = (&it.bridge, it.bridge_mac, &it.source, &it.host);
+    for group in &status.groups {
+        let followers = count(group.followers.len(), "follower");
+        let ports = count(group.external_ingress_ports.len(), "external-ingress port");
+        let (bridge, mac, source, host) =
+            (&group.bridge, group.bridge_mac, &group.source, &group.host);
         writeln!(
             output,
             "bridge {bridge} ({mac}): source {source}, {followers}, {ports}, host on port {host}"
         )?;
-        output.lines(&format!("uplink of {bridge}: "), &it.uplink_path)?;
+        output.lines(&format!("uplink of {bridge}: "), &group.uplink_path)?;
         let not_counted = format!("warning: frames of {bridge} are not counted: ");
-        output.lines(&not_counted, &it.not_counted)?;
+        output.lines(&not_counted, &group.not_counted)?;
     }
     output.lines("", status.datapath.iter().filter_map(datapath_line))?;
-    for it in &status.steering {
-        output.lines(&format!("steering {}: ", it.bridge), steering_lines(it))?;
+    for steering in &status.steering {
+        output.lines(
+            &format!("steering {}: ", steering.bridge),
+            steering_lines(steering),
+        )?;
     }
     for (bridge, mirror) in &status.mirror {
         output.lines(&format!("mirror {bridge}: "), mirror_lines(mirror))?;
-        if let Some(warning) = mirror.mode.as_ref().and_then(|it| it.warning.as_ref()) {
+        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
             writeln!(
                 output,
                 "warning: bridge {bridge}: {warning}; to do: use --mirror auto"
             )?;
         }
     }
-    for (bridge, it) in &status.redirects {
-        output.lines(&format!("redirect {bridge}: "), redirect_lines(it))?;
+    for (bridge, redirects) in &status.redirects {
+        output.lines(&format!("redirect {bridge}: "), redirect_lines(redirects))?;
     }
     for router in &status.limited_routers {
         writeln!(
@@ -130,7 +135,7 @@ fn heading(status: &AgentStatus) -> String {
     format!("agent {}{node} (pid {}{mode})", status.version, status.pid)
 }
 
-/// `None` for an interface with an error, which is listed as a problem.
+/// The line about an interface's eBPF program; `None` if attaching failed, which is listed as a problem instead.
 fn datapath_line(datapath: &DatapathStatus) -> Option<String> {
     let invalid = match datapath.validate {
         "off" => "NDP is not validated".to_owned(),
@@ -161,7 +166,7 @@ fn steering_lines(steering: &BridgeSteering) -> Vec<String> {
             "service addresses whose requests reach no follower: {addresses}"
         )),
         (addresses, others) => lines.push(format!(
-            "service addresses whose requests reach no follower: {addresses}, which is the max; requests for {others} more reach every gateway router"
+            "service addresses whose requests reach no follower: {addresses}, which is the maximum; requests for {others} more reach every gateway router"
         )),
     }
     let (added, deleted, lost) = (
@@ -185,7 +190,7 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(mode) = &mirror.mode {
         let name = mode.in_use.to_possible_value();
-        let name = name.as_ref().map_or("", |it| it.get_name());
+        let name = name.as_ref().map_or("", |value| value.get_name());
         lines.push(format!("mode {name}, because {}", mode.why));
     }
     lines.push(format!(
@@ -204,7 +209,9 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     if let Some(lag_ms) = mirror.lag_ms {
         lines.push(format!("the followers' rows lag by {lag_ms} ms"));
     }
-    if let [Some(median), Some(p99)] = [50, 99].map(|it| mirror.counters.answer.percentile(it)) {
+    if let [Some(median), Some(p99)] =
+        [50, 99].map(|percent| mirror.counters.answer.percentile(percent))
+    {
         lines.push(format!(
             "from a request to its row: median {median} ms, p99 {p99} ms"
         ));

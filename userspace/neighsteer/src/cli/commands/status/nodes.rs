@@ -1,8 +1,8 @@
-//! What `neighsteer status` says of node IPs.
+//! The part of `neighsteer status` about Node objects and static bindings of node IPs.
 
 use crate::{agent::api::status::AgentStatus, cli::commands::plural::count, statics::Strategy};
 
-/// How followers know node IPs, and why.
+/// The line that says how followers get the MACs of node IPs, and why.
 pub(in crate::cli) fn sentence(strategy: Strategy, why: &str) -> String {
     let how = match strategy {
         Strategy::Asked => "each gateway router resolves them by ARP or NDP",
@@ -11,7 +11,7 @@ pub(in crate::cli) fn sentence(strategy: Strategy, why: &str) -> String {
     format!("node IPs: {how}, because {why}")
 }
 
-/// The lines about node IPs.
+/// The lines about node IPs; none if the agent has neither a source of nodes nor static bindings.
 pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
     let Some(nodes) = &status.nodes else {
         return Vec::new();
@@ -41,7 +41,9 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
             Some("node IPs: static bindings stay as they are (--keep-rows)".to_owned())
         }
         (false, false) => Some("node IPs: no bindings, since steering is off or paused".to_owned()),
-        (true, _) => (nodes.strategy.zip(nodes.why.as_ref())).map(|(it, why)| sentence(it, why)),
+        (true, _) => {
+            (nodes.strategy.zip(nodes.why.as_ref())).map(|(strategy, why)| sentence(strategy, why))
+        }
     };
     let third = format!(
         "static bindings: neighsteer owns {} of {}; {} since the start",

@@ -37,23 +37,23 @@ pub struct TopologyArgs {
     state: StateArgs,
 }
 
-/// The groups, and what the running agent says.
+/// The output of `topology`: the bridges with their routers, and the running agent's strategy for node IPs.
 #[derive(Serialize)]
 struct Report<'a> {
     #[serde(flatten)]
     topology: &'a Topology,
-    /// How followers know node IPs; `None` = no agent steers, or it has no source of nodes.
+    /// `None` if no agent steers, or if the agent has no source of nodes.
     node_ips: Option<NodeIps>,
 }
 
-/// How followers know node IPs.
+/// How followers get the MACs of node IPs, and why.
 #[derive(Serialize)]
 struct NodeIps {
     strategy: Strategy,
     why: String,
 }
 
-/// Prints the groups of this node.
+/// Prints this node's bridges with their gateway routers, and what was left out.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit = "a bundle cannot tell what has changed since";
     let source = Source::open(&args.from, (&args.connection, &args.state), limit)?;
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow:
     let nodes = status
         .ok()
         .filter(AgentStatus::should_steer)
-        .and_then(|it| it.nodes);
+        .and_then(|status| status.nodes);
     // No strategy is in force while the agent observes or is paused.
     let node_ips = nodes.and_then(|nodes| nodes.strategy.zip(nodes.why));
     let report = Report {
@@ -83,9 +83,10 @@ pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow:
 fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
     let chassis = topology.chassis.as_deref().unwrap_or("unknown");
     let bridges = topology.groups.len();
-    let offload = match topology.hardware_offload {
-        true => ", hardware offload",
-        false => "",
+    let offload = if topology.hardware_offload {
+        ", hardware offload"
+    } else {
+        ""
     };
     writeln!(output, "chassis {chassis}, bridges: {bridges}{offload}")?;
     for group in &topology.groups {
@@ -104,15 +105,15 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// One line for each object, but one for all routers of another chassis: in a zone of many nodes
-/// they are many.
+/// The table rows for what was left out: one for each object, but only one for all routers of another chassis, since a
+/// zone of many nodes has many.
 fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
     let mut lines = Vec::new();
     let mut elsewhere: BTreeMap<&str, usize> = BTreeMap::new();
-    for it in skipped {
-        match &it.reason {
+    for left_out in skipped {
+        match &left_out.reason {
             SkipReason::OtherChassis(chassis) => *elsewhere.entry(chassis).or_default() += 1,
-            reason => lines.push([it.object.to_string(), reason.to_string()]),
+            reason => lines.push([left_out.object.to_string(), reason.to_string()]),
         }
     }
     lines.extend(elsewhere.into_iter().map(|(chassis, routers)| {
@@ -142,9 +143,10 @@ fn heading(group: &BridgeGroup) -> String {
         Some(mac) => format!(" (its own port: {mac})"),
         None => String::new(),
     };
-    let role = match group.is_egress_gateway {
-        true => ", egress gateway",
-        false => "",
+    let role = if group.is_egress_gateway {
+        ", egress gateway"
+    } else {
+        ""
     };
     format!(
         "bridge {} ({datapath}{role}): address {}{other}, {vlan}, {families}, node {}",
@@ -154,7 +156,8 @@ fn heading(group: &BridgeGroup) -> String {
     )
 }
 
-/// Patch ports are only in `--output json`: their names repeat those of the routers.
+/// The table rows for a bridge's ports and routers. Patch ports are only in `--output json`: their names repeat those
+/// of the routers.
 fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
     let row = |role: &str, ofport: OfPort, name: &str, network: &str| {
         [role, &ofport.to_string(), name, network].map(str::to_owned)
@@ -165,13 +168,23 @@ fn members(group: &BridgeGroup) -> Vec<[String; 4]> {
         row(role, router.ofport, &router.name, &network)
     };
     let uplinks = group.ingress_ports();
-    let uplinks = uplinks.filter(|it| !group.secondary.contains(it));
-    let mut rows: Vec<_> = uplinks.map(|it| port("uplink", it)).collect();
-    rows.extend(group.secondary.iter().map(|it| port("secondary", it)));
+    let uplinks = uplinks.filter(|uplink| !group.secondary.contains(uplink));
+    let mut rows: Vec<_> = uplinks.map(|uplink| port("uplink", uplink)).collect();
+    rows.extend(
+        group
+            .secondary
+            .iter()
+            .map(|secondary| port("secondary", secondary)),
+    );
     if let HostEndpoint::Representor { name, ofport } = &group.host {
         rows.push(row("host", *ofport, name, "-"));
     }
     rows.push(router("source", &group.source));
-    rows.extend(group.followers.iter().map(|it| router("follower", it)));
+    rows.extend(
+        group
+            .followers
+            .iter()
+            .map(|follower| router("follower", follower)),
+    );
     rows
 }

@@ -1,4 +1,4 @@
-//! Which frame to trace.
+//! The frame that `trace` traces: read from hex or a capture, or built from flags.
 
 use std::{
     io::{self, Read},
@@ -22,7 +22,7 @@ use crate::{
 /// The length of an Ethernet header (bytes). A shorter frame has no fields.
 const ETHERNET_HEADER: usize = 14;
 
-/// The flags that give the frame.
+/// The flags of `trace` that supply or describe the frame.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "The frame [default: hex on the standard input]")]
 pub(super) struct FrameArgs {
@@ -66,7 +66,7 @@ pub(super) struct FrameArgs {
     pub(super) vlan: Option<u16>,
 }
 
-/// The sender of a message.
+/// The value of `--from`: the IP and MAC address of a message's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sender {
     ip: IpAddr,
@@ -110,7 +110,7 @@ impl FrameArgs {
         let input: Box<dyn Read> = match &self.hex {
             Some(hex) => {
                 let first = hex.trim_start().chars().next();
-                let other = first.filter(|it| !it.is_ascii_hexdigit());
+                let other = first.filter(|c| !c.is_ascii_hexdigit());
                 ensure!(other.is_none(), "--hex is not a frame in hex");
                 Box::new(io::Cursor::new(hex.clone()))
             }
@@ -145,7 +145,8 @@ impl FrameArgs {
         Ok(Some(frames))
     }
 
-    /// The message that the flags describe. What the flags do not say comes from the bridge's group.
+    /// Builds the frame that the flags describe. The receiver's MAC, and the defaults of its address and VLAN, come
+    /// from `group`.
     pub(super) fn message_to(&self, group: &BridgeGroup) -> anyhow::Result<Vec<u8>> {
         let message = self.message().zip(self.from);
         let (message, from) = message.context("there is no message")?;

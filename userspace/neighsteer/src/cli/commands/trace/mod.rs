@@ -37,7 +37,7 @@ pub struct TraceArgs {
     /// The bridge [default: the only one that gateway routers share, else the default network's]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
-    /// The port that the frame comes in by: a name or a number [default: the uplink]
+    /// The ingress port of the frame: a name or a number [default: the uplink]
     #[arg(long, value_name = "PORT")]
     in_port: Option<String>,
     /// Show the flows of the other bridges, too
@@ -47,7 +47,7 @@ pub struct TraceArgs {
     connection: ConnectionArgs,
 }
 
-/// Whether a frame is in a VLAN; a priority tag (VLAN 0) is none.
+/// Whether a frame has a VLAN tag. A priority tag (VLAN 0) does not count.
 fn is_tagged(frame: &[u8]) -> bool {
     matches!(
         frame.get(12..16),
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
     let frames = args.frame.read()?;
     let model = live::model(&connection).await?;
     let groups = chosen(model.topology(), args.bridge.as_deref())?;
-    let default = || groups.iter().find(|it| it.is_default_bridge());
+    let default = || groups.iter().find(|group| group.is_default_bridge());
     let group = match groups.as_slice() {
         [group] => group,
         _ => default().context("gateway routers share several bridges: use --bridge")?,

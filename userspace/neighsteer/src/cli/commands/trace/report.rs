@@ -1,4 +1,4 @@
-//! What is said of one frame.
+//! The output of `trace` for one frame.
 
 use std::{collections::BTreeSet, io, sync::Arc};
 
@@ -11,7 +11,7 @@ use crate::{
     plan::COOKIE,
 };
 
-/// One frame, as `--output json` prints it.
+/// The result of tracing one frame, with the fields of `--output json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Report {
     pub(super) bridge: Arc<str>,
@@ -20,14 +20,14 @@ pub(super) struct Report {
     pub(super) mark: (),
     /// The frame, in hex.
     pub(super) frame: String,
-    /// What of it flows do not match on, so that it was not traced.
+    /// The parts of the frame that have no OpenFlow field, and so were not traced.
     pub(super) unsaid: Vec<String>,
     pub(super) classifier: Classified,
-    /// Where the flows say otherwise.
+    /// Where the flows contradict the classifier's decision.
     pub(super) disagreements: Vec<Disagreement>,
-    /// What Open vSwitch does.
+    /// The result of `ofproto/trace`: the matched flows and the datapath actions.
     pub(super) translation: Translation,
-    /// The routers and networks behind the patch ports that it leaves by.
+    /// The routers and networks behind the patch ports that the frame is output to.
     pub(super) seen_by: Vec<Sight>,
 }
 
@@ -70,11 +70,11 @@ impl Report {
             line("datapath", actions)?;
         }
         let mut actions = translation.datapath_actions.iter();
-        if actions.any(|it| it.contains("ct(") && it.contains("recirc(")) {
+        if actions.any(|action| action.contains("ct(") && action.contains("recirc(")) {
             line("conntrack", "taken for the first packet of its connection")?;
         }
-        let routers = self.seen_by.iter().filter(|it| it.router.is_some());
-        let routers: BTreeSet<_> = routers.map(|it| &it.router).collect();
+        let routers = self.seen_by.iter().filter(|sight| sight.router.is_some());
+        let routers: BTreeSet<_> = routers.map(|sight| &sight.router).collect();
         line("seen by", &format!("gateway routers: {}", routers.len()))?;
         for sight in &self.seen_by {
             let router = match &sight.router {
@@ -91,12 +91,15 @@ impl Report {
             )?;
         }
         writeln!(output, "flows")?;
-        let mut visits = translation.visits.iter().filter(|it| all || it.depth == 0);
+        let mut visits = translation
+            .visits
+            .iter()
+            .filter(|visit| all || visit.depth == 0);
         visits.try_for_each(|visit| print_visit(visit, output))
     }
 }
 
-/// Priority and owner of the flow that decides.
+/// Formats a matched flow in short: its priority, cookie and actions.
 fn brief(step: &Step) -> String {
     let (cookie, actions) = (cookie(step.cookie), actions(step));
     match step.priority {
@@ -115,7 +118,9 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
             "" => "any",
             matched => matched,
         };
-        let priority = step.priority.map_or("-".to_owned(), |it| it.to_string());
+        let priority = step
+            .priority
+            .map_or("-".to_owned(), |priority| priority.to_string());
         let (table, cookie, actions) = (step.table, cookie(step.cookie), actions(step));
         writeln!(
             output,

@@ -117,7 +117,7 @@ fn the_first_frame_is_taken_or_each() {
 }
 
 #[test]
-fn a_message_is_for_the_node_unless_it_is_said_for_whom() {
+fn a_message_is_for_the_node_unless_to_names_another_receiver() {
     let args = FrameArgs {
         na: true,
         from: "fd00::1/02:42:ac:12:00:01".parse().ok(),

@@ -114,7 +114,8 @@ const MOVED: [(&str, &str); 34] = [
     ),
 ];
 
-/// A filter, and a warning if a word in it is probably a mistyped level.
+/// Parses `--log`, with `default` as the level if the text sets none. Also returns a warning if a word is probably a
+/// mistyped level.
 ///
 /// # Errors
 /// If the text is not a filter.
@@ -125,10 +126,15 @@ pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Opt
     Ok((filter, warning))
 }
 
-/// Of two directives for one target, the later one counts.
+/// Splits `--log` into directives, and adds those for moved modules. Of two directives for one target, the later one
+/// counts.
 fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<String>)> {
     let (mut given, mut unknown) = (Vec::new(), None);
-    for directive in text.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+    for directive in text
+        .split(',')
+        .map(str::trim)
+        .filter(|directive| !directive.is_empty())
+    {
         given.push(match directive.split_once('=') {
             // A filter by span or field.
             _ if text.contains('[') => directive.to_owned(),
@@ -148,21 +154,24 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
             ),
         });
     }
-    // A single word also names a crate, so it stays. But alone it would silence the log.
+    // An unknown word may name a crate, so it stays. Without the default level it would silence all other crates.
     let default = (unknown.is_some() || given.is_empty()).then(|| default.to_owned());
     let warning = unknown.map(|word| {
         format!("--log: {word} is not a log level and is taken as the name of a crate; the levels are {LEVELS}")
     });
     let mut by_length: Vec<&String> = given.iter().collect();
-    by_length.sort_by_key(|it| target_of(it).len());
-    let moved: Vec<String> = by_length.into_iter().flat_map(|it| moved(it)).collect();
+    by_length.sort_by_key(|directive| target_of(directive).len());
+    let moved: Vec<String> = by_length
+        .into_iter()
+        .flat_map(|directive| moved(directive))
+        .collect();
     Ok((
         default.into_iter().chain(moved).chain(given).collect(),
         warning,
     ))
 }
 
-/// Also by the names that syslog and Open vSwitch have for it.
+/// Parses a log level. Also accepts `warning`, `err` and `dbg`, as syslog and Open vSwitch spell them.
 fn level(word: &str) -> Option<LevelFilter> {
     match word.trim().to_ascii_lowercase().as_str() {
         "" => None,
@@ -177,18 +186,20 @@ fn target_of(directive: &str) -> &str {
     directive.split(['=', '[']).next().unwrap_or_default()
 }
 
-/// The same directive for the present modules of all former targets that it matches.
+/// Translates a directive for former log targets into directives for the modules that log these messages now.
 fn moved(directive: &str) -> Vec<String> {
     let target = target_of(directive);
     let rest = directive.strip_prefix(target).unwrap_or_default();
-    // A directive matches each target that starts with its own.
+    // A directive matches each target that starts with the directive's target.
     let below = MOVED
         .iter()
         .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target));
     let below = below.map(|(_, new)| format!("{new}{rest}"));
     let above = MOVED.iter().rev().find(|(old, _)| target.starts_with(old));
     let above = above.and_then(|(old, new)| {
-        let child = target.strip_prefix(old).filter(|it| it.starts_with("::"))?;
+        let child = target
+            .strip_prefix(old)
+            .filter(|child| child.starts_with("::"))?;
         Some(format!("{new}{child}{rest}"))
     });
     below.chain(above).collect()

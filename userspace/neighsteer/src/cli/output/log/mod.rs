@@ -1,4 +1,4 @@
-//! The log on standard error. The agent loses lines that are not read, and keeps steering.
+//! The log on standard error. If its reader is stuck, the agent drops lines instead of blocking.
 
 mod filter;
 
@@ -21,17 +21,17 @@ use super::{
     terminal::{Terminal, say},
 };
 
-/// How long the agent waits for a slow reader, ms.
+/// How long the agent waits for a slow reader of the log, in ms.
 const TIMEOUT_MS: u8 = 100;
-/// How often lost lines are reported.
+/// How often dropped log lines are reported.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Lines that were lost, and not yet reported.
+/// The number of log lines that were dropped and not yet reported.
 static LOST: AtomicU64 = AtomicU64::new(0);
 /// Whether the log ends in the middle of a line.
 static IS_CUT: AtomicBool = AtomicBool::new(false);
 
-/// Starts the log.
+/// Installs the global logger. `filter` is the value of `--log`.
 ///
 /// # Errors
 /// If `--log` is not a filter.
@@ -44,9 +44,10 @@ pub(in crate::cli) fn start(
     let (filter, warning) = filter::parse(filter.unwrap_or(default), default)?;
     let ansi = anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never;
     let writer = move || {
-        let writer: Box<dyn Write> = match is_agent {
-            true => Box::new(Line::new(io::stderr())),
-            false => Box::new(io::stderr()),
+        let writer: Box<dyn Write> = if is_agent {
+            Box::new(Line::new(io::stderr()))
+        } else {
+            Box::new(io::stderr())
         };
         Terminal::new(writer).with_colours(ansi)
     };
@@ -62,7 +63,8 @@ pub(in crate::cli) fn start(
     Ok(())
 }
 
-/// Prints a warning about the settings. As text, no filter hides it; among JSON lines it must be one of them.
+/// Prints a warning on standard error. As text it bypasses the log filter; with `--output json` it is a line of the
+/// JSON log.
 pub(in crate::cli) fn warn(format: Format, warning: &str) {
     match format {
         Format::Json => tracing::warn!("{warning}"),
@@ -70,7 +72,7 @@ pub(in crate::cli) fn warn(format: Format, warning: &str) {
     }
 }
 
-/// One line of the log. It is lost from the byte on for which there is no room.
+/// A non-blocking writer of one log line. Once the log's pipe is full, the rest of the line is dropped.
 struct Line<W> {
     log: W,
     has_begun: bool,
@@ -110,7 +112,8 @@ impl<W: Write + AsFd> Write for Line<W> {
     }
 }
 
-/// Whether `PIPE_BUF` bytes would be taken at once. Only the first line of those that are lost is waited for.
+/// Whether the log takes `PIPE_BUF` bytes without blocking. Waits for the reader only if no line has been dropped since
+/// the last report.
 fn has_room(log: impl AsFd) -> bool {
     let timeout = match LOST.load(Ordering::Relaxed) {
         0 => TIMEOUT_MS,
@@ -120,7 +123,7 @@ fn has_room(log: impl AsFd) -> bool {
     poll(&mut polled, timeout).is_ok_and(|ready| ready > 0)
 }
 
-/// Logs how many lines were lost, once the log is read again.
+/// Runs for ever, and logs the number of dropped lines whenever the log has room again.
 pub(crate) async fn report_losses() -> Infallible {
     loop {
         tokio::time::sleep(PERIOD).await;

@@ -28,16 +28,17 @@ use crate::{
     topology::Skipped,
 };
 
-/// What the agent would write.
+/// The output of `agent --dry-run`: everything that the agent would write.
 #[derive(Debug, Default, Serialize)]
 struct DryRun {
     paused: bool,
+    /// The interfaces that would get the eBPF program.
     attach: Vec<String>,
     bridges: Vec<BridgeChanges>,
     bindings: Rows<BindingChange>,
-    /// What is done about node IPs; `None` = nothing is known of nodes.
+    /// The changes to static bindings of node IPs; `None` without a source of nodes and without static rows of ours.
     nodes: Option<PlannedNodes>,
-    /// Bridges, routers and ports that are in no group.
+    /// The bridges, routers and ports that were left out of the topology.
     left_out: Vec<Skipped>,
 }
 
@@ -53,9 +54,9 @@ struct BridgeChanges {
     delete_meters: Vec<u32>,
     no_flood: Vec<String>,
     static_fdb: Vec<String>,
-    /// Neighbours that are not mirrored because there are too many (`--mirror-neighbours`).
+    /// How many neighbours are not mirrored because there are too many (`--mirror-neighbours`).
     neighbours_left_out: usize,
-    /// Which followers get rows, and why; `None` = nothing is mirrored.
+    /// Which followers get rows, and why; `None` if nothing is mirrored.
     mirror: Option<ModeStatus>,
 }
 
@@ -74,7 +75,7 @@ pub(super) async fn dry_run(
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
     let mut report = match config.connection.host.mode {
-        // The host of a DPU has no database to look at.
+        // The host of a DPU has no databases.
         NodeMode::DpuHost => DryRun {
             attach: match config.hook {
                 Some(_) => texts(agent::observed_interfaces(&config.connection.host)?),
@@ -92,12 +93,12 @@ pub(super) async fn dry_run(
     Ok(Finding::Clean)
 }
 
-/// Fails if an agent with these settings would end at its start, or wait for a database. Writes nothing.
+/// Fails if an agent with these settings would exit at its start, or wait for a database. Writes nothing.
 pub(super) async fn check(config: &AgentConfig) -> anyhow::Result<()> {
     checked_model(config).await.map(drop)
 }
 
-/// The same, and fails if the agent would have no bridge, or could not read one.
+/// Like [`check`], but also fails if the agent would find no bridge, or could not read one.
 pub(super) async fn check_with_bridges(config: &AgentConfig) -> anyhow::Result<()> {
     let Some(model) = checked_model(config).await? else {
         return Ok(());
@@ -117,7 +118,7 @@ pub(super) async fn check_with_bridges(config: &AgentConfig) -> anyhow::Result<(
     Ok(())
 }
 
-/// `None` on the host of a DPU, which has no databases.
+/// Checks the settings and reads the databases; `None` on the host of a DPU, which has none.
 async fn checked_model(config: &AgentConfig) -> anyhow::Result<Option<Model>> {
     if config.connection.host.mode == NodeMode::DpuHost {
         return agent::observed_interfaces(&config.connection.host).map(|_| None);
@@ -141,9 +142,10 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     let switch = Switch::new(&config.connection.ovs_run_directory);
     agent::converge::refuse_managed(&model, config, &switch).await?;
     let paused = state.paused();
-    let desired = match paused {
-        true => model.unsteered(),
-        false => model.desired(config.gates, config.install),
+    let desired = if paused {
+        model.unsteered()
+    } else {
+        model.desired(config.gates, config.install)
     };
     let mut report = DryRun {
         paused,
@@ -203,7 +205,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         let now = Clock::start().now();
         let (writes, status) = mirrored(members, mode, rows, config.mirror, now);
         let mut bridges = report.bridges.iter_mut();
-        if let Some(bridge) = bridges.find(|it| it.bridge == group.bridge) {
+        if let Some(bridge) = bridges.find(|bridge| bridge.bridge == group.bridge) {
             bridge.neighbours_left_out = status.left_out;
             bridge.mirror = status.mode;
         }
@@ -222,7 +224,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     Ok(report)
 }
 
-/// The meters that these flows use and the bridge does not have.
+/// The numbers of the meters that `flows` use and the bridge does not have.
 async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow::Result<Vec<u32>> {
     let actions = flows.iter().flat_map(|flow| &flow.actions);
     let used = actions.filter_map(|action| match action {
@@ -238,7 +240,7 @@ async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow
     Ok(missing.into_iter().collect())
 }
 
-/// What an agent with these settings chooses the recipients of rows by.
+/// The inputs from which an agent with these settings chooses the mirror mode (`all` or `asked`).
 pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
     Mode {
         setting: config.mirror_to,
@@ -248,7 +250,7 @@ pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
     }
 }
 
-/// What a mirror that starts now writes, by neighbour, and its status.
+/// Simulates a mirror that starts with `rows`. Returns its writes, sorted by neighbour, and its status.
 pub(in crate::cli) fn mirrored(
     members: GroupMembers,
     mode: Option<Mode>,
@@ -280,12 +282,12 @@ pub(in crate::cli) fn mirrored(
 }
 
 fn texts(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
-    items.into_iter().map(|it| it.to_string()).collect()
+    items.into_iter().map(|item| item.to_string()).collect()
 }
 
 fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
     if report.paused {
-        writeln!(output, "the agent is paused: `neighsteer resume` ends that")?;
+        writeln!(output, "the agent is paused until `neighsteer resume`")?;
     }
     output.lines("attach the eBPF program to ", &report.attach)?;
     for bridge in &report.bridges {
@@ -329,8 +331,8 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         }
     }
     output.lines("", report.bindings.count("MAC_Binding row"))?;
-    for it in report.bindings.listed() {
-        let (bridge, change, ip, port) = (&it.bridge, it.change, it.ip, &it.logical_port);
+    for row in report.bindings.listed() {
+        let (bridge, change, ip, port) = (&row.bridge, row.change, row.ip, &row.logical_port);
         writeln!(output, "{bridge}: {change} {ip} of {port}")?;
     }
     output.lines("left out: ", &report.left_out)?;

@@ -1,4 +1,4 @@
-//! What a dry run says of node IPs.
+//! The part of `agent --dry-run` about static bindings of node IPs.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// What happens to the bindings of node IPs.
+/// Whether the agent would write, delete or keep the static bindings of node IPs.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Standing {
@@ -29,15 +29,17 @@ enum Standing {
     Kept,
 }
 
-/// What would be done about node IPs.
+/// What the agent would do about the static bindings of node IPs.
 #[derive(Debug, Serialize)]
 pub(super) struct PlannedNodes {
+    /// The number of Node objects.
     nodes: usize,
-    /// `None` without a source of nodes.
+    /// How followers get the MACs of node IPs; `None` without a source of nodes.
     strategy: Option<Strategy>,
+    /// The reason for `strategy`.
     why: String,
     standing: Standing,
-    /// What the agent does with static bindings.
+    /// One sentence on what the agent would do with static bindings.
     summary: String,
     warnings: Vec<String>,
     pub(super) static_rows: Rows<RowOperation>,
@@ -45,8 +47,8 @@ pub(super) struct PlannedNodes {
     wanted: Option<WantedBindings>,
 }
 
-/// Reads the nodes and the static rows once; `None` without a source of nodes and without rows of an earlier
-/// run.
+/// Plans the static bindings from one read of the nodes and the static rows; `None` without a source of nodes and
+/// without rows of an earlier run. `left_to_others` are the bridges that another program steers.
 pub(super) async fn plan(
     config: &AgentConfig,
     model: &Model,
@@ -69,7 +71,7 @@ pub(super) async fn plan(
     let mut targets = targets(model.local_routers(), rows, topology, &ports);
     for target in &mut targets {
         let bridge = target.bridge.as_ref();
-        if config.nodes.keep_rows || bridge.is_some_and(|it| left_to_others.contains(it)) {
+        if config.nodes.keep_rows || bridge.is_some_and(|bridge| left_to_others.contains(bridge)) {
             target.leave_alone();
         }
     }
@@ -113,9 +115,10 @@ pub(super) async fn plan(
         planned.nodes = inventory.nodes.len();
         planned.strategy = Some(strategy);
         planned.why = why.to_string();
-        planned.summary = match steering {
-            true => sentence(strategy, &planned.why),
-            false => "node IPs: no bindings, since steering is off or paused".to_owned(),
+        planned.summary = if steering {
+            sentence(strategy, &planned.why)
+        } else {
+            "node IPs: no bindings, since steering is off or paused".to_owned()
         };
         planned.warnings = wanted.warnings.iter().map(ToString::to_string).collect();
         planned.wanted = Some(wanted);
@@ -135,18 +138,21 @@ pub(super) async fn plan(
 }
 
 impl PlannedNodes {
-    /// The addresses that a bridge's mirror leaves alone, and those that routers resolve themselves.
+    /// Two sets of a bridge's node IPs: those that are not mirrored, and those that each router resolves itself.
     pub(super) fn node_ips(&self, bridge: &str) -> Option<(BTreeSet<IpAddr>, BTreeSet<IpAddr>)> {
         let (wanted, strategy) = (self.wanted.as_ref()?.bridges.get(bridge)?, self.strategy?);
         Some((wanted.not_mirrored(strategy), wanted.asked(strategy)))
     }
 
-    /// For people.
+    /// The lines of the text output.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        let warnings = self.warnings.iter().map(|it| format!("nodes: {it}"));
+        let warnings = self
+            .warnings
+            .iter()
+            .map(|warning| format!("nodes: {warning}"));
         let rows = self.static_rows.listed().iter().filter_map(|row| {
             let (verb, mac) = match (row.write, row.reason) {
-                // The insert that replaces the row has the line.
+                // The line is printed for the insert that replaces this row.
                 (write, reason) if write.makes_room(reason) => return None,
                 (RowWrite::Delete { .. }, _) => ("delete", String::new()),
                 (_, Reason::Unmarked) => ("mark", String::new()),

@@ -1,4 +1,4 @@
-//! The database rows of a dry run, as a list or as a number: 500 networks on 500 nodes have 250,000 static ones.
+//! The database rows of a dry run, listed or only counted: 500 networks on 500 nodes have 250,000 static rows.
 
 use serde::{Serialize, Serializer};
 
@@ -27,7 +27,7 @@ impl<T> Default for Rows<T> {
 }
 
 impl<T> Rows<T> {
-    /// The rows that get a line.
+    /// The rows to print: none with `--dry-run=counts`.
     pub(super) fn listed(&self) -> &[T] {
         match self.detail {
             Detail::Rows => &self.all,
@@ -35,7 +35,7 @@ impl<T> Rows<T> {
         }
     }
 
-    /// The line that stands for the rows, if they are counted.
+    /// With `--dry-run=counts`, the line that is printed instead of the rows.
     pub(super) fn count(&self, noun: &str) -> Option<String> {
         (self.detail == Detail::Counts).then(|| format!("write {}", count(self.all.len(), noun)))
     }

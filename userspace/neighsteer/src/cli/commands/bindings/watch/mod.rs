@@ -1,6 +1,4 @@
-//! What changed between two looks at the rows: lines for `neighsteer bindings --watch`.
-//!
-//! Pure: rows and groups go in as they change, [`Watch::take`] says what that means for each neighbour.
+//! Turns changes of `MAC_Binding` rows into the records of `neighsteer bindings --watch`, without I/O.
 
 mod record;
 #[cfg(test)]
@@ -23,65 +21,70 @@ use crate::{
     time::Now,
 };
 
-/// How a neighbour stands on a bridge.
+/// A neighbour's row on a bridge's source router, and the states of the followers' copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Neighbour {
-    /// What the source's row says.
+    /// The MAC in the source's row.
     mac: Mac,
-    /// Of the source's row, ms since the epoch.
+    /// The timestamp of the source's row, in ms since the Unix epoch.
     timestamp: i64,
-    /// Whether it is a node's address: the source's row for it is not mirrored.
+    /// Whether the address is a node's, for which the source's row is not mirrored.
     node: bool,
     followers: Tally,
 }
 
-/// Follows the rows of the groups' routers.
+/// Tracks the `MAC_Binding` rows of each bridge's gateway routers, and reports their changes by [`Watch::take`].
 #[derive(Debug)]
 pub struct Watch {
     settings: Settings,
     clock: ServerClock,
     rows: BTreeMap<IpAddr, BTreeMap<Uuid, BindingRow>>,
-    places: HashMap<Uuid, IpAddr>,
+    /// The address under which each row is stored in `rows`.
+    address_of_row: HashMap<Uuid, IpAddr>,
     groups: BTreeMap<Arc<str>, GroupMembers>,
-    /// What was told last.
-    told: BTreeMap<Arc<str>, BTreeMap<IpAddr, Neighbour>>,
-    /// Neighbours with changed rows, and when the first of them changed, ms since the epoch.
+    /// Each bridge's neighbours as they were last reported.
+    reported: BTreeMap<Arc<str>, BTreeMap<IpAddr, Neighbour>>,
+    /// The neighbours with unreported changes, each with the time of its first change in ms since the Unix epoch.
     changed: BTreeMap<IpAddr, i64>,
-    /// The same for bridges with another composition.
+    /// The bridges whose routers have changed, each with the time of its first change in ms since the Unix epoch.
     regrouped: BTreeMap<Arc<str>, i64>,
 }
 
 impl Watch {
-    /// Nothing is known yet.
+    /// Creates a watch without rows or bridges.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
             clock: ServerClock::default(),
             rows: BTreeMap::new(),
-            places: HashMap::new(),
+            address_of_row: HashMap::new(),
             groups: BTreeMap::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             changed: BTreeMap::new(),
             regrouped: BTreeMap::new(),
         }
     }
 
-    /// Takes a row as it is now. `live` where it was written just now, and not at some time before a
+    /// Stores a new or changed row. `live` is true if the row was written just now, and false if it comes from a
     /// snapshot.
     pub fn upsert(&mut self, row: BindingRow, live: bool, now: Now) {
         self.clock.observe(row.timestamp, live, now);
-        if self.places.get(&row.uuid).is_some_and(|ip| *ip != row.ip) {
+        if self
+            .address_of_row
+            .get(&row.uuid)
+            .is_some_and(|ip| *ip != row.ip)
+        {
             self.remove(row.uuid, now);
         }
         self.changed.entry(row.ip).or_insert(now.wall_ms);
-        self.places.insert(row.uuid, row.ip);
+        self.address_of_row.insert(row.uuid, row.ip);
         self.rows.entry(row.ip).or_default().insert(row.uuid, row);
     }
 
-    /// Forgets a row.
+    /// Removes a deleted row.
     pub fn remove(&mut self, uuid: Uuid, now: Now) {
-        let Some(ip) = self.places.remove(&uuid) else {
+        let Some(ip) = self.address_of_row.remove(&uuid) else {
             return;
         };
         self.changed.entry(ip).or_insert(now.wall_ms);
@@ -93,7 +96,7 @@ impl Watch {
         }
     }
 
-    /// Takes the groups as they are now, by bridge. The rows of their ports must be known.
+    /// Sets the routers of each bridge. The rows of their ports must have been stored before.
     pub fn set_groups(&mut self, groups: BTreeMap<Arc<str>, GroupMembers>, now: Now) {
         let bridges: BTreeSet<_> = groups.keys().chain(self.groups.keys()).collect();
         for bridge in bridges {
@@ -104,14 +107,14 @@ impl Watch {
         self.groups = groups;
     }
 
-    /// Whether there is something to look at.
+    /// Whether a row or a bridge's routers have changed since the last [`Watch::take`].
     #[must_use]
     pub fn is_pending(&self) -> bool {
         !self.changed.is_empty() || !self.regrouped.is_empty()
     }
 
-    /// The changes since the last call, by bridge and neighbour. A bridge with another composition is one
-    /// record. Only neighbours that are new, gone or have another MAC follow it.
+    /// Returns the changes since the last call, sorted by bridge and neighbour. A change of a bridge's routers is one
+    /// record, followed only by the neighbours that are new, gone or have another MAC.
     pub fn take(&mut self, now: Now) -> Vec<Record> {
         let mut records = Vec::new();
         let regrouped = std::mem::take(&mut self.regrouped);
@@ -120,19 +123,19 @@ impl Watch {
         let bridges: BTreeSet<Arc<str>> = bridges.cloned().collect();
         for bridge in &bridges {
             let regrouped = regrouped.get(bridge).copied();
-            let told = self.told.remove(bridge);
-            let is_new = told.is_none();
-            let mut told = told.unwrap_or_default();
+            let reported = self.reported.remove(bridge);
+            let is_new = reported.is_none();
+            let mut reported = reported.unwrap_or_default();
             let ips: BTreeSet<IpAddr> = match regrouped {
-                Some(_) => self.rows.keys().chain(told.keys()).copied().collect(),
+                Some(_) => self.rows.keys().chain(reported.keys()).copied().collect(),
                 None => changed.keys().copied().collect(),
             };
             let mut neighbours = Vec::new();
             for ip in ips {
-                let after = self.look(bridge, ip, now);
+                let after = self.neighbour(bridge, ip, now);
                 let before = match after {
-                    Some(after) => told.insert(ip, after),
-                    None => told.remove(&ip),
+                    Some(after) => reported.insert(ip, after),
+                    None => reported.remove(&ip),
                 };
                 let at = regrouped.or_else(|| changed.get(&ip).copied());
                 let event = event_of(before, after).filter(|event| match event {
@@ -144,10 +147,10 @@ impl Watch {
                     neighbours.extend(about.map(|about| Record::new(at, bridge, event, about)));
                 }
             }
-            records.extend(regrouped.map(|at| self.bridge_record(bridge, &told, at)));
+            records.extend(regrouped.map(|at| self.bridge_record(bridge, &reported, at)));
             records.append(&mut neighbours);
             if self.groups.contains_key(bridge) {
-                self.told.insert(Arc::clone(bridge), told);
+                self.reported.insert(Arc::clone(bridge), reported);
             }
         }
         records
@@ -170,13 +173,16 @@ impl Watch {
             bindings: neighbours.len(),
             pinned: 0,
             follower_count: members.map_or(0, |members| members.followers.len()),
-            rows: neighbours.values().map(|it| it.followers).sum(),
+            rows: neighbours
+                .values()
+                .map(|neighbour| neighbour.followers)
+                .sum(),
         };
         Record::new(at, bridge, event, about)
     }
 
-    /// How a neighbour stands on a bridge now, if its source knows it.
-    fn look(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
+    /// A neighbour's present state on a bridge; `None` if the source has no row for it.
+    fn neighbour(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
         let members = self.groups.get(bridge)?;
         let rows: Vec<&BindingRow> = self.rows_of(ip).collect();
         let source = members.source.as_ref()?;
@@ -205,17 +211,19 @@ impl Watch {
     ) -> Option<About> {
         let members = self.groups.get(bridge)?;
         let neighbour = after.or(before)?;
-        let keeps = |it: &&Member| self.rows_of(ip).any(|row| row.port == it.port);
+        let keeps = |follower: &&Member| self.rows_of(ip).any(|row| row.port == follower.port);
         let keeping = || members.followers.iter().filter(keeps).count();
         Some(About::Neighbour {
             ip,
             mac: neighbour.mac,
             origin: "source",
-            former_mac: before.map(|it| it.mac).filter(|mac| *mac != neighbour.mac),
+            former_mac: before
+                .map(|before| before.mac)
+                .filter(|mac| *mac != neighbour.mac),
             node: neighbour.node,
             followers: Followers {
                 total: members.followers.len(),
-                rows: after.map(|it| it.followers).unwrap_or_default(),
+                rows: after.map(|after| after.followers).unwrap_or_default(),
                 keeping: after.is_none().then(keeping),
             },
         })
@@ -226,7 +234,7 @@ impl Watch {
     }
 }
 
-/// What the difference is called; `None` where there is nothing to tell.
+/// The event that leads from one state of a neighbour to the next; `None` if nothing worth a line has changed.
 fn event_of(before: Option<Neighbour>, after: Option<Neighbour>) -> Option<Event> {
     match (before, after) {
         (None, None) => None,

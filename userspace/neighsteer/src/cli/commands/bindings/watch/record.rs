@@ -1,4 +1,4 @@
-//! One line each: what happened, and how it stands now.
+//! The records of `neighsteer bindings --watch`, as JSON and as lines of text.
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
@@ -14,39 +14,39 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Event {
-    /// Gateway routers share the bridge, or others do than before.
+    /// The bridge is new, or its gateway routers have changed.
     Group,
     /// No gateway routers share the bridge any more.
     GroupGone,
-    /// The source knows the neighbour now.
+    /// The source has a new row for the neighbour.
     Learnt,
     /// The neighbour has another MAC.
     Moved,
-    /// The source has refreshed the neighbour, and the followers' rows stand otherwise to it than before.
+    /// The source has refreshed its row for the neighbour, and the states of the followers' rows have changed.
     Refreshed,
-    /// Followers' rows changed.
+    /// Only the followers' rows for the neighbour have changed.
     Followers,
-    /// The source does not know the neighbour any more.
+    /// The source has no row for the neighbour any more.
     Gone,
 }
 
-/// How many followers stand how to a neighbour.
+/// A bridge's followers, counted by the state of their rows for one neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Followers {
-    /// All of them.
+    /// The number of followers on the bridge.
     pub(super) total: usize,
-    /// How their rows stand to the source's.
+    /// The states of the followers' rows, compared with the source's row.
     #[serde(flatten)]
     pub(super) rows: Tally,
-    /// How many have a row about a neighbour that the source does not know any more. These rows age.
+    /// Once the source's row is gone: how many followers still have a row. OVN ages these rows out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keeping: Option<usize>,
 }
 
-/// One line.
+/// One line of `neighsteer bindings --watch`: a change of a bridge or of a neighbour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Record {
-    /// When the first of the changes behind it was seen, RFC 3339, UTC.
+    /// When the first of the record's changes was seen, in RFC 3339 and UTC.
     pub(super) time: String,
     pub(super) bridge: Arc<str>,
     pub(super) event: Event,
@@ -55,31 +55,31 @@ pub struct Record {
     pub(super) about: About,
 }
 
-/// What a record is about.
+/// The subject of a record, in its present state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(super) enum About {
-    /// A bridge: at the start, and whenever its composition changes.
+    /// A bridge: reported at the start, and whenever its routers change.
     Bridge {
-        /// The source's external port; `None` where there is no source with a datapath.
+        /// The source's external port; `None` if there is no source with a datapath.
         source: Option<Arc<str>>,
         /// The number of the source's bindings.
         bindings: usize,
         /// Always 0. Earlier releases pinned node IPs in southbound rows.
         pinned: usize,
         follower_count: usize,
-        /// All followers' rows together.
+        /// The states of all followers' rows together.
         rows: Tally,
     },
     /// A neighbour on a bridge.
     Neighbour {
         ip: IpAddr,
-        /// Its MAC; the last one, where it is gone.
+        /// The neighbour's MAC, or its last MAC if it is gone.
         mac: Mac,
-        /// The MAC that it had before, where that was another one.
+        /// The neighbour's previous MAC, if the MAC has changed.
         #[serde(skip_serializing_if = "Option::is_none")]
         former_mac: Option<Mac>,
-        /// Whether it is a node's address: the source's row for it is not mirrored.
+        /// Whether `ip` is a node's address, for which the source's row is not mirrored.
         node: bool,
         /// Always `source`. Earlier releases also had `node`.
         origin: &'static str,
@@ -147,7 +147,7 @@ impl fmt::Display for Record {
     }
 }
 
-/// An instant in ms since the epoch, in UTC. One that no calendar has is the last that it has.
+/// Formats ms since the Unix epoch as UTC. A value out of range becomes the latest possible time.
 fn rfc3339(ms: i64) -> String {
     let time = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX);
     format!("{time:.3}")
@@ -170,7 +170,7 @@ mod tests {
         ] {
             assert_eq!(rfc3339(ms), text);
         }
-        // Whatever the clock says.
+        // No clock value causes a panic.
         rfc3339(i64::MAX);
         rfc3339(i64::MIN);
     }

@@ -33,7 +33,7 @@ fn group(source: (&str, u128), followers: &[(&str, u128)]) -> GroupMembers {
     }
 }
 
-/// The row of a port about an address; the same two are the same row.
+/// A port's row for an address. The UUID depends only on these two.
 fn row((port, datapath): (&str, u128), ip: &str, mac: &str, timestamp: i64) -> BindingRow {
     let ip: IpAddr = ip.parse().unwrap();
     let number = match ip {
@@ -79,7 +79,7 @@ impl Watched {
         self.0.remove(row.uuid, now(at));
     }
 
-    /// What is printed.
+    /// The lines that `--watch` prints at this time.
     fn lines(&mut self, at: u64) -> Vec<String> {
         let lines: Vec<String> = (self.0.take(now(at)).iter())
             .map(ToString::to_string)
@@ -88,7 +88,7 @@ impl Watched {
         lines
     }
 
-    /// The same, of one line and without its time.
+    /// The only line that `--watch` prints at this time, without its timestamp.
     fn line(&mut self, at: u64) -> String {
         let lines = self.lines(at);
         let [line] = lines.as_slice() else {
@@ -168,7 +168,7 @@ fn another_mac_is_a_move_that_names_both() {
 }
 
 #[test]
-fn a_refresh_is_told_only_where_followers_stand_otherwise_after_it() {
+fn a_refresh_is_reported_only_if_it_changes_the_states_of_followers() {
     let mut watched = Watched::start(&known("172.18.0.1"));
     watched.put(row(SOURCE, "172.18.0.1", MAC, WALL + 20_000), 20_000);
     assert_eq!(watched.lines(20_100), Vec::<String>::new());
@@ -222,7 +222,7 @@ fn a_row_that_changes_its_address_is_gone_there_and_learnt_here() {
 }
 
 #[test]
-fn a_nodes_address_is_told_as_one() {
+fn a_nodes_address_is_reported_as_one() {
     let mut watched = Watched::start(&[]);
     watched.put(row(SOURCE, "172.18.0.4", MAC, WALL), 5);
     assert_eq!(
@@ -260,7 +260,7 @@ fn a_follower_that_joins_is_one_line_about_the_bridge() {
 }
 
 #[test]
-fn another_source_is_told_with_what_it_knows_otherwise() {
+fn another_source_is_reported_with_the_neighbours_that_differ() {
     let mut rows = known("172.18.0.1");
     rows.push(row(SOURCE, "172.18.0.2", MAC, WALL));
     rows.push(row(BLUE, "172.18.0.3", MAC, WALL));
@@ -275,7 +275,7 @@ fn another_source_is_told_with_what_it_knows_otherwise() {
 }
 
 #[test]
-fn a_group_that_goes_is_told_once_and_its_rows_no_more() {
+fn a_group_that_goes_is_reported_once_and_its_rows_no_more() {
     let mut watched = Watched::start(&known("172.18.0.1"));
     watched.regroup(&[], 5);
     watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL + 5), 5);
