@@ -1,7 +1,6 @@
 //! Flags that several commands share, and their sources: command line, environment and configuration file.
 
 pub(crate) mod agent;
-mod brief;
 pub(crate) mod config_file;
 pub(crate) mod connection;
 mod deprecated;
@@ -11,5 +10,6 @@ pub(crate) mod host;
 pub(crate) mod nodes;
 pub(crate) mod parse;
 pub mod policy;
+mod short_help;
 mod spelling;
 pub(crate) mod values;

@@ -1,26 +1,15 @@
 //! The flags about the cluster's other nodes and their static bindings.
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
+use std::path::PathBuf;
 
 use clap::builder::RangedU64ValueParser as Ranged;
-use tokio::time::timeout;
 
-use super::{connection::StateArgs, deprecated, values::milliseconds};
+use super::{deprecated, values::milliseconds};
 use crate::{
-    agent::{
-        NodeConfig,
-        api::{
-            socket::{Command, ControlError, request_as},
-            status::AgentStatus,
-        },
-        bindings::node_ips::NodeIps,
-    },
-    cli::client::live,
-    mirror::{self, GroupMembers},
-    nodes::Inventory,
-    sources::{self, SourceConfig},
+    agent::NodeConfig,
+    sources::SourceConfig,
     statics::{Masquerade, Settings, Strategy},
-    topology::{BridgeGroup, Prefix},
+    topology::Prefix,
 };
 
 /// The flags for reading Node objects and for static bindings of node IPs.
@@ -107,73 +96,5 @@ impl NodeArgs {
             },
             keep_rows: false,
         }
-    }
-}
-
-/// Reads the Node and UplinkState objects once. Also returns a warning for each object that was skipped.
-pub(crate) async fn inventory(
-    source: SourceConfig,
-) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {
-    // An API server may answer the next attempt, but a file stays as it is.
-    let is_final = matches!(source, SourceConfig::Files(_));
-    let mut feed = sources::start(source)?;
-    let failed = feed.failed();
-    tokio::select! {
-        biased;
-        inventory = timeout(live::TIMEOUT, feed.changed()) => if let Ok(inventory) = inventory {
-            return Ok((inventory?, feed.warnings()));
-        },
-        () = failed, if is_final => {}
-    }
-    let status = feed.status();
-    let error = status.last_error.as_deref().unwrap_or("it does not answer");
-    anyhow::bail!("no node is known from {}: {error}", status.source)
-}
-
-/// The addresses and followers that the running agent leaves out of mirroring. Empty if no agent answers.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct NotMirrored {
-    /// The node IPs of each bridge.
-    nodes: BTreeMap<Arc<str>, NodeIps>,
-    /// The mirror's status of each bridge.
-    mirrors: BTreeMap<String, mirror::Status>,
-}
-
-impl NotMirrored {
-    /// Queries the running agent.
-    pub(crate) async fn query(state: &StateArgs) -> Self {
-        let log = |error: &ControlError| tracing::debug!(%error, "cannot query the agent for what it mirrors");
-        let nodes = request_as(&state.state_dir, Command::Nodes).await;
-        let status = request_as::<AgentStatus>(&state.state_dir, Command::Status).await;
-        Self::of(
-            nodes.inspect_err(log).unwrap_or_default(),
-            status.inspect_err(log).unwrap_or_default(),
-        )
-    }
-
-    /// Builds the value from the agent's answers to `Nodes` and `Status`.
-    pub(crate) fn of(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
-        let mirrors = status.mirror;
-        Self { nodes, mirrors }
-    }
-
-    /// A bridge's routers as the agent mirrors them. `others` are further addresses that are not mirrored
-    /// (`--node-address`).
-    pub(crate) fn members(&self, group: &BridgeGroup, others: &[IpAddr]) -> GroupMembers {
-        let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
-        known.not_mirrored.extend(others);
-        let mirror = self.mirrors.get(&*group.bridge);
-        GroupMembers {
-            nodes: Arc::new(known.asked),
-            recipients: mirror.map(|mirror| mirror.recipients).unwrap_or_default(),
-            ..GroupMembers::of(group, Arc::new(known.not_mirrored))
-        }
-    }
-
-    /// How many neighbours of a bridge are not mirrored because there are too many.
-    pub(crate) fn waiting(&self, bridge: &str) -> u64 {
-        self.mirrors
-            .get(bridge)
-            .map_or(0, |mirror| mirror.left_out as u64)
     }
 }

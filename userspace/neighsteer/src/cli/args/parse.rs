@@ -7,9 +7,8 @@ use anyhow::anyhow;
 use clap::{ArgMatches, Command};
 
 use super::{
-    brief,
     config_file::{self, ConfigFile},
-    deprecated, environment, spelling,
+    deprecated, environment, short_help, spelling,
 };
 use crate::agent::chain;
 
@@ -54,7 +53,7 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     };
 
     let command = file.as_defaults(command);
-    let matches = brief::apply(command.clone(), &arguments).try_get_matches_from(&arguments);
+    let matches = short_help::apply(command.clone(), &arguments).try_get_matches_from(&arguments);
     let matches =
         matches.map_err(
             |error| match environment::refused(&error, &command, &arguments) {

@@ -9,7 +9,7 @@ const END_OF_OPTIONS: u16 = 0;
 const COMMENT: u16 = 1;
 /// The option `epb_flags`, which says whether a frame was received (1) or sent (2).
 const FLAGS: u16 = 2;
-/// LINKTYPE_ETHERNET.
+/// The link type of Ethernet frames (`LINKTYPE_ETHERNET`).
 const ETHERNET: u16 = 1;
 
 /// A writer of a little-endian pcapng file.

@@ -2,4 +2,5 @@
 
 pub(crate) mod answer;
 pub(crate) mod live;
+pub(crate) mod node_objects;
 pub(crate) mod source;

@@ -3,10 +3,9 @@
 use std::{collections::VecDeque, io};
 
 use super::{
-    CaptureError, CapturedFrame, Input, MAX_FRAME,
-    dump::{Row, Wrapped, plain},
-    hex,
-    link::Link,
+    hex_line::{Row, Wrapped, plain},
+    input::{CaptureError, Input, MAX_FRAME, hex},
+    link::{CapturedFrame, Link},
 };
 use crate::plain_file::text::{Encoding, Line, Lines};
 

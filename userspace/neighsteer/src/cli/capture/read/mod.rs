@@ -1,8 +1,9 @@
 //! Reads frames out of a pcap, a pcapng or hex text, plain or compressed with gzip. The file is never in
 //! memory as a whole.
 
-mod dump;
+mod hex_line;
 mod hex_text;
+mod input;
 mod link;
 mod pcap;
 #[cfg(test)]
@@ -10,33 +11,21 @@ pub(crate) mod tests;
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, Cursor, Read},
+    io::{self, BufReader, Cursor, Read},
     path::Path,
 };
 
 use anyhow::Context as _;
 use flate2::bufread::MultiGzDecoder;
 use hex_text::HexText;
+use input::Input;
+pub(crate) use input::hex;
+pub use input::{CaptureError, MAX_FRAME};
 pub use link::CapturedFrame;
 use pcap::{Pcap, Pcapng};
 
-/// The longest frame that is read (bytes): the largest snapshot length of tcpdump and Wireshark.
-pub const MAX_FRAME: usize = 262_144;
 /// How much is read at once (bytes).
 const CHUNK: usize = 64 << 10;
-
-type Input<'a> = Box<dyn BufRead + 'a>;
-
-/// Why a capture, or one frame of it, cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum CaptureError {
-    /// One frame cannot be read. Reading may continue with the next frame.
-    #[error("{0}")]
-    Frame(String),
-    /// The rest of the input cannot be read.
-    #[error("{0}")]
-    File(String),
-}
 
 /// A reader of frames from a pcap, a pcapng or hex text.
 pub struct Capture<'a>(Format<'a>);
@@ -95,9 +84,4 @@ fn peek<'a>(reader: impl Read + 'a) -> Result<(Vec<u8>, Input<'a>), CaptureError
     let read = input.by_ref().take(4).read_to_end(&mut start);
     read.map_err(|error| CaptureError::File(format!("cannot read the input: {error}")))?;
     Ok((start.clone(), Box::new(Cursor::new(start).chain(input))))
-}
-
-/// Formats bytes as lower-case hex without separators.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -9,7 +9,10 @@ use pcap_parser::{
     parse_pcap_frame_modified, parse_pcap_header,
 };
 
-use super::{CaptureError, CapturedFrame, Input, MAX_FRAME, link::Link};
+use super::{
+    input::{CaptureError, Input, MAX_FRAME},
+    link::{CapturedFrame, Link},
+};
 
 /// The longest pcapng block that is read (bytes). Decryption secrets are blocks, too.
 const MAX_BLOCK: usize = 16 << 20;

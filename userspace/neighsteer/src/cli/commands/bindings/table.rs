@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io};
 
-use super::{BindingsReport, Difference, FollowerBindings, SourceBinding, Tally};
+use super::report::{BindingsReport, Difference, FollowerBindings, SourceBinding, Tally};
 use crate::{
     cli::output::Output,
     mirror::{RowState, Skip},

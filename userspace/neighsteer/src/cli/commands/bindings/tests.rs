@@ -1,8 +1,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::*;
+use super::{report::Tally, *};
 use crate::{
-    cli::output::tests as output, fixtures::everywhere, mirror::Member, ovsdb::Uuid, time::Millis,
+    cli::output::tests as output,
+    fixtures::everywhere,
+    mirror::Member,
+    ovsdb::Uuid,
+    time::{Millis, Now},
     topology::AgeThreshold,
 };
 

@@ -1,6 +1,6 @@
 //! `neighsteer bundle`: records the node in one archive.
 
-mod part;
+mod add_part;
 mod record;
 mod rows;
 mod switch;

@@ -6,7 +6,7 @@ use anyhow::bail;
 use serde_json::Value;
 
 use super::{
-    part::{add, reason},
+    add_part::{add, reason},
     rows, switch,
 };
 use crate::{

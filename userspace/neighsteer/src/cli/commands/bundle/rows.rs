@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::time::sleep;
 
-use super::part::{Content, add, reason};
+use super::add_part::{Content, add, reason};
 use crate::{
     agent::{
         Connection,

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{anyhow, ensure};
 
-use super::part::{add, reason};
+use super::add_part::{add, reason};
 use crate::{
     agent::{
         Connection,

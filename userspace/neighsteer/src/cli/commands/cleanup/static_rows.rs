@@ -1,11 +1,13 @@
 //! Deletes our static bindings of node IPs, and lists those that cannot be shown to be ours.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::Context as _;
-use serde::Serialize;
 
-use super::{CleanupArgs, Report};
+use super::{
+    args::CleanupArgs,
+    report::{NotOurs, Report},
+};
 use crate::{
     agent::{
         bindings::static_rows::survey::{Gate, Survey, gates},
@@ -16,30 +18,11 @@ use crate::{
     cli::client::live,
     ovsdb::Operation,
     rows::Database,
-    statics::{Masquerade, Mode, RowOperation, StaticRow, Target, recompute, targets},
+    statics::{Masquerade, Mode, RowOperation, Target, recompute, targets},
 };
 
 /// The maximum number of rows that one transaction deletes.
 const CHUNK: usize = 5_000;
-
-/// A `Static_MAC_Binding` row that stays, because nothing shows that neighsteer wrote it.
-#[derive(Debug, Serialize)]
-pub(super) struct NotOurs {
-    pub(super) port: Arc<str>,
-    pub(super) ip: Option<IpAddr>,
-    /// The shell command that deletes the row.
-    pub(super) command: String,
-}
-
-impl From<&StaticRow> for NotOurs {
-    fn from(row: &StaticRow) -> Self {
-        Self {
-            port: Arc::clone(&row.port),
-            ip: row.ip,
-            command: row.removal_command(),
-        }
-    }
-}
 
 /// Deletes our static bindings. A failure is an error only if something suggests that such rows exist: most nodes never
 /// had any.

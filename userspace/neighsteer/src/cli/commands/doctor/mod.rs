@@ -1,14 +1,14 @@
 //! `neighsteer doctor`: whether the agent would find what it needs here.
 
 mod bridges;
+mod kernel;
 mod mirror;
 mod nodes;
 mod northd;
 mod report;
-mod running;
+mod running_agent;
 mod static_rows;
-mod system;
-mod tables;
+mod table_sizes;
 #[cfg(test)]
 mod tests;
 
@@ -53,8 +53,8 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     let connection = settings.connection.parse(live::TIMEOUT)?;
     let mut report = Report::default();
     let config = check_flags(&mut report, settings);
-    system::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
-    tables::check_kernel(&mut report);
+    kernel::check(&mut report, &settings.bpffs.bpffs, settings.datapath);
+    table_sizes::check_kernel(&mut report);
     let directory = &settings.state.state_dir;
     let agent = request_as(directory, Command::Status).await;
     if connection.host.mode == NodeMode::DpuHost {
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     } else {
         let gate = settings.gates().is_ok_and(Gates::steering);
         let expected = Expected {
-            steering: running::steers(&agent, directory, gate),
+            steering: running_agent::steers(&agent, directory, gate),
             is_running: !matches!(agent, Err(ControlError::Connect { .. })),
             install: settings.flows,
         };
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
             static_rows::check(&mut report, settings, &connection, model, &masquerade).await;
         }
     }
-    running::check(&mut report, &agent, settings);
+    running_agent::check(&mut report, &agent, settings);
     report.print(output)?;
     Ok(Finding::if_any(report.has_errors()))
 }
@@ -151,7 +151,7 @@ async fn check_ovs_and_ovn(
     let model = check_databases(report, connection).await?;
     northd::check(report, connection, &model).await;
     bridges::check(report, &model, connection, config, expected).await;
-    tables::check_bridges(report, connection, &model).await;
+    table_sizes::check_bridges(report, connection, &model).await;
     if let Some(config) = config {
         mirror::check_release(report, &dry_run::mode(config, &model));
     }

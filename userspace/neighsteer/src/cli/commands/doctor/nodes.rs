@@ -3,7 +3,7 @@
 use super::report::Report;
 use crate::{
     agent::{NodeConfig, api::problems::ADD_OWN_NODE, chain, model::Model},
-    cli::{args::nodes::inventory, commands::plural::count},
+    cli::{client::node_objects::inventory, commands::plural::count},
     sources::SourceConfig,
     statics::{OwnNode, Warning, own_node, wanted},
     topology::Prefix,

@@ -13,7 +13,7 @@ use crate::{
     },
     cli::{
         args::agent::AgentSettings,
-        commands::{cleanup::LIST_NOT_OURS, plural::count},
+        commands::{cleanup::report::LIST_NOT_OURS, plural::count},
     },
     statics::{Masquerade, Owner, StaticRow},
 };

@@ -120,7 +120,7 @@ fn kernels_are_told_apart_by_their_release() {
         ("", "its release is \"\""),
     ] {
         let mut report = Report::default();
-        system::check_release(&mut report, release);
+        kernel::check_release(&mut report, release);
         assert_eq!(report.checks[0].found, found);
     }
 }
@@ -191,7 +191,7 @@ fn what_the_checks_and_the_running_agent_both_find_is_listed_once() {
     report.warn("mirror on br-ex", "10 probes", "use --mirror auto");
     report.warn("nodes", "node a has no MAC", "correct it");
     let agent = Ok(serde_json::from_value(status).unwrap());
-    running::check(&mut report, &agent, &arguments([]).settings);
+    running_agent::check(&mut report, &agent, &arguments([]).settings);
     let warnings = report
         .checks
         .iter()

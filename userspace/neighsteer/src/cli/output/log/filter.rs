@@ -7,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 const LEVELS: &str = "off, error, warn, info, debug and trace";
 
 /// Log targets of earlier releases, and the modules that log their messages now.
-const MOVED: [(&str, &str); 34] = [
+const MOVED: &[(&str, &str)] = &[
     (
         "neighsteer::agent::attachments",
         "neighsteer::agent::ebpf::attach",
@@ -85,13 +85,20 @@ const MOVED: [(&str, &str); 34] = [
         "neighsteer::agent::writing",
         "neighsteer::agent::db::transact",
     ),
+    (
+        "neighsteer::cli::args::nodes",
+        "neighsteer::cli::commands::bindings::not_mirrored",
+    ),
     ("neighsteer::cli::agent", "neighsteer::cli::commands::agent"),
     (
         "neighsteer::cli::datapath",
         "neighsteer::cli::commands::datapath",
     ),
     ("neighsteer::cli::log", "neighsteer::cli::output::log"),
-    ("neighsteer::cli::nodes", "neighsteer::cli::args::nodes"),
+    (
+        "neighsteer::cli::nodes",
+        "neighsteer::cli::commands::bindings::not_mirrored",
+    ),
     ("neighsteer::cli::pause", "neighsteer::cli::commands::pause"),
     ("neighsteer::datapath", "neighsteer_datapath"),
     (

@@ -13,7 +13,7 @@ use crate::{
         model::Model,
         state::StateFile,
     },
-    cli::{args::nodes::inventory, commands::status::nodes::sentence},
+    cli::{client::node_objects::inventory, commands::status::nodes::sentence},
     statics::{
         Mode, OwnNode, Reason, RowOperation, RowWrite, Strategy, WantedBindings, in_the_way,
         northd_version, recompute, rows_wanted, strategy, targets, wanted,

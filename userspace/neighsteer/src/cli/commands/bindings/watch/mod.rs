@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::Tally;
+use super::report::Tally;
 use crate::{
     ids::Mac,
     mirror::{BindingRow, GroupMembers, Member, ServerClock, Settings, compare},

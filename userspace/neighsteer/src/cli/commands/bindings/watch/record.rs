@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::{
-    cli::commands::bindings::{Tally, table},
+    cli::commands::bindings::{report::Tally, table},
     ids::Mac,
 };
 

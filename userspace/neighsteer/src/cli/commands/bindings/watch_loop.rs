@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
-use super::{BindingsArgs, Watch};
+use super::{args::BindingsArgs, not_mirrored::NotMirrored, watch::Watch};
 use crate::{
     agent::{
         self, ModeError, NodeMode,
@@ -22,7 +22,6 @@ use crate::{
         model::Model,
     },
     cli::{
-        args::nodes::NotMirrored,
         client::live,
         output::{Finding, Output, terminal::say},
         signals,
@@ -37,7 +36,7 @@ use crate::{
 const GATHER: Duration = Duration::from_millis(100);
 
 /// Prints changes until SIGTERM or SIGINT, or until standard output is closed.
-pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     tokio::select! {
         () = signals::ended_or_stdout_closed()? => Ok(Finding::Clean),
         error = watch(args, output) => error,

@@ -1,0 +1,31 @@
+//! Reads the Node and UplinkState objects once, for commands that look at them.
+
+use std::sync::Arc;
+
+use tokio::time::timeout;
+
+use super::live;
+use crate::{
+    nodes::Inventory,
+    sources::{self, SourceConfig},
+};
+
+/// Reads the Node and UplinkState objects once. Also returns a warning for each object that was skipped.
+pub(crate) async fn inventory(
+    source: SourceConfig,
+) -> anyhow::Result<(Arc<Inventory>, Vec<String>)> {
+    // An API server may answer the next attempt, but a file stays as it is.
+    let is_final = matches!(source, SourceConfig::Files(_));
+    let mut feed = sources::start(source)?;
+    let failed = feed.failed();
+    tokio::select! {
+        biased;
+        inventory = timeout(live::TIMEOUT, feed.changed()) => if let Ok(inventory) = inventory {
+            return Ok((inventory?, feed.warnings()));
+        },
+        () = failed, if is_final => {}
+    }
+    let status = feed.status();
+    let error = status.last_error.as_deref().unwrap_or("it does not answer");
+    anyhow::bail!("no node is known from {}: {error}", status.source)
+}

@@ -1,0 +1,64 @@
+//! Queries the running agent for what it does not mirror, so that `bindings` expects no rows for it.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use crate::{
+    agent::{
+        api::{
+            socket::{Command, ControlError, request_as},
+            status::AgentStatus,
+        },
+        bindings::node_ips::NodeIps,
+    },
+    cli::args::connection::StateArgs,
+    mirror::{self, GroupMembers},
+    topology::BridgeGroup,
+};
+
+/// The addresses and followers that the running agent leaves out of mirroring. Empty if no agent answers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NotMirrored {
+    /// The node IPs of each bridge.
+    nodes: BTreeMap<Arc<str>, NodeIps>,
+    /// The mirror's status of each bridge.
+    mirrors: BTreeMap<String, mirror::Status>,
+}
+
+impl NotMirrored {
+    /// Queries the running agent.
+    pub(super) async fn query(state: &StateArgs) -> Self {
+        let log = |error: &ControlError| tracing::debug!(%error, "cannot query the agent for what it mirrors");
+        let nodes = request_as(&state.state_dir, Command::Nodes).await;
+        let status = request_as::<AgentStatus>(&state.state_dir, Command::Status).await;
+        Self::of(
+            nodes.inspect_err(log).unwrap_or_default(),
+            status.inspect_err(log).unwrap_or_default(),
+        )
+    }
+
+    /// Builds the value from the agent's answers to `Nodes` and `Status`.
+    pub(super) fn of(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
+        let mirrors = status.mirror;
+        Self { nodes, mirrors }
+    }
+
+    /// A bridge's routers as the agent mirrors them. `others` are further addresses that are not mirrored
+    /// (`--node-address`).
+    pub(super) fn members(&self, group: &BridgeGroup, others: &[IpAddr]) -> GroupMembers {
+        let mut known = self.nodes.get(&group.bridge).cloned().unwrap_or_default();
+        known.not_mirrored.extend(others);
+        let mirror = self.mirrors.get(&*group.bridge);
+        GroupMembers {
+            nodes: Arc::new(known.asked),
+            recipients: mirror.map(|mirror| mirror.recipients).unwrap_or_default(),
+            ..GroupMembers::of(group, Arc::new(known.not_mirrored))
+        }
+    }
+
+    /// How many neighbours of a bridge are not mirrored because there are too many.
+    pub(super) fn waiting(&self, bridge: &str) -> u64 {
+        self.mirrors
+            .get(bridge)
+            .map_or(0, |mirror| mirror.left_out as u64)
+    }
+}

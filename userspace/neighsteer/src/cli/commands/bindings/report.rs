@@ -1,0 +1,252 @@
+//! Compares the `MAC_Binding` rows of one bridge's followers with those of its source, without I/O.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use serde::Serialize;
+
+use super::other_bridges::OtherSources;
+use crate::{
+    ids::Mac,
+    mirror::{BindingRow, Compared, GroupMembers, RowState, ServerClock, Settings, Skip, compare},
+    time::Now,
+};
+
+/// The number of followers' rows in each state, compared with the source's rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct Tally {
+    /// Rows with the source's MAC and a fresh timestamp.
+    pub(super) right: usize,
+    /// Rows with the source's MAC that are due for a refresh.
+    pub(super) stale: usize,
+    /// Rows that a follower should have and lacks.
+    pub(super) missing: usize,
+    /// Absent rows that are not written, because the source's row is about to expire.
+    pub(super) expiring: usize,
+    /// Absent rows that are not written, because the follower has not requested the neighbour (mode `asked`).
+    pub(super) unasked: usize,
+    /// Rows with another MAC than the source's, or with an invalid one.
+    pub(super) wrong: usize,
+    /// Rows that a deleted router with the same port name has left.
+    pub(super) other_datapath: usize,
+}
+
+impl Tally {
+    pub(super) fn count(&mut self, state: RowState) {
+        *match state {
+            RowState::Right => &mut self.right,
+            RowState::Stale => &mut self.stale,
+            RowState::Missing => &mut self.missing,
+            RowState::Expiring => &mut self.expiring,
+            RowState::Unasked => &mut self.unasked,
+            RowState::Wrong => &mut self.wrong,
+            RowState::OtherDatapath => &mut self.other_datapath,
+        } += 1;
+    }
+
+    /// Whether no row needs to be written.
+    pub(super) const fn is_settled(&self) -> bool {
+        self.stale == 0 && self.missing == 0 && self.wrong == 0 && self.other_datapath == 0
+    }
+}
+
+impl std::iter::Sum for Tally {
+    fn sum<I: Iterator<Item = Self>>(tallies: I) -> Self {
+        tallies.fold(Self::default(), |sum, tally| Self {
+            right: sum.right + tally.right,
+            stale: sum.stale + tally.stale,
+            missing: sum.missing + tally.missing,
+            expiring: sum.expiring + tally.expiring,
+            unasked: sum.unasked + tally.unasked,
+            wrong: sum.wrong + tally.wrong,
+            other_datapath: sum.other_datapath + tally.other_datapath,
+        })
+    }
+}
+
+/// A `MAC_Binding` row of the source router, and the state of the followers' copies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct SourceBinding {
+    pub(super) ip: IpAddr,
+    /// The neighbour's MAC; `None` if the row's MAC is invalid.
+    pub(super) mac: Option<Mac>,
+    /// The time since the row was last refreshed, in ms; `None` if the row has no timestamp.
+    pub(super) age_ms: Option<i64>,
+    /// Whether `ip` is a node's address, for which the source's row is not mirrored.
+    pub(super) node: bool,
+    /// Always `source`. Earlier releases also had `node`.
+    pub(super) origin: &'static str,
+    /// Why the row is not mirrored; `None` if it is.
+    pub(super) refused: Option<Skip>,
+    /// The other bridge on which the router learned this row before it moved here, if any. See [`report()`].
+    pub(super) learned_on: Option<String>,
+    /// The states of the followers' rows for this neighbour.
+    pub(super) followers: Tally,
+}
+
+/// A follower's row that is missing, stale or wrong.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Difference {
+    pub(super) ip: IpAddr,
+    pub(super) state: RowState,
+    pub(super) mac: Option<Mac>,
+    /// The time since the row was last refreshed, in ms.
+    pub(super) age_ms: Option<i64>,
+}
+
+/// A follower's row that was learned on another bridge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Elsewhere {
+    pub(super) ip: IpAddr,
+    /// The bridge on which the row was learned.
+    pub(super) bridge: String,
+}
+
+/// One follower's `MAC_Binding` rows, compared with the source's.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct FollowerBindings {
+    pub(super) port: String,
+    /// The states of the follower's rows for the source's neighbours.
+    pub(super) rows: Tally,
+    /// How many rows the follower has for neighbours that the source has no row for. OVN ages them out.
+    pub(super) own: usize,
+    /// The follower's rows that are missing, stale or wrong.
+    pub(super) differences: Vec<Difference>,
+    /// The follower's rows that were learned on another bridge. See [`report()`].
+    pub(super) learned_elsewhere: Vec<Elsewhere>,
+}
+
+/// The comparison of one bridge's followers with its source, as `neighsteer bindings` prints it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BindingsReport {
+    pub(super) bridge: String,
+    /// The source's external port; `None` if the group has no source with a datapath.
+    pub(super) source: Option<String>,
+    /// The source's bindings, sorted by address.
+    pub(super) bindings: Vec<SourceBinding>,
+    /// The rows of each follower, sorted by port name.
+    pub followers: Vec<FollowerBindings>,
+    /// The states of all followers' rows together.
+    pub(super) total: Tally,
+    /// How many rows, the source's and the followers', were learned on another bridge.
+    pub(super) learned_elsewhere: usize,
+    /// How many neighbours the running agent does not mirror because there are too many. Their rows count as
+    /// missing.
+    pub(super) left_out: u64,
+}
+
+/// Compares the rows of a bridge's followers with those of its source. Rows of other ports are ignored.
+///
+/// A row counts as learned on another bridge if that bridge's source has the same address and MAC at least as recently,
+/// and this bridge's source has not learned them itself: it has no such row, or the older one. Of two rows within 5 s
+/// the later one is the copy, since a copy is stamped when it is written.
+///
+/// Node IPs are never mirrored, so their rows are no copies: routers of every bridge learn this node's addresses from
+/// OVN's announcements.
+#[must_use]
+pub fn report(
+    bridge: &str,
+    members: &GroupMembers,
+    rows: &[&BindingRow],
+    others: &OtherSources<'_>,
+    settings: &Settings,
+    now: Now,
+) -> BindingsReport {
+    let clock = ServerClock::from_rows(rows, members, now);
+    let mut bindings = source_bindings(members, rows, others, now);
+    let mut total = Tally::default();
+    let mut followers: BTreeMap<&str, FollowerBindings> = BTreeMap::new();
+    for member in &members.followers {
+        let follower = followers.entry(&member.port).or_default();
+        follower.port = member.port.to_string();
+    }
+    for row in rows {
+        if let Some(follower) = followers.get_mut(&*row.port) {
+            let own = bindings.get(&row.ip);
+            follower.own += usize::from(own.is_none());
+            if own.is_none_or(|binding| binding.learned_on.is_some())
+                && !members.node_ips.contains(&row.ip)
+                && let Some(bridge) = others.learned(row)
+            {
+                follower.learned_elsewhere.push(Elsewhere {
+                    ip: row.ip,
+                    bridge: bridge.to_owned(),
+                });
+            }
+        }
+    }
+    for compared in compare(rows, members, settings, &clock, now) {
+        total.count(compared.state);
+        if let Some(binding) = bindings.get_mut(&compared.ip) {
+            binding.followers.count(compared.state);
+        }
+        if let Some(follower) = followers.get_mut(&*compared.follower.port) {
+            follower.rows.count(compared.state);
+            follower.differences.extend(difference(&compared, now));
+        }
+    }
+    for follower in followers.values_mut() {
+        follower.learned_elsewhere.sort_by_key(|row| row.ip);
+    }
+    let of_source = bindings
+        .values()
+        .filter(|binding| binding.learned_on.is_some());
+    let of_followers = followers
+        .values()
+        .map(|follower| follower.learned_elsewhere.len());
+    BindingsReport {
+        bridge: bridge.to_owned(),
+        source: members
+            .source
+            .as_ref()
+            .map(|source| source.port.to_string()),
+        learned_elsewhere: of_source.count() + of_followers.sum::<usize>(),
+        bindings: bindings.into_values().collect(),
+        followers: followers.into_values().collect(),
+        total,
+        left_out: 0,
+    }
+}
+
+/// The source's rows by address. If several rows spell the same address, the newest one with a valid MAC counts.
+fn source_bindings(
+    members: &GroupMembers,
+    rows: &[&BindingRow],
+    others: &OtherSources<'_>,
+    now: Now,
+) -> BTreeMap<IpAddr, SourceBinding> {
+    let Some(source) = &members.source else {
+        return BTreeMap::new();
+    };
+    let mut rows: Vec<_> = rows.iter().filter(|row| row.port == source.port).collect();
+    rows.sort_by_key(|row| (row.mac.is_some(), row.timestamp));
+    let bindings = rows.into_iter().map(|row| SourceBinding {
+        ip: row.ip,
+        mac: row.mac,
+        age_ms: age(row, now),
+        node: members.node_ips.contains(&row.ip),
+        origin: "source",
+        refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
+        learned_on: others
+            .copied(row)
+            .filter(|_| !members.node_ips.contains(&row.ip))
+            .map(str::to_owned),
+        followers: Tally::default(),
+    });
+    bindings.map(|binding| (binding.ip, binding)).collect()
+}
+
+fn difference(compared: &Compared<'_>, now: Now) -> Option<Difference> {
+    match compared.state {
+        RowState::Right | RowState::Expiring | RowState::Unasked => None,
+        state => Some(Difference {
+            ip: compared.ip,
+            state,
+            mac: compared.row.and_then(|row| row.mac),
+            age_ms: compared.row.and_then(|row| age(row, now)),
+        }),
+    }
+}
+
+fn age(row: &BindingRow, now: Now) -> Option<i64> {
+    (row.timestamp > 0).then(|| now.wall_ms.saturating_sub(row.timestamp))
+}

@@ -1,0 +1,149 @@
+//! The output of `neighsteer cleanup`.
+
+use std::{io, net::IpAddr, sync::Arc};
+
+use serde::Serialize;
+
+use crate::{agent::chain, cli::output::Output, plural::count, statics::StaticRow};
+
+/// How many static bindings without our mark are listed in the text output.
+const MAX_LISTED: usize = 10;
+/// A shell command that prints the deletion command for each static binding without our mark.
+pub(crate) const LIST_NOT_OURS: &str =
+    "neighsteer cleanup --dry-run --output json | jq -r '.static_bindings_not_ours[].command'";
+
+/// The output of `cleanup`: what was removed, and what was not.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    /// Whether the report only says what would be removed.
+    pub(super) dry_run: bool,
+    pub(super) bridges: Vec<BridgeReport>,
+    /// The interfaces from which the eBPF program was detached.
+    pub(super) detached: Vec<String>,
+    pub(super) static_bindings_deleted: usize,
+    /// How many static bindings of ours stay, because of `--keep-rows` or because another program steers.
+    pub(super) static_bindings_kept: usize,
+    /// The static bindings that stay because nothing shows that neighsteer wrote them. OVN-Kubernetes' own are not
+    /// listed.
+    pub(super) static_bindings_not_ours: Vec<NotOurs>,
+    /// Whether anything suggests that static bindings of ours exist, such as flows of ours.
+    #[serde(skip)]
+    pub(super) may_have_rows: bool,
+    /// Why static bindings and scan limits could not be checked.
+    pub(super) static_bindings_unknown: Option<String>,
+    /// How many scan limits were deleted.
+    pub(super) limits_deleted: usize,
+    pub(super) errors: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct BridgeReport {
+    pub(super) bridge: String,
+    pub(super) flows_deleted: usize,
+    pub(super) meters_deleted: usize,
+    pub(super) no_flood_flags_restored: usize,
+    pub(super) static_fdb_entries_deleted: usize,
+}
+
+impl Report {
+    /// Returns a step's value, or records its error and returns `None`.
+    pub(super) fn step<T>(&mut self, part: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
+        part.map_err(|error| self.errors.push(chain(error.into().as_ref())))
+            .ok()
+    }
+
+    pub(super) fn add(&mut self, bridge: &str, [flows, meters, flags, entries]: [usize; 4]) {
+        if flows + meters + flags + entries > 0 {
+            self.bridges.push(BridgeReport {
+                bridge: bridge.to_owned(),
+                flows_deleted: flows,
+                meters_deleted: meters,
+                no_flood_flags_restored: flags,
+                static_fdb_entries_deleted: entries,
+            });
+        }
+    }
+}
+
+/// A `Static_MAC_Binding` row that stays, because nothing shows that neighsteer wrote it.
+#[derive(Debug, Serialize)]
+pub(super) struct NotOurs {
+    port: Arc<str>,
+    ip: Option<IpAddr>,
+    /// The shell command that deletes the row.
+    command: String,
+}
+
+impl From<&StaticRow> for NotOurs {
+    fn from(row: &StaticRow) -> Self {
+        Self {
+            port: Arc::clone(&row.port),
+            ip: row.ip,
+            command: row.removal_command(),
+        }
+    }
+}
+
+pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
+    let (deleted, kept) = (report.static_bindings_deleted, report.static_bindings_kept);
+    let limits = report.limits_deleted;
+    let changes = report.bridges.len() + report.detached.len() + deleted + kept + limits;
+    if report.dry_run && changes > 0 {
+        writeln!(
+            output,
+            "--dry-run has changed nothing; without it, this would be done:"
+        )?;
+    }
+    for bridge in &report.bridges {
+        writeln!(
+            output,
+            "bridge {}: {} deleted, {} restored, {} deleted, {} deleted",
+            bridge.bridge,
+            count(bridge.flows_deleted, "flow"),
+            count(bridge.no_flood_flags_restored, "no-flood flag"),
+            count(bridge.static_fdb_entries_deleted, "static FDB entry"),
+            count(bridge.meters_deleted, "meter")
+        )?;
+    }
+    for interface in &report.detached {
+        writeln!(
+            output,
+            "interface {interface}: eBPF program detached, pins removed"
+        )?;
+    }
+    if deleted > 0 {
+        writeln!(output, "{} deleted", count(deleted, "static binding"))?;
+    }
+    if kept > 0 {
+        writeln!(
+            output,
+            "{} kept. Before OVN 25.03, northd stops if a router port with static bindings is \
+             deleted; run `neighsteer cleanup` then",
+            count(kept, "static binding")
+        )?;
+    }
+    let not_ours = &report.static_bindings_not_ours;
+    if !not_ours.is_empty() {
+        writeln!(
+            output,
+            "{} without neighsteer's mark kept. To delete a row that no program needs, run:",
+            count(not_ours.len(), "static binding")
+        )?;
+    }
+    for row in not_ours.iter().take(MAX_LISTED) {
+        let ip = row.ip.map_or("no address".to_owned(), |ip| ip.to_string());
+        writeln!(output, "  {}  # {ip} at {:?}", row.command, row.port)?;
+    }
+    if not_ours.len() > MAX_LISTED {
+        writeln!(output, "  for all commands: {LIST_NOT_OURS}")?;
+    }
+    if limits > 0 {
+        writeln!(output, "scan limits deleted: {limits}")?;
+    }
+    let unknown = "scan limits and static bindings were not checked: ";
+    output.lines(unknown, &report.static_bindings_unknown)?;
+    if changes == 0 && report.errors.is_empty() {
+        writeln!(output, "nothing of ours was found on this node")?;
+    }
+    Ok(())
+}
