@@ -192,7 +192,7 @@ impl Network {
         let mut errors = String::new();
         for line in BufReader::new(child.stderr.take().unwrap()).lines() {
             errors += &line.unwrap();
-            if errors.contains("objects cannot be followed") {
+            if errors.contains("cannot watch objects") {
                 break;
             }
         }

@@ -48,8 +48,7 @@ fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_do
         match number {
             2 => answer["static_bindings_left"] = json!(7),
             3 => {
-                let log =
-                    "2026-01-01T00:00:00.000000Z  WARN neighsteer::cli: this cannot be saved\n";
+                let log = "2026-01-01T00:00:00.000000Z  WARN neighsteer::cli: the pause state cannot be saved\n";
                 return Exec::Ends(answer.to_string().into(), log.to_owned(), 0);
             }
             4 => return fails("it was not selected"),
@@ -65,7 +64,7 @@ fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_do
                 "node-000, node-003: paused\n",
                 "node-001: was paused already",
                 "node-002: paused, but 7 static bindings and 0 scan limits are not deleted yet",
-                "caveats:\n node-003: this cannot be saved",
+                "caveats:\n node-003: the pause state cannot be saved",
             ],
         );
     plugin

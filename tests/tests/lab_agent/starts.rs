@@ -119,7 +119,10 @@ fn where_no_program_can_be_attached_steering_and_mirroring_go_on() {
 
     let mut agent = rig.lab.agent_with_capabilities(&[], &flags).unwrap();
     goes_on_without(&rig, "172.18.7.2", "CAP_BPF");
-    let said = agent.log().matches("datapath not attached").count();
+    let said = agent
+        .log()
+        .matches("cannot attach the eBPF program; continuing")
+        .count();
     assert_eq!(said, 1, "{}", agent.log());
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
@@ -268,7 +271,11 @@ fn a_damaged_state_file_is_put_aside_and_keeps_no_agent_from_starting() {
         let mut agent = rig.steering_agent();
         let said = agent.log().matches("damaged state file").count();
         assert_eq!(said, 1, "{}", agent.log());
-        assert!(agent.log().contains("taken for others'"), "{}", agent.log());
+        assert!(
+            agent.log().contains("count as another program's"),
+            "{}",
+            agent.log()
+        );
         assert_eq!(fs::read(&aside).unwrap(), damaged);
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }

@@ -15,7 +15,7 @@ fn the_gate_is_refused_on_the_host_with_the_reason() {
     assert_eq!(status.code(), Some(2));
     let log = agent.log();
     assert!(
-        log.contains("disable-udn-arp-ndp-flood is not for --mode dpu-host"),
+        log.contains("disable-udn-arp-ndp-flood cannot be used with --mode dpu-host"),
         "{log}"
     );
     assert!(attached(&rig).is_empty());

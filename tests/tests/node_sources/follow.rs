@@ -207,6 +207,6 @@ async fn nothing_goes_on_after_the_feed() {
     until("no connection", || server.connections() == 0, seen).await;
     assert_eq!(
         SourceEnded.to_string(),
-        "the task that follows the nodes has ended"
+        "the task that watches Node objects has ended"
     );
 }

@@ -174,7 +174,7 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
     lab.restart_daemon(Daemon::Vswitchd).unwrap();
     if vm::kernel().as_deref() == Some("6.1") {
         agent
-            .wait_for_log("datapath is not attached any more", TIMEOUT)
+            .wait_for_log("the eBPF program is not attached any more", TIMEOUT)
             .unwrap();
     }
     let before = counted(&lab);

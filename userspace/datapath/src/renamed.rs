@@ -46,7 +46,7 @@ fn lock_file(bpffs: &Path) -> Option<File> {
     while directory.try_lock().is_err() {
         // With the kernel's own mode any user can open a bpffs, and could hold its lock for ever.
         if Instant::now() > deadline {
-            tracing::warn!(bpffs = %bpffs.display(), "another process holds the lock of bpffs; going on without it");
+            tracing::warn!(bpffs = %bpffs.display(), "another process holds the lock of bpffs; continuing without it");
             return None;
         }
         thread::sleep(LOCK_POLL_INTERVAL);

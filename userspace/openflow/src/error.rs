@@ -111,7 +111,9 @@ pub enum SwitchError {
         ofport: OfPort,
     },
     /// A flow has a field or action that this crate cannot encode, or a message would be too long.
-    #[error("`{part}` cannot be sent to bridge {bridge}: only known fields and actions can")]
+    #[error(
+        "cannot encode `{part}` for bridge {bridge}: it is an unknown field or action, or too long"
+    )]
     Unwritable {
         /// The bridge's name.
         bridge: String,

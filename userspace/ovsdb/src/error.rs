@@ -46,7 +46,7 @@ pub enum SessionError {
         after: Duration,
     },
     /// The initial rows did not arrive in time.
-    #[error("the rows did not come within {} s", after.as_secs_f32())]
+    #[error("the initial rows did not arrive within {} s", after.as_secs_f32())]
     NoSnapshot {
         /// The timeout that expired.
         after: Duration,
@@ -58,7 +58,7 @@ pub enum SessionError {
     #[error("a message is malformed")]
     Message(#[source] serde_json::Error),
     /// The server sends requests faster than it reads the replies.
-    #[error("the server leaves {bytes} bytes of answers unread")]
+    #[error("the server is not reading our replies ({bytes} bytes are queued)")]
     Unread {
         /// Bytes of replies that wait to be sent.
         bytes: usize,
@@ -133,7 +133,7 @@ pub enum UnfitServer {
     },
     /// The cluster member's log is behind an index that this client has already seen.
     #[error(
-        "{remote} is behind: database {database} is at {index} there, at {newest} elsewhere in its cluster"
+        "{remote} is behind: database {database} has log index {index} there, but its cluster has reached {newest}"
     )]
     Behind {
         /// The server.
@@ -146,7 +146,9 @@ pub enum UnfitServer {
         newest: i64,
     },
     /// The member is not the cluster's leader, and `leader_only` is set.
-    #[error("{remote} does not lead the cluster of database {database}; only its leader will do")]
+    #[error(
+        "{remote} is not the leader of the cluster of database {database}, and the leader is required"
+    )]
     NotLeader {
         /// The server.
         remote: Remote,

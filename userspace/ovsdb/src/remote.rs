@@ -77,9 +77,7 @@ pub enum ConnectError {
         path: PathBuf,
     },
     /// The remote is `ssl:`, but no key and certificates are configured.
-    #[error(
-        "{remote} needs a private key, a certificate and an authority's certificate; none were given"
-    )]
+    #[error("{remote} needs a private key, a certificate and a CA certificate; none were given")]
     NoTlsFiles {
         /// The server.
         remote: Remote,
@@ -196,7 +194,7 @@ impl FromStr for Remote {
     type Err = RemoteError;
 
     fn from_str(text: &str) -> Result<Self, RemoteError> {
-        const NO_KIND: &str = "is none of unix:<path>, tcp:<host>[:<port>] and ssl:<host>[:<port>]";
+        const NO_KIND: &str = "must be unix:<path>, tcp:<host>[:<port>] or ssl:<host>[:<port>]";
         let error = |problem| RemoteError::Invalid {
             text: text.into(),
             problem,

@@ -15,7 +15,7 @@ pub enum NodeMode {
     Full,
     /// The DPU: it has Open vSwitch and OVN, and the host is behind a representor.
     Dpu,
-    /// The host of a DPU: it has neither.
+    /// The host of a DPU: it runs neither Open vSwitch nor OVN.
     DpuHost,
 }
 
@@ -53,13 +53,13 @@ impl fmt::Display for NodeMode {
 pub enum ModeError {
     /// The steering gate is on, but the host of a DPU has no bridge to steer.
     #[error(
-        "disable-udn-arp-ndp-flood is not for --mode dpu-host: flows and bindings are on the DPU, \
+        "disable-udn-arp-ndp-flood cannot be used with --mode dpu-host: flows and bindings are on the DPU, \
          turn it on there"
     )]
     GateOnHost,
     /// The command needs Open vSwitch or OVN, which the host of a DPU does not have.
     #[error(
-        "--mode dpu-host has no Open vSwitch and no OVN to look at: run this on the DPU, with \
+        "--mode dpu-host has no Open vSwitch or OVN: run this on the DPU, with \
          --mode dpu"
     )]
     NoDatabase,

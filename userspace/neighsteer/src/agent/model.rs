@@ -194,7 +194,7 @@ impl Model {
             }
         }
         for bridge in self.unknown_bridges() {
-            tracing::warn!(%bridge, "a representor is named for a bridge that is not there (--host-representor)");
+            tracing::warn!(%bridge, "--host-representor names a bridge that does not exist");
         }
         Ok(())
     }

@@ -121,7 +121,7 @@ impl StateFile {
                 let path = path.display();
                 let damage = format!(
                     "{path} is damaged ({error}): no-flood flags and static FDB entries that are on the \
-                     bridges are taken for others' and stay at `pause` and `cleanup`, and a pause by hand is \
+                     bridges now count as another program's, so `pause` and `cleanup` leave them; an earlier `pause` is \
                      forgotten"
                 );
                 (None, Some(damage))
@@ -156,7 +156,7 @@ impl StateFile {
         // `rename` cannot replace a directory with a file, or a file with a directory.
         let _not_there = fs::remove_file(&aside).or_else(|_| fs::remove_dir(&aside));
         if let Err(error) = fs::rename(&shared.path, &aside) {
-            tracing::warn!(path = %shared.path.display(), %error, "the damaged state file cannot be put aside");
+            tracing::warn!(path = %shared.path.display(), %error, "cannot rename the damaged state file");
         }
         Some(damage)
     }
@@ -194,7 +194,7 @@ impl StateFile {
     pub fn settle(&self, name: &str, bridge: BridgeState) {
         let written = self.shared().change(|state| state.set_bridge(name, bridge));
         if let Err(error) = written {
-            tracing::debug!(%error, "the state file names more than is ours");
+            tracing::debug!(%error, "cannot update the state file; it still lists changes that are undone");
         }
     }
 
@@ -434,7 +434,7 @@ mod tests {
         assert_eq!(file.put_aside(), None, "once");
         let aside = fs::symlink_metadata(path.with_extension("json.damaged"));
         assert_eq!(aside.unwrap().file_type(), kind);
-        assert!(damage.contains("taken for others'"), "{damage}");
+        assert!(damage.contains("count as another program's"), "{damage}");
         assert_eq!((file.bridge("br-ex"), file.paused()), Default::default());
         file.record("br-ex", changed()).unwrap();
         let next = StateFile::open(directory).unwrap();
@@ -466,7 +466,7 @@ mod tests {
         fs::remove_file(&path).unwrap();
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let damage = put_aside(directory.path());
-        assert!(damage.contains("no ordinary file"), "{damage}");
+        assert!(damage.contains("not a regular file"), "{damage}");
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub enum UnixCtlError {
         after: Duration,
     },
     /// The daemon's reply is malformed, too large, or for another command.
-    #[error("{socket} sent something that is no reply to {command}: {reply}")]
+    #[error("{socket} sent an invalid reply to {command}: {reply}")]
     Malformed {
         /// The control socket's path.
         socket: PathBuf,
@@ -161,7 +161,7 @@ impl UnixCtl {
         let path = rundir.join(format!("{name}.pid"));
         let pid = plain_file::read_text(&path, MAX_PIDFILE_BYTES).and_then(|content| {
             let pid = content.trim().parse::<u32>();
-            pid.map_err(|_| io::Error::other(format!("{content:?} is no process id")))
+            pid.map_err(|_| io::Error::other(format!("{content:?} is not a process ID")))
         });
         let pid = pid.map_err(|source| UnixCtlError::PidFile { path, source })?;
         let usual = rundir.join(format!("{name}.{pid}.ctl"));

@@ -103,7 +103,7 @@ fn the_socket_of_vswitchd_is_found_by_its_pid_file() {
     let error = UnixCtl::of_vswitchd(directory.path()).unwrap_err();
     assert!(
         matches!(&error, UnixCtlError::PidFile { source, .. }
-            if source.to_string() == "\"\" is no process id"),
+            if source.to_string() == "\"\" is not a process ID"),
         "{error:?}"
     );
 }

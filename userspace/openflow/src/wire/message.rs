@@ -175,7 +175,7 @@ fn part(version: Version, list: u16, mut body: Reader<'_>) -> Result<Message, Wi
 fn meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
     let number = reader.u32()?;
     let length = reader.u16()?;
-    let mut reader = reader.inner("a meter of a list", length, 6)?;
+    let mut reader = reader.inner("a meter entry", length, 6)?;
     // Padding, the number of flows, packets, bytes and age.
     reader.skip(6 + 4 + 8 + 8 + 8)?;
     // Each band has a packet count and a byte count.
@@ -188,7 +188,7 @@ fn meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
 
 fn installed(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
     let length = reader.u16()?;
-    let mut reader = reader.inner("a flow of a list", length, 2)?;
+    let mut reader = reader.inner("a flow stats entry", length, 2)?;
     let table = reader.u8()?;
     // Padding and age.
     reader.skip(1 + 8)?;

@@ -77,7 +77,7 @@ pub struct MeterConfig {
 /// Decodes the next entry of a meter config reply.
 pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireError> {
     let length = reader.u16()?;
-    let config = reader.inner("a meter of a list", length, 2)?;
+    let config = reader.inner("a meter entry", length, 2)?;
     let mut fields = config.clone();
     let (flags, number) = (fields.u16()?, fields.u32()?);
     let rate = fields.skip(4).and_then(|()| fields.u32()).ok();

@@ -2,7 +2,7 @@
 
 /// An OpenFlow message is truncated or inconsistent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} is cut short or contradicts itself")]
+#[error("{what} is truncated or inconsistent")]
 pub struct WireError {
     /// The structure that cannot be read.
     pub what: &'static str,

@@ -80,7 +80,7 @@ impl Connection {
         let mut this = Self::new(stream, options.max_message_bytes, probe, remote.is_tls());
         let schema = match this.schema(served::DATABASE).await {
             Err(SessionError::Refused { error, .. }) => {
-                tracing::debug!(%remote, %error, "the server says nothing of itself");
+                tracing::debug!(%remote, %error, "the server refuses access to its _Server database");
                 return Ok(this);
             }
             schema => schema?,

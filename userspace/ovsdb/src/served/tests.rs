@@ -65,14 +65,14 @@ fn follower_is_fit_unless_only_the_leader_will_do() {
     let refused = unfit(served(true, newest).reply(row.as_bytes()));
     assert_eq!(
         refused.to_string(),
-        "tcp:10.0.0.1:6642 does not lead the cluster of database D; only its leader will do"
+        "tcp:10.0.0.1:6642 is not the leader of the cluster of database D, and the leader is required"
     );
 }
 
 #[test]
 fn leader_that_loses_the_lead_and_member_that_loses_its_cluster_cease_to_be_fit() {
     for (change, expected) in [
-        (r#"{"leader":false}"#, "does not lead the cluster"),
+        (r#"{"leader":false}"#, "is not the leader of the cluster"),
         (r#"{"connected":false}"#, "is disconnected from the cluster"),
     ] {
         let mut served = served(true, Newest::default());

@@ -22,7 +22,7 @@ pub enum TlsError {
         source: Option<Cause>,
     },
     /// The server's certificate is not signed by a configured CA.
-    #[error("the server's certificate is not from an authority of {}", ca_cert.display())]
+    #[error("the server's certificate is not signed by a CA in {}", ca_cert.display())]
     UnknownAuthority {
         /// The file of CA certificates.
         ca_cert: PathBuf,
@@ -31,10 +31,10 @@ pub enum TlsError {
         source: rustls::Error,
     },
     /// The server's certificate, or its CA's, has expired.
-    #[error("the server's certificate or its authority's has expired: renew it on the server")]
+    #[error("the server's certificate or its CA's has expired: renew it on the server")]
     Expired(#[source] rustls::Error),
     /// The server's certificate, or its CA's, is not valid yet.
-    #[error("the server's certificate or its authority's is not valid yet: are both clocks right?")]
+    #[error("the server's certificate or its CA's is not valid yet: are both clocks right?")]
     NotYetValid(#[source] rustls::Error),
     /// The server's certificate is for another host.
     #[error("the server's certificate is not for {host} but for {}", presented.join(", "))]
@@ -115,7 +115,7 @@ impl TlsError {
         };
         let reason = match alert {
             Alert::CertificateExpired => "it has expired; renew it",
-            Alert::UnknownCA => "it is from an authority that the server does not know",
+            Alert::UnknownCA => "it is from a CA that the server does not know",
             Alert::CertificateRequired | Alert::NoCertificate => "the server got none",
             Alert::CertificateRevoked => "it was revoked",
             Alert::UnsupportedCertificate => "it is of a kind that the server does not support",

@@ -17,7 +17,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     // Reading a FIFO could block the thread for ever.
     let read = || {
         if !fs::metadata(path)?.is_file() {
-            return Err(io::Error::other("it is no ordinary file"));
+            return Err(io::Error::other("it is not a regular file"));
         }
         // Bytes that are not text are passed on, and then reported as malformed PEM.
         fs::read(path).map(|bytes| match text::decode(&bytes) {
@@ -64,7 +64,7 @@ pub(super) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
         roots.add(certificate).map_err(|source| {
-            let problem = "holds a certificate that cannot be an authority";
+            let problem = "holds a certificate that cannot be a CA";
             unfit(path, problem, Some(source.into()))
         })?;
     }

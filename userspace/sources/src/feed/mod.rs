@@ -28,7 +28,7 @@ pub struct NodeFeed {
 
 /// The source's task has ended: no update will come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the task that follows the nodes has ended")]
+#[error("the task that watches Node objects has ended")]
 pub struct SourceEnded;
 
 /// The state of a source.
@@ -248,9 +248,9 @@ impl Publisher {
     /// Like [`Publisher::interrupted`], and logs a warning if the failure is new.
     pub(super) fn failed(&self, kinds: &[Kind], error: String) {
         if self.interrupted(kinds, error.clone()) {
-            tracing::warn!(?kinds, error, "objects cannot be followed");
+            tracing::warn!(?kinds, error, "cannot watch objects");
         } else {
-            tracing::debug!(?kinds, error, "objects cannot be followed");
+            tracing::debug!(?kinds, error, "cannot watch objects");
         }
     }
 
@@ -311,7 +311,7 @@ impl Publisher {
         match absent {
             _ if !is_new => {}
             Some(why) => tracing::info!(%kind, why, "the source does not have this kind"),
-            None => tracing::info!(%kind, known, "objects are followed"),
+            None => tracing::info!(%kind, known, "watching objects"),
         }
     }
 

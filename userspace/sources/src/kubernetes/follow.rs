@@ -329,9 +329,9 @@ impl<'a, T: Object> Follower<'a, T> {
             is_quiet |= outage.since.elapsed() < self.timeouts.busy;
         }
         if is_quiet {
-            tracing::debug!(%kind, error, "objects cannot be followed");
+            tracing::debug!(%kind, error, "cannot watch objects");
         } else {
-            tracing::warn!(%kind, error, "objects cannot be followed");
+            tracing::warn!(%kind, error, "cannot watch objects");
             outage.warned = true;
         }
         self.publisher.interrupted(&[kind], error);

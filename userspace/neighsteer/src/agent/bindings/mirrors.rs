@@ -193,7 +193,7 @@ impl Mirrors {
         for (bridge, mirror) in &mut self.set.mirrors {
             for NextHopMoved { ip, macs } in mirror.take_next_hop_moves() {
                 let [from, to] = macs;
-                tracing::info!(%bridge, %ip, %from, %to, "a next hop has another MAC; every gateway router gets it");
+                tracing::info!(%bridge, %ip, %from, %to, "a next hop's MAC has changed; updating all gateway routers");
             }
         }
         if !self.writing.may_write() {

@@ -162,7 +162,7 @@ impl NodeBindings {
             match Survey::read(&connection, &local_routers, gates, &recorded, &masquerade).await {
                 Ok(survey) => Some(Inherited::from(survey)),
                 Err(error) => {
-                    tracing::debug!(error = %chain(&error), "static bindings of an earlier release were not read");
+                    tracing::debug!(error = %chain(&error), "cannot read the static bindings of an earlier release");
                     None
                 }
             }
@@ -370,7 +370,7 @@ impl NodeBindings {
             strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
             why: self.strategy.as_ref().map(|(strategy, why)| match self.confirmations.unconfirmed() {
                 count @ 1.. if *strategy == Strategy::Static => format!(
-                    "{why}; addresses that get none until they resolve to the MAC of their Node object: {count}"
+                    "{why}; addresses that get no static rows until they resolve to the MAC of their Node object: {count}"
                 ),
                 _ => why.to_string(),
             }),

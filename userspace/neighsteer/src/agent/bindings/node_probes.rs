@@ -97,7 +97,7 @@ impl Probes {
         let (bridge, ip) = (&probe.bridge, probe.ip);
         let winner = winner.unwrap_or_else(|error| {
             // `status` says why a bridge does not answer, or nothing is attached.
-            tracing::debug!(%bridge, %ip, error = %chain(&*error), "node not probed");
+            tracing::debug!(%bridge, %ip, error = %chain(&*error), "cannot probe a node");
             None
         });
         let is_changed = self.failovers.settle(&probe, winner);
@@ -174,8 +174,11 @@ impl Wire {
             replies.collect::<Result<Vec<_>, _>>()
         };
         let replies = spawn_blocking(read).await?;
-        let replies = replies.context("replies are not counted")?;
-        anyhow::ensure!(!replies.is_empty(), "no program counts for this bridge");
+        let replies = replies.context("cannot read the eBPF program's count of replies")?;
+        anyhow::ensure!(
+            !replies.is_empty(),
+            "no eBPF program counts this bridge's frames"
+        );
         Ok(replies.concat())
     }
 }

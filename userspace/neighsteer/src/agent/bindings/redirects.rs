@@ -204,7 +204,7 @@ impl Writer {
             };
             // These flows are given up: on a bridge that has restarted, ovnkube-node must write first.
             if !self.wanted.borrow_and_update().is_empty() {
-                tracing::warn!(bridge = %self.bridge, error = %chain(&error), "cannot write redirects; routers follow by their rows alone");
+                tracing::warn!(bridge = %self.bridge, error = %chain(&error), "cannot write redirects; routers use the old MAC until their rows are updated");
                 self.report(Report::Failed).await;
             }
             failures += 1;

@@ -179,7 +179,7 @@ fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String,
         return Ok((name, remotes.clone()));
     }
     let remotes = Remote::parse_list(remote.context(missing("ovn-remote"))?)
-        .context("external_ids:ovn-remote of the Open_vSwitch row; give --ovn-sb instead")?;
+        .context("external_ids:ovn-remote of the Open_vSwitch row; use --ovn-sb instead")?;
     let directory = &connection.ovs_run_directory;
     Ok((name, in_both_folders(remotes, directory)))
 }
@@ -342,7 +342,7 @@ impl Databases {
                     && *chassis != self.chassis
                 {
                     // The monitors and locks were set up for the old chassis name.
-                    anyhow::bail!("external_ids:system-id of the Open_vSwitch row is {chassis} now: start the agent again");
+                    anyhow::bail!("external_ids:system-id of the Open_vSwitch row is {chassis} now: restart the agent");
                 }
                 Ok((Database::OpenVSwitch, event))
             }

@@ -54,7 +54,7 @@ where
     pub(crate) fn cover(&mut self, ports: BTreeSet<Arc<str>>) -> bool {
         let covered = self.covered.cover(&self.client, ports);
         covered.unwrap_or_else(|error| {
-            tracing::error!(%error, "bindings are not monitored");
+            tracing::error!(%error, "cannot monitor the MAC bindings");
             false
         })
     }
@@ -115,7 +115,7 @@ where
             ),
             LockState::Stolen => tracing::warn!(
                 lock,
-                "another client took the lock; waiting for it to come back"
+                "another client took the lock; waiting until it is free again"
             ),
             // The lost connection is reported elsewhere.
             LockState::Unknown => {}

@@ -199,7 +199,7 @@ impl HostSide {
         let changed = self.dpu.address != address;
         if changed {
             let address = address.map(|ip| ip.to_string());
-            tracing::info!(address, "the host's address, as its Node object has it");
+            tracing::info!(address, "read the host's address from its Node object");
         }
         self.dpu.address = address;
         changed

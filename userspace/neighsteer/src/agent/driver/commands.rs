@@ -81,7 +81,7 @@ impl Driver {
         let changed = self.state.paused() != paused;
         let saved = self.state.set_paused(paused);
         let warning = saved.err().map(|error| {
-            format!("this cannot be saved, and is lost when the agent restarts: {error}")
+            format!("the pause state cannot be saved, and is lost when the agent restarts: {error}")
         });
         if let Some(warning) = &warning {
             tracing::warn!(paused, "{warning}");

@@ -46,7 +46,7 @@ impl Driver {
         }
         self.sources = groups;
         for skipped in &topology.skipped {
-            tracing::debug!(object = %skipped.object, reason = %skipped.reason, "an object is skipped");
+            tracing::debug!(object = %skipped.object, reason = %skipped.reason, "a router, port or bridge is left out of the topology");
         }
         self.attachments.want(topology);
         self.attachments.check();

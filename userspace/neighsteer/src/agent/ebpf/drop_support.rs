@@ -16,8 +16,8 @@ pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&
     let in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
     let is_netdev = !matches!(&*group.datapath_type, "" | "system");
     (in_tc && is_netdev).then_some(
-        "its datapath (netdev) takes frames before tc: invalid ones are counted as dropped and reach it \
-         all the same; use --datapath xdp",
+        "its datapath (netdev) takes frames before tc, so invalid frames are counted as dropped but still \
+         reach the bridge; use --datapath xdp",
     )
 }
 

@@ -77,7 +77,7 @@ impl NodeLock {
                 Err(error @ LockError::Held { .. }) => return Err(error),
                 // The mirror's database lock still keeps a second agent from writing rows.
                 Err(error) => {
-                    tracing::debug!(%error, "an agent with another state directory is not kept out");
+                    tracing::debug!(%error, "cannot lock the switch; a second agent with another state directory could start");
                 }
             }
         }
@@ -109,7 +109,7 @@ pub(crate) fn still_there(ovs_run_directory: &Path) -> anyhow::Result<()> {
     let is_removed = fs::metadata(ovs_run_directory).is_ok_and(|metadata| metadata.nlink() == 0);
     anyhow::ensure!(
         !is_removed,
-        "the node has removed {}, which is mounted here: the agent has to be started again to see a new one",
+        "the node has removed {}, which is mounted here: restart the agent to mount the new directory",
         ovs_run_directory.display()
     );
     Ok(())
@@ -126,7 +126,7 @@ fn take(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(mut file) => {
             if let Err(error) = name_holder(&mut file) {
-                tracing::debug!(path = %path.display(), %error, "the lock does not name its holder");
+                tracing::debug!(path = %path.display(), %error, "cannot write the PID to the lock file");
             }
             Ok(file)
         }
@@ -156,7 +156,9 @@ pub(crate) fn open(directory: &Path, path: &Path) -> io::Result<File> {
         .open(path)?;
     let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.uid() != geteuid().as_raw() {
-        return Err(io::Error::other("it is no ordinary file of this user"));
+        return Err(io::Error::other(
+            "it is not a regular file owned by this user",
+        ));
     }
     file.set_permissions(Permissions::from_mode(0o600))?;
     Ok(file)
@@ -240,7 +242,10 @@ mod tests {
         let path = state.path().join(LOCK);
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let error = acquire().unwrap_err().to_string();
-        assert!(error.contains("no ordinary file of this user"), "{error}");
+        assert!(
+            error.contains("not a regular file owned by this user"),
+            "{error}"
+        );
         fs::remove_file(&path).unwrap();
         std::os::unix::fs::symlink(state.path().join("elsewhere"), &path).unwrap();
         assert!(matches!(acquire(), Err(LockError::Io { .. })));

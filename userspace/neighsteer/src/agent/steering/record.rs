@@ -86,7 +86,7 @@ impl BridgeSteering {
             Err(error) => {
                 let text = chain(&*error);
                 if self.last_error.as_ref() != Some(&text) {
-                    tracing::warn!(bridge, error = %text, "bridge not converged");
+                    tracing::warn!(bridge, error = %text, "a bridge has not converged");
                 }
                 if self.waits_for_manager || error.is::<Managed>() {
                     // In both cases, the pass has removed our flows and flags.
@@ -126,7 +126,10 @@ impl BridgeSteering {
                 "another program steers this bridge: standing down, and our flows are removed"
             ),
             (None, false) if stands_down => {
-                tracing::info!(bridge, "OVN-Kubernetes steers this bridge by its own gate");
+                tracing::info!(
+                    bridge,
+                    "OVN-Kubernetes steers this bridge, because its own feature gate is on"
+                );
             }
             (None, true) if !stands_down && desired.plan.flows.is_empty() => {
                 tracing::info!(bridge, "OVN-Kubernetes does not steer this bridge any more");

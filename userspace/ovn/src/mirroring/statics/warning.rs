@@ -47,7 +47,7 @@ pub enum Warning {
     /// A node has this node's address, a reserved address of the subnet, or the MAC of this node's
     /// bridge.
     #[error(
-        "node {node} has {ip}, which is this node's or no host's, or has the MAC of this node's bridge: it gets no binding"
+        "node {node} gets no binding for {ip}: that is this node's address or a reserved one, or {node} has the MAC of this node's bridge"
     )]
     Unusable {
         /// The address.

@@ -135,7 +135,7 @@ impl Representors {
             let found = ports.iter().find(|port| **port == &**name);
             return found.copied().ok_or_else(|| {
                 format!(
-                    "the host's representor {name} (--host-representor) is no port of it: it has {}; \
+                    "the host's representor {name} (--host-representor) is not a port of this bridge, which has {}; \
                      add {name} to the bridge, or name another one",
                     list(ports.iter().copied().map(str::to_owned))
                 )

@@ -143,7 +143,7 @@ impl<'a> BridgeView<'a> {
         let name = if let Some(named) = self.bridge.external_ids.get("bridge-uplink") {
             let key = format!("external_ids:bridge-uplink names {named}, which is");
             match self.rows.get(&**named) {
-                None => return no_uplink(format!("{key} no port of it")),
+                None => return no_uplink(format!("{key} not a port of this bridge")),
                 Some(port)
                     if *named == self.bridge.name
                         || port.external_ids.contains_key(LOCALNET_PORT_KEY) =>

@@ -229,7 +229,7 @@ impl<'a> Builder<'a> {
         for (bridge, member) in egress_gateway {
             if first_bridges.contains(&bridge) {
                 let reason =
-                    format!("its bridge {bridge} also has first external ports of routers");
+                    format!("its egress-gateway bridge {bridge} is also a router's main bridge");
                 self.skip(member.name(), SkipReason::Other(reason));
             } else {
                 members.entry(bridge).or_default().push(member);

@@ -32,7 +32,7 @@ impl Dpu {
         if *uplink == *name {
             return Err(SkipReason::NoUplink(format!(
                 "{name} is its uplink (by external_ids:bridge-uplink, or by the bridge's name) and the \
-                 host's representor (by --host-representor): one of them is another port"
+                 host's representor (by --host-representor): they must be different ports"
             )));
         }
         Ok((HostEndpoint::Representor { name, ofport }, uplink))

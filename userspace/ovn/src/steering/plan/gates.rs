@@ -44,13 +44,12 @@ impl Gates {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Install {
-    /// Flows above those of a manager that keeps its own, as ovnkube-node does: the steering flows, and
-    /// flows that shadow the fan-out of broadcast ARP and multicast NA, which is not ours to delete. With
-    /// the gate off, nothing.
+    /// Steering flows above those of a manager such as ovnkube-node, and flows that shadow its fan-out of broadcast
+    /// ARP and multicast NA. With the gate off: no flows.
     #[default]
     Overlay,
-    /// The whole ARP and NDP part of the design, for bridges without another manager: with the gate on
-    /// steering, validation of what comes from OVN, and the catch-all; with the gate off today's fan-out.
+    /// All ARP and NDP flows, for a bridge without a manager. With the gate on: steering, a check of the routers'
+    /// source MAC, and a catch-all. With the gate off: OVN-Kubernetes' fan-out.
     Complete,
 }
 

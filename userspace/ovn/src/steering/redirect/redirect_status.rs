@@ -72,7 +72,9 @@ impl fmt::Display for Event {
             Some(End::Timeout) => "it has timed out before all routers had that MAC",
             Some(End::Superseded) => "the address has another binding now",
             Some(End::Flapping) => "the address changes its MAC too often",
-            Some(End::Withdrawn) => "the agent does not steer the bridge, or cannot write to it",
+            Some(End::Withdrawn) => {
+                "the agent does not steer the bridge or cannot write to it, or the address is not a neighbour's any more"
+            }
             Some(End::Unknown) => "this command does not know the reason",
         };
         let Redirect { ip, to, .. } = self.redirect;

@@ -282,7 +282,7 @@ impl StaticRows {
             && self.machine.may_transact()
         {
             if let Err(error) = self.writing.request_lock(lock) {
-                return tracing::error!(%error, "no static binding is written");
+                return tracing::error!(%error, "cannot request the northbound lock; no static binding is written");
             }
             self.lock_to_request = None;
         }
@@ -326,7 +326,7 @@ impl StaticRows {
         match self.state.set_static_ports(BTreeSet::new()) {
             Ok(()) => self.inherited.ends_record = false,
             Err(error) => {
-                tracing::warn!(error = %chain(&error), "the ports of an earlier release stay in the state file");
+                tracing::warn!(error = %chain(&error), "cannot remove the ports of an earlier release from the state file");
             }
         }
     }

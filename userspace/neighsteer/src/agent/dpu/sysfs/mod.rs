@@ -58,7 +58,9 @@ fn attribute(file: &Path) -> Result<Option<String>, String> {
     };
     match text.trim() {
         "" => Ok(None),
-        name if name.contains(char::is_control) => Err(format!("{} holds no name", file.display())),
+        name if name.contains(char::is_control) => {
+            Err(format!("{} does not contain a valid name", file.display()))
+        }
         name => Ok(Some(name.to_owned())),
     }
 }

@@ -264,7 +264,7 @@ const LAYOUTS: &[Layout] = &[
         files: &[Directory("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         named: &[],
-        found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is no ordinary file"),
+        found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -286,7 +286,7 @@ const LAYOUTS: &[Layout] = &[
         ],
         ports: &["pf0hpf"],
         named: &[],
-        found: Err("class/net/pf0hpf/phys_port_name holds no name"),
+        found: Err("class/net/pf0hpf/phys_port_name does not contain a valid name"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -302,7 +302,7 @@ const LAYOUTS: &[Layout] = &[
         files: &[Fifo("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         named: &[],
-        found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is no ordinary file"),
+        found: Err("class/net/pf0hpf/phys_switch_id cannot be read: it is not a regular file"),
         uplinks: &["pf0hpf"],
     },
     Layout {
@@ -322,7 +322,7 @@ const LAYOUTS: &[Layout] = &[
         ports: &["p0", "pf0vf0"],
         named: &["pf0hpf"],
         found: Err(
-            "the host's representor pf0hpf (--host-representor) is no port of it: it has p0, pf0vf0;",
+            "the host's representor pf0hpf (--host-representor) is not a port of this bridge, which has p0, pf0vf0;",
         ),
         uplinks: &["p0"],
     },

@@ -358,7 +358,7 @@ impl Attachments {
                 let text = chain(&error);
                 let former = self.attempts.get(&interface);
                 if former.is_none_or(|former| former.result.as_ref().err() != Some(&text)) {
-                    tracing::warn!(%interface, error = %text, "datapath not attached; going on without");
+                    tracing::warn!(%interface, error = %text, "cannot attach the eBPF program; continuing without it");
                 }
                 if wanted.is_none() {
                     return;
@@ -379,7 +379,7 @@ impl Attachments {
         let name = interface.to_owned();
         let task = tokio::spawn(async move {
             let Err(error) = crate::datapath::log::drain(program_id).await;
-            tracing::warn!(interface = %name, error = %chain(&error), "no log of the program");
+            tracing::warn!(interface = %name, error = %chain(&error), "cannot read the eBPF program's log");
         });
         let former = self.logs.insert(interface.to_owned(), task.abort_handle());
         if let Some(former) = former {

@@ -62,7 +62,7 @@ impl Survey {
         };
         for interface in self.attached.extract_if(.., is_lost) {
             if self.wanted.contains(&interface) {
-                tracing::warn!(%interface, "datapath is not attached any more");
+                tracing::warn!(%interface, "the eBPF program is not attached any more");
             }
             self.lost.insert(interface);
         }

@@ -25,7 +25,7 @@ pub use difference::{Difference, FdbWrite};
 /// The error for `--flows complete` on a bridge that OVN-Kubernetes manages.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "bridge {bridge} is managed by OVN-Kubernetes ({flows}): `--flows complete` is not for it, use `--flows overlay`"
+    "bridge {bridge} is managed by OVN-Kubernetes ({flows}): use `--flows overlay` instead of `--flows complete`"
 )]
 pub struct Managed {
     /// The bridge's name.

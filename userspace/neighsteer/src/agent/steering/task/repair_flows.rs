@@ -42,7 +42,7 @@ impl BridgeTask {
                     if self.record.watched {
                         tracing::warn!(%bridge, %error, "lost the flow monitor of a bridge; reconnecting");
                     } else {
-                        tracing::debug!(%bridge, %error, "bridge is not watched yet");
+                        tracing::debug!(%bridge, %error, "cannot start a bridge's flow monitor yet");
                     }
                 }
             }

@@ -299,7 +299,7 @@ fn a_bridge_that_was_left_out_is_a_finding_and_not_silence() {
     assert_eq!((&*audit.bridge, audit.steered), ("br-up", false));
     assert_eq!(
         audit.findings[0].to_string(),
-        "left out: external_ids:bridge-uplink names gone, which is no port of it"
+        "left out: external_ids:bridge-uplink names gone, which is not a port of this bridge"
     );
     let whole = Node::new(&[Network::default_network()]);
     assert_eq!(

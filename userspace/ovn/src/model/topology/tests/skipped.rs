@@ -253,7 +253,7 @@ fn a_bridge_without_an_uplink_or_with_too_many_has_no_group() {
     );
     assert_eq!(
         bridge(&[("ens8", "")], &[("bridge-uplink", "ens9")]),
-        ["breth0: external_ids:bridge-uplink names ens9, which is no port of it"]
+        ["breth0: external_ids:bridge-uplink names ens9, which is not a port of this bridge"]
     );
     assert_eq!(
         bridge(&[("to-phy", "patch")], &[("bridge-uplink", "to-phy")]),
