@@ -2,6 +2,7 @@
 
 mod bundle;
 mod docs;
+mod false_alarm;
 mod faults;
 mod rights;
 mod rollout;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    docs,
+    docs, false_alarm,
     scene::{KUBECTL, Scene, first_pings_arrive},
 };
 use crate::{
@@ -137,7 +137,8 @@ pub(super) fn upgrade_and_remove(scene: &Scene) -> Result<()> {
 /// The plugin has a line for each node, finds no problem, and says that this many nodes steer.
 fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
     until("the plugin to report a healthy cluster", || {
-        let status = scene.plugin("status")?.ending_with(0)?.stdout;
+        let ran = scene.plugin("status")?;
+        let status = &ran.stdout;
         for (nth, node) in scene.cluster.nodes.iter().enumerate() {
             let mode = if nth < steering {
                 "steering"
@@ -148,6 +149,11 @@ fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
             let has_line = lines.any(|line| line.starts_with(&node.name) && line.contains(mode));
             ensure!(has_line, "no line has {} as {mode}:\n{status}", node.name);
         }
+        if ran.code == Some(1) {
+            let json = |command| scene.plugin(&format!("{command} --output json"))?.json();
+            return false_alarm::ensure_only_finding(&json("status")?, &json("incidents")?);
+        }
+        ran.ending_with(0)?;
         scene.plugin("incidents")?.ending_with(0).map(drop)
     })
 }

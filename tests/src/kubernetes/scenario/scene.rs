@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use neighsteer::plan::COOKIE;
 use serde_json::Value;
 
-use super::docs;
+use super::{docs, false_alarm};
 use crate::{
     kubernetes::{cluster::Cluster, node::Node, shape::TENANT, user::Ran, wait::until},
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Network},
@@ -67,10 +67,13 @@ impl Scene<'_> {
         let name = &node.name;
         let mode = if steers { "steer" } else { "observe" };
         until(&format!("the agent of {name} to {mode}"), || {
-            let status = self
-                .on_node(node, "status --output json")?
-                .ending_with(0)?
-                .json()?;
+            let ran = self.on_node(node, "status --output json")?;
+            let status = ran.json()?;
+            if ran.code == Some(1) && status["version"] == false_alarm::EARLIER_VERSION {
+                false_alarm::ensure_only_problem(&self.on_node(node, "status")?.stdout)?;
+            } else {
+                ran.ending_with(0)?;
+            }
             let is_right = status["steering_gate"] == steers
                 && status["steering"][0]["converged"] == true
                 && status["datapath"][0]["mode"].is_string()
