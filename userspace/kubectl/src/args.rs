@@ -38,7 +38,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// What `-n` says, for a command with a pod.
+    /// The pod's namespace for `why`, if `-n` gives one.
     pub(crate) fn pod_namespace(&self) -> Option<&str> {
         self.selection.namespace.as_deref()
     }
@@ -50,7 +50,7 @@ pub(crate) enum Command {
     Status,
     /// Show the open incidents; what many nodes report is one incident
     Incidents {
-        /// Also those that are over
+        /// Also show the incidents that are over
         #[arg(long)]
         all: bool,
     },
@@ -69,7 +69,7 @@ pub(crate) enum Command {
     Doctor,
     /// Check each node's bridges against the design, and count their resubmits
     Audit(Audit),
-    /// Have the agents take their flows and rows back, until `resume` or a reboot
+    /// Make the selected agents remove their flows and rows, until `resume` or a reboot
     Pause,
     /// End a pause
     Resume,
@@ -89,7 +89,7 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    /// The command on a node.
+    /// The arguments of `neighsteer` that run this audit on a node.
     pub(crate) fn arguments(&self) -> Vec<&str> {
         let bridge = self
             .bridge
@@ -101,10 +101,10 @@ impl Audit {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Why {
-    /// The pod; without a namespace, in that of -n or of the kubeconfig's context
+    /// The pod; its namespace defaults to -n, or else to the context's namespace
     #[arg(value_name = "[NAMESPACE/]POD", value_parser = pod)]
     pub(crate) pod: String,
-    /// The address that it cannot reach
+    /// The address that the pod cannot reach
     pub(crate) address: IpAddr,
     /// Send no ARP request or NS on any node
     #[arg(long)]
@@ -118,7 +118,7 @@ pub(crate) struct Why {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Agents")]
 pub(crate) struct Selection {
-    /// The namespace of the pod of `why`, or else the agents'
+    /// For `why` the pod's namespace; for other commands the agents' namespace
     #[arg(short, long, global = true, value_parser = name)]
     pub(crate) namespace: Option<String>,
     /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, or that of the context]
@@ -144,7 +144,7 @@ pub(crate) struct Selection {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// The flags of kubectl that choose a cluster and a user. It has no `Debug`, because of the token.
+/// The flags of kubectl that choose a cluster and a user. The struct has no `Debug`, which would print the token.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Cluster, as in kubectl")]
 pub(crate) struct Access {
@@ -194,18 +194,20 @@ pub(crate) struct Access {
     /// The user's certificate
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
     pub(crate) client_certificate: Option<String>,
-    /// The key of that certificate
+    /// The key of the user's certificate
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
     pub(crate) client_key: Option<String>,
 }
 
 /// Whether Kubernetes accepts this name for a node, pod or namespace. Such a name is safe in a URL and as a file name.
 pub(crate) fn is_name(text: &str) -> bool {
-    let is_letter = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
+    let is_letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     text.len() <= 253
         && text.starts_with(is_letter)
         && text.ends_with(is_letter)
-        && text.chars().all(|it| is_letter(it) || ".-".contains(it))
+        && text
+            .chars()
+            .all(|letter| is_letter(letter) || ".-".contains(letter))
 }
 
 fn name(text: &str) -> Result<String, &'static str> {
@@ -214,7 +216,8 @@ fn name(text: &str) -> Result<String, &'static str> {
 }
 
 fn pod(text: &str) -> Result<String, &'static str> {
-    text.splitn(2, '/').try_for_each(|it| name(it).map(drop))?;
+    text.splitn(2, '/')
+        .try_for_each(|part| name(part).map(drop))?;
     Ok(text.to_owned())
 }
 
@@ -225,7 +228,7 @@ fn wanted(text: &str) -> Result<Wanted, &'static str> {
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let digits = text.find(|it: char| !it.is_ascii_digit());
+    let digits = text.find(|letter: char| !letter.is_ascii_digit());
     let (number, unit) = text.split_at(digits.unwrap_or(text.len()));
     let unit = match unit {
         "ms" => 1,
@@ -234,7 +237,10 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
         "h" => 3_600_000,
         _ => 0,
     };
-    match number.parse::<u64>().map(|it| it.saturating_mul(unit)) {
+    match number
+        .parse::<u64>()
+        .map(|number| number.saturating_mul(unit))
+    {
         Ok(ms @ 1..=86_400_000) => Ok(Duration::from_millis(ms)),
         _ => Err("give a duration from 1ms to 24h, such as 500ms, 20s or 2m"),
     }

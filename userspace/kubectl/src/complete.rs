@@ -20,15 +20,16 @@ use crate::{
 
 /// The first argument with which `kubectl_complete-neighsteer` runs the plugin.
 pub(crate) const WORD: &str = "__complete";
+// Cobra's directives: whether the shell also completes file names.
 const FILES: u8 = 0;
 const NO_FILES: u8 = 4;
-/// The user is waiting at a prompt.
+/// How long completion waits for the API server. The user is waiting at a prompt.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The words before the cursor.
 struct Line<'a> {
     command: &'a Command,
-    /// The flag that the last word is the value of.
+    /// The flag that still lacks its value: the word at the cursor is that value.
     open_flag: Option<&'a Arg>,
     positionals: usize,
     /// The global flags with their values: they choose the cluster and the namespace.
@@ -67,7 +68,7 @@ impl<'a> Line<'a> {
         line
     }
 
-    /// The flag that a word names, and the value that it has too.
+    /// The flag that a word names, and the value if the word has one, as in `--output=json`.
     fn flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
         let mut flags = self.command.get_arguments();
         if let Some(long) = word.strip_prefix("--") {
@@ -123,7 +124,7 @@ pub(crate) async fn run(words: &[String]) {
     let _ = io::stdout().write_all(lines.join("\n").as_bytes());
 }
 
-/// The flags or the subcommands, each with its help.
+/// The candidates for a command's flags or subcommands, each with its help after a tab.
 fn names(command: &Command, of_flags: bool) -> Vec<String> {
     if of_flags {
         let flags = command.get_arguments().filter_map(|flag| {

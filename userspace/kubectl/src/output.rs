@@ -29,7 +29,7 @@ struct Document<'a, R> {
 
 /// The report as JSON, with the nodes that did not answer.
 pub(crate) fn json(report: &impl Report, coverage: &Coverage) -> serde_json::Result<String> {
-    serde_json::to_string_pretty(&Document { report, coverage }).map(|it| it + "\n")
+    serde_json::to_string_pretty(&Document { report, coverage }).map(|json| json + "\n")
 }
 
 /// Prints the report, and returns the exit code.

@@ -4,9 +4,9 @@ use std::{fmt, ops::Deref, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Longer text is cut, in bytes.
+/// The length in bytes at which a text is cut.
 const MAX_TEXT: usize = 2_000;
-/// How many names a sentence has.
+/// The most names that a list shows without `-o wide`.
 const NAMES: usize = 5;
 
 /// One line of limited length that cannot control a terminal. All foreign text is read as this type.
@@ -17,16 +17,17 @@ pub(crate) struct Text(Arc<str>);
 impl Text {
     pub(crate) fn new(text: impl AsRef<str>) -> Self {
         let mut safe = String::new();
-        for it in text.as_ref().chars() {
+        for letter in text.as_ref().chars() {
             if safe.len() >= MAX_TEXT {
                 safe.push('…');
                 break;
             }
-            // These reorder, hide or break a line.
-            let is_format = matches!(it, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
-            match it.is_control() || is_format {
-                true => safe.extend(it.escape_default()),
-                false => safe.push(it),
+            // These characters reorder, hide or break a line.
+            let is_format = matches!(letter, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
+            if letter.is_control() || is_format {
+                safe.extend(letter.escape_default());
+            } else {
+                safe.push(letter);
             }
         }
         Self(safe.into())
@@ -61,13 +62,13 @@ pub(crate) fn count(number: usize, noun: &str) -> String {
     }
 }
 
-/// The first names and the number of the others; all of them if `is_wide`.
+/// Joins the first five names with commas, and counts the rest. With `is_wide`, all names are joined.
 pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide: bool) -> String {
     let mut names = names.into_iter();
     let first = names
         .by_ref()
         .take(if is_wide { usize::MAX } else { NAMES });
-    let first = Vec::from_iter(first.map(|it| it.to_string())).join(", ");
+    let first = Vec::from_iter(first.map(|name| name.to_string())).join(", ");
     match names.count() {
         0 => first,
         more => format!("{first} and {more} more"),

@@ -7,16 +7,17 @@ use serde::Deserialize;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
-use super::{Api, Error, invalid, websocket::broken};
+use super::{Api, Error, invalid, websocket::connection_lost};
 use crate::text::Text;
 
+// The channels of the exec protocol.
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const STATUS: u8 = 3;
-/// So much is kept of standard error, and of the status.
+/// The most bytes that are kept of standard error, and of the exec status.
 const MAX_DIAGNOSTICS: usize = 16 << 10;
 
-/// Where a command runs. Its names are valid in Kubernetes.
+/// The container in which a command runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Container {
     pub(crate) namespace: String,
@@ -24,7 +25,7 @@ pub(crate) struct Container {
     pub(crate) name: String,
 }
 
-/// How a command has ended.
+/// The exit code and standard error of a command that has ended.
 #[derive(Debug)]
 pub(crate) struct Exit {
     pub(crate) code: u8,
@@ -36,7 +37,7 @@ impl Exit {
         Self { code, stderr }
     }
 
-    /// The command's JSON, and its exit code. `why` prints its report also if it ends with 2.
+    /// Pairs the parsed output with the exit code. Valid JSON counts whatever that code is: `why` prints a report and may end with 2.
     pub(crate) fn answer<T>(&self, parsed: serde_json::Result<T>) -> Result<(T, u8), Error> {
         match parsed {
             Ok(answer) => Ok((answer, self.code)),
@@ -45,7 +46,7 @@ impl Exit {
         }
     }
 
-    /// The notes and warnings on standard error, and those of the log without their time and module.
+    /// The notes and warnings on standard error, and the log's warnings without their time and module.
     pub(crate) fn caveats(&self) -> Vec<Text> {
         let stderr = String::from_utf8_lossy(&self.stderr);
         let caveats = stderr.lines().filter_map(|line| {
@@ -55,10 +56,10 @@ impl Exit {
         caveats.map(Text::new).collect()
     }
 
-    /// What the command said of its failure.
+    /// The failed command's error message, from standard error.
     pub(crate) fn error(&self) -> Error {
         let stderr = String::from_utf8_lossy(&self.stderr);
-        let line = stderr.lines().find_map(|it| it.strip_prefix("error: "));
+        let line = stderr.lines().find_map(|line| line.strip_prefix("error: "));
         Error::other(match line.or_else(|| stderr.lines().last()) {
             Some(line) => line.to_owned(),
             None => format!("the command ended with exit code {}", self.code),
@@ -90,8 +91,8 @@ struct Cause {
 impl Status {
     fn code(&self) -> Result<u8, Error> {
         let mut causes = self.details.causes.iter();
-        let code = causes.find(|it| it.reason == "ExitCode");
-        match code.and_then(|it| it.message.parse().ok()) {
+        let code = causes.find(|cause| cause.reason == "ExitCode");
+        match code.and_then(|cause| cause.message.parse().ok()) {
             Some(code) => Ok(code),
             None if self.status == "Success" => Ok(0),
             None => Err(Error::other(format!("exec failed: {}", self.message))),
@@ -100,7 +101,7 @@ impl Status {
 }
 
 impl Api {
-    /// Runs `neighsteer` with these arguments and no shell. Fails as soon as its output exceeds `max_mib`.
+    /// Runs `neighsteer` with these arguments and no shell. Fails as soon as standard output exceeds `max_mib` MiB.
     pub(crate) async fn exec(
         &self,
         container: &Container,
@@ -120,14 +121,14 @@ impl Api {
                 ("stdout", "true"),
                 ("stderr", "true"),
             ])
-            .extend_pairs(command.map(|it| ("command", it)))
+            .extend_pairs(command.map(|word| ("command", word)))
             .finish();
         let target = format!("/api/v1/namespaces/{namespace}/pods/{pod}/exec?{query}");
         let protocols = "v5.channel.k8s.io, v4.channel.k8s.io";
         let mut socket = self.websocket(&target, protocols).await?;
         let (mut stderr, mut status, mut length) = (Vec::new(), Vec::new(), 0);
         while let Some(message) = socket.next().await {
-            let Message::Binary(message) = message.map_err(broken)? else {
+            let Message::Binary(message) = message.map_err(connection_lost)? else {
                 continue;
             };
             match message.split_first() {
@@ -138,7 +139,9 @@ impl Api {
                         return Err(Error::other(error));
                     }
                     let written = stdout.write_all(bytes);
-                    written.map_err(|it| Error::other(format!("cannot save the answer: {it}")))?;
+                    written.map_err(|error| {
+                        Error::other(format!("cannot save the answer: {error}"))
+                    })?;
                 }
                 Some((&STDERR, bytes)) => append(&mut stderr, bytes),
                 Some((&STATUS, bytes)) => {
@@ -154,7 +157,7 @@ impl Api {
                 _ => {}
             }
         }
-        Err(broken("it was closed"))
+        Err(connection_lost("it was closed"))
     }
 }
 

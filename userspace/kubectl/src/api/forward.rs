@@ -6,16 +6,18 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
-use super::{Api, Container, Error, websocket::broken};
+use super::{Api, Container, Error, websocket::connection_lost};
 
+// The channels of the port-forward protocol.
 const DATA: u8 = 0;
 const ERROR: u8 = 1;
-/// Each channel begins with the port's number.
+/// The bytes of the port number with which each channel begins.
 const PREFIX: usize = 2;
+/// The most bytes of a response's status line and headers.
 const MAX_HEAD: usize = 8 << 10;
 
 impl Api {
-    /// The status and the body of the answer. Fails as soon as it exceeds `max_mib`.
+    /// Sends a GET to a pod's port, and returns the HTTP status and the body. Fails as soon as the response exceeds `max_mib` MiB.
     pub(crate) async fn forward(
         &self,
         (container, port): (&Container, u16),
@@ -27,10 +29,10 @@ impl Api {
         let mut socket = self.websocket(&target, "v4.channel.k8s.io").await?;
         let request = format!("GET {route} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\n\r\n");
         let request = Message::binary([&[DATA], request.as_bytes()].concat());
-        socket.send(request).await.map_err(broken)?;
+        socket.send(request).await.map_err(connection_lost)?;
         let (mut data, mut error) = (Vec::new(), Vec::new());
         while let Some(message) = socket.next().await {
-            let Message::Binary(message) = message.map_err(broken)? else {
+            let Message::Binary(message) = message.map_err(connection_lost)? else {
                 continue;
             };
             match message.split_first() {
@@ -52,11 +54,11 @@ impl Api {
                 return Ok((status, body.to_vec()));
             }
         }
-        Err(broken("it was closed"))
+        Err(connection_lost("it was closed"))
     }
 }
 
-/// The status and the body, once all has come. The agent always sends a `content-length`.
+/// The HTTP status and the body; `None` while the response is incomplete. The agent always sends a `content-length`.
 fn whole_answer(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let mut windows = bytes.windows(4).take(MAX_HEAD);
     let (head, body) = bytes.split_at(windows.position(|window| window == b"\r\n\r\n")? + 4);

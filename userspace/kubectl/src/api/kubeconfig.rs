@@ -15,7 +15,7 @@ use secrecy::ExposeSecret as _;
 
 use crate::args::Access;
 
-/// Bytes. No server accepts a longer header.
+/// The most bytes that are read of a token file. No server accepts a longer header.
 const MAX_TOKEN: u64 = 1 << 20;
 
 pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
@@ -39,7 +39,7 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
     })
 }
 
-/// The file of `--kubeconfig`, or else those of `$KUBECONFIG` that exist, or else the one in the home folder.
+/// Reads the file of `--kubeconfig`, or else the existing files of `$KUBECONFIG`, or else `~/.kube/config`.
 pub(crate) fn read(access: &Access) -> Result<Kubeconfig, KubeconfigError> {
     if let Some(path) = &access.kubeconfig {
         return Kubeconfig::read_from(path);
@@ -54,7 +54,7 @@ pub(crate) fn read(access: &Access) -> Result<Kubeconfig, KubeconfigError> {
     neighsteer_kubeclient::merge(files.collect::<Result<Vec<_>, _>>()?)
 }
 
-/// The chosen context, with the flags in place of its settings.
+/// The client configuration of the chosen context. Flags override the kubeconfig.
 fn config(access: &Access) -> Result<Config, ClientError> {
     let file = read(access)?;
     let name = access.context.clone().or(file.current_context);
@@ -141,7 +141,7 @@ fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
         (None, Some(path)) => {
             let mut token = String::new();
             let read =
-                File::open(path).and_then(|it| it.take(MAX_TOKEN).read_to_string(&mut token));
+                File::open(path).and_then(|file| file.take(MAX_TOKEN).read_to_string(&mut token));
             read.context("cannot read the kubeconfig's token file")?;
             token
         }
@@ -155,10 +155,10 @@ fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Our words for an error that may quote the output of a credential plugin; `None` for any other error.
+/// A message without secrets for an authentication error, which may quote a credential plugin's output; `None` for other errors.
 pub(super) fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
-    let mut causes = std::iter::successors(Some(error), |&it| it.source());
-    Some(match causes.find_map(|it| it.downcast_ref())? {
+    let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
+    Some(match causes.find_map(|cause| cause.downcast_ref())? {
         AuthError::AuthExecStart(error) => format!("cannot start the credential plugin: {error}"),
         AuthError::AuthExecRun { out, .. } => format!(
             "the credential plugin failed ({}): run it by hand to see its output",
@@ -171,7 +171,9 @@ pub(super) fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
 fn describe(error: &KubeconfigError) -> String {
     match error {
         KubeconfigError::Parse(error) => {
-            let line = error.location().map(|it| format!(" in line {}", it.line()));
+            let line = error
+                .location()
+                .map(|location| format!(" in line {}", location.line()));
             format!("it has invalid YAML{}", line.unwrap_or_default())
         }
         KubeconfigError::CurrentContextNotSet => {

@@ -23,9 +23,9 @@ const PAGE: &str = "100";
 const MAX_PAGES: usize = 2_000;
 /// The longest page, in bytes.
 const MAX_PAGE: usize = 64 << 20;
-/// No more is read of a refusal.
+/// The most bytes that are read of an error response.
 const MAX_REFUSAL: usize = 64 << 10;
-/// Makes the server leave out all but the metadata.
+/// The `Accept` header with which the API server sends only the objects' metadata.
 const ONLY_METADATA: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
@@ -55,8 +55,8 @@ impl Error {
         Self::Other(Text::new(text))
     }
 
-    /// Whether every other node would fail in the same way.
-    pub(crate) const fn is_of_user(&self) -> bool {
+    /// Whether the user's credentials or rights are the cause, so that every other node would fail too.
+    pub(crate) const fn is_access_denied(&self) -> bool {
         matches!(self, Self::Forbidden { .. } | Self::Unauthorized)
     }
 
@@ -68,14 +68,14 @@ impl Error {
             message: Text,
         }
 
-        let message = serde_json::from_slice(body).map(|it: Refusal| it.message);
+        let message = serde_json::from_slice(body).map(|refusal: Refusal| refusal.message);
         let message = message.unwrap_or_else(|_| Text::new(status.to_string()));
         let missing_right = || {
             let (_, rest) = message.split_once("\" cannot ")?;
             let (verb, rest) = rest.split_once(" resource \"")?;
             let (resource, rest) = rest.split_once('"')?;
             let namespace = rest.split_once("in the namespace \"");
-            let scope = match namespace.and_then(|(_, it)| it.split_once('"')) {
+            let scope = match namespace.and_then(|(_, rest)| rest.split_once('"')) {
                 Some((namespace, _)) => format!("in the namespace {namespace}"),
                 None => "in the whole cluster".to_owned(),
             };
@@ -95,7 +95,7 @@ impl Error {
     }
 }
 
-/// An agent's answer that cannot be parsed.
+/// The error for an agent's answer that cannot be parsed.
 pub(crate) fn invalid(error: serde_json::Error) -> Error {
     Error::other(format!("the answer is invalid: {error}"))
 }
@@ -107,7 +107,7 @@ pub(crate) struct Api {
     timeout: Duration,
 }
 
-/// A list to fetch.
+/// A request for a list of Kubernetes objects.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Query<'a> {
     pub(crate) path: &'a str,
@@ -139,26 +139,27 @@ impl Api {
         self.client.default_namespace()
     }
 
-    /// One object.
+    /// Fetches the Kubernetes object at `path`.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
         self.fetch(path, "application/json").await
     }
 
-    /// Hands over each object of a list. Only one page is in memory at a time.
+    /// Calls `each` with every object of a list. Only one page is in memory at a time.
     pub(crate) async fn list<T: DeserializeOwned>(
         &self,
         query: Query<'_>,
         mut each: impl FnMut(T),
     ) -> Result<(), Error> {
-        let accept = match query.only_metadata {
-            true => ONLY_METADATA,
-            false => "application/json",
+        let accept = if query.only_metadata {
+            ONLY_METADATA
+        } else {
+            "application/json"
         };
         let mut next = String::new();
         for _ in 0..MAX_PAGES {
             let parameters = form_urlencoded::Serializer::new(String::new())
                 .append_pair("limit", PAGE)
-                .extend_pairs(query.selector.map(|it| ("labelSelector", it)))
+                .extend_pairs(query.selector.map(|selector| ("labelSelector", selector)))
                 .extend_pairs((!next.is_empty()).then_some(("continue", &next)))
                 .finish();
             let target = format!("{}?{parameters}", query.path);
@@ -179,43 +180,52 @@ impl Api {
             let body = Limited::new(response.into_body(), MAX_PAGE).collect().await;
             let body = body.map_err(|error| format!("the API server's answer failed: {error}"));
             let object = serde_json::from_slice(&body.map_err(Error::other)?.to_bytes());
-            object.map_err(|it| Error::other(format!("the API server's answer is invalid: {it}")))
+            object.map_err(|error| {
+                Error::other(format!("the API server's answer is invalid: {error}"))
+            })
         };
         let fetched = timeout(self.timeout, fetch).await;
         fetched.unwrap_or(Err(Error::Timeout(self.timeout)))
     }
 
-    /// Sends a GET, again while the server throttles. The caller sets the timeout.
+    /// Sends a GET, and repeats it while the API server answers 429. The caller sets the timeout.
     async fn send(&self, target: &str, headers: &[(&str, &str)]) -> Result<Response<Body>, Error> {
         let mut backoff = Duration::from_millis(250);
         loop {
-            let request = headers.iter().fold(Request::get(target), |request, it| {
-                request.header(it.0, it.1)
-            });
+            let request = headers
+                .iter()
+                .fold(Request::get(target), |request, (name, value)| {
+                    request.header(*name, *value)
+                });
             let request = request.body(Body::empty());
-            let request = request.map_err(|it| Error::other(format!("invalid request: {it}")))?;
-            let response = self.client.send(request).await.map_err(|it| lost(&it))?;
+            let request =
+                request.map_err(|error| Error::other(format!("invalid request: {error}")))?;
+            let response = self
+                .client
+                .send(request)
+                .await
+                .map_err(|error| no_response(&error))?;
             let status = response.status();
             if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(response);
             }
             if status != StatusCode::TOO_MANY_REQUESTS {
                 let body = Limited::new(response.into_body(), MAX_REFUSAL).collect();
-                let body = body.await.map(|it| it.to_bytes()).unwrap_or_default();
+                let body = body.await.map(|body| body.to_bytes()).unwrap_or_default();
                 return Err(Error::of_refusal(status, &body));
             }
             let wanted = response.headers().get("retry-after");
-            let wanted = wanted.and_then(|it| it.to_str().ok()?.parse::<u8>().ok());
+            let wanted = wanted.and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
             sleep(backoff.max(Duration::from_secs(wanted.unwrap_or(0).into()))).await;
             backoff = (backoff * 2).min(Duration::from_secs(8));
         }
     }
 }
 
-/// A request without a response. The innermost cause is the one that says something.
-fn lost(error: &kube::Error) -> Error {
+/// The error for a request that got no response. It names only the innermost cause, which is the specific one.
+fn no_response(error: &kube::Error) -> Error {
     let cause = kubeconfig::redacted(error).unwrap_or_else(|| {
-        let causes = std::iter::successors(error.source(), |&it| it.source());
+        let causes = std::iter::successors(error.source(), |&cause| cause.source());
         let innermost = causes.last().unwrap_or(error);
         format!("the API server does not answer: {innermost}")
     });

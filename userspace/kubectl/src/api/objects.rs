@@ -10,7 +10,7 @@ pub(crate) const NODES: &str = "/api/v1/nodes";
 pub(crate) const SERVICES: &str = "/api/v1/services";
 pub(crate) const EGRESS_IPS: &str = "/apis/k8s.ovn.org/v1/egressips";
 
-/// An object of any kind.
+/// A Kubernetes object of any kind.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Object<Spec: Default = Unread, Status: Default = Unread> {
@@ -37,7 +37,7 @@ pub(crate) struct Metadata {
     pub(crate) deletion_timestamp: Option<String>,
 }
 
-/// OVN-Kubernetes' annotations of a Node, each of them JSON, and the chart's of a pod.
+/// The annotations that the plugin reads: OVN-Kubernetes' JSON on a Node, and the chart's settings on an agent's pod.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Annotations {
@@ -85,7 +85,7 @@ pub(crate) struct Condition {
 #[serde(default)]
 pub(crate) struct ContainerStatus {
     pub(crate) name: String,
-    /// One of `running`, `waiting` and `terminated`.
+    /// The container's state, under the key `running`, `waiting` or `terminated`.
     pub(crate) state: BTreeMap<String, ContainerState>,
 }
 

@@ -1,4 +1,4 @@
-//! A WebSocket to a pod, whose messages begin with a channel's number.
+//! A WebSocket to a pod. Each message begins with the number of its channel.
 
 use http::StatusCode;
 use hyper::upgrade::Upgraded;
@@ -10,7 +10,7 @@ use tokio_tungstenite::{
 
 use super::{Api, Error};
 
-/// The longest message. A kubelet sends 32 KiB at a time.
+/// The longest WebSocket message, in bytes. A kubelet sends 32 KiB at a time.
 const MAX_MESSAGE: usize = 1 << 20;
 
 impl Api {
@@ -33,7 +33,11 @@ impl Api {
             let error = "the API server, or a proxy in front of it, does not allow a WebSocket";
             return Err(Error::other(error));
         }
-        let connection = TokioIo::new(hyper::upgrade::on(response).await.map_err(broken)?);
+        let connection = TokioIo::new(
+            hyper::upgrade::on(response)
+                .await
+                .map_err(connection_lost)?,
+        );
         let config = WebSocketConfig::default()
             .read_buffer_size(32 << 10)
             .max_message_size(Some(MAX_MESSAGE))
@@ -42,7 +46,7 @@ impl Api {
     }
 }
 
-pub(super) fn broken(error: impl std::fmt::Display) -> Error {
+pub(super) fn connection_lost(error: impl std::fmt::Display) -> Error {
     let error = format!("the connection ended before the command did: {error}");
     Error::other(error)
 }

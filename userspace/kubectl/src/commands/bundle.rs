@@ -23,9 +23,9 @@ use crate::{
     text::Text,
 };
 
-/// The largest archive of a node, and the largest sum of an older agent's answers.
+/// The size limit of a node's archive, or of all answers together of an agent that has no `bundle`.
 const MAX_ARCHIVE_MIB: usize = 64;
-/// What is saved of an agent that has no `bundle`.
+/// The commands whose JSON is saved instead of an archive, if an agent has no `bundle`.
 const ANSWERS: [&[&str]; 10] = [
     &["status"],
     &["incidents", "--all"],
@@ -72,7 +72,7 @@ pub(super) async fn run(
     Ok((report, coverage))
 }
 
-/// A bundle has addresses and the names of tenants' networks.
+/// Creates a folder that only this user can read: a bundle has addresses and the names of tenants' networks.
 fn private_folder(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
@@ -80,7 +80,7 @@ fn private_folder(path: &Path) -> io::Result<()> {
     builder.recursive(true).create(path)
 }
 
-fn unsaved(error: impl Into<io::Error>) -> Error {
+fn save_error(error: impl Into<io::Error>) -> Error {
     Error::other(format!("cannot save the answer: {}", error.into()))
 }
 
@@ -88,8 +88,8 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
     if !is_name(&agent.node) {
         return Err(Error::other("the node's name is not valid as a file name"));
     }
-    // It is deleted unless the archive arrives whole and in time.
-    let mut file = NamedTempFile::new_in(folder).map_err(unsaved)?;
+    // The file is deleted unless the archive arrives whole and in time.
+    let mut file = NamedTempFile::new_in(folder).map_err(save_error)?;
     let exec = (fleet.api).exec(
         &agent.container,
         &["bundle", "-"],
@@ -100,23 +100,25 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
     if exit.code != 0 {
         drop(file);
         return match exit.error() {
-            Error::Other(it) if it.starts_with("unrecognized subcommand") => {
+            Error::Other(message) if message.starts_with("unrecognized subcommand") => {
                 save_answers(fleet, agent, folder).await
             }
             error => Err(error),
         };
     }
     fleet.add_caveats(agent, exit.caveats());
-    let archive = BufReader::new(file.reopen().map_err(unsaved)?);
-    let inspected = spawn_blocking(|| inspect(archive)).await.map_err(unsaved)?;
-    inspected.map_err(|it| Error::other(format!("the archive is refused: {it}")))?;
+    let archive = BufReader::new(file.reopen().map_err(save_error)?);
+    let inspected = spawn_blocking(|| inspect(archive))
+        .await
+        .map_err(save_error)?;
+    inspected.map_err(|error| Error::other(format!("the archive is refused: {error}")))?;
     let path = format!("{}.tar.gz", agent.node);
     let file = file
         .persist_noclobber(folder.join(&path))
-        .map_err(unsaved)?;
+        .map_err(save_error)?;
     Ok(Saved {
         path,
-        bytes: file.metadata().map_err(unsaved)?.len(),
+        bytes: file.metadata().map_err(save_error)?.len(),
         notes: Vec::new(),
     })
 }
@@ -128,26 +130,33 @@ async fn save_answers(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Sav
         bytes: 0,
         notes: vec![Text::new(older)],
     };
-    let answers = tempfile::tempdir_in(folder).map_err(unsaved)?;
+    let answers = tempfile::tempdir_in(folder).map_err(save_error)?;
     for arguments in ANSWERS {
         let name = arguments.first().unwrap_or(&"");
-        let mut file = NamedTempFile::new_in(&answers).map_err(unsaved)?;
+        let mut file = NamedTempFile::new_in(&answers).map_err(save_error)?;
         let arguments = [arguments, &["--output", "json"]].concat();
         let room = MAX_ARCHIVE_MIB.saturating_sub(saved.bytes.div_ceil(1 << 20) as usize);
         let exit = fleet
             .api
             .exec(&agent.container, &arguments, &mut file, room);
-        match exit
-            .await
-            .and_then(|it| if it.code > 1 { Err(it.error()) } else { Ok(()) })
-        {
+        match exit.await.and_then(|exit| {
+            if exit.code > 1 {
+                Err(exit.error())
+            } else {
+                Ok(())
+            }
+        }) {
             Ok(()) => {
                 let file = file.persist(answers.path().join(format!("{name}.json")));
-                saved.bytes += file.map_err(unsaved)?.metadata().map_err(unsaved)?.len();
+                saved.bytes += file
+                    .map_err(save_error)?
+                    .metadata()
+                    .map_err(save_error)?
+                    .len();
             }
             Err(error) => saved.notes.push(Text::new(format!("{name}: {error}"))),
         }
     }
-    fs::rename(answers.keep(), folder.join(&saved.path)).map_err(unsaved)?;
+    fs::rename(answers.keep(), folder.join(&saved.path)).map_err(save_error)?;
     Ok(saved)
 }

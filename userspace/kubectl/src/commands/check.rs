@@ -10,12 +10,12 @@ use crate::{
     },
 };
 
-/// What `values-steer.yaml` adds to the pod's own settings.
+/// The flags that turn steering on, as `values-steer.yaml` does.
 const GATES: [&str; 2] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
 ];
-/// An older agent lists every row that it would write: 500 networks on 500 nodes have half of this in both IP families.
+/// The size limit of a dry run's JSON. An older agent lists every row that it would write: 500 networks on 500 nodes have half of this in both IP families.
 const MAX_DRY_RUN_MIB: usize = 256;
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)> {
@@ -28,7 +28,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)
     Ok((report, coverage?))
 }
 
-/// One command after the other: they share the agent's memory limit.
+/// Checks one node. Its commands run one after the other, because they share the memory limit of the agent's pod.
 async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     let mut check = NodeCheck::default();
     let (doctor, _): (List<Diagnosis>, _) = fleet.json(agent, &["doctor"]).await?;
@@ -36,10 +36,10 @@ async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     if agent.is_dpu_host {
         return Ok(check);
     }
-    // `doctor` has said if no agent answers.
+    // If no agent answers, `doctor` has reported that.
     let status = fleet.json::<Status>(agent, &["status"]).await.ok();
     match fleet.json::<List<Audit>>(agent, &["audit"]).await {
-        Ok((audits, _)) => check.add_audit(&audits, status.as_ref().map(|it| &it.0)),
+        Ok((audits, _)) => check.add_audit(&audits, status.as_ref().map(|(status, _)| status)),
         Err(error) => check.error(format!("audit: {error}")),
     }
     match dry_run(fleet, agent).await {

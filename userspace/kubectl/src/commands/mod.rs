@@ -25,9 +25,9 @@ use crate::{
     output::{self, Format},
 };
 
-/// The default of `--request-timeout`, if the agent answers from memory,
+/// The default of `--request-timeout` for commands that the agent answers from memory.
 const QUICK: Duration = Duration::from_secs(15);
-/// and if it reads databases, traces frames or waits for a bridge.
+/// The default of `--request-timeout` for commands that read databases, trace frames or wait for a bridge.
 const SLOW: Duration = Duration::from_mins(1);
 
 /// Runs the command, prints its report, and returns the exit code.
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Command::Status | Command::Incidents { .. } | Command::Neighbors { .. } => QUICK,
         _ => SLOW,
     });
-    // A short timeout for nodes is not meant for the lists.
+    // A short timeout for nodes is not meant for listing pods and nodes.
     let api = Api::new(&args.access, timeout.max(QUICK))?;
     let named = (selection.agent_namespace.as_deref()).or(selection.namespace.as_deref());
     let (pod_namespace, agents) = match (&args.command, named) {
@@ -90,7 +90,7 @@ async fn incidents(fleet: &Fleet, with_over: bool) -> anyhow::Result<(impl Repor
         fleet.add_caveats(agent, answer.caveats());
         merger.add(&agent.node, answer);
     };
-    let coverage = fleet.each(fleet.observers(), query, merge).await?;
+    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
     Ok((merger.finish(now_ms()), coverage))
 }
 
@@ -109,16 +109,16 @@ async fn audit(fleet: &Fleet, flags: &args::Audit) -> anyhow::Result<(AuditRepor
         fleet.add_caveats(agent, audits.iter().filter_map(Audit::caveat));
         report.add(&agent.node, audits.0, code);
     };
-    let coverage = fleet.each(fleet.observers(), query, merge).await?;
+    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
     Ok((report, coverage))
 }
 
-/// `verb` is `pause` or `resume`. The host of a DPU steers nothing.
+/// Runs `verb`, which is `pause` or `resume`, on the selected nodes. The host of a DPU steers nothing, and is skipped.
 async fn pause(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Coverage)> {
     let query = async |agent: &Agent| fleet.json(agent, &[verb]).await;
     let mut report = PauseReport::default();
     let merge = |agent: &Agent, (answer, _)| drop(report.nodes.insert(agent.node.clone(), answer));
-    let coverage = fleet.each(fleet.observers(), query, merge).await?;
+    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
     Ok((report, coverage))
 }
 

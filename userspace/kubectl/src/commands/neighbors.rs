@@ -18,7 +18,7 @@ use crate::{
     text::Text,
 };
 
-/// So many addresses of a MAC are compared: each takes a command on every node.
+/// The most addresses of one MAC that are compared: each takes a command on every node.
 pub(super) const MAX_ADDRESSES: usize = 4;
 
 pub(super) async fn run(
@@ -46,9 +46,10 @@ pub(super) async fn run(
         Wanted::Address(address) => addresses.extend([address]),
         Wanted::Mac(_) => {
             let query = async |agent: &Agent| entries(agent, wanted).await;
-            let merge =
-                |_: &Agent, it: Vec<Neighbor>| addresses.extend(it.iter().map(|it| it.address));
-            first = fleet.each(fleet.observers(), query, merge).await?;
+            let merge = |_: &Agent, entries: Vec<Neighbor>| {
+                addresses.extend(entries.iter().map(|entry| entry.address))
+            };
+            first = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
         }
     }
     let mut addresses = addresses.into_iter();
@@ -57,14 +58,15 @@ pub(super) async fn run(
         let mut all = Vec::new();
         for &address in &compared {
             let entries = entries(agent, Wanted::Address(address)).await?;
-            all.extend(entries.into_iter().filter(|it| it.address == address));
+            all.extend(entries.into_iter().filter(|entry| entry.address == address));
         }
         fleet.add_caveats(agent, all.iter().filter_map(Neighbor::caveat));
         Ok(all)
     };
     let mut merger = Merger::default();
-    let agents = (fleet.observers()).filter(|it| !first.unanswered.contains_key(&it.node));
-    let merge = |agent: &Agent, it| merger.add(&agent.node, it);
+    let agents =
+        (fleet.agents_with_ovn()).filter(|agent| !first.unanswered.contains_key(&agent.node));
+    let merge = |agent: &Agent, entries| merger.add(&agent.node, entries);
     let mut coverage = fleet.each(agents, query, merge).await?;
     coverage.unanswered.extend(first.unanswered);
     for (node, caveats) in first.caveats {
@@ -79,17 +81,21 @@ pub(super) async fn run(
     Ok((report, coverage))
 }
 
-/// Searches what the user may list, and returns why the other kinds were not searched.
+/// Fills `owners` from the Nodes, EgressIPs and services. Returns a note for each kind that could not be listed.
 async fn find_owners(api: &Api, owners: &mut Owners) -> Vec<Text> {
     let all = |path| Query {
         path,
         ..Query::default()
     };
-    let nodes = api.list(all(NODES), |it| owners.add_node(&it)).await;
+    let nodes = api.list(all(NODES), |node| owners.add_node(&node)).await;
     let egress_ips = api
-        .list(all(EGRESS_IPS), |it| owners.add_egress_ip(&it))
+        .list(all(EGRESS_IPS), |egress_ip| {
+            owners.add_egress_ip(&egress_ip)
+        })
         .await;
-    let services = api.list(all(SERVICES), |it| owners.add_service(&it)).await;
+    let services = api
+        .list(all(SERVICES), |service| owners.add_service(&service))
+        .await;
     let results = [
         ("Nodes", nodes),
         ("EgressIPs", egress_ips),

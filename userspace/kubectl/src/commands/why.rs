@@ -18,9 +18,9 @@ use crate::{
 
 const DEFAULT_NETWORK: &str = "default";
 
-/// The namespace of a pod that is given without one, and the agents.
+/// Returns the default namespace for the pod of `why`, and the cluster's agents.
 ///
-/// `-n` names the pod's namespace. In 5ecc4e67 it named the agents', and it still does in the command lines that worked there.
+/// `-n` names the pod's namespace. In release 0.1.0, `-n` named the agents' namespace; command lines that worked there keep that meaning.
 pub(super) async fn locate(
     api: &Api,
     selection: &Selection,
@@ -71,7 +71,7 @@ pub(super) async fn run(
         !agent.is_dpu_host,
         "the pod {pod} is on {node}, the host of a DPU: run `neighsteer why` in the agent's pod on that DPU"
     );
-    let path = fleet.one(agent, follow(fleet, agent, &pod, args)).await;
+    let path = fleet.one(agent, query_path(fleet, agent, &pod, args)).await;
     let path = match path {
         Err(Error::Forbidden { .. }) if !args.passive => {
             path.context("a probe needs exec; --passive sends none, and needs only port-forward")?
@@ -81,17 +81,22 @@ pub(super) async fn run(
 
     // Each probe is a broadcast, so only a few nodes take part, spread over all of them.
     let candidates = fleet
-        .observers()
-        .filter(|it| it.node != node && it.is_ready);
+        .agents_with_ovn()
+        .filter(|other| other.node != node && other.is_ready);
     let candidates = Vec::from_iter(candidates);
     let step = (candidates.len() / args.others.max(1)).max(1);
     let sample = candidates.into_iter().step_by(step).take(args.others);
     // The name comes from a node, and must not be read as a flag on another one.
-    let network = path.network.as_deref().filter(|it| !it.starts_with('-'));
+    let network = path
+        .network
+        .as_deref()
+        .filter(|name| !name.starts_with('-'));
     let network = network.unwrap_or(DEFAULT_NETWORK);
-    let query = async |agent: &Agent| match follow(fleet, agent, network, args).await {
+    let query = async |agent: &Agent| match query_path(fleet, agent, network, args).await {
         // The network is not on every node, and an older agent does not know it by this name.
-        Err(_) if network != DEFAULT_NETWORK => follow(fleet, agent, DEFAULT_NETWORK, args).await,
+        Err(_) if network != DEFAULT_NETWORK => {
+            query_path(fleet, agent, DEFAULT_NETWORK, args).await
+        }
         result => result,
     };
     let mut others = BTreeMap::new();
@@ -101,7 +106,7 @@ pub(super) async fn run(
     Ok((WhyReport::new(args, (pod, node), path, others), coverage))
 }
 
-async fn follow(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Result<Path, Error> {
+async fn query_path(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Result<Path, Error> {
     let address = args.address.to_string();
     let mut arguments = vec!["why", from, &address];
     arguments.extend(args.passive.then_some("--passive"));

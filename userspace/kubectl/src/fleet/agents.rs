@@ -13,9 +13,9 @@ use crate::{
     text::{Text, names},
 };
 
-/// Where OVN-Kubernetes runs. Other namespaces are not searched: any tenant can give a pod our label.
+/// The namespaces in which OVN-Kubernetes runs. Other namespaces are not searched: any tenant can give a pod our label.
 const NAMESPACES: [&str; 2] = ["ovn-kubernetes", "openshift-ovn-kubernetes"];
-/// The chart's name for the container.
+/// The name that the chart gives to the agent's container.
 const CONTAINER: &str = "agent";
 
 /// The agent of a node.
@@ -24,12 +24,12 @@ pub(crate) struct Agent {
     pub(crate) node: Text,
     pub(crate) container: Container,
     pub(crate) image: Text,
-    /// The host of a DPU has no Open vSwitch, and so no neighbours or incidents.
+    /// Whether the node is the host of a DPU, which has no Open vSwitch, and so no neighbours or incidents.
     pub(crate) is_dpu_host: bool,
     pub(crate) is_ready: bool,
-    /// Its HTTP port on the node's loopback.
+    /// The agent's HTTP port on the node's loopback.
     pub(super) port: Option<u16>,
-    /// Why no command can run in it.
+    /// Why no command can run in the agent's pod; `None` if commands can.
     pub(super) obstacle: Option<Error>,
     is_terminating: bool,
 }
@@ -38,42 +38,49 @@ impl Agent {
     fn of(pod: &Pod, namespace: &str) -> Self {
         let (name, status) = (&pod.metadata.name, &pod.status);
         let containers = &pod.spec.containers;
-        let container = containers.iter().find(|it| it.name == CONTAINER);
+        let container = containers
+            .iter()
+            .find(|container| container.name == CONTAINER);
         let container = container.or(containers.first());
-        let container_name = container.map(|it| it.name.clone()).unwrap_or_default();
+        let container_name = container
+            .map(|container| container.name.clone())
+            .unwrap_or_default();
         let mut statuses = status.container_statuses.iter();
-        let state = statuses.find(|it| it.name == container_name);
-        let obstacle = match state.and_then(|it| it.state.first_key_value()) {
+        let state = statuses.find(|status| status.name == container_name);
+        let obstacle = match state.and_then(|status| status.state.first_key_value()) {
             _ if !is_name(name) => Some("the agent's pod has an invalid name".to_owned()),
             _ if pod.spec.node_name.is_empty() => Some("not scheduled to a node yet".to_owned()),
             Some((state, _)) if state == "running" => None,
             state => {
-                let reason = state.and_then(|(_, it)| it.reason.as_ref());
+                let reason = state.and_then(|(_, state)| state.reason.as_ref());
                 let reason = reason.unwrap_or(&status.phase);
                 Some(format!("the agent's container is not running: {reason}"))
             }
         };
         Self {
-            node: match pod.spec.node_name.is_empty() {
-                true => Text::new(format!("pod/{name}")),
-                false => pod.spec.node_name.clone(),
+            node: if pod.spec.node_name.is_empty() {
+                Text::new(format!("pod/{name}"))
+            } else {
+                pod.spec.node_name.clone()
             },
             container: Container {
                 namespace: namespace.to_owned(),
                 pod: name.to_string(),
                 name: container_name,
             },
-            image: container.map(|it| it.image.clone()).unwrap_or_default(),
-            is_dpu_host: (pod.metadata.labels.get("mode")).is_some_and(|it| it == "dpu-host"),
+            image: container
+                .map(|container| container.image.clone())
+                .unwrap_or_default(),
+            is_dpu_host: (pod.metadata.labels.get("mode")).is_some_and(|mode| mode == "dpu-host"),
             is_ready: (status.conditions.iter())
-                .any(|it| it.kind == "Ready" && it.status == "True"),
+                .any(|condition| condition.kind == "Ready" && condition.status == "True"),
             port: http_port(&pod.metadata.annotations.settings),
             obstacle: obstacle.map(Error::other),
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
         }
     }
 
-    /// During an update a node may have two pods; the higher rank is queried.
+    /// The preference among the two pods that a node may have during an update: the pod with the higher rank is queried.
     const fn rank(&self) -> [bool; 3] {
         [self.obstacle.is_none(), !self.is_terminating, self.is_ready]
     }
@@ -87,7 +94,7 @@ fn http_port(settings: &str) -> Option<u16> {
     port.parse().ok()
 }
 
-/// Where agents are sought unless the user names their namespace; `last` comes after these.
+/// The namespaces that are searched for agents unless the user names one: OVN-Kubernetes', the context's, then `last`.
 pub(crate) fn usual_namespaces<'a>(api: &'a Api, last: Option<&'a str>) -> Vec<&'a str> {
     let mut namespaces = Vec::from(NAMESPACES);
     for namespace in [api.default_namespace()].into_iter().chain(last) {
@@ -98,7 +105,7 @@ pub(crate) fn usual_namespaces<'a>(api: &'a Api, last: Option<&'a str>) -> Vec<&
     namespaces
 }
 
-/// The agents of the first namespace that has any, by node.
+/// The agents of the first namespace that has any, sorted by node.
 pub(crate) async fn find(
     api: &Api,
     selection: &Selection,
@@ -115,7 +122,7 @@ pub(crate) async fn find(
         };
         let listed = api.list(query, |pod: Pod| {
             let agent = Agent::of(&pod, namespace);
-            if (agents.get(&agent.node)).is_none_or(|it| it.rank() < agent.rank()) {
+            if (agents.get(&agent.node)).is_none_or(|known| known.rank() < agent.rank()) {
                 agents.insert(agent.node.clone(), agent);
             }
         });
@@ -144,28 +151,32 @@ pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<
         only_metadata: true,
     };
     let mut nodes = BTreeSet::new();
-    let listed = api.list(query, |it: Object| {
-        nodes.insert(it.metadata.name);
+    let listed = api.list(query, |node: Object| {
+        nodes.insert(node.metadata.name);
     });
     listed.await.map(|()| nodes)
 }
 
-/// The nodes of `--node` and `--node-selector`; `None` = all.
+/// The nodes that `--node` and `--node-selector` select; `None` without these flags, which means all nodes.
 pub(super) async fn selected(
     api: &Api,
     selection: &Selection,
     agents: &[Agent],
 ) -> anyhow::Result<Option<BTreeSet<Text>>> {
     let named = BTreeSet::from_iter(selection.nodes.iter().map(Text::new));
-    let has_agent = |node: &Text| agents.binary_search_by(|it| it.node.cmp(node)).is_ok();
-    let missing = names(named.iter().filter(|it| !has_agent(it)), false);
+    let has_agent = |node: &Text| {
+        agents
+            .binary_search_by(|agent| agent.node.cmp(node))
+            .is_ok()
+    };
+    let missing = names(named.iter().filter(|node| !has_agent(node)), false);
     ensure!(missing.is_empty(), "no agent's pod is on {missing}");
     let Some(selector) = &selection.node_selector else {
         return Ok((!named.is_empty()).then_some(named));
     };
     let nodes = nodes(api, Some(selector)).await;
     let mut nodes = nodes.context("cannot apply --node-selector")?;
-    nodes.retain(|it| named.is_empty() || named.contains(it));
+    nodes.retain(|node| named.is_empty() || named.contains(node));
     ensure!(
         nodes.iter().any(has_agent),
         "no agent's pod is on a selected node with the labels {selector}"

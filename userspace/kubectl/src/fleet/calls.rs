@@ -13,7 +13,7 @@ const MAX_ANSWER_MIB: usize = 4;
 const JSON: [&str; 2] = ["--output", "json"];
 
 impl Fleet {
-    /// The output of a command, whatever its exit code.
+    /// Runs a command in the agent's pod, and returns standard output whatever the exit code.
     pub(crate) async fn output(
         &self,
         agent: &Agent,
@@ -26,7 +26,7 @@ impl Fleet {
         Ok((stdout, exit))
     }
 
-    /// The JSON of a command, and its exit code.
+    /// Runs a command with `--output json` in the agent's pod, and returns the parsed JSON and the exit code.
     pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         agent: &Agent,
@@ -36,7 +36,7 @@ impl Fleet {
         exit.answer(serde_json::from_slice(&stdout))
     }
 
-    /// The same for long JSON of which `T` keeps little: it is parsed as it comes.
+    /// Like [`Fleet::json`], for up to `max_mib` MiB of JSON of which `T` keeps little. The JSON is parsed as it arrives.
     pub(crate) async fn long_json<T: DeserializeOwned + Send + 'static>(
         &self,
         agent: &Agent,
@@ -60,7 +60,7 @@ impl Fleet {
         exit.answer(parsed.map_err(unread)?)
     }
 
-    /// The JSON of a route of the agent's HTTP port.
+    /// Fetches the JSON of a route of the agent's HTTP port, by port-forward.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         agent: &Agent,
@@ -85,7 +85,7 @@ impl Fleet {
     }
 }
 
-/// Uses the lesser right, and exec only if that fails.
+/// Tries `by_port`, which needs only the right to port-forward, and runs `by_exec` only if that fails.
 pub(crate) async fn least_right<T>(
     by_port: impl Future<Output = Result<T, Error>>,
     by_exec: impl Future<Output = Result<T, Error>>,

@@ -24,16 +24,16 @@ use crate::{
 /// The agents of a cluster.
 pub(crate) struct Fleet {
     pub(crate) api: Api,
-    /// By node.
+    /// All agents, sorted by node.
     agents: Vec<Agent>,
-    /// `None` = all nodes.
+    /// The nodes that the user has selected; `None` means all nodes.
     selected: Option<BTreeSet<Text>>,
     parallel: usize,
     node_timeout: Duration,
     deadline: Instant,
-    /// Why the user may not forward a port. It is the same for all nodes.
+    /// The API server's first refusal of a port-forward. The missing right applies to all nodes, so none is tried again.
     forward_refusal: OnceCell<Error>,
-    /// Has the caveats that are not in a report yet.
+    /// The caveats that are not in a report yet.
     pending: RefCell<Coverage>,
 }
 
@@ -61,25 +61,31 @@ impl Fleet {
         })
     }
 
-    /// Notes what limits a node's answer. The next [`Fleet::each`] that ends reports it.
+    /// Records caveats of a node's answer. The next [`Fleet::each`] that ends returns them in its coverage.
     pub(crate) fn add_caveats(&self, agent: &Agent, caveats: impl IntoIterator<Item = Text>) {
         self.pending.borrow_mut().add_caveats(&agent.node, caveats);
     }
 
     /// The agents of the selected nodes.
     pub(crate) fn agents(&self) -> impl Iterator<Item = &Agent> {
-        let is_selected = |node| self.selected.as_ref().is_none_or(|it| it.contains(node));
-        self.agents.iter().filter(move |it| is_selected(&it.node))
+        let is_selected = |node| {
+            self.selected
+                .as_ref()
+                .is_none_or(|nodes| nodes.contains(node))
+        };
+        self.agents
+            .iter()
+            .filter(move |agent| is_selected(&agent.node))
     }
 
-    /// Those of them that see a bridge.
-    pub(crate) fn observers(&self) -> impl Iterator<Item = &Agent> {
-        self.agents().filter(|it| !it.is_dpu_host)
+    /// The agents of the selected nodes, without those on the hosts of DPUs.
+    pub(crate) fn agents_with_ovn(&self) -> impl Iterator<Item = &Agent> {
+        self.agents().filter(|agent| !agent.is_dpu_host)
     }
 
     /// The agent of a node, selected or not.
     pub(crate) fn agent(&self, node: &Text) -> Option<&Agent> {
-        let index = self.agents.binary_search_by(|it| it.node.cmp(node));
+        let index = self.agents.binary_search_by(|agent| agent.node.cmp(node));
         self.agents.get(index.ok()?)
     }
 
@@ -90,7 +96,7 @@ impl Fleet {
             None => agents::nodes(&self.api, None).await.ok()?,
         };
         let nodes = nodes.into_iter();
-        Some(nodes.filter(|it| self.agent(it).is_none()).collect())
+        Some(nodes.filter(|node| self.agent(node).is_none()).collect())
     }
 
     /// Runs `query` for one agent, within the timeout and the deadline.
@@ -104,14 +110,15 @@ impl Fleet {
         }
         let (now, deadline) = (Instant::now(), self.deadline);
         let end = deadline.min(now + self.node_timeout);
-        let late = match end == deadline {
-            true => Error::other("no answer before the deadline: raise --timeout or --parallel"),
-            false => Error::Timeout(self.node_timeout),
+        let late = if end == deadline {
+            Error::other("no answer before the deadline: raise --timeout or --parallel")
+        } else {
+            Error::Timeout(self.node_timeout)
         };
-        match now < end {
-            true => timeout_at(end, query).await.unwrap_or(Err(late)),
-            false => Err(late),
+        if now >= end {
+            return Err(late);
         }
+        timeout_at(end, query).await.unwrap_or(Err(late))
     }
 
     /// Runs `query` for each agent, and hands each answer to `merge` as it comes, so that only few are in memory.
@@ -124,8 +131,8 @@ impl Fleet {
     ) -> Result<Coverage, Error> {
         let mut agents = Vec::from_iter(agents);
         // Dead nodes must not use up the time of the others.
-        agents.sort_by_key(|it| !it.is_ready);
-        // It is drawn only on a terminal.
+        agents.sort_by_key(|agent| !agent.is_ready);
+        // The bar is drawn only on a terminal.
         let bar = ProgressBar::new(agents.len() as u64).with_finish(ProgressFinish::AndClear);
         if let Ok(style) = ProgressStyle::with_template("{bar:30} {pos} of {len} nodes, {elapsed}")
         {
@@ -144,7 +151,7 @@ impl Fleet {
                     coverage.answered += 1;
                     merge(agent, answer);
                 }
-                Err(error) if error.is_of_user() => return Err(error),
+                Err(error) if error.is_access_denied() => return Err(error),
                 Err(error) => {
                     let reason = Text::new(error.to_string());
                     coverage.unanswered.insert(agent.node.clone(), reason);

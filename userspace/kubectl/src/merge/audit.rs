@@ -14,7 +14,7 @@ pub(crate) struct AuditReport {
 
 #[derive(Debug, Serialize)]
 struct NodeAudit {
-    /// The node's own verdict. The fan-out of a node that only observes is no fault.
+    /// Whether `neighsteer audit` has failed on the node. The fan-out of a node that only observes is no fault.
     has_fault: bool,
     bridges: Vec<Bridge>,
 }
@@ -23,9 +23,9 @@ struct NodeAudit {
 struct Bridge {
     bridge: Text,
     steered: bool,
-    /// Of the most expensive frame.
+    /// The resubmits of the most expensive frame; `None` if no frame was traced.
     resubmits: Option<u32>,
-    /// The first ones.
+    /// The first findings; `findings_left_out` counts the rest.
     findings: Vec<Text>,
     findings_left_out: usize,
 }

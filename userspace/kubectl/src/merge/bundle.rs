@@ -11,9 +11,9 @@ use serde::Serialize;
 use super::{Coverage, Report, grouped, section};
 use crate::text::{Text, count};
 
-/// The largest archive when it is unpacked. This limit and the next are those of `neighsteer --from`.
+/// The size limit of an unpacked archive, as in `neighsteer --from`.
 const MAX_UNPACKED_MIB: u64 = 128;
-/// The most entries of an archive.
+/// The most files and folders of an archive, as in `neighsteer --from`.
 const MAX_ENTRIES: usize = 4_096;
 /// The longest header that extends an entry, in bytes: `tar` would read it into memory whole.
 const MAX_EXTENSION: u64 = 4_096;
@@ -24,23 +24,24 @@ pub(crate) struct BundleReport {
     pub(crate) nodes: BTreeMap<Text, Saved>,
 }
 
-/// What the folder has of one node.
+/// What was saved of one node.
 #[derive(Debug, Serialize)]
 pub(crate) struct Saved {
-    /// A file or a folder in it.
+    /// The node's archive or folder of answers, relative to the report's folder.
     pub(crate) path: String,
     pub(crate) bytes: u64,
-    /// What is missing.
+    /// What could not be saved of the node, and why.
     pub(crate) notes: Vec<Text>,
 }
 
 impl Report for BundleReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
-        let megabytes = self.nodes.values().map(|it| it.bytes).sum::<u64>() as f64 / 1e6;
+        let megabytes = self.nodes.values().map(|saved| saved.bytes).sum::<u64>() as f64 / 1e6;
         let (nodes, folder) = (count(self.nodes.len(), "node"), &self.folder);
         let mut lines = vec![format!("saved {nodes} in {folder} ({megabytes:.1} MB)")];
         let nodes = self.nodes.iter();
-        let notes = nodes.flat_map(|(node, it)| it.notes.iter().map(move |it| (node, it)));
+        let notes =
+            nodes.flat_map(|(node, saved)| saved.notes.iter().map(move |note| (node, note)));
         lines.extend(section("notes:", grouped(notes, is_wide)));
         lines
     }
@@ -74,7 +75,7 @@ pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
         let mut parts = path.split(['/', '\\', '\0']);
         if path.starts_with(['/', '\\'])
             || path.get(1..2) == Some(":")
-            || parts.any(|it| it == "..")
+            || parts.any(|part| part == "..")
         {
             return refuse(format!("its path {path} leads out of its folder"));
         }

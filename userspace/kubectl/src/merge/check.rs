@@ -12,7 +12,7 @@ use crate::{
 
 /// `MAX_RESUBMITS` of Open vSwitch.
 const LIMIT: u64 = 4_096;
-/// A bridge is near the limit from this share on, percent.
+/// The percentage of the resubmit limit from which a bridge counts as near the limit.
 const NEAR: u64 = 80;
 /// The most errors, and the most warnings, that are kept of a node.
 const MAX_FINDINGS: usize = 50;
@@ -20,7 +20,7 @@ const MAX_FINDINGS: usize = 50;
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct CheckReport {
     pub(crate) nodes: BTreeMap<Text, NodeCheck>,
-    /// `None` if the nodes cannot be listed.
+    /// The selected nodes that have no agent; `None` if the nodes cannot be listed.
     pub(crate) without_agent: Option<Vec<Text>>,
 }
 
@@ -39,6 +39,7 @@ struct Writes {
     rows: usize,
 }
 
+/// Where a bridge stands relative to the resubmit limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Limit {
@@ -55,7 +56,7 @@ enum Limit {
 struct Bridge {
     bridge: Text,
     networks: Option<usize>,
-    /// Of the most expensive frame.
+    /// The resubmits of the most expensive frame; `None` if no frame was traced.
     resubmits: Option<u32>,
     limit: Limit,
     /// How many more networks fit below the limit; `None` if the bridge is steered, or if that is unknown.
@@ -65,16 +66,16 @@ struct Bridge {
 impl Bridge {
     fn new(audit: &Audit, networks: Option<usize>) -> Self {
         let frames = audit.lookups.iter();
-        let resubmits = frames.clone().map(|it| it.lookups).max();
+        let resubmits = frames.clone().map(|frame| frame.lookups).max();
         // Each further router costs what one costs on average now. That includes the fixed part, so the room is not
         // overstated.
-        let fan_outs = (frames.clone()).filter(|it| it.routers > u32::from(audit.steered));
-        let room = fan_outs.filter_map(|it| {
-            let (used, routers) = (u64::from(it.lookups), u64::from(it.routers));
+        let fan_outs = (frames.clone()).filter(|frame| frame.routers > u32::from(audit.steered));
+        let room = fan_outs.filter_map(|frame| {
+            let (used, routers) = (u64::from(frame.lookups), u64::from(frame.routers));
             (LIMIT.saturating_sub(used) * routers).checked_div(used)
         });
         let (limit, room) = match room.min() {
-            _ if frames.clone().any(|it| it.over_limit) => (Limit::Over, Some(0)),
+            _ if frames.clone().any(|frame| frame.over_limit) => (Limit::Over, Some(0)),
             None if audit.steered && resubmits.is_some() => (Limit::Steered, None),
             None => (Limit::Unknown, None),
             room if u64::from(resubmits.unwrap_or(0)) * 100 >= LIMIT * NEAR => (Limit::Near, room),
@@ -113,16 +114,16 @@ impl NodeCheck {
 
     pub(crate) fn add_audit(&mut self, audits: &[Audit], status: Option<&Status>) {
         self.bridges.extend(audits.iter().map(|audit| {
-            let mut groups = status.iter().flat_map(|it| it.groups.iter());
-            let group = groups.find(|it| it.bridge == audit.bridge);
-            Bridge::new(audit, group.map(|it| it.networks()))
+            let mut groups = status.iter().flat_map(|status| status.groups.iter());
+            let group = groups.find(|group| group.bridge == audit.bridge);
+            Bridge::new(audit, group.map(|group| group.networks()))
         }));
     }
 
     pub(crate) fn add_dry_run(&mut self, run: &DryRun) {
         let bridges = run.bridges.iter();
-        let flows = bridges.map(|it| it.add_flows.0.saturating_add(it.delete_flows.0));
-        let static_rows = run.nodes.as_ref().map_or(0, |it| it.static_rows.0);
+        let flows = bridges.map(|bridge| bridge.add_flows.0.saturating_add(bridge.delete_flows.0));
+        let static_rows = run.nodes.as_ref().map_or(0, |nodes| nodes.static_rows.0);
         self.writes = Some(Writes {
             flows: flows.fold(0, usize::saturating_add),
             rows: run.bindings.0.saturating_add(static_rows),
@@ -131,21 +132,21 @@ impl NodeCheck {
         if run.paused {
             warn("the agent is paused, and steers only after `neighsteer resume`");
         }
-        for it in run.bridges.iter() {
-            let mut warn = |text: &str| warn(&format!("bridge {}: {text}", it.bridge));
-            if it.standing_down {
+        for bridge in run.bridges.iter() {
+            let mut warn = |text: &str| warn(&format!("bridge {}: {text}", bridge.bridge));
+            if bridge.standing_down {
                 warn("another program steers it, so the agent would not");
             }
-            if it.waits_for_manager {
+            if bridge.waits_for_manager {
                 warn("the agent would wait for the flows of ovnkube-node");
             }
-            if it.neighbours_left_out > 0 {
-                let neighbours = count(it.neighbours_left_out, "neighbour");
+            if bridge.neighbours_left_out > 0 {
+                let neighbours = count(bridge.neighbours_left_out, "neighbour");
                 warn(&format!(
                     "{neighbours} would not be mirrored: see --mirror-neighbours"
                 ));
             }
-            (it.mirror.iter().flat_map(|it| &it.warning)).for_each(|it| warn(it));
+            (bridge.mirror.iter().flat_map(|mode| &mode.warning)).for_each(|warning| warn(warning));
         }
         if run.left_out.0 > 0 {
             let objects = count(run.left_out.0, "object");
@@ -153,31 +154,31 @@ impl NodeCheck {
                 "{objects} would be left out: see `neighsteer topology`"
             ));
         }
-        (run.nodes.iter().flat_map(|it| &it.warnings.kept)).for_each(|it| warn(it));
+        (run.nodes.iter().flat_map(|nodes| &nodes.warnings.kept)).for_each(|warning| warn(warning));
     }
 
-    fn is(&self, limit: Limit) -> bool {
-        self.bridges.iter().any(|it| it.limit == limit)
+    fn has_bridge(&self, limit: Limit) -> bool {
+        self.bridges.iter().any(|bridge| bridge.limit == limit)
     }
 
     fn row(&self, node: &Text, bridge: Option<&Bridge>) -> Vec<String> {
-        let limit = bridge.map(|it| format!("{:?}", it.limit).to_lowercase());
-        let resubmits = bridge.and_then(|it| match it.limit {
+        let limit = bridge.map(|bridge| format!("{:?}", bridge.limit).to_lowercase());
+        let resubmits = bridge.and_then(|bridge| match bridge.limit {
             Limit::Over => Some(format!(">{LIMIT}")),
-            _ => it.resubmits.map(|it| it.to_string()),
+            _ => bridge.resubmits.map(|resubmits| resubmits.to_string()),
         });
         let writes = self.writes.as_ref();
         vec![
             node.to_string(),
-            cell(bridge.map(|it| &it.bridge)),
-            cell(bridge.and_then(|it| it.networks)),
+            cell(bridge.map(|bridge| &bridge.bridge)),
+            cell(bridge.and_then(|bridge| bridge.networks)),
             cell(resubmits),
             cell(limit),
-            cell(bridge.and_then(|it| it.room)),
+            cell(bridge.and_then(|bridge| bridge.room)),
             self.errors.len().to_string(),
             self.warnings.len().to_string(),
-            cell(writes.map(|it| it.flows)),
-            cell(writes.map(|it| it.rows)),
+            cell(writes.map(|writes| writes.flows)),
+            cell(writes.map(|writes| writes.rows)),
         ]
     }
 }
@@ -196,23 +197,28 @@ impl Report for CheckReport {
             "FLOWS",
             "ROWS",
         ];
-        let rows = self.nodes.iter().flat_map(|(node, it)| {
-            let none = it.bridges.is_empty().then_some(None);
-            let bridges = it.bridges.iter().map(Some).chain(none);
-            bridges.map(move |bridge| it.row(node, bridge))
+        let rows = self.nodes.iter().flat_map(|(node, check)| {
+            let none = check.bridges.is_empty().then_some(None);
+            let bridges = check.bridges.iter().map(Some).chain(none);
+            bridges.map(move |bridge| check.row(node, bridge))
         });
         let mut lines = table(&header, header.len(), rows);
-        let number = |limit| self.nodes.values().filter(|it| it.is(limit)).count();
+        let number = |limit| {
+            self.nodes
+                .values()
+                .filter(|check| check.has_bridge(limit))
+                .count()
+        };
         let (over, near) = (number(Limit::Over), number(Limit::Near));
         let all = count(coverage.answered, "node");
         lines.push(format!(
             "\n{over} of {all} over the limit of 4,096 resubmits, {near} near it"
         ));
-        let errors =
-            (self.nodes.iter()).flat_map(|(node, it)| it.errors.iter().map(move |it| (node, it)));
+        let errors = (self.nodes.iter())
+            .flat_map(|(node, check)| check.errors.iter().map(move |error| (node, error)));
         lines.extend(section("errors:", grouped(errors, is_wide)));
-        let warnings =
-            (self.nodes.iter()).flat_map(|(node, it)| it.warnings.iter().map(move |it| (node, it)));
+        let warnings = (self.nodes.iter())
+            .flat_map(|(node, check)| check.warnings.iter().map(move |warning| (node, warning)));
         lines.extend(section("warnings:", grouped(warnings, is_wide)));
         lines.extend(without_agent(self.without_agent.as_deref(), is_wide));
         lines
@@ -220,6 +226,10 @@ impl Report for CheckReport {
 
     fn has_findings(&self) -> bool {
         let mut nodes = self.nodes.values();
-        nodes.any(|it| it.is(Limit::Over) || it.is(Limit::Near) || !it.errors.is_empty())
+        nodes.any(|check| {
+            check.has_bridge(Limit::Over)
+                || check.has_bridge(Limit::Near)
+                || !check.errors.is_empty()
+        })
     }
 }

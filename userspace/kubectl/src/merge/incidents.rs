@@ -13,20 +13,20 @@ use crate::{
     text::{Text, age, count, names},
 };
 
-/// What nodes report of one duplicate address, the most specific first: its owner, the others, and those that have
-/// seen only one of the hosts.
+/// The causes under which nodes report one duplicate address, the most specific first: from the node that owns the address,
+/// from nodes that see both hosts, and from nodes that see only one.
 const DUPLICATE: [&str; 3] = ["node-address-taken", DISPUTED, OLD_MAC];
 const DISPUTED: &str = "address-disputed";
 const OLD_MAC: &str = "old-mac";
 
-/// Cause, bridge and subject.
+/// What identifies an incident across nodes: cause, bridge and subject.
 type Key = (Text, Option<Text>, Text);
 
-/// The incidents of the nodes so far.
+/// Collects the nodes' incidents as the answers arrive.
 #[derive(Debug, Default)]
 pub(crate) struct Merger {
     open: Incidents,
-    /// `None` unless the user wants them.
+    /// The incidents that are over; `None` without `--all`.
     over: Option<Incidents>,
     left_out: BTreeMap<Text, u64>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Merger {
 #[derive(Debug, Default)]
 struct Incidents(BTreeMap<Key, Merged>);
 
-/// One incident, in the words of one node.
+/// One incident of one or more nodes, with the texts of one of them.
 #[derive(Debug, Serialize)]
 struct Merged {
     cause: Text,
@@ -44,11 +44,11 @@ struct Merged {
     effect: Text,
     advice: Text,
     runbook: Option<Text>,
-    /// The node whose words these are.
+    /// The node that the texts are from.
     reported_by: Text,
-    /// When the first node found it.
+    /// When the incident began on the earliest node, ms since the epoch.
     since_ms: i64,
-    /// When the last node found it last, if it is over.
+    /// When any node last found the incident, ms since the epoch; `None` while the incident is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_ms: Option<i64>,
     nodes: BTreeSet<Text>,
@@ -57,9 +57,15 @@ struct Merged {
 impl Merged {
     fn absorb(&mut self, mut other: Self) {
         // An older agent has no link, and says less.
-        let rank = |it: &Self| {
-            let cause = DUPLICATE.iter().position(|cause| **cause == *it.cause);
-            (cause, it.runbook.is_none(), it.reported_by.clone())
+        let rank = |incident: &Self| {
+            let cause = DUPLICATE
+                .iter()
+                .position(|cause| **cause == *incident.cause);
+            (
+                cause,
+                incident.runbook.is_none(),
+                incident.reported_by.clone(),
+            )
         };
         if rank(&other) < rank(self) {
             std::mem::swap(self, &mut other);
@@ -74,7 +80,7 @@ impl Merged {
 
     fn lines(&self, scope: &str, now_ms: i64, is_wide: bool) -> Vec<String> {
         let Self { what, cause, .. } = self;
-        let bridge = self.bridge.as_ref().map(|it| format!("{it}: "));
+        let bridge = self.bridge.as_ref().map(|bridge| format!("{bridge}: "));
         let state = match self.last_ms {
             Some(last_ms) => format!("over since {}", age(now_ms, last_ms)),
             None => format!("began {}", age(now_ms, self.since_ms)),
@@ -87,20 +93,20 @@ impl Merged {
         }
         lines.push(format!("  effect: {}", self.effect));
         lines.push(format!("  to do:  {}", self.advice));
-        lines.extend(self.runbook.iter().map(|it| format!("  see:    {it}")));
+        lines.extend(self.runbook.iter().map(|url| format!("  see:    {url}")));
         lines
     }
 }
 
-/// What is the same on all nodes that report one fault.
+/// The key that is equal on all nodes that report one fault.
 fn key(incident: &Incident) -> Key {
     let network = incident
         .figures
         .as_ref()
-        .and_then(|it| it.networks.kept.first());
+        .and_then(|figures| figures.networks.kept.first());
     let (cause, subject) = match (&*incident.cause, network) {
         ("node-address-taken", _) => (Text::new(DISPUTED), &incident.subject),
-        // The subject is a router's port, whose name has that of the node in it.
+        // The subject is a router's port, whose name contains the node's name.
         ("scan", Some(network)) => (incident.cause.clone(), network),
         _ => (incident.cause.clone(), &incident.subject),
     };
@@ -137,19 +143,19 @@ impl Merger {
 
 impl Incidents {
     fn add(&mut self, node: &Text, incidents: Vec<Incident>, are_over: bool) {
-        for it in incidents {
-            let key = key(&it);
+        for incident in incidents {
+            let key = key(&incident);
             let merged = Merged {
-                cause: it.cause,
-                bridge: it.bridge,
-                subject: it.subject,
-                what: it.what,
-                effect: it.effect,
-                advice: it.advice,
-                runbook: it.runbook.filter(|it| !it.is_empty()),
+                cause: incident.cause,
+                bridge: incident.bridge,
+                subject: incident.subject,
+                what: incident.what,
+                effect: incident.effect,
+                advice: incident.advice,
+                runbook: incident.runbook.filter(|url| !url.is_empty()),
                 reported_by: node.clone(),
-                since_ms: it.since_ms,
-                last_ms: are_over.then_some(it.last_ms.unwrap_or(it.since_ms)),
+                since_ms: incident.since_ms,
+                last_ms: are_over.then_some(incident.last_ms.unwrap_or(incident.since_ms)),
                 nodes: BTreeSet::from([node.clone()]),
             };
             self.insert(key, merged);
@@ -165,7 +171,7 @@ impl Incidents {
 
     fn finish(mut self) -> Vec<Merged> {
         // An old MAC is part of a duplicate address only if some node reports one.
-        let duplicates = self.0.keys().filter(|it| *it.0 == *DISPUTED);
+        let duplicates = self.0.keys().filter(|key| *key.0 == *DISPUTED);
         for key in Vec::from_iter(duplicates.cloned()) {
             let old_mac = (Text::new(OLD_MAC), key.1.clone(), key.2.clone());
             if let Some(merged) = self.0.remove(&old_mac) {
@@ -180,11 +186,11 @@ impl Incidents {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct IncidentsReport {
-    /// That of the most nodes first.
+    /// The open incidents, sorted by their number of nodes, the highest first.
     open: Vec<Merged>,
     #[serde(skip_serializing_if = "Option::is_none")]
     over: Option<Vec<Merged>>,
-    /// By node: how many incidents it had no room for.
+    /// How many incidents an agent does not track because too many are open, by node.
     left_out: BTreeMap<Text, u64>,
     #[serde(skip)]
     now_ms: i64,
@@ -193,12 +199,14 @@ pub(crate) struct IncidentsReport {
 impl Report for IncidentsReport {
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
         let all = count(coverage.answered, "node");
-        let (shared, single): (Vec<_>, Vec<_>) =
-            self.open.iter().partition(|it| it.nodes.len() > 1);
+        let (shared, single): (Vec<_>, Vec<_>) = self
+            .open
+            .iter()
+            .partition(|incident| incident.nodes.len() > 1);
         let mut lines = Vec::new();
-        for it in shared {
-            let scope = format!("on {} of {all}", it.nodes.len());
-            lines.extend(it.lines(&scope, self.now_ms, is_wide));
+        for incident in shared {
+            let scope = format!("on {} of {all}", incident.nodes.len());
+            lines.extend(incident.lines(&scope, self.now_ms, is_wide));
         }
         // With one node there is nothing to compare.
         let has_others = coverage.answered > 1;
@@ -206,9 +214,9 @@ impl Report for IncidentsReport {
             lines.extend((!lines.is_empty()).then(String::new));
             lines.push(format!("reported by only 1 of {all}:"));
         }
-        for it in single {
-            let scope = format!("on {}", it.reported_by);
-            lines.extend(it.lines(&scope, self.now_ms, is_wide));
+        for incident in single {
+            let scope = format!("on {}", incident.reported_by);
+            lines.extend(incident.lines(&scope, self.now_ms, is_wide));
         }
         if self.open.is_empty() {
             lines.push(format!("no incident is open on {all}"));

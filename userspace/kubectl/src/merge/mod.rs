@@ -25,9 +25,9 @@ use crate::text::{Text, count, names};
 /// The most caveats that are kept of a node.
 const MAX_CAVEATS: usize = 20;
 
-/// What a command prints.
+/// The merged result of a command, which is printed as text, JSON or YAML.
 pub(crate) trait Report: Serialize {
-    /// The text, without the nodes that did not answer.
+    /// The report as text. [`Coverage::lines`] adds the caveats and the nodes that did not answer.
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String>;
 
     /// Whether something is wrong on the nodes that answered.
@@ -42,9 +42,9 @@ pub(crate) trait Report: Serialize {
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Coverage {
     pub(crate) answered: usize,
-    /// The reason, by node.
+    /// Why a node did not answer, by node.
     pub(crate) unanswered: BTreeMap<Text, Text>,
-    /// What a node says of the limits of its answer.
+    /// What makes a node's answer incomplete or uncertain, by node.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) caveats: BTreeMap<Text, BTreeSet<Text>>,
 }
@@ -57,7 +57,7 @@ impl Coverage {
         }
     }
 
-    /// The caveats, and every node that did not answer.
+    /// The text that lists the caveats, and every node that did not answer.
     pub(crate) fn lines(&self, is_wide: bool) -> Vec<String> {
         let caveats = self.caveats.iter();
         let caveats = caveats.flat_map(|(node, texts)| texts.iter().map(move |text| (node, text)));
@@ -97,17 +97,17 @@ fn grouped<'a>(
 /// Lines under a heading, after an empty line; nothing without lines.
 fn section(heading: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
     let mut section = vec![String::new(), heading.to_owned()];
-    section.extend(lines.map(|it| format!("  {it}")));
+    section.extend(lines.map(|line| format!("  {line}")));
     if section.len() == 2 {
         section.clear();
     }
     section
 }
 
-/// The nodes that have no agent, if that is known.
+/// The section that lists the nodes without an agent; empty if there are none, or if they are unknown.
 fn without_agent(nodes: Option<&[Text]>, is_wide: bool) -> Vec<String> {
-    let nodes = nodes.filter(|it| !it.is_empty());
-    let nodes = nodes.map(|it| names(it, is_wide));
+    let nodes = nodes.filter(|nodes| !nodes.is_empty());
+    let nodes = nodes.map(|nodes| names(nodes, is_wide));
     section("nodes without an agent:", nodes.into_iter())
 }
 
@@ -120,10 +120,13 @@ fn table(header: &[&str], columns: usize, rows: impl Iterator<Item = Vec<String>
     for column in table.column_iter_mut() {
         column.set_padding((0, 3));
     }
-    table.lines().map(|it| it.trim_end().to_owned()).collect()
+    table
+        .lines()
+        .map(|line| line.trim_end().to_owned())
+        .collect()
 }
 
-/// A cell that may be unknown.
+/// A table cell; `-` for `None`.
 fn cell(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |it| it.to_string())
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

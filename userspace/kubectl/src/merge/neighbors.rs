@@ -18,7 +18,7 @@ use crate::{
     text::{Text, age, count, names},
 };
 
-/// A frame from further in the future comes from a wrong clock, and decides nothing.
+/// How far in the future a frame's time may be. A later time comes from a wrong clock, and that frame is ignored.
 const MAX_SKEW_MS: i64 = 60_000;
 
 /// What the user is looking for.
@@ -42,31 +42,33 @@ impl Wanted {
 impl fmt::Display for Wanted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Address(it) => it.fmt(f),
-            Self::Mac(it) => it.fmt(f),
+            Self::Address(address) => address.fmt(f),
+            Self::Mac(mac) => mac.fmt(f),
         }
     }
 }
 
-/// Address, bridge and VLAN.
+/// What identifies a neighbour across nodes: address, bridge and VLAN.
 type Place = (IpAddr, Text, u16);
 
-/// The neighbours of the nodes so far.
+/// Collects each node's view of each neighbour as the answers arrive.
 #[derive(Debug, Default)]
 pub(crate) struct Merger(BTreeMap<Place, BTreeMap<Text, Neighbor>>);
 
 impl Merger {
     pub(crate) fn add(&mut self, node: &Text, neighbors: Vec<Neighbor>) {
-        for it in neighbors {
-            let views = self.0.entry((it.address, it.bridge.clone(), it.vlan));
-            views.or_default().insert(node.clone(), it);
+        for neighbor in neighbors {
+            let views = self
+                .0
+                .entry((neighbor.address, neighbor.bridge.clone(), neighbor.vlan));
+            views.or_default().insert(node.clone(), neighbor);
         }
     }
 
-    /// The MACs that may be printed.
+    /// All MACs that the report may name, so that their owners can be looked up.
     pub(crate) fn macs(&self) -> impl Iterator<Item = Mac> {
         let views = self.0.values().flat_map(BTreeMap::values);
-        views.flat_map(|it| it.claims.iter().map(|it| it.mac).chain(it.source))
+        views.flat_map(|view| view.claims.iter().map(|claim| claim.mac).chain(view.source))
     }
 
     pub(crate) fn finish(self, wanted: Wanted, owners: &Owners, now_ms: i64) -> NeighborsReport {
@@ -89,19 +91,19 @@ struct Merged {
     address: IpAddr,
     bridge: Text,
     vlan: u16,
-    /// That of the latest frame on any node; without a frame, that of most bindings.
+    /// The MAC of the latest frame on any node; without a frame, the MAC that most nodes have.
     mac: Option<Mac>,
     last_seen_ms: Option<i64>,
     last_seen_by: Option<Text>,
     is_next_hop: bool,
     belongs_to: Vec<Owner>,
     mac_belongs_to: Vec<Owner>,
-    /// The hosts that claim it in turn, if a node reports a dispute.
+    /// The hosts that claim the address in turn, if a node reports a dispute.
     claimed_by: Vec<Claimant>,
-    /// The MACs that serve it together, as far as a node has seen that.
+    /// The MACs that serve the address together, as far as a node has seen that.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     shared_by: BTreeSet<Mac>,
-    /// The nodes that have this MAC for it or one of those, and no other.
+    /// The nodes that know the address only at `mac` or at a MAC of `shared_by`.
     agreeing: Vec<Text>,
     differing: BTreeMap<Text, Difference>,
 }
@@ -120,16 +122,16 @@ struct Difference {
 }
 
 impl Difference {
-    /// `shared_by` are as right as `mac`.
+    /// How a node's view differs from `mac`; `None` if it agrees. The MACs in `shared_by` count as agreeing.
     fn of(view: &Neighbor, mac: Mac, shared_by: &BTreeSet<Mac>) -> Option<Self> {
         let other =
             |found: Option<Mac>| found.filter(|found| *found != mac && !shared_by.contains(found));
-        let seen = view.claims.first().map(|it| it.mac);
+        let seen = view.claims.first().map(|claim| claim.mac);
         let routers = |mac| format!("gateway routers have {mac}");
         let of_routers = match (other(view.source), other(seen)) {
             (Some(source), _) => Some(routers(source)),
             (None, Some(seen)) if view.routers > 0 => Some(routers(seen)),
-            // `others` counts against the last frame, so with another one they may have the right MAC.
+            // `others` counts against the last frame, so if that frame had another MAC, these routers may have the right one.
             (None, None) if view.others > 0 && shared_by.is_empty() => {
                 Some("gateway routers have another MAC".to_owned())
             }
@@ -138,8 +140,8 @@ impl Difference {
         let affects_routers = of_routers.is_some();
         let parts = [
             of_routers,
-            other(view.host).map(|it| format!("the host's kernel has {it}")),
-            other(seen).map(|it| format!("the last frame came from {it}")),
+            other(view.host).map(|mac| format!("the host's kernel has {mac}")),
+            other(seen).map(|mac| format!("the last frame came from {mac}")),
         ];
         let what = Vec::from_iter(parts.into_iter().flatten()).join("; ");
         (!what.is_empty()).then(|| Self {
@@ -153,20 +155,23 @@ impl Merged {
     fn new(place: Place, views: &BTreeMap<Text, Neighbor>, owners: &Owners, now_ms: i64) -> Self {
         let (address, bridge, vlan) = place;
         let claims = views.iter();
-        let claims = claims.filter_map(|(node, it)| Some((node, it.claims.first()?)));
+        let claims = claims.filter_map(|(node, view)| Some((node, view.claims.first()?)));
         let latest = claims
             .clone()
-            .filter(|(_, it)| it.last_ms <= now_ms.saturating_add(MAX_SKEW_MS))
-            .min_by_key(|(_, it)| Reverse(it.last_ms));
+            .filter(|(_, claim)| claim.last_ms <= now_ms.saturating_add(MAX_SKEW_MS))
+            .min_by_key(|(_, claim)| Reverse(claim.last_ms));
         let most_common = || {
             let mut votes = BTreeMap::<Mac, usize>::new();
-            let bound = views.values().filter_map(|it| it.source.or(it.host));
-            for mac in bound.chain(claims.map(|(_, it)| it.mac)) {
+            let bound = views.values().filter_map(|view| view.source.or(view.host));
+            for mac in bound.chain(claims.map(|(_, claim)| claim.mac)) {
                 *votes.entry(mac).or_default() += 1;
             }
-            votes.into_iter().max_by_key(|it| it.1).map(|it| it.0)
+            votes
+                .into_iter()
+                .max_by_key(|(_, votes)| *votes)
+                .map(|(mac, _)| mac)
         };
-        let mac = latest.map(|(_, it)| it.mac).or_else(most_common);
+        let mac = latest.map(|(_, claim)| claim.mac).or_else(most_common);
         let groups = views.values().map(|view| &view.record.shared_by);
         let groups = groups.filter(|macs| mac.is_some_and(|mac| macs.contains(&mac)));
         let shared_by = BTreeSet::from_iter(groups.flat_map(|macs| macs.iter().copied()));
@@ -180,8 +185,8 @@ impl Merged {
                 None => {}
             }
         }
-        let disputes = views.values().filter(|it| it.is_disputed);
-        let claimants = disputes.flat_map(|it| it.claims.iter().map(|it| it.mac));
+        let disputes = views.values().filter(|view| view.is_disputed);
+        let claimants = disputes.flat_map(|view| view.claims.iter().map(|claim| claim.mac));
         let claimants = BTreeSet::from_iter(claimants).into_iter();
         let owners_of = |mac| owners.get(Wanted::Mac(mac));
         Self {
@@ -189,9 +194,9 @@ impl Merged {
             bridge,
             vlan,
             mac,
-            last_seen_ms: latest.map(|(_, it)| it.last_ms),
+            last_seen_ms: latest.map(|(_, claim)| claim.last_ms),
             last_seen_by: latest.map(|(node, _)| node.clone()),
-            is_next_hop: (views.values()).any(|it| it.role.as_deref() == Some("next-hop")),
+            is_next_hop: (views.values()).any(|view| view.role.as_deref() == Some("next-hop")),
             belongs_to: owners.get(Wanted::Address(address)),
             mac_belongs_to: mac.map(owners_of).unwrap_or_default(),
             claimed_by: Vec::from_iter(claimants.map(|mac| Claimant {
@@ -213,7 +218,7 @@ impl Merged {
             0 => format!("{} on {}", self.address, self.bridge),
             vlan => format!("{} on {}, VLAN {vlan},", self.address, self.bridge),
         };
-        let mac = self.mac.map(|it| named(it, &self.mac_belongs_to));
+        let mac = self.mac.map(|mac| named(mac, &self.mac_belongs_to));
         let mut lines = vec![
             match (mac, self.last_seen_ms.zip(self.last_seen_by.as_ref())) {
                 (Some(mac), Some((ms, node))) => {
@@ -235,7 +240,7 @@ impl Merged {
         }
         if !self.claimed_by.is_empty() {
             let claimants = self.claimed_by.iter();
-            let claimants = claimants.map(|it| named(it.mac, &it.belongs_to));
+            let claimants = claimants.map(|claimant| named(claimant.mac, &claimant.belongs_to));
             add(
                 "duplicate:",
                 format!("claimed by {}", names(claimants, is_wide)),
@@ -249,8 +254,11 @@ impl Merged {
             let all = count(answered, "node");
             add("same MAC:", format!("{number} of {all}: {nodes}"));
         }
-        let differences = self.differing.iter().map(|(node, it)| (node, &it.what));
-        grouped(differences, is_wide).for_each(|it| add("other MAC:", it));
+        let differences = self
+            .differing
+            .iter()
+            .map(|(node, difference)| (node, &difference.what));
+        grouped(differences, is_wide).for_each(|line| add("other MAC:", line));
         lines
     }
 }
@@ -272,7 +280,7 @@ impl Report for NeighborsReport {
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
         let neighbors = self.neighbors.iter();
         let mut lines = Vec::from_iter(
-            neighbors.flat_map(|it| it.lines(coverage.answered, self.now_ms, is_wide)),
+            neighbors.flat_map(|neighbor| neighbor.lines(coverage.answered, self.now_ms, is_wide)),
         );
         if lines.is_empty() {
             let all = count(coverage.answered, "node");
@@ -290,13 +298,17 @@ impl Report for NeighborsReport {
                 "{mac} also has {more}: give an address to compare it"
             ));
         }
-        lines.extend(self.notes.iter().map(|it| format!("note: {it}")));
+        lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
         lines
     }
 
     fn has_findings(&self) -> bool {
-        self.neighbors.iter().any(|it| {
-            !it.claimed_by.is_empty() || it.differing.values().any(|it| it.affects_routers)
+        self.neighbors.iter().any(|neighbor| {
+            !neighbor.claimed_by.is_empty()
+                || neighbor
+                    .differing
+                    .values()
+                    .any(|difference| difference.affects_routers)
         })
     }
 }

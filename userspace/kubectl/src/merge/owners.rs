@@ -15,22 +15,24 @@ use crate::{
     text::Text,
 };
 
-/// The most owners that are kept of one address, and of each kind: any tenant can name it in a service.
+/// The most owners of each kind that are kept for one address: any tenant can name any address in a service.
 const MAX_OWNERS: usize = 10;
 
-/// An object that has an address or a MAC.
+/// A Kubernetes object that has an address or a MAC.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Owner {
     kind: &'static str,
     name: Text,
-    /// What the address is for it.
+    /// The address's role in the object, such as `external IP`.
     detail: Option<Text>,
 }
 
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind, self.name)?;
-        self.detail.iter().try_for_each(|it| write!(f, " ({it})"))
+        self.detail
+            .iter()
+            .try_for_each(|detail| write!(f, " ({detail})"))
     }
 }
 
@@ -47,7 +49,12 @@ struct Gateway {
 
 impl Owners {
     pub(crate) fn of(wanted: impl IntoIterator<Item = Wanted>) -> Self {
-        Self(wanted.into_iter().map(|it| (it, BTreeSet::new())).collect())
+        Self(
+            wanted
+                .into_iter()
+                .map(|key| (key, BTreeSet::new()))
+                .collect(),
+        )
     }
 
     pub(super) fn get(&self, wanted: Wanted) -> Vec<Owner> {
@@ -59,21 +66,28 @@ impl Owners {
         let gateways: BTreeMap<String, Gateway> =
             serde_json::from_str(&annotations.gateway).unwrap_or_default();
         let cidrs: Vec<String> = serde_json::from_str(&annotations.host_cidrs).unwrap_or_default();
-        let addresses = node.status.addresses.iter().map(|it| &it.address);
-        let of_gateways = gateways.values().flat_map(|it| &it.ip_addresses);
+        let addresses = node.status.addresses.iter().map(|entry| &entry.address);
+        let of_gateways = gateways.values().flat_map(|gateway| &gateway.ip_addresses);
         let addresses = addresses.chain(&cidrs).chain(of_gateways);
-        let macs = gateways.values().filter_map(|it| it.mac_address);
+        let macs = gateways.values().filter_map(|gateway| gateway.mac_address);
         let macs = macs.map(Wanted::Mac);
-        for wanted in addresses.filter_map(|it| address(it)).chain(macs) {
+        for wanted in addresses.filter_map(|text| address(text)).chain(macs) {
             self.add(wanted, "Node", name, None);
         }
     }
 
     pub(crate) fn add_egress_ip(&mut self, egress: &EgressIp) {
-        for wanted in egress.spec.egress_ips.iter().filter_map(|it| address(it)) {
+        for wanted in egress
+            .spec
+            .egress_ips
+            .iter()
+            .filter_map(|text| address(text))
+        {
             let mut assignments = egress.status.items.iter().flatten();
-            let detail = match assignments.find(|it| address(&it.egress_ip) == Some(wanted)) {
-                Some(it) => format!("assigned to {}", it.node),
+            let detail = match assignments
+                .find(|assignment| address(&assignment.egress_ip) == Some(wanted))
+            {
+                Some(assignment) => format!("assigned to {}", assignment.node),
                 None => "not assigned".to_owned(),
             };
             self.add(wanted, "EgressIP", &egress.metadata.name, Some(&detail));
@@ -83,17 +97,17 @@ impl Owners {
     pub(crate) fn add_service(&mut self, service: &Service) {
         let name = format!("{}/{}", service.metadata.namespace, service.metadata.name);
         let (spec, ingress) = (&service.spec, &service.status.load_balancer.ingress);
-        let addresses = (spec.cluster_ips.iter().map(|it| (it, "cluster IP")))
-            .chain(spec.external_ips.iter().map(|it| (it, "external IP")))
-            .chain(ingress.iter().map(|it| (&it.ip, "load balancer")));
-        for (wanted, detail) in addresses.filter_map(|it| Some((address(it.0)?, it.1))) {
+        let addresses = (spec.cluster_ips.iter().map(|ip| (ip, "cluster IP")))
+            .chain(spec.external_ips.iter().map(|ip| (ip, "external IP")))
+            .chain(ingress.iter().map(|ingress| (&ingress.ip, "load balancer")));
+        for (wanted, detail) in addresses.filter_map(|(ip, detail)| Some((address(ip)?, detail))) {
             self.add(wanted, "Service", &name, Some(detail));
         }
     }
 
     fn add(&mut self, wanted: Wanted, kind: &'static str, name: &str, detail: Option<&str>) {
         if let Some(owners) = self.0.get_mut(&wanted)
-            && owners.iter().filter(|it| it.kind == kind).count() < MAX_OWNERS
+            && owners.iter().filter(|owner| owner.kind == kind).count() < MAX_OWNERS
         {
             let (name, detail) = (Text::new(name), detail.map(Text::new));
             owners.insert(Owner { kind, name, detail });
@@ -101,7 +115,7 @@ impl Owners {
     }
 }
 
-/// An address, with or without a prefix length.
+/// Parses an IP address, with or without a prefix length.
 fn address(text: &str) -> Option<Wanted> {
     let address = text.split('/').next()?.parse::<IpAddr>();
     address.ok().map(Wanted::Address)

@@ -13,22 +13,22 @@ use crate::{
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct StatusReport {
     pub(crate) nodes: BTreeMap<Text, NodeStatus>,
-    /// `None` if the nodes cannot be listed.
+    /// The selected nodes that have no agent; `None` if the nodes cannot be listed.
     pub(crate) without_agent: Option<Vec<Text>>,
 }
 
 #[derive(Debug, Serialize)]
 pub(crate) struct NodeStatus {
     version: Text,
-    /// `None` if the agent is too old to report it.
+    /// The version of OVN; `None` if the agent does not report one.
     ovn_version: Option<Text>,
     mode: Text,
     networks: usize,
     state: &'static str,
     incidents: usize,
-    /// Without the incidents.
+    /// The node's problems that are not incidents.
     problems: Vec<Text>,
-    /// An older agent lists them only in the text of a command.
+    /// False for an older agent if the user may not run `neighsteer status` in its pod.
     are_problems_known: bool,
     bridges: Vec<Text>,
     pod: Text,
@@ -60,10 +60,14 @@ impl NodeStatus {
         Self {
             problems: (problems.map(|problem| Text::new(problem.to_string()))).collect(),
             are_problems_known: status.problems.is_some(),
-            networks: status.groups.iter().map(|it| it.networks()).sum(),
+            networks: status.groups.iter().map(|group| group.networks()).sum(),
             state: state(&status),
             incidents: status.incidents.len(),
-            bridges: status.groups.iter().map(|it| it.bridge.clone()).collect(),
+            bridges: status
+                .groups
+                .iter()
+                .map(|group| group.bridge.clone())
+                .collect(),
             version: status.version,
             ovn_version: status.ovn_version,
             mode: status.mode,
@@ -77,13 +81,13 @@ fn state(status: &Status) -> &'static str {
     let bridges = &status.steering;
     if status.paused {
         "paused"
-    } else if !bridges.is_empty() && bridges.iter().all(|it| it.standing_down) {
+    } else if !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down) {
         "steered-by-other"
     } else if !status.steering_gate {
         "observing"
     } else if status.groups.is_empty() {
         "idle"
-    } else if bridges.iter().any(|it| it.waits_for_manager) {
+    } else if bridges.iter().any(|bridge| bridge.waits_for_manager) {
         "waiting"
     } else if status.settled {
         "steering"
@@ -107,28 +111,30 @@ impl Report for StatusReport {
             "POD",
             "IMAGE",
         ];
-        let rows = self.nodes.iter().map(|(node, it)| {
+        let rows = self.nodes.iter().map(|(node, status)| {
             vec![
                 node.to_string(),
-                it.version.to_string(),
-                cell(it.ovn_version.as_ref()),
-                it.networks.to_string(),
-                it.state.to_owned(),
-                it.incidents.to_string(),
-                cell(it.are_problems_known.then_some(it.problems.len())),
-                it.mode.to_string(),
+                status.version.to_string(),
+                cell(status.ovn_version.as_ref()),
+                status.networks.to_string(),
+                status.state.to_owned(),
+                status.incidents.to_string(),
+                cell(status.are_problems_known.then_some(status.problems.len())),
+                status.mode.to_string(),
                 cell(
-                    Some(names(&it.bridges, false).replace(", ", ",")).filter(|it| !it.is_empty()),
+                    Some(names(&status.bridges, false).replace(", ", ","))
+                        .filter(|names| !names.is_empty()),
                 ),
-                it.pod.to_string(),
-                it.image.to_string(),
+                status.pod.to_string(),
+                status.image.to_string(),
             ]
         });
         let mut lines = table(&header, if is_wide { header.len() } else { 7 }, rows);
         let nodes = self.nodes.iter();
-        let problems = nodes.flat_map(|(node, it)| it.problems.iter().map(move |it| (node, it)));
+        let problems = nodes
+            .flat_map(|(node, status)| status.problems.iter().map(move |problem| (node, problem)));
         lines.extend(section("problems:", grouped(problems, is_wide)));
-        if self.nodes.values().any(|it| it.incidents > 0) {
+        if self.nodes.values().any(|status| status.incidents > 0) {
             lines.push("\n`kubectl neighsteer incidents` lists the incidents".to_owned());
         }
         lines.extend(without_agent(self.without_agent.as_deref(), is_wide));

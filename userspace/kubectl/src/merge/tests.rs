@@ -15,8 +15,8 @@ fn incident(cause: &str, bridge: &str, subject: &str) -> Value {
 /// The merged incidents of nodes that have one each.
 fn merged<'a>(nodes: impl Iterator<Item = (usize, &'a Value)>) -> Value {
     let mut merger = incidents::Merger::default();
-    for (node, it) in nodes {
-        let answer = from_value(json!({"open": [it], "left_out": 0})).unwrap();
+    for (node, incident) in nodes {
+        let answer = from_value(json!({"open": [incident], "left_out": 0})).unwrap();
         merger.add(&Text::new(node.to_string()), answer);
     }
     to_value(merger.finish(0)).unwrap()["open"].take()
@@ -38,7 +38,7 @@ fn one_fault_is_one_incident_in_any_order_of_the_answers() {
     assert_eq!(open, merged(nodes.iter().enumerate().rev()));
     let groups = open.as_array().unwrap().iter();
     assert_eq!(
-        Value::from_iter(groups.map(|it| json!([it["cause"], it["nodes"]]))),
+        Value::from_iter(groups.map(|group| json!([group["cause"], group["nodes"]]))),
         json!([
             ["node-address-taken", ["0", "1", "2"]],
             ["scan", ["3", "4"]],

@@ -54,7 +54,7 @@ impl From<answers::Step> for Step {
 /// The checks of one node.
 #[derive(Debug, Serialize)]
 pub(crate) struct Path {
-    /// `None` if the agent is too old to name it.
+    /// The network that was checked; `None` if the agent is too old to name it.
     pub(crate) network: Option<Text>,
     router: Text,
     verdict: Outcome,
@@ -64,7 +64,7 @@ pub(crate) struct Path {
 impl From<Why> for Path {
     fn from(why: Why) -> Self {
         let steps = Vec::from_iter(why.steps.0.into_iter().map(Step::from));
-        let verdict = steps.iter().map(|it| it.outcome.max(Outcome::Ok)).max();
+        let verdict = steps.iter().map(|step| step.outcome.max(Outcome::Ok)).max();
         Self {
             network: why.network,
             router: why.router,
@@ -77,19 +77,24 @@ impl From<Why> for Path {
 impl Path {
     /// The step that explains the verdict; if all passed, the reply to the probe.
     fn decisive(&self) -> Option<&Step> {
-        let steps = self.steps.iter().filter(|it| it.outcome == self.verdict);
-        steps.min_by_key(|it| self.verdict == Outcome::Ok && *it.part != *"wire")
+        let steps = self
+            .steps
+            .iter()
+            .filter(|step| step.outcome == self.verdict);
+        steps.min_by_key(|step| self.verdict == Outcome::Ok && *step.part != *"wire")
     }
 
     fn failed_part(&self) -> Option<&str> {
-        let step = self.decisive().filter(|it| it.outcome == Outcome::Wrong);
-        step.map(|it| &*it.part)
+        let step = self
+            .decisive()
+            .filter(|step| step.outcome == Outcome::Wrong);
+        step.map(|step| &*step.part)
     }
 
     /// Whether a neighbour replied to this node's probe; `None` if there was no probe.
     fn is_answered(&self) -> Option<bool> {
-        let wires = self.steps.iter().filter(|it| *it.part == *"wire");
-        match wires.map(|it| it.outcome).max()? {
+        let wires = self.steps.iter().filter(|step| *step.part == *"wire");
+        match wires.map(|step| step.outcome).max()? {
             Outcome::Ok => Some(true),
             Outcome::Wrong => Some(false),
             Outcome::Note | Outcome::Unknown => None,
@@ -131,8 +136,8 @@ impl WhyReport {
 }
 
 fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option<String> {
-    // A route is the network's, and the others may have checked another network.
-    let part = path.failed_part().filter(|it| *it != "route")?;
+    // A route belongs to one network, and the other nodes may have checked another network.
+    let part = path.failed_part().filter(|part| *part != "route")?;
     let (mut passed, mut failed) = (0, 0);
     for other in others.values() {
         let is_passed = match part {
@@ -177,20 +182,20 @@ impl Report for WhyReport {
         } = self;
         let network = self.path.network.as_ref();
         let network = network
-            .map(|it| format!(", network {it},"))
+            .map(|network| format!(", network {network},"))
             .unwrap_or_default();
         let mut lines = vec![format!(
             "from the pod {pod} on {node}{network} to {address}"
         )];
-        for it in &self.path.steps {
+        for step in &self.path.steps {
             lines.push(format!(
                 "{:<9}{:<12}{}",
-                mark(it.outcome),
-                it.part,
-                it.found
+                mark(step.outcome),
+                step.part,
+                step.found
             ));
-            let advice = it.advice.iter();
-            lines.extend(advice.map(|it| format!("{:<21}to do: {it}", "")));
+            let advice = step.advice.iter();
+            lines.extend(advice.map(|advice| format!("{:<21}to do: {advice}", "")));
         }
         match self.path.verdict {
             Outcome::Ok => {
@@ -201,14 +206,16 @@ impl Report for WhyReport {
             )),
             Outcome::Note | Outcome::Wrong => {}
         }
-        let others = self.others.iter().map(|(node, it)| {
-            let found = it.decisive().map_or("nothing was checked", |it| &it.found);
-            let network = it.network.as_deref().unwrap_or("default");
-            let text = format!("{} from the network {network}: {found}", mark(it.verdict));
+        let others = self.others.iter().map(|(node, path)| {
+            let found = path
+                .decisive()
+                .map_or("nothing was checked", |step| &step.found);
+            let network = path.network.as_deref().unwrap_or("default");
+            let text = format!("{} from the network {network}: {found}", mark(path.verdict));
             (node, Text::new(text))
         });
         let others = Vec::from_iter(others);
-        let others = grouped(others.iter().map(|it| (it.0, &it.1)), is_wide);
+        let others = grouped(others.iter().map(|(node, text)| (*node, text)), is_wide);
         lines.extend(section("other nodes:", others));
         lines.extend(self.conclusion.clone());
         lines
@@ -218,14 +225,16 @@ impl Report for WhyReport {
         self.path.verdict == Outcome::Wrong
     }
 
-    /// As `neighsteer why`: only the pod's node counts.
+    /// The exit code that `neighsteer why` has on the pod's node. The other nodes do not count.
     fn exit_code(&self, _: &Coverage) -> u8 {
-        let is_declined = |it: &Step| self.is_passive && *it.part == *"wire";
-        let mut unknown = (self.path.steps.iter()).filter(|it| it.outcome == Outcome::Unknown);
-        match self.has_findings() {
-            true => 1,
-            false if self.path.steps.is_empty() || unknown.any(|it| !is_declined(it)) => 2,
-            false => 0,
+        let is_declined = |step: &Step| self.is_passive && *step.part == *"wire";
+        let mut unknown = (self.path.steps.iter()).filter(|step| step.outcome == Outcome::Unknown);
+        if self.has_findings() {
+            1
+        } else if self.path.steps.is_empty() || unknown.any(|step| !is_declined(step)) {
+            2
+        } else {
+            0
         }
     }
 }

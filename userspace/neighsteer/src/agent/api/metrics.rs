@@ -120,7 +120,7 @@ pub(crate) const INCIDENTS_OPENED: Metric = counter(
 pub(crate) const NEXT_HOP_INCIDENTS: Metric = gauge(
     "neighsteer_next_hop_incidents",
     &["cause"],
-    "Those of the open incidents that are about a next hop of the gateway routers",
+    "Open incidents that are about a next hop of the gateway routers",
 );
 const BINDINGS: Metric = gauge(
     "neighsteer_bindings",

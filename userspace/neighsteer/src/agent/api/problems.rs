@@ -14,7 +14,7 @@ use crate::{
     statics::Warning,
 };
 
-/// What to do if no Node object is this node's.
+/// The advice if none of the known Node objects describes this node.
 pub(crate) const ADD_OWN_NODE: &str =
     "add this node's Node object to the source of --nodes, or set --node-name to its name";
 
@@ -58,10 +58,14 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All problems; none on a healthy node.
+/// All problems that a status shows; none on a healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (name, database) in status.databases.iter().filter(|(_, it)| !it.connected) {
+    for (name, database) in status
+        .databases
+        .iter()
+        .filter(|(_, database)| !database.connected)
+    {
         let found = format!("database {name} is disconnected");
         problems.push(Problem::caused(&found, database.last_error.as_ref()));
     }
@@ -71,15 +75,18 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
             .no_drop
             .into_iter()
             .chain(group.mac_trouble.as_deref());
-        problems.extend(reasons.map(|it| Problem::new(format!("bridge {}: {it}", group.bridge))));
+        problems.extend(
+            reasons.map(|reason| Problem::new(format!("bridge {}: {reason}", group.bridge))),
+        );
     }
     if status.should_steer() && status.groups.is_empty() {
-        problems.push(Problem::new(match status.skipped.is_empty() {
-            true => "no bridge is steered, because no gateway router of this node was found on one",
-            false => "no bridge is steered; `neighsteer topology` says what was left out, and why",
+        problems.push(Problem::new(if status.skipped.is_empty() {
+            "no bridge is steered, because no gateway router of this node was found on one"
+        } else {
+            "no bridge is steered; `neighsteer topology` says what was left out, and why"
         }));
     }
-    problems.extend(status.mirror_lock.and_then(|it| of_lock("mirror", it)));
+    problems.extend(status.mirror_lock.and_then(|lock| of_lock("mirror", lock)));
     for (bridge, mirror) in &status.mirror {
         if lacks_packet_ins(mirror) && status.settled {
             problems.push(Problem::new(format!(
@@ -87,15 +94,19 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
             )));
         }
     }
-    for datapath in status.datapath.iter().filter(|it| it.error.is_some()) {
+    for datapath in status
+        .datapath
+        .iter()
+        .filter(|datapath| datapath.error.is_some())
+    {
         let found = format!("the eBPF program is not attached to {}", datapath.interface);
         problems.push(Problem::caused(&found, datapath.error.as_ref()));
     }
     problems.extend(status.nodes.iter().flat_map(of_nodes));
-    for it in status.incidents.iter().map(|incident| &incident.issue) {
+    for issue in status.incidents.iter().map(|incident| &incident.issue) {
         problems.push(Problem {
             is_incident: true,
-            ..Problem::new(format!("{}; {}", it.what, it.effect)).with_advice(&it.advice)
+            ..Problem::new(format!("{}; {}", issue.what, issue.effect)).with_advice(&issue.advice)
         });
     }
     problems
@@ -184,9 +195,10 @@ fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     }
     let own_node_unknown = Warning::OwnNodeUnknown.to_string();
     for warning in &nodes.warnings {
-        problems.push(match *warning == own_node_unknown {
-            true => Problem::new(warning).with_advice(ADD_OWN_NODE),
-            false => Problem::new(warning),
+        problems.push(if *warning == own_node_unknown {
+            Problem::new(warning).with_advice(ADD_OWN_NODE)
+        } else {
+            Problem::new(warning)
         });
     }
     if let Some(error) = &nodes.state_error {

@@ -32,13 +32,13 @@ use crate::{
     incidents::Incident,
 };
 
-/// The longest request that is read.
+/// The size limit of a client's request.
 const MAX_REQUEST_BYTES: u64 = 4096;
 /// How long a client may take to send its request, so that an idle one does not hold up others.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the agent may take to answer, including the time for the client to read the answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Clients served at once; a further one waits in the listen queue.
+/// The most clients that are served at once; further clients wait in the listen queue.
 const MAX_CLIENTS: usize = 128;
 /// How many commands may be queued for the driver.
 const MAX_CALLS: usize = 16;
@@ -65,7 +65,7 @@ pub enum Command {
     Metrics,
     /// The rate of incoming ARP and NDP frames over the last hour.
     Rates,
-    /// The recent ARP and NDP events whose sequence number is above this one.
+    /// The recent ARP and NDP events with a sequence number above the given number.
     Events(u64),
     /// Only the node's name.
     NodeName,
@@ -307,7 +307,7 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     }
 }
 
-/// Serves clients; hands each command to the driver.
+/// Accepts the socket's clients, and passes each command to the driver.
 async fn serve(listener: UnixListener, caller: Caller) {
     let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
@@ -434,7 +434,7 @@ mod tests {
             stream
         };
         drop(send("{\"command\":\"pause\"}\n").await);
-        // One that writes no more, as `nc -U` at the end of its input, still waits for the answer.
+        // A client that writes no more, as `nc -U` at the end of its input, still waits for the answer.
         let mut waiting = send("{\"command\":\"resume\"}\n").await;
         waiting.shutdown().await.unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(2);

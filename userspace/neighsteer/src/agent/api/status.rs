@@ -197,7 +197,7 @@ impl AgentStatus {
 pub(crate) struct Parts<'a> {
     pub(crate) config: &'a AgentConfig,
     pub(crate) topology: &'a Topology,
-    /// `northd_internal_version`.
+    /// The option `northd_internal_version` of OVN's databases.
     pub(crate) northd_version: Option<&'a str>,
     pub(crate) paused: bool,
     pub(crate) databases: &'a BTreeMap<Word, DatabaseStatus>,
@@ -211,7 +211,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) incidents: &'a Incidents,
 }
 
-/// `--node-name`, else the name of this chassis' Node object, else the host name.
+/// This node's name: `--node-name`, else the name of this chassis' Node object, else the host name.
 pub(crate) fn node_name(config: &AgentConfig, known: Option<(&NodeBindings, &Topology)>) -> String {
     let node_object = || {
         let (nodes, topology) = known?;

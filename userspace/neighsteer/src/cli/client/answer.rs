@@ -8,7 +8,7 @@ use serde::{
 };
 use serde_json::Value;
 
-/// An answer as a `T`, which is serialized as the agent sent it: with the fields that this version does not know.
+/// An agent's answer, parsed as a `T`. Serializing gives the agent's original JSON, with the fields that this version does not know.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer<T> {
     typed: T,
@@ -16,7 +16,7 @@ pub(crate) struct Answer<T> {
 }
 
 impl<T> Answer<T> {
-    /// Sets a field of the JSON.
+    /// Sets a field of the JSON. The parsed `T` does not change.
     pub(crate) fn set(&mut self, field: &str, value: Value) {
         if let Some(object) = self.json.as_object_mut() {
             object.insert(field.to_owned(), value);

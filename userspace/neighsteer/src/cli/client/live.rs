@@ -1,4 +1,4 @@
-//! The node as it is now, for commands that look once.
+//! Reads the node's databases once, for commands that need no monitor.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,38 +25,38 @@ use crate::{
     statics::StaticRow,
 };
 
-/// How long one database may take.
+/// The timeout for connecting to one database.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// In front of what is wrong with a database.
-const WHERE: &str = "--ovs-db, --ovn-nb and --ovn-sb say where this node's databases are";
+/// The context of an error of a database: the flags that set the databases' addresses.
+const ADDRESS_FLAGS: &str = "--ovs-db, --ovn-nb and --ovn-sb say where this node's databases are";
 
-/// The three databases. Each is found by what the one before says.
+/// The three databases in the order of reading: Open_vSwitch names the chassis and the southbound database's address.
 pub(crate) const DATABASES: [Database; 3] = [
     Database::OpenVSwitch,
     Database::Northbound,
     Database::Southbound,
 ];
 
-/// Reads what the switch and OVN are configured to be, and finds the groups.
+/// Reads all three databases, and groups this chassis' gateway routers by bridge.
 pub(crate) async fn model(connection: &Connection) -> anyhow::Result<Model> {
     let model = model_up_to(Database::Southbound, connection).await;
-    model.context(WHERE)
+    model.context(ADDRESS_FLAGS)
 }
 
-/// The same of the first databases only, up to `last`. Without the northbound database there are no groups,
+/// Like [`model`], but reads [`DATABASES`] only up to `last`. Without the northbound database there are no groups,
 /// without the southbound one no router has a datapath.
 pub(crate) async fn model_up_to(last: Database, connection: &Connection) -> anyhow::Result<Model> {
     read(last, connection, |_| {}).await
 }
 
-/// The same of all databases, with the routers of other chassis among what is left out.
+/// Like [`model`], but also reads the routers of other chassis, which the topology then lists as left out.
 pub(crate) async fn model_of_every_chassis(connection: &Connection) -> anyhow::Result<Model> {
     let model = read(Database::Southbound, connection, every_router).await;
-    model.context(WHERE)
+    model.context(ADDRESS_FLAGS)
 }
 
-/// The rows of one database for [`model_of_every_chassis`]. `model` has those of the databases before it.
+/// The rows of one database for [`model_of_every_chassis`]. `model` must have the rows of the earlier [`DATABASES`].
 pub(crate) async fn of_every_chassis(
     connection: &Connection,
     model: &Model,
@@ -108,7 +108,7 @@ pub(crate) async fn control(connection: &Connection) -> anyhow::Result<UnixCtlSe
     Ok(socket.connect().await?)
 }
 
-/// One of the `external_ids` of the Open_vSwitch row.
+/// The value of `key` in the `external_ids` of the Open_vSwitch row.
 pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
     let root = model.rows().open_vswitch.values().next();
     let root = root.context("the Open_vSwitch database has no Open_vSwitch row")?;
@@ -116,7 +116,7 @@ pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
     id.with_context(|| format!("external_ids:{key} of the Open_vSwitch row is not set"))
 }
 
-/// Reads rows of a database, all of the same moment.
+/// Reads one consistent snapshot of the requested rows of a database.
 pub(crate) async fn fetch(
     connection: &Connection,
     model: &Model,
@@ -153,7 +153,7 @@ pub(crate) async fn fetch(
     Ok(changes.collect())
 }
 
-/// Some columns of a table, of the rows of these ports.
+/// A request for the rows of `table` whose `logical_port` is one of `ports`.
 pub(crate) fn of_ports<'a>(
     table: &str,
     columns: impl IntoIterator<Item = &'a str>,
@@ -185,7 +185,7 @@ pub(crate) async fn northbound(
     Ok(northbound)
 }
 
-/// The VLAN of a port of Open vSwitch that takes untagged frames into one.
+/// The VLAN ID (`tag`) of an Open vSwitch access port; `None` if the port has no tag.
 pub(crate) async fn access_vlan(
     connection: &Connection,
     model: &Model,
@@ -197,7 +197,7 @@ pub(crate) async fn access_vlan(
     let ports = fetch(connection, model, Database::OpenVSwitch, request).await?;
     let tag = ports
         .iter()
-        .find_map(|it| it.new.as_ref()?.optional_integer("tag").ok()?);
+        .find_map(|port| port.new.as_ref()?.optional_integer("tag").ok()?);
     Ok(tag
         .and_then(|tag| u16::try_from(tag).ok())
         .filter(|tag| *tag != 0))
@@ -236,8 +236,7 @@ pub(crate) async fn binding_rows<'a>(
     Ok(rows.filter(|row| !ipv4_only || row.ip.is_ipv4()).collect())
 }
 
-/// The options of the whole zone as the northbound database has them, and as northd has copied them to
-/// the southbound one.
+/// Reads the `options` of `NB_Global`, and northd's copy of them in `SB_Global`, in that order.
 pub(crate) async fn zone_options(
     connection: &Connection,
     model: &Model,

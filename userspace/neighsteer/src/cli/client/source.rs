@@ -1,4 +1,4 @@
-//! What a command looks at: the node as it is now, or a bundle that was recorded on one.
+//! Where a command gets its data: the node as it is now, or a bundle that was recorded on one.
 
 use std::{
     collections::BTreeSet,
@@ -48,7 +48,7 @@ pub(crate) struct FromArgs {
 }
 
 impl FromArgs {
-    /// Opens the bundle, if one is named. Standard error then says whose it is, and the `limit` of a recording.
+    /// Opens the bundle, if one is named. Prints its node and time to standard error, with `limit`: what a recording cannot show.
     pub(crate) fn open(&self, limit: &str) -> anyhow::Result<Option<Bundle>> {
         let Some(path) = &self.file else {
             return Ok(None);
@@ -73,7 +73,7 @@ pub(crate) enum Source {
     },
     Recorded {
         bundle: Arc<Bundle>,
-        /// The part that `MAC_Binding` rows are read from.
+        /// The bundle's part that `MAC_Binding` rows are read from.
         bindings: &'static str,
     },
 }
@@ -108,7 +108,7 @@ impl Source {
         Ok(Arc::new(bundle).into())
     }
 
-    /// The bundle, unless this is the node.
+    /// The bundle that is read; `None` if the live node is read.
     pub(crate) fn bundle(&self) -> Option<&Bundle> {
         match self {
             Self::Live { .. } => None,
@@ -116,7 +116,7 @@ impl Source {
         }
     }
 
-    /// Moves on to a bundle's later `MAC_Binding` rows. Returns whether there are any that were not read yet.
+    /// Switches to a bundle's second recording of `MAC_Binding` rows. Returns false if there is none, or it is already in use.
     pub(crate) fn advance(&mut self) -> bool {
         let Self::Recorded { bundle, bindings } = self else {
             return false;
@@ -128,7 +128,7 @@ impl Source {
         has_later
     }
 
-    /// The time that the ages of `MAC_Binding` rows count to.
+    /// The present time; for a bundle, the time at which its `MAC_Binding` rows were recorded.
     pub(crate) fn now(&self) -> Now {
         let mut now = Clock::start().now();
         if let Self::Recorded { bundle, bindings } = self {
@@ -152,7 +152,7 @@ impl Source {
         }
     }
 
-    /// The model, with the routers of other chassis among what is left out.
+    /// The node's model, in which the topology lists the routers of other chassis as left out.
     pub(crate) async fn model_of_every_chassis(&self) -> anyhow::Result<Model> {
         match self {
             Self::Live { connection, .. } => live::model_of_every_chassis(connection).await,
@@ -177,8 +177,11 @@ impl Source {
             Self::Live { connection, .. } => live::binding_rows(connection, model, groups).await,
             Self::Recorded { bundle, bindings } => {
                 let members = groups.into_iter();
-                let members = members.flat_map(|it| it.source.iter().chain(&it.followers));
-                bundle.binding_rows(bindings, &members.map(|it| Arc::clone(&it.port)).collect())
+                let members = members.flat_map(|group| group.source.iter().chain(&group.followers));
+                bundle.binding_rows(
+                    bindings,
+                    &members.map(|member| Arc::clone(&member.port)).collect(),
+                )
             }
         }
     }
@@ -237,18 +240,18 @@ impl Source {
 /// The kernel's interfaces that have no carrier.
 pub(crate) fn without_carrier() -> BTreeSet<String> {
     let all = getifaddrs().into_iter().flatten();
-    let down = all.filter(|it| !it.flags.contains(InterfaceFlags::IFF_RUNNING));
-    down.map(|it| it.interface_name).collect()
+    let down = all.filter(|address| !address.flags.contains(InterfaceFlags::IFF_RUNNING));
+    down.map(|address| address.interface_name).collect()
 }
 
-/// ovs-vswitchd with its run directory, or what it said when the bundle was recorded.
+/// The control socket of ovs-vswitchd with its run directory, or a bundle with its recorded replies.
 #[derive(Debug)]
 pub(crate) enum Control<'a> {
     Live(UnixCtlSession, &'a Path),
     Recorded(&'a Bundle),
 }
 
-/// The bundle has no trace of a frame.
+/// The error for a frame that a bundle has no `ofproto/trace` of.
 #[derive(Debug, thiserror::Error)]
 #[error("the bundle has no trace of this frame")]
 pub(crate) struct NotTraced;

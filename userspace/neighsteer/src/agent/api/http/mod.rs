@@ -52,13 +52,13 @@ const MAX_ANSWERS: usize = 16;
 const MAX_REQUEST_BYTES: usize = 32 << 10;
 /// How long a client may take to send its request, so that an idle one does not hold up others.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same on the local port: through a port-forward, a request comes a round trip after its connection.
+/// How long a client of the `--http` port may take to send its request: through a port-forward, a request comes a round trip after its connection.
 const LOCAL_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a connection may last, `/why` aside.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a port is tried that another process has. An agent that ends closes its ports just after it has released the lock.
+/// How often binding is retried while another process has the port. An agent that ends closes its ports just after it has released the lock.
 const BIND_INTERVAL: Duration = Duration::from_millis(200);
-/// For how long that is not reported.
+/// How long binding may fail before that is logged.
 const BIND_GRACE: Duration = Duration::from_secs(3);
 /// Refused clients are logged at most once in this interval.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
@@ -317,7 +317,7 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
             }
         }
         ("/neighbors", Value::Array(mut all)) if let Some(only) = parameter(query, "only") => {
-            all.retain(|neighbor| has(neighbor, &only));
+            all.retain(|neighbor| has_address_or_mac(neighbor, &only));
             (StatusCode::OK, JSON, Value::Array(all).to_string())
         }
         (_, value) => (StatusCode::OK, JSON, value.to_string()),
@@ -329,8 +329,8 @@ fn parameter(query: Option<&str>, name: &str) -> Option<String> {
     Some(pairs.find(|(key, _)| key == name)?.1.into_owned())
 }
 
-/// Whether a neighbour has this address or MAC, spelt as in the JSON.
-fn has(neighbor: &Value, wanted: &str) -> bool {
+/// Whether a neighbour's JSON has `wanted` as its address, as the source's MAC, or as the MAC of a claim.
+fn has_address_or_mac(neighbor: &Value, wanted: &str) -> bool {
     let claims = neighbor.get("claims").and_then(Value::as_array);
     let macs = claims.into_iter().flatten().map(|claim| claim.get("mac"));
     let mut values = macs.chain([neighbor.get("address"), neighbor.get("source")]);
@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn clients_are_served_from_the_networks_that_were_named_or_from_all() {
         let networks: Vec<Prefix> = ["10.0.0.0/8", "fd00::7"]
-            .map(|it| it.parse().unwrap())
+            .map(|prefix| prefix.parse().unwrap())
             .into();
         let is = |client: &str, from| is_served(client.parse().unwrap(), from);
         for client in ["10.1.2.3", "::ffff:10.1.2.3", "fd00::7"] {

@@ -11,8 +11,8 @@ use tokio::{
 
 use super::{BIND_INTERVAL, MAX_REQUEST_BYTES, REQUEST_TIMEOUT, response};
 
-/// Answers `/healthz` and `/readyz`, unless the running agent has the port and answers them. Otherwise a pod with another
-/// port than the old one would never be ready, and the old one would never go.
+/// Answers `/healthz` and `/readyz`, unless the running agent has the port and answers them. Otherwise a new pod with
+/// another port would never become ready, and Kubernetes would never delete the old pod.
 pub(crate) async fn answer_if_free(address: Option<SocketAddr>) -> Infallible {
     let Some(address) = address else {
         return pending().await;
