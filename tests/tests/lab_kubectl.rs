@@ -125,7 +125,12 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     };
     view("status", 0, &["observing 0 0"]);
     view("neighbors 172.18.0.1", 0, &["same MAC: 2 of 2 nodes"]);
-    let passive = ["ok route", "--passive is given", "node-2: "];
+    let passive = [
+        "ok route",
+        "--passive is given",
+        "the right to create pods/exec",
+        "node-2: ",
+    ];
     view("why shop/web 172.18.0.1 --passive", 0, &passive);
 
     let dispute = || {

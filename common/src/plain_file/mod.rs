@@ -1,4 +1,6 @@
 //! Reads small files whole, with a size limit and without blocking.
+// The plugin of kubectl uses this crate for `Mac`, also on Windows.
+#![cfg(unix)]
 
 pub mod text;
 

@@ -7,6 +7,7 @@ use std::{
     path::PathBuf,
 };
 
+use neighsteer_contract::manifest::Recording;
 use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
@@ -55,13 +56,6 @@ struct Signature {
     format: u64,
     node: Option<IgnoredAny>,
     parts: Option<IgnoredAny>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Recording {
-    node: String,
-    at_ms: i64,
 }
 
 struct Searcher<'a> {

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
-use crate::{answers::Mac, merge::neighbors::Wanted, output::Format};
+use neighsteer_contract::{Mac, neighbors::Wanted};
 
 /// Queries the neighsteer agents of all nodes, and merges their answers
 #[derive(clap::Parser)]
@@ -42,6 +42,15 @@ impl Args {
     pub(crate) fn pod_namespace(&self) -> Option<&str> {
         self.selection.namespace.as_deref()
     }
+}
+
+/// The values of `-o`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Format {
+    Json,
+    Yaml,
+    /// Text with more columns, and with the names of all nodes
+    Wide,
 }
 
 #[derive(Debug, clap::Subcommand)]

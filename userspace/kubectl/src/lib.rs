@@ -1,15 +1,16 @@
 //! `kubectl neighsteer`: runs the agent's commands in the pods of all nodes, and merges their answers.
 //!
 //! `api` talks to the API server, `fleet` queries many agents at once, `merge` decides without any I/O, and `commands`
-//! connects them.
+//! connects them. The agents' JSON is declared in the crate `neighsteer-contract`.
 
-mod answers;
 mod api;
 mod args;
+mod clock;
 mod commands;
 mod complete;
 mod fleet;
 mod merge;
+mod older_agents;
 mod output;
 mod text;
 

@@ -5,19 +5,13 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use serde::Serialize;
 
-use crate::merge::{Coverage, Report};
-
-/// The values of `-o`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Format {
-    Json,
-    Yaml,
-    /// Text with more columns, and with the names of all nodes
-    Wide,
-}
+use crate::{
+    args::Format,
+    merge::{Coverage, Report},
+};
 
 #[derive(Serialize)]
 struct Document<'a, R> {
@@ -32,12 +26,15 @@ pub(crate) fn json(report: &impl Report, coverage: &Coverage) -> serde_json::Res
     serde_json::to_string_pretty(&Document { report, coverage }).map(|json| json + "\n")
 }
 
-/// Prints the report, and returns the exit code.
+/// Prints a command's report, and returns the exit code. Fails if no node has answered.
 pub(crate) fn print(
     format: Option<Format>,
-    report: &impl Report,
-    coverage: &Coverage,
+    result: (impl Report, Coverage),
 ) -> anyhow::Result<ExitCode> {
+    let (report, coverage) = &result;
+    if let Some(failure) = coverage.failure() {
+        bail!(failure);
+    }
     let text = match format {
         Some(Format::Json) => json(report, coverage)?,
         Some(Format::Yaml) => serde_saphyr::to_string(&Document { report, coverage })?,

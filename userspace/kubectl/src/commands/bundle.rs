@@ -10,10 +10,10 @@ use anyhow::{Context as _, ensure};
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 
-use super::now_ms;
 use crate::{
     api::Error,
     args::is_name,
+    clock::now_ms,
     fleet::{Agent, Fleet},
     merge::{
         Coverage,

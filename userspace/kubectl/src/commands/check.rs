@@ -1,7 +1,8 @@
 //! `check`: `doctor`, `audit` and a dry run on each node.
 
+use neighsteer_contract::{List, audit::Audit, doctor::Check, dry_run::DryRun, status::Status};
+
 use crate::{
-    answers::{Audit, Diagnosis, DryRun, List, Status},
     api::Error,
     fleet::{Agent, Fleet},
     merge::{
@@ -31,7 +32,7 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)
 /// Checks one node. Its commands run one after the other, because they share the memory limit of the agent's pod.
 async fn check(fleet: &Fleet, agent: &Agent) -> Result<NodeCheck, Error> {
     let mut check = NodeCheck::default();
-    let (doctor, _): (List<Diagnosis>, _) = fleet.json(agent, &["doctor"]).await?;
+    let (doctor, _): (List<Check>, _) = fleet.json(agent, &["doctor"]).await?;
     check.add_doctor(&doctor);
     if agent.is_dpu_host {
         return Ok(check);
@@ -55,7 +56,7 @@ async fn dry_run(fleet: &Fleet, agent: &Agent) -> Result<(DryRun, u8), Error> {
         fleet.long_json(agent, &arguments, MAX_DRY_RUN_MIB).await
     };
     match run("--dry-run=counts").await {
-        // An agent of 5ecc4e67 or before refuses the value.
+        // An agent of release 0.1.0 or before refuses the value.
         Err(Error::Other(refusal)) if refusal.contains("--dry-run") => run("--dry-run").await,
         answer => answer,
     }

@@ -7,22 +7,20 @@ mod recorded;
 mod status;
 mod why;
 
-use std::{
-    process::ExitCode,
-    time::{Duration, SystemTime},
-};
+use std::{process::ExitCode, time::Duration};
 
-use anyhow::bail;
+use neighsteer_contract::{List, audit::Audit, incidents::Incidents};
 
 use crate::{
-    answers::{Audit, Incidents, List},
     api::Api,
     args::{self, Args, Command},
+    clock::now_ms,
     fleet::{Agent, Fleet, agents, least_right},
     merge::{
-        Coverage, Report, audit::AuditReport, doctor::DoctorReport, incidents, pause::PauseReport,
+        Coverage, Report, audit::AuditReport, caveats, doctor::DoctorReport, incidents,
+        pause::PauseReport,
     },
-    output::{self, Format},
+    output::print,
 };
 
 /// The default of `--request-timeout` for commands that the agent answers from memory.
@@ -67,14 +65,6 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn print(format: Option<Format>, result: (impl Report, Coverage)) -> anyhow::Result<ExitCode> {
-    let (report, coverage) = result;
-    if let Some(failure) = coverage.failure() {
-        bail!(failure);
-    }
-    output::print(format, &report, &coverage)
-}
-
 async fn incidents(fleet: &Fleet, with_over: bool) -> anyhow::Result<(impl Report, Coverage)> {
     let arguments = Vec::from_iter(
         ["incidents"]
@@ -87,7 +77,7 @@ async fn incidents(fleet: &Fleet, with_over: bool) -> anyhow::Result<(impl Repor
     };
     let mut merger = incidents::Merger::new(with_over);
     let merge = |agent: &Agent, answer: Incidents| {
-        fleet.add_caveats(agent, answer.caveats());
+        fleet.add_caveats(agent, caveats::of_incidents(&answer));
         merger.add(&agent.node, answer);
     };
     let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
@@ -106,7 +96,7 @@ async fn audit(fleet: &Fleet, flags: &args::Audit) -> anyhow::Result<(AuditRepor
     let query = async |agent: &Agent| fleet.json(agent, &flags.arguments()).await;
     let mut report = AuditReport::default();
     let merge = |agent: &Agent, (audits, code): (List<Audit>, u8)| {
-        fleet.add_caveats(agent, audits.iter().filter_map(Audit::caveat));
+        fleet.add_caveats(agent, audits.iter().filter_map(caveats::of_audit));
         report.add(&agent.node, audits.0, code);
     };
     let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
@@ -120,9 +110,4 @@ async fn pause(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Covera
     let merge = |agent: &Agent, (answer, _)| drop(report.nodes.insert(agent.node.clone(), answer));
     let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
     Ok((report, coverage))
-}
-
-fn now_ms() -> i64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    now.as_millis().try_into().unwrap_or(i64::MAX)
 }

@@ -2,17 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use super::now_ms;
+use neighsteer_contract::{
+    List,
+    neighbors::{Neighbor, Wanted},
+};
+
 use crate::{
-    answers::{List, Neighbor},
     api::{
         Api, Error, Query,
         objects::{EGRESS_IPS, NODES, SERVICES},
     },
+    clock::now_ms,
     fleet::{Agent, Fleet, least_right},
     merge::{
-        Coverage,
-        neighbors::{Merger, NeighborsReport, Wanted},
+        Coverage, caveats,
+        neighbors::{Merger, NeighborsReport},
         owners::Owners,
     },
     text::Text,
@@ -60,7 +64,7 @@ pub(super) async fn run(
             let entries = entries(agent, Wanted::Address(address)).await?;
             all.extend(entries.into_iter().filter(|entry| entry.address == address));
         }
-        fleet.add_caveats(agent, all.iter().filter_map(Neighbor::caveat));
+        fleet.add_caveats(agent, all.iter().filter_map(caveats::of_neighbor));
         Ok(all)
     };
     let mut merger = Merger::default();

@@ -9,22 +9,30 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use neighsteer_bundles::{FORMAT, Found, Input};
+use neighsteer_contract::{
+    List,
+    audit::Audit,
+    incidents::Incidents,
+    neighbors::{Neighbor, Wanted},
+    status::Status,
+    why as contract,
+};
 use serde::de::DeserializeOwned;
 
-use super::{neighbors::MAX_ADDRESSES, now_ms, print};
+use super::neighbors::MAX_ADDRESSES;
 use crate::{
-    answers::{self, Audit, List, Neighbor, Status},
     api::{Error, Exit, invalid},
     args::{Args, Command, Why},
+    clock::now_ms,
     merge::{
         Coverage, Report,
         audit::AuditReport,
-        incidents,
-        neighbors::{self, Wanted},
+        caveats, incidents, neighbors,
         owners::Owners,
         status::{NodeStatus, StatusReport},
         why::WhyReport,
     },
+    output::print,
     text::{Text, age, names},
 };
 
@@ -132,7 +140,7 @@ impl Recorded {
     fn status(&self) -> anyhow::Result<(StatusReport, Coverage)> {
         let mut report = StatusReport::default();
         let coverage = self.each("agent/status.json", |node, status: Status| {
-            let caveats = status.caveats();
+            let caveats = caveats::of_status(&status);
             let status = NodeStatus::new(status, Text::new("-"), Text::new("-"));
             report.nodes.insert(node.clone(), status);
             caveats
@@ -142,14 +150,11 @@ impl Recorded {
 
     fn incidents(&self, with_over: bool) -> anyhow::Result<(impl Report + use<>, Coverage)> {
         let mut merger = incidents::Merger::new(with_over);
-        let coverage = self.each(
-            "agent/incidents.json",
-            |node, answer: answers::Incidents| {
-                let caveats = answer.caveats();
-                merger.add(node, answer);
-                caveats
-            },
-        )?;
+        let coverage = self.each("agent/incidents.json", |node, answer: Incidents| {
+            let caveats = caveats::of_incidents(&answer);
+            merger.add(node, answer);
+            caveats
+        })?;
         Ok((merger.finish(self.at_ms()), coverage))
     }
 
@@ -166,7 +171,7 @@ impl Recorded {
         let mut merger = neighbors::Merger::default();
         let coverage = self.each(PART, |node, mut entries: Vec<Neighbor>| {
             entries.retain(|entry| compared.contains(&entry.address));
-            let caveats = entries.iter().filter_map(Neighbor::caveat).collect();
+            let caveats = entries.iter().filter_map(caveats::of_neighbor).collect();
             merger.add(node, entries);
             caveats
         })?;
@@ -183,7 +188,7 @@ impl Recorded {
             match exit.answer::<List<Audit>>(serde_json::from_slice(&stdout)) {
                 Ok((audits, code)) => {
                     coverage.answered += 1;
-                    coverage.add_caveats(node, audits.iter().filter_map(Audit::caveat));
+                    coverage.add_caveats(node, audits.iter().filter_map(caveats::of_audit));
                     report.add(node, audits.0, code);
                 }
                 Err(error) => {
@@ -205,7 +210,7 @@ impl Recorded {
             None => args.pod.clone(),
         };
         let (stdout, exit) = neighsteer(&["why", &pod, &args.address.to_string()], found)?;
-        let (why, _) = exit.answer::<answers::Why>(serde_json::from_slice(&stdout))?;
+        let (why, _) = exit.answer::<contract::Why>(serde_json::from_slice(&stdout))?;
         let mut coverage = Coverage {
             answered: 1,
             ..Coverage::default()

@@ -1,20 +1,22 @@
 //! `status`: each agent's status, with its problems.
 
+use neighsteer_contract::status::Status;
+
 use crate::{
-    answers::Status,
     api::Error,
     fleet::{Agent, Fleet, least_right},
     merge::{
-        Coverage,
-        status::{NodeStatus, StatusReport, problems_in_text},
+        Coverage, caveats,
+        status::{NodeStatus, StatusReport},
     },
+    older_agents::problems_in_text,
     text::Text,
 };
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage)> {
     let query = async |agent: &Agent| {
         let status = least_right(by_port(fleet, agent), by_exec(fleet, agent)).await?;
-        fleet.add_caveats(agent, status.caveats());
+        fleet.add_caveats(agent, caveats::of_status(&status));
         let (pod, image) = (Text::new(&agent.container.pod), agent.image.clone());
         Ok(NodeStatus::new(status, pod, image))
     };
@@ -34,7 +36,7 @@ async fn by_port(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
     Ok(by_exec(fleet, agent).await.unwrap_or(status))
 }
 
-/// An agent of 5ecc4e67 or before has its problems only in its text, and in its exit code.
+/// The status from a command in the agent's pod. An agent of release 0.1.0 or before has its problems only in its text.
 async fn by_exec(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
     let (mut status, code): (Status, _) = fleet.json(agent, &["status"]).await?;
     if status.problems.is_none() {

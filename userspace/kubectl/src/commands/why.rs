@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
+use neighsteer_contract::why as contract;
 
 use crate::{
-    answers,
     api::{Api, Error, objects::Pod},
     args::{Selection, Why, is_name},
     fleet::{Agent, Fleet, agents, least_right},
@@ -110,7 +110,7 @@ async fn query_path(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Res
     let address = args.address.to_string();
     let mut arguments = vec!["why", from, &address];
     arguments.extend(args.passive.then_some("--passive"));
-    let by_exec = async { Ok(fleet.json::<answers::Why>(agent, &arguments).await?.0) };
+    let by_exec = async { Ok(fleet.json::<contract::Why>(agent, &arguments).await?.0) };
     let why = if args.passive {
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([("from", from), ("address", &address)])

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_contract::audit::Audit;
 use serde::Serialize;
 
 use super::{Coverage, Report, cell, grouped, section, table};
-use crate::{answers::Audit, text::Text};
+use crate::text::Text;
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct AuditReport {

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_contract::{
+    audit::Audit,
+    doctor::{Check, Verdict},
+    dry_run::DryRun,
+    status::Status,
+};
 use serde::Serialize;
 
 use super::{Coverage, Report, cell, grouped, section, table, without_agent};
-use crate::{
-    answers::{Audit, Diagnosis, DryRun, Status},
-    text::{Text, count},
-};
+use crate::text::{Text, count};
 
 /// `MAX_RESUBMITS` of Open vSwitch.
 const LIMIT: u64 = 4_096;
@@ -102,12 +105,12 @@ impl NodeCheck {
         self.warnings.extend(text);
     }
 
-    pub(crate) fn add_doctor(&mut self, checks: &[Diagnosis]) {
+    pub(crate) fn add_doctor(&mut self, checks: &[Check]) {
         for check in checks {
-            if check.is_error() {
-                self.error(format!("doctor: {check}"));
-            } else if check.is_warning() {
-                self.warn(format!("doctor: {check}"));
+            match check.verdict {
+                Verdict::Error => self.error(format!("doctor: {check}")),
+                Verdict::Warning => self.warn(format!("doctor: {check}")),
+                Verdict::Ok => {}
             }
         }
     }

@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_contract::{
+    List,
+    doctor::{Check, Verdict},
+};
 use serde::Serialize;
 
 use super::{Coverage, Report, grouped, section, table};
-use crate::{
-    answers::{Diagnosis, List},
-    text::Text,
-};
+use crate::text::Text;
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct DoctorReport {
-    pub(crate) nodes: BTreeMap<Text, List<Diagnosis>>,
+    pub(crate) nodes: BTreeMap<Text, List<Check>>,
 }
 
 impl DoctorReport {
-    fn texts(&self, is_wanted: fn(&Diagnosis) -> bool, is_wide: bool) -> Vec<String> {
+    fn texts(&self, verdict: Verdict, is_wide: bool) -> Vec<String> {
         let texts = self.nodes.iter().flat_map(|(node, checks)| {
-            let checks = checks.iter().filter(|check| is_wanted(check));
+            let checks = checks.iter().filter(|check| check.verdict == verdict);
             checks.map(move |check| (node, Text::new(check.to_string())))
         });
         let texts = Vec::from_iter(texts);
@@ -30,21 +31,27 @@ impl Report for DoctorReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
         let header = ["NODE", "CHECKS", "ERRORS", "WARNINGS"];
         let rows = self.nodes.iter().map(|(node, checks)| {
-            let errors = checks.iter().filter(|check| check.is_error()).count();
-            let warnings = checks.iter().filter(|check| check.is_warning()).count();
+            let errors = checks
+                .iter()
+                .filter(|check| check.verdict == Verdict::Error)
+                .count();
+            let warnings = checks
+                .iter()
+                .filter(|check| check.verdict == Verdict::Warning)
+                .count();
             let numbers = [checks.len(), errors, warnings].map(|number| number.to_string());
             [node.to_string()].into_iter().chain(numbers).collect()
         });
         let mut lines = table(&header, header.len(), rows);
-        let errors = self.texts(Diagnosis::is_error, is_wide);
+        let errors = self.texts(Verdict::Error, is_wide);
         lines.extend(section("errors:", errors.into_iter()));
-        let warnings = self.texts(Diagnosis::is_warning, is_wide);
+        let warnings = self.texts(Verdict::Warning, is_wide);
         lines.extend(section("warnings:", warnings.into_iter()));
         lines
     }
 
     fn has_findings(&self) -> bool {
         let mut checks = self.nodes.values().flat_map(|checks| checks.iter());
-        checks.any(Diagnosis::is_error)
+        checks.any(|check| check.verdict == Verdict::Error)
     }
 }

@@ -5,13 +5,11 @@ use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
 };
 
+use neighsteer_contract::incidents::{self as contract, Incident};
 use serde::Serialize;
 
 use super::{Coverage, Report};
-use crate::{
-    answers::{self, Incident},
-    text::{Text, age, count, names},
-};
+use crate::text::{Text, age, count, names};
 
 /// The causes under which nodes report one duplicate address, the most specific first: from the node that owns the address,
 /// from nodes that see both hosts, and from nodes that see only one.
@@ -103,7 +101,7 @@ fn key(incident: &Incident) -> Key {
     let network = incident
         .figures
         .as_ref()
-        .and_then(|figures| figures.networks.kept.first());
+        .and_then(|figures| figures.networks.as_ref()?.kept.first());
     let (cause, subject) = match (&*incident.cause, network) {
         ("node-address-taken", _) => (Text::new(DISPUTED), &incident.subject),
         // The subject is a router's port, whose name contains the node's name.
@@ -121,7 +119,7 @@ impl Merger {
         }
     }
 
-    pub(crate) fn add(&mut self, node: &Text, answer: answers::Incidents) {
+    pub(crate) fn add(&mut self, node: &Text, answer: contract::Incidents) {
         if answer.left_out > 0 {
             self.left_out.insert(node.clone(), answer.left_out);
         }
@@ -152,10 +150,10 @@ impl Incidents {
                 what: incident.what,
                 effect: incident.effect,
                 advice: incident.advice,
-                runbook: incident.runbook.filter(|url| !url.is_empty()),
+                runbook: Some(incident.runbook).filter(|url| !url.is_empty()),
                 reported_by: node.clone(),
                 since_ms: incident.since_ms,
-                last_ms: are_over.then_some(incident.last_ms.unwrap_or(incident.since_ms)),
+                last_ms: are_over.then_some(incident.last_ms),
                 nodes: BTreeSet::from([node.clone()]),
             };
             self.insert(key, merged);

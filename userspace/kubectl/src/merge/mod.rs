@@ -4,6 +4,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod bundle;
+pub(crate) mod caveats;
 pub(crate) mod check;
 pub(crate) mod doctor;
 pub(crate) mod incidents;

@@ -3,50 +3,23 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    fmt,
     net::IpAddr,
 };
 
+use neighsteer_contract::{
+    Mac,
+    neighbors::{Neighbor, Role, Wanted},
+};
 use serde::Serialize;
 
 use super::{
     Coverage, Report, grouped,
     owners::{Owner, Owners},
 };
-use crate::{
-    answers::{Mac, Neighbor},
-    text::{Text, age, count, names},
-};
+use crate::text::{Text, age, count, names};
 
 /// How far in the future a frame's time may be. A later time comes from a wrong clock, and that frame is ignored.
 const MAX_SKEW_MS: i64 = 60_000;
-
-/// What the user is looking for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(untagged)]
-pub(crate) enum Wanted {
-    Address(IpAddr),
-    Mac(Mac),
-}
-
-impl Wanted {
-    pub(crate) fn is(self, neighbor: &Neighbor) -> bool {
-        let mut claims = neighbor.claims.iter();
-        match self {
-            Self::Address(address) => neighbor.address == address,
-            Self::Mac(mac) => neighbor.source == Some(mac) || claims.any(|claim| claim.mac == mac),
-        }
-    }
-}
-
-impl fmt::Display for Wanted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Address(address) => address.fmt(f),
-            Self::Mac(mac) => mac.fmt(f),
-        }
-    }
-}
 
 /// What identifies a neighbour across nodes: address, bridge and VLAN.
 type Place = (IpAddr, Text, u16);
@@ -196,7 +169,7 @@ impl Merged {
             mac,
             last_seen_ms: latest.map(|(_, claim)| claim.last_ms),
             last_seen_by: latest.map(|(node, _)| node.clone()),
-            is_next_hop: (views.values()).any(|view| view.role.as_deref() == Some("next-hop")),
+            is_next_hop: (views.values()).any(|view| view.role == Some(Role::NextHop)),
             belongs_to: owners.get(Wanted::Address(address)),
             mac_belongs_to: mac.map(owners_of).unwrap_or_default(),
             claimed_by: Vec::from_iter(claimants.map(|mac| Claimant {

@@ -6,11 +6,10 @@ use std::{
     net::IpAddr,
 };
 
+use neighsteer_contract::{Mac, neighbors::Wanted};
 use serde::{Deserialize, Serialize};
 
-use super::neighbors::Wanted;
 use crate::{
-    answers::Mac,
     api::objects::{EgressIp, Node, Service},
     text::Text,
 };

@@ -2,21 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_contract::pause::Pause;
 use serde::Serialize;
 
 use super::{Coverage, Report, grouped};
-use crate::{
-    answers::Pause,
-    text::{Text, count},
-};
+use crate::text::{Text, count};
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct PauseReport {
     pub(crate) nodes: BTreeMap<Text, Pause>,
-}
-
-const fn is_done(answer: &Pause) -> bool {
-    answer.settled && answer.static_bindings_left == 0 && answer.scan_limits_left == 0
 }
 
 fn describe(answer: &Pause) -> String {
@@ -26,7 +20,7 @@ fn describe(answer: &Pause) -> String {
         (false, true) => "resumed",
         (false, false) => "was not paused",
     };
-    if is_done(answer) {
+    if answer.is_done() {
         return state.to_owned();
     }
     if !answer.settled {
@@ -48,6 +42,6 @@ impl Report for PauseReport {
     }
 
     fn has_findings(&self) -> bool {
-        !self.nodes.values().all(is_done)
+        !self.nodes.values().all(Pause::is_done)
     }
 }

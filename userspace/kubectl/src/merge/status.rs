@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use neighsteer_contract::status::Status;
 use serde::Serialize;
 
 use super::{Coverage, Report, cell, grouped, section, table, without_agent};
-use crate::{
-    answers::{First, Problem, Status},
-    text::{Text, names},
-};
+use crate::text::{Text, names};
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct StatusReport {
@@ -33,24 +31,6 @@ pub(crate) struct NodeStatus {
     bridges: Vec<Text>,
     pod: Text,
     image: Text,
-}
-
-/// The problems in the text that `neighsteer status` of an older agent has printed with this exit code.
-pub(crate) fn problems_in_text(status: &Status, text: &str, exit_code: u8) -> First<Problem> {
-    let lines = text.lines();
-    let mut found = Vec::from_iter(lines.filter_map(|line| line.strip_prefix("problem: ")));
-    if found.is_empty() && exit_code != 0 {
-        found.push("`neighsteer status` fails on this node, and its text is not understood");
-    }
-    let problems = found.into_iter().map(|found| {
-        let mut effects = status.incidents.iter().map(|incident| &*incident.effect);
-        Problem {
-            found: Text::new(found),
-            advice: None,
-            is_incident: effects.any(|effect| !effect.is_empty() && found.contains(effect)),
-        }
-    });
-    problems.collect()
 }
 
 impl NodeStatus {

@@ -1,5 +1,6 @@
 //! Rules of merging that no single answer shows.
 
+use neighsteer_contract::neighbors::Wanted;
 use serde_json::{Value, from_value, json, to_value};
 
 use super::{Report as _, incidents, neighbors, owners::Owners};
@@ -71,7 +72,7 @@ fn another_mac_is_a_finding_only_if_a_gateway_router_has_it() {
         for (node, view) in [("a", other), ("b", view(new, 2))] {
             merger.add(&Text::new(node), vec![from_value(view).unwrap()]);
         }
-        let wanted = neighbors::Wanted::Address([10, 0, 0, 9].into());
+        let wanted = Wanted::Address([10, 0, 0, 9].into());
         let report = merger.finish(wanted, &Owners::default(), 2);
         assert_eq!(report.has_findings(), is_finding, "{seen}, {field}");
         let report = to_value(report).unwrap();
@@ -93,7 +94,7 @@ fn nodes_may_have_different_macs_of_routers_that_share_load() {
             });
             merger.add(&Text::new(node), vec![from_value(view).unwrap()]);
         }
-        let wanted = neighbors::Wanted::Address([10, 0, 0, 9].into());
+        let wanted = Wanted::Address([10, 0, 0, 9].into());
         let report = merger.finish(wanted, &Owners::default(), 2);
         assert_eq!(report.has_findings(), is_finding);
     }

@@ -2,24 +2,16 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use neighsteer_contract::why::{self as contract, Outcome, Why};
 use serde::Serialize;
 
 use super::{Coverage, Report, grouped, section};
 use crate::{
-    answers::{self, Why},
+    older_agents::is_passed_without_probe,
     text::{Text, count},
 };
 
-/// How a check came out, the best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-enum Outcome {
-    Note,
-    Ok,
-    Unknown,
-    Wrong,
-}
-
+/// A check as the plugin prints it: with an outcome also if the agent is too old to name one.
 #[derive(Debug, Serialize)]
 struct Step {
     part: Text,
@@ -28,16 +20,11 @@ struct Step {
     advice: Option<Text>,
 }
 
-impl From<answers::Step> for Step {
-    fn from(step: answers::Step) -> Self {
-        let outcome = match (step.outcome.as_deref(), step.is_right) {
-            (Some("note"), _) => Outcome::Note,
-            // Release a98ed01 passes this check without a probe, and its chart does not allow one.
-            (None, Some(true))
-                if *step.part == *"wire" && !step.found.contains(" answers from ") =>
-            {
-                Outcome::Unknown
-            }
+impl From<contract::Step> for Step {
+    fn from(step: contract::Step) -> Self {
+        let outcome = match (step.outcome, step.is_right) {
+            (Some(outcome), _) => outcome,
+            _ if is_passed_without_probe(&step) => Outcome::Unknown,
             (_, Some(true)) => Outcome::Ok,
             (_, Some(false)) => Outcome::Wrong,
             (_, None) => Outcome::Unknown,

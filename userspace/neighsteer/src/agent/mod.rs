@@ -16,10 +16,11 @@ pub mod process;
 pub mod state;
 pub mod steering;
 pub(crate) mod tasks;
+pub(crate) mod word;
 
 pub use config::{AgentConfig, Connection, MirrorTo, NodeConfig};
 pub use dpu::host_agent::interfaces as observed_interfaces;
-pub use driver::run;
+pub(crate) use driver::run_with;
 pub use errors::chain;
 pub use mode::{HostConfig, ModeError, NodeMode};
 

@@ -86,6 +86,17 @@ pub(crate) mod agent {
         process::lock, process::watchdog, steering::reconcile as converge,
     };
 
+    /// Runs the agent until `shutdown` completes. Flows, flags, rows and pins stay afterwards.
+    ///
+    /// # Errors
+    /// If the agent cannot start, or one of its background tasks ends.
+    pub async fn run(
+        config: crate::agent::AgentConfig,
+        shutdown: impl Future<Output = ()>,
+    ) -> anyhow::Result<()> {
+        crate::agent::run_with(config, crate::cli::commands::why::passive, shutdown).await
+    }
+
     /// The former place of this check.
     pub mod managed {
         pub use crate::agent::steering::reconcile::refuse_managed;

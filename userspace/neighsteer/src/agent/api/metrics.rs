@@ -13,6 +13,7 @@ use prometheus_client::{
 };
 
 use super::status::AgentStatus;
+use crate::agent::bindings::resolvers;
 
 /// The declaration of one metric.
 #[derive(Clone, Copy, Debug)]
@@ -167,22 +168,22 @@ const REDIRECTS_SKIPPED: Metric = counter(
     &["bridge"],
     "Announcements of another MAC that got no redirect: the address flaps, a limit is reached, or a MAC is not a host's",
 );
-pub(crate) const RESOLVER_LEASE: Metric = gauge(
+const RESOLVER_LEASE: Metric = gauge(
     "neighsteer_resolver_lease",
     &["bridge"],
     "1 while the agent renews the lease by which the followers' requests go to it alone",
 );
-pub(crate) const BROADCAST_PACKET_INS: Metric = gauge(
+const BROADCAST_PACKET_INS: Metric = gauge(
     "neighsteer_resolver_broadcast_packet_ins",
     &["bridge"],
     "1 while each broadcast ARP request from the uplink makes a packet-in, because no eBPF program reports changed MACs",
 );
-pub(crate) const RESOLVER_REQUESTS: Metric = counter(
+const RESOLVER_REQUESTS: Metric = counter(
     "neighsteer_resolver_requests",
     &["bridge", "outcome"],
     "Followers' ARP requests and NS: sent, merged with an equal one, answered by a fresh reply, repeated just after the reply, or bypassed for lack of the lease",
 );
-pub(crate) const RESOLVER_DROPS: Metric = counter(
+const RESOLVER_DROPS: Metric = counter(
     "neighsteer_resolver_drops",
     &["bridge", "kind"],
     "Requests, packet-ins, packet-outs and reports that a meter or a full queue of the resolver has dropped",
@@ -295,6 +296,38 @@ impl Samples {
             samples.add(MEMORY, [], memory);
         }
         samples
+    }
+
+    /// Adds the metrics of one bridge's resolver.
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
+    pub(crate) fn add_resolver(&mut self, bridge: &str, resolver: &resolvers::Status) {
+        let counters = resolver.counters;
+        self.add(RESOLVER_LEASE, [bridge], resolver.lease.into());
+        self.add(
+            BROADCAST_PACKET_INS,
+            [bridge],
+            resolver.broadcast_packet_ins.into(),
+        );
+        for (outcome, count) in [
+            ("sent", counters.sent),
+            ("merged", counters.merged),
+            ("answered", counters.answered),
+            ("repeated", counters.repeated),
+            ("bypassed", counters.bypassed),
+        ] {
+            self.add(RESOLVER_REQUESTS, [bridge, outcome], count as f64);
+        }
+        for (kind, count) in [
+            ("waiting-request", counters.displaced),
+            ("request-report", counters.unreported_requests),
+            ("mac-report", counters.unreported_claims),
+            ("packet-in", resolver.metered_packet_ins),
+            ("mac-change", resolver.lost_mac_changes),
+            ("packet-out", resolver.dropped_packet_outs),
+            ("row-event", resolver.dropped_row_events),
+        ] {
+            self.add(RESOLVER_DROPS, [bridge, kind], count as f64);
+        }
     }
 
     /// Adds `value` to a series, and creates the series if needed. `labels` are the label values,

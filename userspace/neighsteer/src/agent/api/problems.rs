@@ -1,9 +1,5 @@
 //! The problems in an agent's status, which `status` and `doctor` list.
 
-use std::fmt;
-
-use serde::Serialize;
-
 use crate::{
     agent::{
         api::status::AgentStatus, bindings::node_ips::NodeBindingsStatus, steering::BridgeSteering,
@@ -18,45 +14,7 @@ use crate::{
 pub(crate) const ADD_OWN_NODE: &str =
     "add this node's Node object to the source of --nodes, or set --node-name to its name";
 
-/// One problem, and what to do if that is known.
-#[derive(Debug, Serialize)]
-pub(crate) struct Problem {
-    pub(crate) found: String,
-    pub(crate) advice: Option<String>,
-    /// Whether it repeats an open incident.
-    is_incident: bool,
-}
-
-impl Problem {
-    fn new(found: impl Into<String>) -> Self {
-        Self {
-            found: found.into(),
-            advice: None,
-            is_incident: false,
-        }
-    }
-
-    /// A problem with the last error that the agent had there, if it had one.
-    fn caused(found: &str, error: Option<&String>) -> Self {
-        Self::new(error.map_or_else(|| found.to_owned(), |error| format!("{found}: {error}")))
-    }
-
-    fn with_advice(self, advice: impl Into<String>) -> Self {
-        Self {
-            advice: Some(advice.into()),
-            ..self
-        }
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.advice {
-            Some(advice) => write!(f, "{}; to do: {advice}", self.found),
-            None => f.write_str(&self.found),
-        }
-    }
-}
+type Problem = neighsteer_contract::status::Problem<String>;
 
 /// All problems that a status shows; none on a healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {

@@ -1,7 +1,6 @@
 //! The agent's control socket and its client: one JSON line in, one JSON line out.
 
 use std::{
-    collections::BTreeMap,
     fs, io,
     os::fd::AsFd as _,
     path::{Path, PathBuf},
@@ -82,18 +81,7 @@ pub(crate) struct PauseAnswer {
 }
 
 /// The answer to [`Command::Incidents`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct IncidentsAnswer {
-    pub(crate) open: Vec<Incident>,
-    /// The incidents that have ended, the latest first.
-    pub(crate) over: Vec<Incident>,
-    /// How many incidents are not tracked, because too many are open.
-    pub(crate) left_out: u64,
-    /// What cannot be found and why, by bridge.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) not_seen: BTreeMap<Arc<str>, String>,
-}
+pub(crate) type IncidentsAnswer = neighsteer_contract::incidents::Incidents<Arc<str>, Incident>;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

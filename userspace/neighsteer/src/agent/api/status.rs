@@ -7,12 +7,8 @@ use std::collections::BTreeMap;
 
 use neighsteer_ovn::lenient::or_default;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::{
-    retired,
-    word::{self, Word},
-};
+pub use crate::agent::ebpf::datapath_status::DatapathStatus;
 use crate::{
     agent::{
         bindings::{
@@ -25,8 +21,8 @@ use crate::{
         ebpf::drop_support::why_tc_cannot_drop,
         mode::NodeMode,
         steering::{BridgeSteering, Desired, Statuses},
+        word::{self, Word},
     },
-    datapath::Mode,
     ids::Mac,
     incidents::{Incident, Incidents},
     mirror,
@@ -157,39 +153,9 @@ impl AgentStatus {
         }
     }
 
-    /// The status as the agent sends it: JSON that also has the retired fields of earlier releases.
-    pub(crate) fn to_json(&self) -> serde_json::Result<Value> {
-        let mut json = serde_json::to_value(self)?;
-        retired::add_to_status(&mut json);
-        Ok(json)
-    }
-
     /// Whether the steering gate is on and the agent is not paused.
     pub(crate) const fn should_steer(&self) -> bool {
         self.steering_gate && !self.paused
-    }
-
-    /// Why `/readyz` fails; `None` if the node is ready.
-    pub(crate) fn not_ready(&self) -> Option<String> {
-        if let Some((name, _)) = self
-            .databases
-            .iter()
-            .find(|(_, database)| !database.connected)
-        {
-            return Some(format!("database {name} is disconnected"));
-        }
-        if let ([], [skipped, ..]) = (&*self.groups, &*self.skipped) {
-            return Some(format!("all bridges are left out; {skipped}"));
-        }
-        if let Some(waiting) = self
-            .steering
-            .iter()
-            .find(|steering| steering.waits_for_manager)
-        {
-            let reason = waiting.last_error.as_deref().unwrap_or_default();
-            return Some(format!("bridge {}: {reason}", waiting.bridge));
-        }
-        (!self.settled).then(|| "a bridge has not converged".to_owned())
     }
 }
 
@@ -328,54 +294,15 @@ impl GroupStatus {
     }
 }
 
-/// The state of the eBPF program on one interface.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DatapathStatus {
-    /// The interface's name.
-    pub interface: String,
-    /// The direction of the frames that the program counts.
-    #[serde(deserialize_with = "word::one")]
-    pub direction: Word,
-    /// How the program is attached; `None` if it is not.
-    #[serde(deserialize_with = "or_default")]
-    pub mode: Option<Mode>,
-    /// What the program does with frames that every receiver must discard: `off`, `count` or `drop`.
-    #[serde(deserialize_with = "word::one")]
-    pub validate: Word,
-    /// Why the program is not attached.
-    pub error: Option<String>,
-    /// Warnings from attaching the program, such as frames that its counters miss.
-    pub warnings: Vec<String>,
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::incidents::Cause;
 
     fn read(json: &Value) -> AgentStatus {
         AgentStatus::deserialize(json).unwrap()
-    }
-
-    #[test]
-    fn a_lost_database_or_a_bridge_that_has_not_converged_is_not_ready() {
-        let not_ready = |connected, settled| {
-            let databases = json!({ "OVN_Southbound": { "connected": connected } });
-            read(&json!({ "settled": settled, "databases": databases })).not_ready()
-        };
-        assert_eq!(not_ready(true, true), None);
-        assert!(not_ready(false, true).unwrap().contains("OVN_Southbound"));
-        assert!(not_ready(true, false).is_some());
-    }
-
-    #[test]
-    fn a_status_that_lacks_a_field_is_not_ready() {
-        assert!(read(&json!({ "converged": true })).not_ready().is_some());
-        let status = json!({ "settled": true, "databases": { "OVN_Southbound": { "up": true } } });
-        assert!(read(&status).not_ready().is_some());
     }
 
     #[test]
@@ -402,35 +329,5 @@ mod tests {
         let issue = &status.incidents[0].issue;
         assert_eq!(issue.cause, Cause::Unknown);
         assert_eq!(issue.what, "something is wrong");
-    }
-
-    #[test]
-    fn the_json_is_read_back_whole_and_has_the_fields_of_the_first_release() {
-        let status = AgentStatus {
-            groups: vec![GroupStatus::default()],
-            datapath: vec![DatapathStatus::default()],
-            steering: vec![BridgeSteering::default()],
-            mirror: [("br-ex".to_owned(), mirror::Status::default())].into(),
-            nodes: Some(NodeBindingsStatus::default()),
-            incidents: vec![Incident::default()],
-            ..AgentStatus::new(NodeMode::Dpu)
-        };
-        let json = status.to_json().unwrap();
-        assert_eq!(read(&json).to_json().unwrap(), json);
-        for path in ["/groups/0/no_mark", "/datapath/0/steering_mark"] {
-            assert_eq!(json.pointer(path), Some(&Value::Null), "{path}");
-        }
-        for path in [
-            "pinned",
-            "counters/writes/drift",
-            "counters/node_writes/fill",
-            "counters/skips/fresh",
-            "counters/bad_rows/no_port",
-            "counters/latency/sum",
-            "counters/transaction_rows/count",
-        ] {
-            let found = json["mirror"]["br-ex"].pointer(&format!("/{path}"));
-            assert_eq!(found, Some(&json!(0)), "{path}");
-        }
     }
 }

@@ -10,7 +10,8 @@ use super::representors::LinkChanges;
 use crate::{
     agent::{
         api::{
-            http,
+            answers::status_json,
+            http::{self, why::PassiveWhy},
             metrics::Samples,
             socket::{Command, Control},
             status::AgentStatus,
@@ -70,6 +71,7 @@ fn default_interface(routes: &str) -> Option<&str> {
 /// If the agent cannot start, or one of its tasks has ended.
 pub(crate) async fn run(
     config: AgentConfig,
+    why: PassiveWhy,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     tokio::pin!(shutdown);
@@ -77,7 +79,7 @@ pub(crate) async fn run(
         control = Control::start(&config.state_directory, None) => control?,
         () = &mut shutdown => return Ok(()),
     };
-    http::start(&config, &mut control);
+    http::start(&config, why, &mut control);
     let host = &config.connection.host;
     let first = interfaces(host)?;
     systemd::ready();
@@ -158,7 +160,7 @@ fn answer(
     let expected = interfaces(&config.connection.host).unwrap_or_default();
     let status = || AgentStatus::of_dpu_host(config, attachments.status(&expected));
     Ok(match command {
-        Command::Status => status().to_json()?,
+        Command::Status => status_json(&status())?,
         Command::Metrics => Samples::of_agent(&status()).text()?.into(),
         Command::Nodes => serde_json::json!({}),
         Command::NodeName => serde_json::json!({ "node": status().node }),

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::Driver;
 use crate::agent::{
     api::{
+        answers::{neighbor, status_json},
         metrics::Samples,
         named::named,
-        problems::problems,
         socket::{Command, IncidentsAnswer, PauseAnswer},
         status::{AgentStatus, Parts, node_name},
     },
@@ -26,12 +26,9 @@ impl Driver {
         Ok(match command {
             Command::NodeName => serde_json::json!({}),
             Command::Status => {
-                let status = self.status();
-                let problems = serde_json::to_value(problems(&status))?;
-                let mut status = status.to_json()?;
+                let mut status = status_json(&self.status())?;
                 // `AgentStatus` is released, and can get no field.
                 if let Some(fields) = status.as_object_mut() {
-                    fields.insert("problems".to_owned(), problems);
                     let resolvers = serde_json::to_value(self.resolvers.status())?;
                     fields.insert("resolver".to_owned(), resolvers);
                 }
@@ -52,15 +49,21 @@ impl Driver {
                     mirrors: self.mirrors.as_ref(),
                     nodes: self.nodes.as_ref(),
                 };
-                serde_json::to_value(self.neighbours.entries(known))?
+                let entries = self.neighbours.entries(known).into_iter();
+                let neighbors = entries
+                    .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record));
+                serde_json::to_value(Vec::from_iter(neighbors))?
             }
             Command::Incidents => {
                 let incidents = &self.neighbours.incidents;
+                let not_seen = self.neighbours.not_seen().into_iter();
                 serde_json::to_value(IncidentsAnswer {
                     open: incidents.open().cloned().collect(),
                     over: incidents.over().cloned().collect(),
                     left_out: incidents.left_out(),
-                    not_seen: self.neighbours.not_seen(),
+                    not_seen: not_seen
+                        .map(|(bridge, reason)| (bridge, reason.into()))
+                        .collect(),
                 })?
             }
             Command::Events(number) => serde_json::to_value(self.neighbours.events(number))?,
@@ -69,7 +72,7 @@ impl Driver {
                 let mut samples = Samples::of_agent(&self.status());
                 self.neighbours.sample(&mut samples);
                 for (bridge, resolver) in self.resolvers.status() {
-                    resolver.sample(&bridge, &mut samples);
+                    samples.add_resolver(&bridge, &resolver);
                 }
                 samples.text()?.into()
             }

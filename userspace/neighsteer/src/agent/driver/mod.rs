@@ -10,7 +10,7 @@ mod redirects;
 mod resolvers;
 mod start;
 
-pub use start::run;
+pub(crate) use start::run_with;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

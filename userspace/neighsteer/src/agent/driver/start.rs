@@ -11,7 +11,11 @@ use super::{
 };
 use crate::{
     agent::{
-        api::{http, socket::Control, status::DatabaseStatus},
+        api::{
+            http::{self, why::PassiveWhy},
+            socket::Control,
+            status::DatabaseStatus,
+        },
         bindings::{
             mirrors::Mirrors, node_ips::NodeBindings, redirects::Redirector, resolvers::Resolvers,
             scan_limits::Scans,
@@ -36,15 +40,19 @@ use crate::{
     sources,
 };
 
-/// Runs the agent until `shutdown` completes. Flows, flags, rows and pins stay afterwards.
+/// Runs the agent until `shutdown` completes. Flows, flags, rows and pins stay afterwards. `why` answers `/why`.
 ///
 /// # Errors
 /// If the agent cannot start, or one of its background tasks ends.
-pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
+pub(crate) async fn run_with(
+    config: AgentConfig,
+    why: PassiveWhy,
+    shutdown: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
     let node = &config.connection.host;
     node.mode.check(config.gates)?;
     if node.mode == NodeMode::DpuHost {
-        return host_agent::run(config, shutdown).await;
+        return host_agent::run(config, why, shutdown).await;
     }
     config.nodes.check()?;
     tokio::pin!(shutdown);
@@ -62,7 +70,7 @@ pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> any
         || config.gates.steering()
         || !state.static_ports().is_empty();
     let mut host = HostSide::of(node);
-    http::start(&config, &mut control);
+    http::start(&config, why, &mut control);
     systemd::ready();
     let switch = Switch::new(ovs_run_directory);
     let start = async {

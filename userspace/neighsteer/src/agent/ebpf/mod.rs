@@ -1,4 +1,5 @@
 //! Keeps the eBPF programs attached.
 
 pub mod attach;
+pub(crate) mod datapath_status;
 pub mod drop_support;

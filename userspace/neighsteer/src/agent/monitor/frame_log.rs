@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    agent::api::word::{self, Word},
+    agent::word::{self, Word},
     datapath::Event,
     redirect,
     time::{Millis, Now},

@@ -14,8 +14,6 @@ mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use serde::{Deserialize, Serialize};
-
 pub(crate) use self::switch::{SwitchStats, fdb_size};
 use self::{
     bridge::{Bridge, Rates},
@@ -81,25 +79,14 @@ pub(super) struct Update {
     pub have_drops_changed: bool,
 }
 
-/// A neighbour, as `neighsteer neighbors --output json` prints it.
-#[derive(Debug, Serialize, Deserialize)]
+/// All that the agent knows of a neighbour.
+#[derive(Debug)]
 pub(crate) struct Entry {
-    #[serde(flatten)]
     pub listed: Listed,
     /// How many routers count neither in `routers` nor in `others`, since their rows are not read.
-    #[serde(default)]
     pub routers_not_read: usize,
     /// The evidence about the neighbour, by kind.
-    #[serde(default)]
     pub record: Record,
-}
-
-impl std::ops::Deref for Entry {
-    type Target = Listed;
-
-    fn deref(&self) -> &Listed {
-        &self.listed
-    }
 }
 
 /// A result or database event that waits for the next update.

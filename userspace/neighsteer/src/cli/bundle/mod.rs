@@ -8,47 +8,18 @@ mod read;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    path::Path,
-    sync::{Arc, OnceLock},
-};
+use std::{io, path::Path, sync::OnceLock};
 
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use neighsteer_bundles::{FORMAT, Files, Input, MANIFEST, MAX_UNPACKED_BYTES};
-use serde::{
-    Deserialize, Serialize,
-    de::{DeserializeOwned, IgnoredAny},
-};
+use neighsteer_contract::manifest::Manifest;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::output::terminal::say;
 
 /// Room for the manifest and for the headers of the archive.
 const RESERVE_BYTES: u64 = 8 << 20;
-
-/// What a bundle says about itself.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Manifest {
-    format: u64,
-    pub(crate) node: String,
-    /// When the recording began, ms since the epoch.
-    pub(crate) at_ms: i64,
-    /// By program.
-    pub(crate) versions: BTreeMap<String, String>,
-    /// When each part was read, ms since the epoch.
-    parts: BTreeMap<String, i64>,
-    /// Why a part could not be read.
-    pub(crate) missing: BTreeMap<String, String>,
-    /// Router ports whose `MAC_Binding` rows did not fit.
-    pub(crate) bindings_left_out: BTreeSet<Arc<str>>,
-    /// The same for `Static_MAC_Binding`.
-    pub(crate) static_bindings_left_out: BTreeSet<Arc<str>>,
-    /// Why not all frames were traced.
-    pub(crate) traces_left_out: Option<String>,
-}
 
 /// The parts of a node, in memory.
 #[derive(Clone, Debug, Default)]

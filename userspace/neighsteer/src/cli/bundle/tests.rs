@@ -152,7 +152,7 @@ fn rows_read_back_without_the_values_that_may_be_secrets() {
             table: "Port".into(),
             uuid: Uuid::NIL,
             old: None,
-            new: Some(BTreeMap::from(columns).into()),
+            new: Some(std::collections::BTreeMap::from(columns).into()),
         }
     };
     let text = parts::encode_rows(&[change(ids(None))]).unwrap();

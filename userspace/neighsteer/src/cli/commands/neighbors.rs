@@ -1,16 +1,19 @@
 //! `neighsteer neighbors`: the hosts of the external network, and what the routers have learnt of them.
 
-use std::{collections::BTreeMap, net::IpAddr, pin::pin, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use clap::builder::TypedValueParser as _;
+use neighsteer_contract::neighbors::{Claim, Role, Wanted};
 use tokio::time::timeout;
 
 use super::datapath::age_ms;
 use crate::{
     agent::{
-        api::socket::{Command, request_as},
+        api::{
+            answers::Neighbor,
+            socket::{Command, request_as},
+        },
         clock::Clock,
-        monitor::Entry,
     },
     cli::{
         args::connection::StateArgs,
@@ -18,7 +21,6 @@ use crate::{
         output::{Finding, Output},
     },
     ids::Mac,
-    incidents::{Listed, ListedClaim, Role},
 };
 
 /// How often `--watch` polls the agent.
@@ -40,7 +42,7 @@ Examples:
   neighsteer neighbors --output json | jq '.[] | select(.is_disputed)'")]
 pub(crate) struct NeighborsArgs {
     /// Only this address, or the addresses of this MAC
-    #[arg(value_name = "ADDRESS|MAC", value_parser = clap::builder::StringValueParser::new().try_map(Wanted::parse))]
+    #[arg(value_name = "ADDRESS|MAC", value_parser = clap::builder::StringValueParser::new().try_map(parse_wanted))]
     only: Option<Wanted>,
     /// Only this bridge
     #[arg(long, value_name = "NAME")]
@@ -52,29 +54,10 @@ pub(crate) struct NeighborsArgs {
     state: StateArgs,
 }
 
-/// The address or MAC by which the list is filtered.
-#[derive(Clone, Copy, Debug)]
-enum Wanted {
-    Address(IpAddr),
-    Mac(Mac),
-}
-
-impl Wanted {
-    fn parse(text: String) -> Result<Self, &'static str> {
-        let address = text.parse().map(Self::Address);
-        let wanted = address.or_else(|_| text.parse().map(Self::Mac));
-        wanted.map_err(|_| "neither an IP address nor a MAC address")
-    }
-
-    fn is(self, neighbour: &Listed) -> bool {
-        match self {
-            Self::Address(address) => neighbour.address == address,
-            Self::Mac(mac) => {
-                neighbour.source == Some(mac)
-                    || neighbour.claims.iter().any(|claim| claim.mac == mac)
-            }
-        }
-    }
+fn parse_wanted(text: String) -> Result<Wanted, &'static str> {
+    let address = text.parse().map(Wanted::Address);
+    let wanted = address.or_else(|_| text.parse().map(Wanted::Mac));
+    wanted.map_err(|_| "neither an IP address nor a MAC address")
 }
 
 /// Prints what the agent knows.
@@ -112,8 +95,8 @@ pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow
     Ok(Finding::Clean)
 }
 
-async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Entry>>> {
-    let mut neighbours: Vec<Answer<Entry>> =
+async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Neighbor>>> {
+    let mut neighbours: Vec<Answer<Neighbor>> =
         request_as(&args.state.state_dir, Command::Neighbours).await?;
     neighbours.retain(|neighbour| {
         let bridge = args.bridge.as_deref();
@@ -162,7 +145,7 @@ struct Seen {
 
 impl Seen {
     /// A neighbour's key (bridge, VLAN and address), and its state.
-    fn of(neighbour: &Entry) -> ([String; 3], Self) {
+    fn of(neighbour: &Neighbor) -> ([String; 3], Self) {
         let last = neighbour.claims.first().map(|claim| claim.mac);
         // Routers that share load reply in turn, which is no move.
         let shared = Vec::from_iter(neighbour.record.shared_by.iter().map(Mac::to_string));
@@ -198,7 +181,7 @@ impl Seen {
 }
 
 /// The table rows of a neighbour: one for each MAC that claims the address, or a single one if only routers know it.
-fn rows(neighbour: &Entry, now_ms: i64) -> Vec<[String; 12]> {
+fn rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
     let role = neighbour.role.map(|role| role_name(role).to_owned());
     let disputed = neighbour.is_disputed.then(|| "disputed".to_owned());
     let shared = (!neighbour.record.shared_by.is_empty()).then(|| "shared".to_owned());
@@ -210,7 +193,7 @@ fn rows(neighbour: &Entry, now_ms: i64) -> Vec<[String; 12]> {
         .chain(shared)
         .chain(asked)
         .collect();
-    let row = |(position, claim): (usize, Option<&ListedClaim>)| {
+    let row = |(position, claim): (usize, Option<&Claim<Arc<str>>>)| {
         let once = |text| if position == 0 { text } else { String::new() };
         let port = claim.map_or("-", |claim| claim.port.as_deref().unwrap_or("this node"));
         [
@@ -228,7 +211,7 @@ fn rows(neighbour: &Entry, now_ms: i64) -> Vec<[String; 12]> {
             once(notes.join(", ")),
         ]
     };
-    match &*neighbour.claims {
+    match neighbour.claims.as_slice() {
         [] => vec![row((0, None))],
         claims => claims.iter().map(Some).enumerate().map(row).collect(),
     }
@@ -237,7 +220,8 @@ fn rows(neighbour: &Entry, now_ms: i64) -> Vec<[String; 12]> {
 pub(crate) const fn role_name(role: Role) -> &'static str {
     match role {
         Role::Node => "node",
-        role => role.name(),
+        Role::ThisNode => "this node",
+        Role::NextHop => "next hop",
     }
 }
 
@@ -247,7 +231,7 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 }
 
 /// How long ago the last frame of a claim came.
-pub(crate) fn last_seen(claim: Option<&ListedClaim>, now_ms: i64) -> String {
+pub(crate) fn last_seen(claim: Option<&Claim<Arc<str>>>, now_ms: i64) -> String {
     let last = claim.map(|claim| claim.last_ms);
     last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))
 }
@@ -264,7 +248,7 @@ mod tests {
             "claims": [claim("52:00:00:00:00:0a"), claim("52:00:00:00:00:0b")], "routers": 3, "others": 1,
             "source": "52:00:00:00:00:0a", "asked_by": ["network blue"],
         });
-        let neighbour: Entry = serde_json::from_value(neighbour).unwrap();
+        let neighbour: Neighbor = serde_json::from_value(neighbour).unwrap();
         let lines: Vec<String> = rows(&neighbour, 5_000)
             .iter()
             .map(|row| row.join("|"))
@@ -277,16 +261,16 @@ mod tests {
             ]
         );
         assert!(
-            Wanted::parse("52:00:00:00:00:0B".to_owned())
+            parse_wanted("52:00:00:00:00:0B".to_owned())
                 .unwrap()
                 .is(&neighbour)
         );
         assert!(
-            !Wanted::parse("172.18.0.8".to_owned())
+            !parse_wanted("172.18.0.8".to_owned())
                 .unwrap()
                 .is(&neighbour)
         );
-        assert!(Wanted::parse("blue".to_owned()).is_err());
+        assert!(parse_wanted("blue".to_owned()).is_err());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use neighsteer_contract::pause::Pause;
 use tokio::time::{Instant, sleep};
 
 use super::{plural::count, status::activity};
@@ -41,21 +41,11 @@ pub struct PauseArgs {
     state: StateArgs,
 }
 
-/// The output of `pause` and `resume`.
-#[derive(Debug, Serialize)]
+/// The node's state after the command.
+#[derive(Debug)]
 struct Report {
-    paused: bool,
-    /// Whether this command changed the pause state.
-    changed: bool,
-    /// Whether every bridge has converged.
-    settled: bool,
-    /// How many static bindings of node IPs remain although the agent is paused.
-    static_bindings_left: usize,
-    /// How many scan limits remain although the agent is paused.
-    scan_limits_left: usize,
-    /// Why the northbound database is disconnected, which keeps static bindings and scan limits from being deleted.
-    northbound_error: Option<String>,
-    #[serde(skip)]
+    pause: Pause<String>,
+    /// What the agent does now, to follow "the agent is".
     activity: &'static str,
 }
 
@@ -87,7 +77,9 @@ pub(crate) async fn run(
         }
         sleep(POLL).await;
     };
-    output.report(&report, |output| writeln!(output, "{}", report.describe()))?;
+    output.report(&report.pause, |output| {
+        writeln!(output, "{}", report.describe())
+    })?;
     Ok(Finding::if_any(!report.is_done()))
 }
 
@@ -97,7 +89,7 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         .as_ref()
         .filter(|nodes| answer.paused && !nodes.keep_rows);
     let northbound = status.databases.get(Database::Northbound.name());
-    Report {
+    let pause = Pause {
         paused: answer.paused,
         changed: answer.changed,
         settled: status.settled,
@@ -108,39 +100,44 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         } else {
             0
         },
-        activity: activity(status),
         northbound_error: northbound
             .filter(|database| !database.connected)
             .map(|database| {
                 let error = database.last_error.as_deref();
                 error.unwrap_or("it is not connected").to_owned()
             }),
-    }
+    };
+    let activity = activity(status);
+    Report { pause, activity }
 }
 
 impl Report {
     const fn is_done(&self) -> bool {
-        self.settled && self.static_bindings_left == 0 && self.scan_limits_left == 0
+        self.pause.is_done()
     }
 
     /// Whether the wait can end: the change is complete, or the rest needs the disconnected northbound database.
     const fn is_final(&self) -> bool {
-        self.is_done() || (self.settled && self.northbound_error.is_some())
+        self.is_done() || (self.pause.settled && self.pause.northbound_error.is_some())
     }
 
     fn describe(&self) -> String {
-        let state = if self.paused { "paused" } else { "resumed" };
+        let state = if self.pause.paused {
+            "paused"
+        } else {
+            "resumed"
+        };
         let left = [
-            (self.static_bindings_left, "static binding"),
-            (self.scan_limits_left, "scan limit"),
+            (self.pause.static_bindings_left, "static binding"),
+            (self.pause.scan_limits_left, "scan limit"),
         ];
         let left = left.into_iter().filter(|(number, _)| *number > 0);
         let left = Vec::from_iter(left.map(|(number, noun)| count(number, noun))).join(" and ");
-        if !self.settled {
+        if !self.pause.settled {
             return format!("{state}, but a bridge has not converged yet; see `neighsteer status`");
         }
         if !left.is_empty() {
-            return match &self.northbound_error {
+            return match &self.pause.northbound_error {
                 Some(error) => format!(
                     "{state}, but the agent cannot delete {left} until the northbound database is back: {error}"
                 ),
@@ -149,7 +146,7 @@ impl Report {
                 ),
             };
         }
-        match (self.paused, self.changed) {
+        match (self.pause.paused, self.pause.changed) {
             (true, true) => "paused: the agent steers no bridge and mirrors nothing".to_owned(),
             (true, false) => "the agent was paused already".to_owned(),
             (false, true) => format!("resumed: the agent is {}", self.activity),

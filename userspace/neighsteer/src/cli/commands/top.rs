@@ -22,6 +22,7 @@ use super::neighbors::{last_seen, or_dash, role_name};
 use crate::{
     agent::{
         api::{
+            answers::Neighbor,
             socket::{Command, request_as},
             status::AgentStatus,
         },
@@ -31,7 +32,7 @@ use crate::{
         args::connection::StateArgs,
         output::{Finding, Output},
     },
-    incidents::{Incident, Listed},
+    incidents::Incident,
     one_line::on_one_line,
 };
 
@@ -56,7 +57,7 @@ pub(crate) struct TopArgs {
 #[derive(Debug, Default)]
 struct View {
     status: AgentStatus,
-    neighbours: Vec<Listed>,
+    neighbours: Vec<Neighbor>,
     /// For each bridge, pairs of a time in ms and the ARP and NDP frames a second.
     rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
@@ -97,7 +98,7 @@ pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<F
     result
 }
 
-fn frames(neighbour: &Listed) -> u64 {
+fn frames(neighbour: &Neighbor) -> u64 {
     let claims = neighbour.claims.iter();
     claims
         .map(|claim| claim.asked + claim.answered + claim.announced)
@@ -128,7 +129,7 @@ impl View {
         self.status = request_as(directory, Command::Status).await?;
         self.rates = request_as(directory, Command::Rates).await?;
         self.neighbours = request_as(directory, Command::Neighbours).await?;
-        let order = |neighbour: &Listed| Reverse((neighbour.is_disputed, frames(neighbour)));
+        let order = |neighbour: &Neighbor| Reverse((neighbour.is_disputed, frames(neighbour)));
         self.neighbours.sort_by_key(order);
         self.now_ms = Clock::start().now().wall_ms;
         Ok(())
@@ -198,7 +199,7 @@ impl View {
         format!("neighsteer: {doing}{lag}; q ends")
     }
 
-    fn row(&self, neighbour: &Listed) -> [String; 6] {
+    fn row(&self, neighbour: &Neighbor) -> [String; 6] {
         let claim = neighbour.claims.first();
         let note = if neighbour.is_disputed {
             "disputed"

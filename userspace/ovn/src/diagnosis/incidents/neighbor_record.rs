@@ -1,42 +1,11 @@
 //! What is known of one neighbour, with each kind of evidence apart, as `neighbors` and `why` get it from the agent.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
+pub use neighsteer_contract::neighbors::Record;
 
 use super::{Inspection, Listed};
-use crate::{
-    diagnosis::evidence::{Answers, BindingIndex, Destinations, VlanAddress},
-    ids::Mac,
-};
-
-/// The evidence about a neighbour. An announcement shows that a host wants the address, and a reply that something
-/// answers for it; only an answer to a packet shows that traffic works.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Record {
-    /// When a host last sent a gratuitous ARP or unsolicited NA for the address, in ms since the epoch.
-    pub announced_ms: Option<i64>,
-    /// When a host last sent this node an ARP reply or NA for the address, in ms since the epoch.
-    pub replied_ms: Option<i64>,
-    /// When a TCP SYN or echo request to the address, or through it, last got an answer, in ms since the epoch.
-    pub answered_ms: Option<i64>,
-    /// The number of TCP SYNs and echo requests to the address since its last packet; 0 if a firewall may explain them.
-    pub unanswered_packets: u64,
-    /// The MACs that routers send to.
-    pub sent_to: BTreeSet<Mac>,
-    /// The MACs in the ARP replies and NAs.
-    pub replied_from: BTreeSet<Mac>,
-    /// The MACs that the answers to TCP SYNs and echo requests have come from.
-    pub answered_from: BTreeSet<Mac>,
-    /// The MACs that serve the address together; empty if there is only one.
-    pub shared_by: BTreeSet<Mac>,
-    /// The MACs with which a row is not known to be old; empty while the address is disputed.
-    pub current: BTreeSet<Mac>,
-    /// The MACs that reply to one request; empty unless the address is a duplicate.
-    pub duplicates: BTreeSet<Mac>,
-}
+use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, VlanAddress};
 
 impl Inspection<'_> {
     /// Like [`list`](Self::list), with each neighbour's record.

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_contract::incidents as contract;
 use serde::{Deserialize, Serialize};
 
 use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, silent_host};
@@ -49,33 +50,26 @@ impl Incident {
 }
 
 /// An [`Incident`] as it is serialized: flat, and with one field for the causes of both lists.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Json {
-    cause: AnyCause,
-    bridge: Option<Arc<str>>,
-    subject: String,
-    what: String,
-    effect: String,
-    advice: String,
-    figures: Option<Figures>,
-    since_ms: i64,
-    changed_ms: Option<i64>,
-    last_ms: i64,
-    is_over: bool,
-    runbook: String,
-}
+type Json = contract::Incident<String, Vec<String>>;
 
 impl From<Incident> for Json {
     fn from(incident: Incident) -> Self {
         Self {
-            cause: incident.cause(),
-            bridge: incident.issue.bridge,
+            cause: incident.cause().to_string(),
+            bridge: incident.issue.bridge.as_deref().map(str::to_owned),
             subject: incident.issue.subject,
             what: incident.issue.what,
             effect: incident.issue.effect,
             advice: incident.issue.advice,
-            figures: incident.figures,
+            figures: incident.figures.map(|figures| contract::Figures {
+                count: figures.count,
+                unit: figures.unit,
+                seconds: figures.seconds,
+                limit: figures.limit,
+                macs: figures.macs,
+                networks: Some(figures.networks).filter(|networks| !networks.is_empty()),
+                is_next_hop: figures.is_next_hop,
+            }),
             since_ms: incident.since_ms,
             changed_ms: incident.changed_ms,
             last_ms: incident.last_ms,
@@ -87,17 +81,27 @@ impl From<Incident> for Json {
 
 impl From<Json> for Incident {
     fn from(json: Json) -> Self {
-        let (cause, added) = json.cause.split();
+        let cause = AnyCause::deserialize(serde_json::Value::String(json.cause));
+        let (cause, added) = cause.unwrap_or_default().split();
         Self {
             issue: Diagnosis {
                 cause,
-                bridge: json.bridge,
+                bridge: json.bridge.map(Arc::from),
                 subject: json.subject,
                 what: json.what,
                 effect: json.effect,
                 advice: json.advice,
             },
-            figures: json.figures,
+            figures: json.figures.map(|figures| Figures {
+                count: figures.count,
+                unit: figures.unit,
+                seconds: figures.seconds,
+                limit: figures.limit,
+                macs: figures.macs,
+                networks: figures.networks.unwrap_or_default(),
+                is_next_hop: figures.is_next_hop,
+                cause: None,
+            }),
             since_ms: json.since_ms,
             changed_ms: json.changed_ms,
             last_ms: json.last_ms,

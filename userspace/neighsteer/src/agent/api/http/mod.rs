@@ -1,7 +1,8 @@
 //! The agent's read-only HTTP server: metrics, health probes, the status page and its JSON.
 
 pub(crate) mod probes;
-mod why;
+mod query;
+pub(crate) mod why;
 
 use std::{
     collections::VecDeque,
@@ -33,7 +34,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use self::why::Why;
+use self::{
+    query::parameter,
+    why::{PassiveWhy, Why},
+};
 use super::named::named;
 use super::{
     socket::{Caller, Command, Control},
@@ -89,20 +93,25 @@ type Answer = (StatusCode, &'static str, String);
 
 /// Starts a listener task for each of `--http` and `--metrics` that is set. A task retries until
 /// its port is free, and does not delay the agent's start.
-pub(crate) fn start(config: &AgentConfig, control: &mut Control) {
+pub(crate) fn start(config: &AgentConfig, why: PassiveWhy, control: &mut Control) {
     if let Some(address) = config.http {
         control.listen(|caller| {
             listen(
                 address,
                 Vec::new(),
-                Port::new(Audience::Machine, caller, config),
+                Port::new(Audience::Machine, caller, Why::new(config, why)),
             )
         });
     }
     if let Some(address) = config.metrics {
         let from = config.metrics_from.clone();
-        control
-            .listen(|caller| listen(address, from, Port::new(Audience::Network, caller, config)));
+        control.listen(|caller| {
+            listen(
+                address,
+                from,
+                Port::new(Audience::Network, caller, Why::new(config, why)),
+            )
+        });
     }
 }
 
@@ -166,13 +175,13 @@ struct Port {
 }
 
 impl Port {
-    fn new(audience: Audience, caller: Caller, config: &AgentConfig) -> Arc<Self> {
+    fn new(audience: Audience, caller: Caller, why: Why) -> Arc<Self> {
         Arc::new(Self {
             audience,
             caller,
             slots: Arc::new(Semaphore::new(MAX_ANSWERS)),
             neighbors_lock: Semaphore::new(1),
-            why: Why::new(config),
+            why,
         })
     }
 
@@ -322,11 +331,6 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
         }
         (_, value) => (StatusCode::OK, JSON, value.to_string()),
     }
-}
-
-fn parameter(query: Option<&str>, name: &str) -> Option<String> {
-    let mut pairs = form_urlencoded::parse(query?.as_bytes());
-    Some(pairs.find(|(key, _)| key == name)?.1.into_owned())
 }
 
 /// Whether a neighbour's JSON has `wanted` as its address, as the source's MAC, or as the MAC of a claim.

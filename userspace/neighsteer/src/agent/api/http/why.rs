@@ -1,6 +1,6 @@
 //! `/why`: what `neighsteer why --passive` prints, for a user who may not run commands on the node.
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc, thread, time::Duration};
+use std::{net::IpAddr, path::PathBuf, pin::Pin, sync::Arc, thread, time::Duration};
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -9,46 +9,60 @@ use tokio::{
     time::timeout,
 };
 
-use super::parameter;
-use crate::{
-    agent::{AgentConfig, Connection},
-    cli::{client::source::Source, commands::why::passive},
-};
+use super::query::parameter;
+use crate::agent::{AgentConfig, Connection};
 
 /// How long one answer may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Answers one request at a time: each reads the databases and traces frames.
+/// What a request for `/why` wants checked, and where the node's databases and the agent's socket are.
+pub(crate) struct WhyRequest {
+    pub(crate) connection: Connection,
+    pub(crate) state_dir: PathBuf,
+    /// The network, router or pod that sends.
+    pub(crate) from: String,
+    pub(crate) address: IpAddr,
+}
+
+/// Makes the JSON of `neighsteer why --passive`. The checks belong to the command line, which passes this function in.
+pub(crate) type PassiveWhy = fn(WhyRequest) -> Pin<Box<dyn Future<Output = anyhow::Result<Value>>>>;
+
+/// Serves `/why`, one request at a time: each reads the databases and traces frames.
 pub(super) struct Why {
     connection: Connection,
     state_dir: PathBuf,
+    passive: PassiveWhy,
     turn: Arc<Semaphore>,
 }
 
 impl Why {
-    pub(super) fn new(config: &AgentConfig) -> Self {
+    pub(super) fn new(config: &AgentConfig, passive: PassiveWhy) -> Self {
         Self {
             connection: config.connection.clone(),
             state_dir: config.state_directory.clone(),
+            passive,
             turn: Arc::new(Semaphore::new(1)),
         }
     }
 
-    /// The JSON. It is made on a thread of its own, so that steering never waits for it.
+    /// The JSON for a request's query string. The checks run on a thread of their own, so that steering never waits for them.
     pub(super) async fn answer(&self, query: Option<&str>) -> anyhow::Result<Value> {
         let usage = "try /why?from=NETWORK&address=IP";
         let from = parameter(query, "from").context(usage)?;
         let address = parameter(query, "address").and_then(|text| text.parse::<IpAddr>().ok());
         let address = address.context(usage)?;
         let turn = Arc::clone(&self.turn).acquire_owned().await?;
-        let source = Source::Live {
-            connection: Box::new(self.connection.clone()),
+        let request = WhyRequest {
+            connection: self.connection.clone(),
             state_dir: self.state_dir.clone(),
+            from,
+            address,
         };
+        let passive = self.passive;
         let examine = move || -> anyhow::Result<Value> {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = runtime.enable_all().build()?;
-            let report = async { timeout(TIMEOUT, passive(&source, from, address)).await };
+            let report = async { timeout(TIMEOUT, passive(request)).await };
             runtime.block_on(report).context("no result in time")?
         };
         let (sender, report) = oneshot::channel();

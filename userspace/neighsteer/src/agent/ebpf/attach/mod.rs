@@ -22,7 +22,7 @@ use tokio::{
 pub(crate) use self::reporting::Reporting;
 use self::survey::Survey;
 use crate::{
-    agent::{api::status::DatapathStatus, config::AgentConfig, errors::chain},
+    agent::{config::AgentConfig, ebpf::datapath_status::DatapathStatus, errors::chain},
     datapath::{
         AttachOptions, Attached, DatapathError, Direction, Hook, MacChangeMaps,
         attach::attach_member,

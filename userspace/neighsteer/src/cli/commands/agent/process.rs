@@ -25,6 +25,7 @@ use crate::{
     agent::{self, AgentConfig, process::watchdog},
     cli::{
         args::{agent::AgentSettings, parse::parse},
+        commands::why,
         output::log,
         signals,
     },
@@ -70,7 +71,7 @@ pub(super) async fn run(
     let stands_by = Cell::new(false);
     let running = async {
         if !waits_for_lock {
-            return agent::run(config, stop).await;
+            return agent::run_with(config, why::passive, stop).await;
         }
         let (handover, mut stop) = (Handover::new(&config), pin!(stop));
         tokio::select! {
@@ -83,7 +84,7 @@ pub(super) async fn run(
                 () = handover.requested() => stands_by.set(true),
             }
         };
-        agent::run(config, stop).await
+        agent::run_with(config, why::passive, stop).await
     };
     watchdog::task("running the main loop", running).await?;
     if restarts.get() || stands_by.get() {

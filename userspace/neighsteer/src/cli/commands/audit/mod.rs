@@ -5,12 +5,12 @@ mod tests;
 
 use std::{io, sync::Arc, time::Duration};
 
-use serde::Serialize;
+use neighsteer_contract::audit::Audit;
 use tokio::time::sleep;
 
 use crate::{
     agent::{
-        api::{socket::Command, status::AgentStatus},
+        api::{answers::bridge_audit, socket::Command, status::AgentStatus},
         monitor::resubmits::measure,
     },
     audit::{self, BridgeAudit, RESUBMIT_LIMIT},
@@ -50,13 +50,11 @@ pub struct AuditArgs {
 }
 
 /// The audit of a bridge, as it is printed.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 struct Report {
-    #[serde(flatten)]
     audit: BridgeAudit,
     /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the resolver. A missing lease
     /// is no finding: the bridge is still what the design wants.
-    #[serde(skip_serializing_if = "Option::is_none")]
     resolver_lease: Option<bool>,
 }
 
@@ -70,6 +68,10 @@ impl From<BridgeAudit> for Report {
 }
 
 impl Report {
+    fn json(&self) -> Audit<String, &audit::Finding> {
+        bridge_audit(&self.audit, self.resolver_lease)
+    }
+
     fn lacks_lease(&self) -> bool {
         self.resolver_lease == Some(false)
     }
@@ -78,15 +80,6 @@ impl Report {
     fn faults(&self) -> (&[audit::Finding], bool) {
         (&self.audit.findings, self.lacks_lease())
     }
-}
-
-/// One bridge's audit, as JSON prints it.
-#[derive(Serialize)]
-struct Described<'a> {
-    #[serde(flatten)]
-    report: &'a Report,
-    /// The sentence of each finding.
-    descriptions: Vec<String>,
 }
 
 /// Audits the bridges; [`Finding::Found`] if one differs from the design.
@@ -115,11 +108,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         let status = source.agent::<AgentStatus>(Command::Status).await;
         status.is_ok_and(|status| !status.steering_gate)
     };
-    let described = audits.iter().map(|report| Described {
-        report,
-        descriptions: Vec::from_iter(report.audit.findings.iter().map(ToString::to_string)),
-    });
-    output.report(&Vec::from_iter(described), |output| {
+    output.report(&Vec::from_iter(audits.iter().map(Report::json)), |output| {
         print(&audits, output)?;
         if !is_expected {
             return Ok(());

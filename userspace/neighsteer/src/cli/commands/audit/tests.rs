@@ -65,7 +65,9 @@ fn findings_and_lookups_are_shown_bridge_by_bridge() {
 
 #[test]
 fn json_tells_findings_apart_by_name() {
-    insta::assert_snapshot!(serde_json::to_string_pretty(&audits()).unwrap());
+    let audits = audits();
+    let json = Vec::from_iter(audits.iter().map(Report::json));
+    insta::assert_snapshot!(serde_json::to_string_pretty(&json).unwrap());
 }
 
 #[test]

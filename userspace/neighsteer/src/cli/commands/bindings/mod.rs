@@ -26,10 +26,7 @@ use tokio::time::sleep;
 use self::{not_mirrored::NotMirrored, report::Difference};
 use super::audit::chosen;
 use crate::{
-    agent::{
-        api::{socket::Command, status::AgentStatus},
-        monitor::Entry,
-    },
+    agent::api::{answers::Neighbor, socket::Command, status::AgentStatus},
     cli::{
         client::source::Source,
         output::{Finding, Output},
@@ -119,7 +116,7 @@ async fn shared_rows(
     if reports.iter().all(|report| report.total.wrong == 0) {
         return shared;
     }
-    let entries = source.agent::<Vec<Entry>>(Command::Neighbours).await;
+    let entries = source.agent::<Vec<Neighbor>>(Command::Neighbours).await;
     let entries = entries.unwrap_or_default();
     for report in reports {
         let mut current = BTreeSet::new();

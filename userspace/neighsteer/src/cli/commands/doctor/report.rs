@@ -1,44 +1,13 @@
 //! The output of `doctor`: one line for each check.
 
-use std::{
-    fmt::{self, Display},
-    io,
-};
+use std::{fmt::Display, io};
 
+pub(super) use neighsteer_contract::doctor::Verdict;
 use serde::Serialize;
 
 use crate::cli::output::Output;
 
-/// The severity of a check's result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Verdict {
-    /// The check has passed.
-    Ok,
-    /// The agent works with restrictions.
-    Warning,
-    /// The agent does not work.
-    Error,
-}
-
-impl Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Ok => "ok",
-            Self::Warning => "warning",
-            Self::Error => "error",
-        })
-    }
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub(super) struct Check {
-    pub(super) check: String,
-    pub(super) verdict: Verdict,
-    pub(super) found: String,
-    /// What the user should do; `None` if the check has passed.
-    pub(super) advice: Option<String>,
-}
+type Check = neighsteer_contract::doctor::Check<String>;
 
 /// The results of all checks of `doctor`, in the order in which they ran.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -108,14 +77,8 @@ impl Report {
 
     pub(super) fn print(&self, output: &mut Output<'_>) -> io::Result<()> {
         output.report(self, |output| {
-            for line in &self.checks {
-                let advice = line
-                    .advice
-                    .iter()
-                    .map(|advice| format!("; to do: {advice}"));
-                let advice: String = advice.collect();
-                let (verdict, check, found) = (line.verdict, &line.check, &line.found);
-                writeln!(output, "{verdict:<8}{check}: {found}{advice}")?;
+            for check in &self.checks {
+                writeln!(output, "{:<8}{check}", check.verdict)?;
             }
             Ok(())
         })

@@ -258,13 +258,12 @@ impl<'a> Examiner<'a> {
         };
         if self.args.passive {
             let reason = "--passive is given".to_owned();
-            return self
-                .not_probed(
-                    (neighbor, bound),
-                    reason,
-                    "run this command without --passive",
-                )
-                .await;
+            let advice = if self.args.is_by_http {
+                "a probe needs the right to create pods/exec in the agent's namespace: have a user with that right run `kubectl neighsteer why` without --passive"
+            } else {
+                "run this command without --passive"
+            };
+            return self.not_probed((neighbor, bound), reason, advice).await;
         }
         // An access port drops tagged frames, and adds the tag itself.
         let access_vlan = live::access_vlan(connection, self.model, bridge).await?;

@@ -12,14 +12,19 @@ mod trace;
 use std::{
     io,
     net::{IpAddr, Ipv4Addr},
+    pin::Pin,
     sync::Arc,
 };
 
 use anyhow::{bail, ensure};
-use serde::Serialize;
+use neighsteer_contract::why::Why;
 
 use self::{examiner::Examiner, question::Question};
 use crate::{
+    agent::api::{
+        answers::{why_outcome, why_step},
+        http::why::WhyRequest,
+    },
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, Source},
@@ -57,7 +62,6 @@ pub(crate) struct WhyArgs {
 }
 
 /// The result of `why`, as it is printed.
-#[derive(Serialize)]
 struct Report {
     /// The network's name in Kubernetes.
     network: String,
@@ -74,7 +78,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
     let source = Source::open(&args.bundle, (&args.connection, &args.state), limit)?;
     let (report, neighbors) = examine(&args.question, &source).await?;
-    output.report(&report, |output| report.print(&neighbors, output))?;
+    output.report(&report.json(), |output| report.print(&neighbors, output))?;
     // With `--passive` the wire is unknown by choice, which is no error.
     let is_passive = args.question.passive || source.bundle().is_some();
     let is_declined = |step: &Check| is_passive && step.part == Part::Wire;
@@ -89,18 +93,24 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     }
 }
 
-/// Runs `why --passive`, and returns the report as JSON. No frame is sent.
-pub(crate) async fn passive(
-    source: &Source,
-    from: String,
-    address: IpAddr,
-) -> anyhow::Result<serde_json::Value> {
-    let question = Question {
-        from,
-        address,
-        passive: true,
+/// The JSON that `/why` answers. No frame is sent.
+pub(crate) fn passive(
+    request: WhyRequest,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<serde_json::Value>>>> {
+    let source = Source::Live {
+        connection: Box::new(request.connection),
+        state_dir: request.state_dir,
     };
-    Ok(serde_json::to_value(examine(&question, source).await?.0)?)
+    let question = Question {
+        from: request.from,
+        address: request.address,
+        passive: true,
+        is_by_http: true,
+    };
+    Box::pin(async move {
+        let (report, _) = examine(&question, &source).await?;
+        Ok(serde_json::to_value(report.json())?)
+    })
 }
 
 /// Runs all checks. Returns the report, and the neighbors on the path.
@@ -180,6 +190,16 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
 }
 
 impl Report {
+    fn json(&self) -> Why<String> {
+        Why {
+            network: Some(self.network.clone()),
+            router: self.router.to_string(),
+            address: self.address,
+            verdict: Some(why_outcome(self.verdict)),
+            steps: self.steps.iter().map(why_step).collect(),
+        }
+    }
+
     fn print(&self, neighbors: &[IpAddr], output: &mut Output<'_>) -> io::Result<()> {
         let Self {
             network, address, ..

@@ -13,4 +13,7 @@ pub(super) struct Question {
     /// Send nothing: use what the running agent has seen
     #[arg(long)]
     pub(super) passive: bool,
+    /// Whether the question came by `/why`, where the user cannot choose to probe.
+    #[arg(skip)]
+    pub(super) is_by_http: bool,
 }

@@ -13,9 +13,12 @@ use super::{
 };
 use crate::{
     agent::{
-        api::socket::{Command, IncidentsAnswer},
+        api::{
+            answers::Neighbor,
+            socket::{Command, IncidentsAnswer},
+        },
         model::Model,
-        monitor::{Entry, resubmits::flow},
+        monitor::resubmits::flow,
     },
     cli::bundle::{Bundle, parts},
     gateway::{Gateway, Northbound},
@@ -95,7 +98,7 @@ pub(crate) async fn frames(
 
 struct Node {
     northbound: Northbound,
-    listed: Vec<Entry>,
+    listed: Vec<Neighbor>,
 }
 
 impl Node {

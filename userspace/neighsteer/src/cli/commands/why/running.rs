@@ -3,12 +3,10 @@
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use crate::{
-    agent::{
-        api::{
-            socket::{Command, IncidentsAnswer},
-            status::AgentStatus,
-        },
-        monitor::Entry,
+    agent::api::{
+        answers::Neighbor,
+        socket::{Command, IncidentsAnswer},
+        status::AgentStatus,
     },
     cli::client::source::Source,
     ids::Mac,
@@ -86,19 +84,19 @@ pub(super) async fn last_seen(
     if let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) {
         return Some(redirect.to);
     }
-    let listed = source.agent::<Vec<Entry>>(Command::Neighbours).await;
+    let listed = source.agent::<Vec<Neighbor>>(Command::Neighbours).await;
     last_mac(&listed.ok()?, group, neighbor, bound)
 }
 
 /// Like [`last_seen`], from a neighbor list that was already fetched.
 pub(super) fn last_mac(
-    listed: &[Entry],
+    listed: &[Neighbor],
     group: &BridgeGroup,
     neighbor: IpAddr,
     bound: Option<Mac>,
 ) -> Option<Mac> {
     let vlan = group.gateway_vlan.unwrap_or_default();
-    let is_its = |entry: &&Entry| {
+    let is_its = |entry: &&Neighbor| {
         entry.bridge == group.bridge && entry.vlan == vlan && entry.address == neighbor
     };
     let entry = listed.iter().find(is_its)?;
@@ -150,7 +148,7 @@ pub(super) async fn incidents(
     };
     let report = source.agent::<IncidentsAnswer>(Command::Incidents).await;
     let mut report = report.unwrap_or_default();
-    let here = report.open.into_iter().filter(|incident| {
+    let here = report.open.0.into_iter().filter(|incident| {
         let bridge = incident.issue.bridge.as_ref();
         bridge.is_none_or(|bridge| *bridge == group.bridge)
     });
@@ -158,7 +156,7 @@ pub(super) async fn incidents(
     checks.sort_by_key(|check| Reverse(check.outcome));
     checks.truncate(MAX_INCIDENTS);
     let not_seen = report.not_seen.remove(&group.bridge);
-    checks.extend(not_seen.map(|reason| Part::Incident.note(reason)));
+    checks.extend(not_seen.map(|reason| Part::Incident.note(reason.to_string())));
     checks
 }
 

@@ -5,60 +5,29 @@ mod rows;
 
 use std::{collections::BTreeSet, io, net::IpAddr, sync::Arc};
 
+use neighsteer_contract::dry_run as contract;
 use serde::Serialize;
 
 pub(super) use self::rows::Detail;
 use self::{nodes::PlannedNodes, rows::Rows};
 use crate::{
     agent::{
-        self, AgentConfig, NodeMode, clock::Clock, model::Model, state::StateFile,
-        steering::reconcile::Bridge,
+        self, AgentConfig, NodeMode, api::answers::mirror_mode, clock::Clock, model::Model,
+        state::StateFile, steering::reconcile::Bridge,
     },
     cli::{
         client::live,
         output::{Finding, Output},
     },
-    mirror::{
-        BindingRow, GroupMembers, Mirror, MirrorTo, Mode, ModeStatus, RowOperation, RowWrite,
-        Settings, Status,
-    },
+    mirror::{BindingRow, GroupMembers, Mirror, Mode, RowOperation, RowWrite, Settings, Status},
     openflow::{Action, Flow, Switch},
     statics::northd_version,
     time::Now,
     topology::Skipped,
 };
 
-/// The output of `agent --dry-run`: everything that the agent would write.
-#[derive(Debug, Default, Serialize)]
-struct DryRun {
-    paused: bool,
-    /// The interfaces that would get the eBPF program.
-    attach: Vec<String>,
-    bridges: Vec<BridgeChanges>,
-    bindings: Rows<BindingChange>,
-    /// The changes to static bindings of node IPs; `None` without a source of nodes and without static rows of ours.
-    nodes: Option<PlannedNodes>,
-    /// The bridges, routers and ports that were left out of the topology.
-    left_out: Vec<Skipped>,
-}
-
-#[derive(Debug, Serialize)]
-struct BridgeChanges {
-    bridge: Arc<str>,
-    standing_down: bool,
-    waits_for_manager: bool,
-    delete_flows: Vec<String>,
-    add_flows: Vec<String>,
-    foreign_flows: Vec<String>,
-    add_meters: Vec<u32>,
-    delete_meters: Vec<u32>,
-    no_flood: Vec<String>,
-    static_fdb: Vec<String>,
-    /// How many neighbours are not mirrored because there are too many (`--mirror-neighbours`).
-    neighbours_left_out: usize,
-    /// Which followers get rows, and why; `None` if nothing is mirrored.
-    mirror: Option<ModeStatus>,
-}
+type DryRun = contract::DryRun<BridgeChanges, Rows<BindingChange>, PlannedNodes, Vec<Skipped>>;
+type BridgeChanges = contract::BridgeChanges<Arc<str>, Vec<String>>;
 
 #[derive(Debug, Serialize)]
 struct BindingChange {
@@ -87,7 +56,7 @@ pub(super) async fn dry_run(
     };
     report.bindings.detail = detail;
     if let Some(nodes) = &mut report.nodes {
-        nodes.static_rows.detail = detail;
+        nodes.changes.static_rows.detail = detail;
     }
     output.report(&report, |output| print(&report, output))?;
     Ok(Finding::Clean)
@@ -207,7 +176,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         let mut bridges = report.bridges.iter_mut();
         if let Some(bridge) = bridges.find(|bridge| bridge.bridge == group.bridge) {
             bridge.neighbours_left_out = status.left_out;
-            bridge.mirror = status.mode;
+            bridge.mirror = status.mode.as_ref().map(mirror_mode);
         }
         let changes = writes.into_iter().map(|write| BindingChange {
             bridge: Arc::clone(&group.bridge),
@@ -290,7 +259,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         writeln!(output, "the agent is paused until `neighsteer resume`")?;
     }
     output.lines("attach the eBPF program to ", &report.attach)?;
-    for bridge in &report.bridges {
+    for bridge in report.bridges.iter() {
         let name = &bridge.bridge;
         if bridge.standing_down {
             writeln!(output, "{name}: stand down, another program steers")?;
@@ -314,11 +283,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             output.lines(&format!("{name}: {verb}"), changes)?;
         }
         if let Some(mode) = &bridge.mirror {
-            let in_use = if mode.in_use == MirrorTo::Asked {
-                "asked"
-            } else {
-                "all"
-            };
+            let in_use = &mode.in_use;
             writeln!(output, "{name}: mirror mode {in_use}: {}", mode.why)?;
             output.lines(&format!("{name}: "), &mode.warning)?;
         }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use anyhow::Context as _;
+use neighsteer_contract::{First, dry_run::NodeChanges};
 use serde::Serialize;
 
 use super::rows::Rows;
@@ -41,8 +42,8 @@ pub(super) struct PlannedNodes {
     standing: Standing,
     /// One sentence on what the agent would do with static bindings.
     summary: String,
-    warnings: Vec<String>,
-    pub(super) static_rows: Rows<RowOperation>,
+    #[serde(flatten)]
+    pub(super) changes: NodeChanges<String, Rows<RowOperation>>,
     #[serde(skip)]
     wanted: Option<WantedBindings>,
 }
@@ -88,8 +89,10 @@ pub(super) async fn plan(
         },
         why: "--nodes is not given".to_owned(),
         summary: "static bindings of node IPs are deleted: --nodes is not given".to_owned(),
-        warnings: Vec::new(),
-        static_rows: Rows::default(),
+        changes: NodeChanges {
+            warnings: First::default(),
+            static_rows: Rows::default(),
+        },
         wanted: None,
     };
     let mut mode = Mode::Withdraw;
@@ -120,7 +123,7 @@ pub(super) async fn plan(
         } else {
             "node IPs: no bindings, since steering is off or paused".to_owned()
         };
-        planned.warnings = wanted.warnings.iter().map(ToString::to_string).collect();
+        planned.changes.warnings.kept = wanted.warnings.iter().map(ToString::to_string).collect();
         planned.wanted = Some(wanted);
     } else if ports.is_empty() {
         return Ok(None);
@@ -129,10 +132,12 @@ pub(super) async fn plan(
         planned.summary = "node IPs: static bindings stay as they are (--keep-rows)".to_owned();
     }
     let wanted = planned.wanted.as_ref();
-    planned.static_rows.all = recompute(&survey.rows, &targets, wanted, mode, masquerade);
+    planned.changes.static_rows.all = recompute(&survey.rows, &targets, wanted, mode, masquerade);
     let in_the_way = in_the_way(&survey.rows, &targets, wanted, mode);
     planned
+        .changes
         .warnings
+        .kept
         .extend(in_the_way.iter().map(ToString::to_string));
     Ok(Some(planned))
 }
@@ -147,10 +152,12 @@ impl PlannedNodes {
     /// The lines of the text output.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let warnings = self
+            .changes
             .warnings
+            .kept
             .iter()
             .map(|warning| format!("nodes: {warning}"));
-        let rows = self.static_rows.listed().iter().filter_map(|row| {
+        let rows = self.changes.static_rows.listed().iter().filter_map(|row| {
             let (verb, mac) = match (row.write, row.reason) {
                 // The line is printed for the insert that replaces this row.
                 (write, reason) if write.makes_room(reason) => return None,
@@ -167,7 +174,7 @@ impl PlannedNodes {
             ))
         });
         let summary = format!("known nodes: {}; {}", self.nodes, self.summary);
-        let count = self.static_rows.count("Static_MAC_Binding row");
+        let count = self.changes.static_rows.count("Static_MAC_Binding row");
         [summary]
             .into_iter()
             .chain(warnings)

@@ -1,6 +1,10 @@
 //! Lists in an agent's JSON, read with bounded memory.
 
-use std::{fmt, marker::PhantomData, ops::Deref};
+use std::{
+    fmt,
+    marker::PhantomData,
+    ops::{Deref, DerefMut},
+};
 
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -12,10 +16,10 @@ const FIRST_ENTRIES: usize = 50;
 /// The most entries of a list. An agent has at most 200 open incidents.
 const MAX_ENTRIES: usize = 1_000;
 
-/// A list of limited length: an entry may take far more memory than its JSON.
+/// A list that cannot be read if it has more than 1,000 entries: an entry may take far more memory than its JSON.
 #[derive(Clone, Debug, Serialize)]
 #[serde(transparent)]
-pub(crate) struct List<T>(pub(crate) Vec<T>);
+pub struct List<T>(pub Vec<T>);
 
 impl<T> Default for List<T> {
     fn default() -> Self {
@@ -24,10 +28,22 @@ impl<T> Default for List<T> {
 }
 
 impl<T> Deref for List<T> {
-    type Target = [T];
+    type Target = Vec<T>;
 
-    fn deref(&self) -> &[T] {
+    fn deref(&self) -> &Vec<T> {
         &self.0
+    }
+}
+
+impl<T> DerefMut for List<T> {
+    fn deref_mut(&mut self) -> &mut Vec<T> {
+        &mut self.0
+    }
+}
+
+impl<T> FromIterator<T> for List<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
+        Self(Vec::from_iter(items))
     }
 }
 
@@ -59,11 +75,24 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
     }
 }
 
-/// The start of a list of any length.
-#[derive(Debug)]
-pub(crate) struct First<T> {
-    pub(crate) kept: Vec<T>,
-    pub(crate) left_out: usize,
+/// A list of any length, of which a reader keeps the first 50 entries.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub struct First<T> {
+    pub kept: Vec<T>,
+    /// How many further entries the list had.
+    #[serde(skip)]
+    pub left_out: usize,
+}
+
+impl<T> First<T> {
+    /// A list that keeps all of `items`, for writing.
+    pub fn whole(items: impl IntoIterator<Item = T>) -> Self {
+        Self {
+            kept: Vec::from_iter(items),
+            left_out: 0,
+        }
+    }
 }
 
 impl<T> Default for First<T> {
@@ -102,9 +131,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for First<T> {
     }
 }
 
-/// The length of a list, or the number that stands for one.
+/// The length of a list. `--dry-run=counts` prints that number in place of the list.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Count(pub(crate) usize);
+pub struct Count(pub usize);
 
 impl<'de> Deserialize<'de> for Count {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -132,5 +161,17 @@ impl<'de> Deserialize<'de> for Count {
         }
 
         deserializer.deserialize_any(Visitor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_is_written_whole_and_a_reader_keeps_its_start() {
+        let json = serde_json::to_string(&First::whole(0..70)).unwrap();
+        let read: First<u8> = serde_json::from_str(&json).unwrap();
+        assert_eq!((read.kept, read.left_out), (Vec::from_iter(0..50), 20));
     }
 }

@@ -1,0 +1,80 @@
+//! `neighsteer incidents` and `/incidents`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{First, List, Mac, Text};
+
+/// The incidents of a node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(bound(deserialize = "T: Deserialize<'de> + Ord, I: Deserialize<'de>"))]
+pub struct Incidents<T = Text, I = Incident> {
+    pub open: List<I>,
+    /// The incidents that have ended, the latest first. The command prints them only with `--all`.
+    #[serde(default)]
+    pub over: List<I>,
+    /// How many incidents are not tracked, because too many are open.
+    pub left_out: u64,
+    /// Which incidents the agent cannot find and why, by bridge.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub not_seen: BTreeMap<T, T>,
+}
+
+/// One fault of the external network, from its start to its end.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(
+    default,
+    bound(deserialize = "T: Deserialize<'de> + Default, Networks: Deserialize<'de> + Default")
+)]
+pub struct Incident<T = Text, Networks = First<Text>> {
+    /// The kind of fault, such as `address-disputed`.
+    pub cause: T,
+    /// The bridge that has the fault; `None` for a fault of the whole node.
+    pub bridge: Option<T>,
+    /// The address, router or table that has the fault. With cause and bridge, the subject identifies an incident.
+    pub subject: T,
+    /// What is wrong, as a sentence.
+    pub what: T,
+    /// What the fault does to pods.
+    pub effect: T,
+    /// What to do.
+    pub advice: T,
+    pub figures: Option<Figures<T, Networks>>,
+    /// When the fault was first found, ms since the epoch.
+    pub since_ms: i64,
+    /// When the incident's names or numbers last changed, ms since the epoch; `None` if they never did.
+    pub changed_ms: Option<i64>,
+    /// When the fault was last found, ms since the epoch.
+    pub last_ms: i64,
+    pub is_over: bool,
+    /// The URL of the page that explains the cause; empty if the agent is too old to name one.
+    pub runbook: T,
+}
+
+/// The numbers and names of an incident, for programs. Those that do not apply to its cause are left out.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(
+    default,
+    bound(deserialize = "T: Deserialize<'de> + Default, Networks: Deserialize<'de> + Default")
+)]
+pub struct Figures<T = Text, Networks = First<Text>> {
+    /// How many of `unit` were counted.
+    pub count: u64,
+    /// What is counted, such as `requests` or `entries`.
+    pub unit: T,
+    /// The period that `count` covers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds: Option<u64>,
+    /// A table's size, a meter's rate in packets a second, or the number of all routers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u64>,
+    /// The MACs that are involved in the incident.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub macs: Vec<Mac>,
+    /// The Kubernetes names of the networks that are known to be involved in the incident.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub networks: Option<Networks>,
+    /// Whether the incident's subject is a next hop of the gateway routers.
+    pub is_next_hop: bool,
+}

@@ -1,0 +1,151 @@
+//! `neighsteer neighbors` and `/neighbors`: a list of [`Neighbor`].
+
+use std::{collections::BTreeSet, fmt, net::IpAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{First, List, Mac, Text, text::known_word};
+
+/// An address of the external network: which hosts claim it, and which MAC the node has for it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "T: Deserialize<'de>, Networks: Deserialize<'de> + Default"))]
+pub struct Neighbor<T = Text, Networks = First<Text>> {
+    pub bridge: T,
+    /// The VLAN ID, 0 for none.
+    pub vlan: u16,
+    pub address: IpAddr,
+    #[serde(default, deserialize_with = "known_word")]
+    pub role: Option<Role>,
+    /// The MACs that claim the address, the latest first; empty if no frame from the address was seen.
+    #[serde(default)]
+    pub claims: List<Claim<T>>,
+    /// Whether several hosts claim the address in turn.
+    pub is_disputed: bool,
+    /// The MAC in the source router's binding.
+    pub source: Option<Mac>,
+    /// The MAC in the host's kernel.
+    pub host: Option<Mac>,
+    /// The MAC in the Node object that has the address.
+    pub node: Option<Mac>,
+    /// The port by which the bridge sends to the neighbour.
+    pub port: Option<T>,
+    /// How many gateway routers have the MAC of the latest claim or, without a claim, the source's MAC.
+    pub routers: usize,
+    /// How many gateway routers have another MAC than the ones counted in `routers`.
+    pub others: usize,
+    /// The networks whose gateway routers are resolving the address now.
+    #[serde(default)]
+    pub asked_by: Networks,
+    /// How many gateway routers count neither in `routers` nor in `others`, because the agent has not read their rows.
+    #[serde(default)]
+    pub routers_not_read: usize,
+    #[serde(default)]
+    pub record: Record,
+}
+
+/// What an address is for the node, if it is more than an ordinary neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    ThisNode,
+    /// Routes of gateway routers lead through the address.
+    NextHop,
+    /// The address belongs to another node.
+    Node,
+}
+
+/// A MAC whose ARP or NDP frames have a neighbour's address as their sender.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Claim<T = Text> {
+    pub mac: Mac,
+    /// The port by which the frames come in; `None` if they come from this node.
+    pub port: Option<T>,
+    /// How many ARP requests and NS the MAC has sent.
+    #[serde(default)]
+    pub asked: u64,
+    /// How many unicast replies the MAC has sent.
+    #[serde(default)]
+    pub answered: u64,
+    /// How many frames have announced the address to all.
+    #[serde(default)]
+    pub announced: u64,
+    /// When the first frame came, ms since the epoch.
+    #[serde(default)]
+    pub first_ms: i64,
+    /// When the last frame came, ms since the epoch.
+    pub last_ms: i64,
+}
+
+/// The evidence about a neighbour. An announcement shows that a host wants the address, and a reply that something
+/// answers for it; only an answer to a packet shows that traffic works.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    /// When a host last sent a gratuitous ARP or unsolicited NA for the address, in ms since the epoch.
+    pub announced_ms: Option<i64>,
+    /// When a host last sent this node an ARP reply or NA for the address, in ms since the epoch.
+    pub replied_ms: Option<i64>,
+    /// When a TCP SYN or echo request to the address, or through it, last got an answer, in ms since the epoch.
+    pub answered_ms: Option<i64>,
+    /// The number of TCP SYNs and echo requests to the address since its last packet; 0 if a firewall may explain them.
+    pub unanswered_packets: u64,
+    /// The MACs that routers send to.
+    pub sent_to: BTreeSet<Mac>,
+    /// The MACs in the ARP replies and NAs.
+    pub replied_from: BTreeSet<Mac>,
+    /// The MACs that the answers to TCP SYNs and echo requests have come from.
+    pub answered_from: BTreeSet<Mac>,
+    /// The MACs that serve the address together; empty if there is only one.
+    pub shared_by: BTreeSet<Mac>,
+    /// The MACs with which a row is not known to be old; empty while the address is disputed.
+    pub current: BTreeSet<Mac>,
+    /// The MACs that reply to one request; empty unless the address is a duplicate.
+    pub duplicates: BTreeSet<Mac>,
+}
+
+/// The IP address or MAC by which a user selects neighbours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(untagged)]
+pub enum Wanted {
+    Address(IpAddr),
+    Mac(Mac),
+}
+
+impl Wanted {
+    /// Whether `neighbor` has this address, or this MAC in a claim or in the source's binding.
+    pub fn is<T, Networks>(self, neighbor: &Neighbor<T, Networks>) -> bool {
+        let mut claims = neighbor.claims.iter();
+        match self {
+            Self::Address(address) => neighbor.address == address,
+            Self::Mac(mac) => neighbor.source == Some(mac) || claims.any(|claim| claim.mac == mac),
+        }
+    }
+}
+
+impl fmt::Display for Wanted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(address) => address.fmt(f),
+            Self::Mac(mac) => mac.fmt(f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_role_of_a_newer_agent_is_read_as_none() {
+        for (word, role) in [("next-hop", Some(Role::NextHop)), ("new", None)] {
+            let json = json!({
+                "bridge": "br-ex", "vlan": 0, "address": "10.0.0.1", "role": word, "is_disputed": false,
+                "routers": 0, "others": 0, "new_field": [],
+            });
+            let neighbor: Neighbor = serde_json::from_value(json).unwrap();
+            assert_eq!(neighbor.role, role);
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! `neighsteer pause` and `neighsteer resume`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Text;
+
+/// The state of a node after `pause` or `resume` has waited for the change.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Pause<T = Text> {
+    pub paused: bool,
+    /// Whether the command changed `paused`.
+    pub changed: bool,
+    /// Whether every bridge has converged.
+    pub settled: bool,
+    /// How many static bindings of node IPs still exist although the agent is paused.
+    #[serde(default)]
+    pub static_bindings_left: usize,
+    /// How many scan limits still exist although the agent is paused.
+    #[serde(default)]
+    pub scan_limits_left: usize,
+    /// Why the northbound database is disconnected, so that no binding or limit can be deleted; `None` if it is connected.
+    pub northbound_error: Option<T>,
+}
+
+impl<T> Pause<T> {
+    /// Whether the pause or its end has taken full effect.
+    pub const fn is_done(&self) -> bool {
+        self.settled && self.static_bindings_left == 0 && self.scan_limits_left == 0
+    }
+}

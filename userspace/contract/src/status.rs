@@ -1,0 +1,140 @@
+//! `neighsteer status` and `/status`: the part that is read outside the node.
+//!
+//! The agent adds the other fields of its `AgentStatus`, a released type that cannot move here.
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Count, First, List, Text, incidents::Incident};
+
+/// The state of an agent.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(
+    deserialize = "T: Deserialize<'de> + Default + Ord, G: Deserialize<'de>, \
+                             I: Deserialize<'de>, Skipped: Deserialize<'de> + Default"
+))]
+pub struct Status<T = Text, G = Group, I = Incident, Skipped = Count> {
+    pub version: T,
+    /// The version of ovn-northd, such as `26.03.1`; `None` if it is not known.
+    pub ovn_version: Option<T>,
+    /// The kind of node: `full`, `dpu` or `dpu-host`.
+    pub mode: T,
+    /// Whether `disable-udn-arp-ndp-flood` is on, so that the agent steers unless it is paused.
+    pub steering_gate: bool,
+    pub paused: bool,
+    /// Whether every bridge has converged to its plan.
+    pub settled: bool,
+    pub groups: List<G>,
+    pub steering: List<Steering>,
+    /// The open incidents.
+    #[serde(default)]
+    pub incidents: List<I>,
+    /// The node's problems; `None` from an agent of release 0.1.0 or before.
+    pub problems: Option<First<Problem<T>>>,
+    /// The mirrors, by bridge.
+    #[serde(default)]
+    pub mirror: BTreeMap<T, Mirror<T>>,
+    /// The routers, ports and bridges that are left out because they are incomplete or foreign.
+    #[serde(default)]
+    pub skipped: Skipped,
+}
+
+/// The gateway routers that share a bridge.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Group<T = Text, Routers = Count> {
+    pub bridge: T,
+    /// The gateway routers that get copies of the source's bindings.
+    pub followers: Routers,
+    /// Why no eBPF program counts the bridge's frames; `None` if one does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_counted: Option<T>,
+}
+
+impl Group {
+    /// How many networks the bridge has: one for each follower, and one for the source.
+    #[must_use]
+    pub const fn networks(&self) -> usize {
+        self.followers.0 + 1
+    }
+}
+
+/// What keeps the agent from steering a bridge.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Steering {
+    /// Whether another program steers the bridge.
+    pub standing_down: bool,
+    /// Whether the agent waits for ovnkube-node to install its flows.
+    #[serde(default)]
+    pub waits_for_manager: bool,
+}
+
+/// The mirror of one bridge.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
+pub struct Mirror<T = Text> {
+    /// Which followers get rows; `None` if the agent is too old to report that.
+    pub mode: Option<MirrorMode<T>>,
+}
+
+/// Which followers of a bridge get a new neighbour's row, and why.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, bound(deserialize = "T: Deserialize<'de> + Default"))]
+pub struct MirrorMode<T = Text> {
+    /// The value of `--mirror`.
+    pub setting: T,
+    /// The mode in use: `all` or `asked`.
+    pub in_use: T,
+    /// The reason for the mode in use.
+    pub why: T,
+    /// Whether the bridge sends packet-ins to the agent.
+    pub packet_ins: bool,
+    /// The most probes of unused rows that OVN sends for the present neighbours; `None` if OVN sends none.
+    pub expected_probes: Option<usize>,
+    /// A sentence that warns of `expected_probes`.
+    pub warning: Option<T>,
+}
+
+/// Something that is wrong on a node.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Problem<T = Text> {
+    /// What is wrong.
+    pub found: T,
+    /// What to do, if that is known.
+    pub advice: Option<T>,
+    /// Whether the problem repeats an open incident.
+    #[serde(default)]
+    pub is_incident: bool,
+}
+
+impl Problem<String> {
+    /// A problem without advice that is no incident.
+    pub fn new(found: impl Into<String>) -> Self {
+        Self {
+            found: found.into(),
+            advice: None,
+            is_incident: false,
+        }
+    }
+
+    /// A problem whose text ends with `error`, if there is one.
+    #[must_use]
+    pub fn caused(found: &str, error: Option<&String>) -> Self {
+        Self::new(error.map_or_else(|| found.to_owned(), |error| format!("{found}: {error}")))
+    }
+
+    #[must_use]
+    pub fn with_advice(self, advice: impl Into<String>) -> Self {
+        Self {
+            advice: Some(advice.into()),
+            ..self
+        }
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Problem<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.found)?;
+        (self.advice.iter()).try_for_each(|advice| write!(f, "; to do: {advice}"))
+    }
+}

@@ -1,0 +1,50 @@
+//! What makes a node's answer incomplete or uncertain. A caveat is printed, and is no finding.
+
+use neighsteer_contract::{
+    audit::Audit, incidents::Incidents, neighbors::Neighbor, status::Status,
+};
+
+use crate::text::{Text, count};
+
+/// What `neighsteer status` warns of beside the problems.
+pub(crate) fn of_status(status: &Status) -> Vec<Text> {
+    let mut caveats = Vec::new();
+    if status.problems.is_none() {
+        let older = "its problems are unknown: such an old agent lists them only in `neighsteer status` on the node";
+        caveats.push(older.to_owned());
+    }
+    for group in status.groups.iter() {
+        let (bridge, reason) = (&group.bridge, group.not_counted.as_ref());
+        caveats.extend(reason.map(|why| format!("frames of {bridge} are not counted: {why}")));
+    }
+    for (bridge, mirror) in &status.mirror {
+        let warning = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref());
+        caveats.extend(warning.map(|warning| format!("bridge {bridge}: {warning}")));
+    }
+    if status.skipped.0 > 0 {
+        let objects = count(status.skipped.0, "object");
+        caveats.push(format!("left out: {objects}; see `neighsteer topology`"));
+    }
+    caveats.into_iter().map(Text::new).collect()
+}
+
+/// A caveat for each bridge on which the agent cannot find all incidents.
+pub(crate) fn of_incidents(incidents: &Incidents) -> Vec<Text> {
+    let reasons = incidents.not_seen.iter();
+    Vec::from_iter(reasons.map(|(bridge, reason)| Text::new(format!("{bridge}: {reason}"))))
+}
+
+/// A caveat if the agent has not read the rows of all gateway routers.
+pub(crate) fn of_neighbor(neighbor: &Neighbor) -> Option<Text> {
+    let (bridge, routers) = (&neighbor.bridge, neighbor.routers_not_read);
+    let text = format!(
+        "{bridge}: gateway routers whose rows are not read, and not compared here: {routers}"
+    );
+    (routers > 0).then(|| Text::new(text))
+}
+
+/// A caveat if the bridge has the resolver's flows, and no agent holds the lease.
+pub(crate) fn of_audit(audit: &Audit) -> Option<Text> {
+    let text = "no agent holds the resolver's lease, so each follower sends its own requests";
+    (audit.resolver_lease == Some(false)).then(|| Text::new(format!("{}: {text}", audit.bridge)))
+}

@@ -1,0 +1,7 @@
+//! The query string of a request.
+
+/// The decoded value of the first parameter called `name`.
+pub(super) fn parameter(query: Option<&str>, name: &str) -> Option<String> {
+    let mut pairs = form_urlencoded::parse(query?.as_bytes());
+    Some(pairs.find(|(key, _)| key == name)?.1.into_owned())
+}

@@ -1,0 +1,58 @@
+//! The readiness rule: when `/readyz` fails, and a rollout waits for this node.
+
+use super::status::AgentStatus;
+
+impl AgentStatus {
+    /// Why `/readyz` fails; `None` if the node is ready.
+    pub(crate) fn not_ready(&self) -> Option<String> {
+        if let Some((name, _)) = self
+            .databases
+            .iter()
+            .find(|(_, database)| !database.connected)
+        {
+            return Some(format!("database {name} is disconnected"));
+        }
+        if let ([], [skipped, ..]) = (&*self.groups, &*self.skipped) {
+            return Some(format!("all bridges are left out; {skipped}"));
+        }
+        if let Some(waiting) = self
+            .steering
+            .iter()
+            .find(|steering| steering.waits_for_manager)
+        {
+            let reason = waiting.last_error.as_deref().unwrap_or_default();
+            return Some(format!("bridge {}: {reason}", waiting.bridge));
+        }
+        (!self.settled).then(|| "a bridge has not converged".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize as _;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn read(json: &Value) -> AgentStatus {
+        AgentStatus::deserialize(json).unwrap()
+    }
+
+    #[test]
+    fn a_lost_database_or_a_bridge_that_has_not_converged_is_not_ready() {
+        let not_ready = |connected, settled| {
+            let databases = json!({ "OVN_Southbound": { "connected": connected } });
+            read(&json!({ "settled": settled, "databases": databases })).not_ready()
+        };
+        assert_eq!(not_ready(true, true), None);
+        assert!(not_ready(false, true).unwrap().contains("OVN_Southbound"));
+        assert!(not_ready(true, false).is_some());
+    }
+
+    #[test]
+    fn a_status_that_lacks_a_field_is_not_ready() {
+        assert!(read(&json!({ "converged": true })).not_ready().is_some());
+        let status = json!({ "settled": true, "databases": { "OVN_Southbound": { "up": true } } });
+        assert!(read(&status).not_ready().is_some());
+    }
+}
