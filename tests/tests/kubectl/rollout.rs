@@ -1,5 +1,7 @@
 //! The node's commands that a rollout needs, each node's caveats, and `-n` with a pod.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use neighsteer_tests::apiserver::Exec;
 use serde_json::{Value, json};
 
@@ -70,6 +72,29 @@ fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_do
     plugin
         .run("resume --node node-000")
         .expect(0, &["node-000: resumed"]);
+}
+
+#[test]
+fn pause_reaches_no_node_unless_some_or_all_are_named() {
+    static PAUSES: AtomicUsize = AtomicUsize::new(0);
+    let plugin = Plugin::new(cluster(2, |_, _| {
+        PAUSES.fetch_add(1, Ordering::SeqCst);
+        prints(
+            &json!({"paused": true, "changed": true, "settled": true}),
+            0,
+        )
+    }));
+    for (line, error) in [
+        ("pause", "or give --all-nodes"),
+        ("pause --node-selector=", "or give --all-nodes"),
+        ("--node node-000 pause --all-nodes", "cannot be used with"),
+    ] {
+        plugin.run(line).expect(2, &[error]);
+    }
+    assert_eq!(PAUSES.load(Ordering::SeqCst), 0);
+    plugin
+        .run("pause --all-nodes")
+        .expect(0, &["node-000, node-001: paused"]);
 }
 
 #[test]

@@ -66,7 +66,14 @@ fn a_viewer_gets_the_answers_and_is_refused_all_that_runs_on_a_node() {
             .run(&format!("{command} --node node-000"))
             .expect(0, &[]);
     }
-    for command in ["pause", "resume", "check", "doctor", "audit", "bundle"] {
+    for command in [
+        "pause --all-nodes",
+        "resume",
+        "check",
+        "doctor",
+        "audit",
+        "bundle",
+    ] {
         plugin
             .run(command)
             .expect(2, &["you lack the right to get pods/exec"]);

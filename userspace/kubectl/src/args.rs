@@ -79,7 +79,11 @@ pub(crate) enum Command {
     /// Check each node's bridges against the design, and count their resubmits
     Audit(Audit),
     /// Make the selected agents remove their flows and rows, until `resume` or a reboot
-    Pause,
+    Pause {
+        /// Pause every node. Without this flag, --node or --node-selector is required
+        #[arg(long)]
+        all_nodes: bool,
+    },
     /// End a pause
     Resume,
     /// Save each node's support bundle in one folder
@@ -151,6 +155,22 @@ pub(crate) struct Selection {
     /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes, at least four]
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
     pub(crate) timeout: Option<Duration>,
+}
+
+impl Selection {
+    /// Refuses a pause of the whole cluster unless `--all-nodes` asks for one: a pause brings the fan-out back.
+    pub(crate) fn check_pause(&self, all_nodes: bool) -> Result<(), &'static str> {
+        // An empty selector, as from an unset variable, matches every node.
+        let has_selector =
+            (self.node_selector.as_ref()).is_some_and(|labels| !labels.trim().is_empty());
+        match (all_nodes, has_selector || !self.nodes.is_empty()) {
+            (false, false) => {
+                Err("name the nodes to pause with --node or --node-selector, or give --all-nodes")
+            }
+            (true, true) => Err("--all-nodes cannot be used with --node or --node-selector"),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The flags of kubectl that choose a cluster and a user. The struct has no `Debug`, which would print the token.

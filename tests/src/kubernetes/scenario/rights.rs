@@ -57,7 +57,7 @@ fn viewer(scene: &Scene, why: &str) -> Result<()> {
     ] {
         until(arguments, || as_viewer(arguments)?.ending_with(0))?;
     }
-    for arguments in ["pause", why] {
+    for arguments in ["pause --all-nodes", why] {
         as_viewer(arguments)?
             .ending_with(2)?
             .printing(&["pods/exec"])?;

@@ -34,6 +34,11 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         return recorded::run(args, path);
     }
     let (selection, format) = (&args.selection, args.output);
+    if let Command::Pause { all_nodes } = args.command {
+        selection
+            .check_pause(all_nodes)
+            .map_err(anyhow::Error::msg)?;
+    }
     let timeout = selection.request_timeout.unwrap_or(match args.command {
         Command::Status | Command::Incidents { .. } | Command::Neighbors { .. } => QUICK,
         _ => SLOW,
@@ -59,7 +64,7 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Command::Check => print(format, check::run(fleet).await?),
         Command::Doctor => print(format, doctor(fleet).await?),
         Command::Audit(flags) => print(format, audit(fleet, flags).await?),
-        Command::Pause => print(format, pause(fleet, "pause").await?),
+        Command::Pause { .. } => print(format, pause(fleet, "pause").await?),
         Command::Resume => print(format, pause(fleet, "resume").await?),
         Command::Bundle { folder } => print(format, bundle::run(fleet, folder.as_deref()).await?),
     }
