@@ -5,6 +5,7 @@ pub(crate) mod bundle;
 pub mod capture;
 pub(crate) mod client;
 pub mod commands;
+mod databases;
 pub mod output;
 mod signals;
 

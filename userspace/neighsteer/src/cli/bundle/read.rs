@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     agent::{NodeMode, api::socket::Command, model::Model},
-    cli::client::live::{self, DATABASES},
+    cli::databases::{self, DATABASES},
     gateway::Northbound,
     mirror::BindingRow,
     openflow::{
@@ -41,7 +41,7 @@ impl Bundle {
     pub(crate) fn model(&self, every_chassis: bool) -> anyhow::Result<Model> {
         let mut model = Model::default();
         for database in DATABASES {
-            let chassis = live::id(&model, "system-id").ok();
+            let chassis = databases::id(&model, "system-id").ok();
             let is_elsewhere = |row: &Row| {
                 let options = row.string_map("options").unwrap_or_default();
                 options.get("chassis") != chassis.as_ref()

@@ -1,9 +1,10 @@
 //! Reads the node's databases once, for commands that need no monitor.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 
+pub(crate) use crate::cli::databases::{DATABASES, TIMEOUT, id};
 use crate::{
     agent::{
         Connection, ModeError, NodeMode,
@@ -25,18 +26,8 @@ use crate::{
     statics::StaticRow,
 };
 
-/// The timeout for connecting to one database.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The context of an error of a database: the flags that set the databases' addresses.
 const ADDRESS_FLAGS: &str = "--ovs-db, --ovn-nb and --ovn-sb say where this node's databases are";
-
-/// The three databases in the order of reading: Open_vSwitch names the chassis and the southbound database's address.
-pub(crate) const DATABASES: [Database; 3] = [
-    Database::OpenVSwitch,
-    Database::Northbound,
-    Database::Southbound,
-];
 
 /// Reads all three databases, and groups this chassis' gateway routers by bridge.
 pub(crate) async fn model(connection: &Connection) -> anyhow::Result<Model> {
@@ -106,14 +97,6 @@ async fn read(
 pub(crate) async fn control(connection: &Connection) -> anyhow::Result<UnixCtlSession> {
     let socket = UnixCtl::of_vswitchd(&connection.ovs_run_directory)?;
     Ok(socket.connect().await?)
-}
-
-/// The value of `key` in the `external_ids` of the Open_vSwitch row.
-pub(crate) fn id(model: &Model, key: &str) -> anyhow::Result<Arc<str>> {
-    let root = model.rows().open_vswitch.values().next();
-    let root = root.context("the Open_vSwitch database has no Open_vSwitch row")?;
-    let id = root.external_ids.get(key).cloned();
-    id.with_context(|| format!("external_ids:{key} of the Open_vSwitch row is not set"))
 }
 
 /// Reads one consistent snapshot of the requested rows of a database.
