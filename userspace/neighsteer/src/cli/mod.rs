@@ -168,7 +168,7 @@ enum Command {
     Manual(commands::manual::ManualArgs),
     /// Print the reference of all commands as Markdown
     #[command(hide = true)]
-    Reference,
+    Reference(commands::reference::ReferenceArgs),
 }
 
 /// Runs the command line and returns its exit code.
@@ -254,10 +254,8 @@ fn run(
         Command::Manual(args) => {
             commands::manual::write(args, &Cli::command()).map(|()| Finding::Clean)
         }
-        Command::Reference => {
-            output
-                .writer
-                .write_all(commands::reference::markdown(Cli::command())?.as_bytes())?;
+        Command::Reference(args) => {
+            commands::reference::run(args, Cli::command(), &mut output.writer)?;
             Ok(Finding::Clean)
         }
     }

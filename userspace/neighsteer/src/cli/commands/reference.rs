@@ -1,85 +1,156 @@
-//! `docs/reference.md`: every command with its flags, from the command line itself.
+//! The generated parts of the pages in `docs/reference`: commands, settings, metrics and incident causes.
 
 use std::{
     collections::BTreeMap,
     fmt::{self, Write as _},
+    fs, io,
+    path::{Path, PathBuf},
 };
 
-use clap::Arg;
+use anyhow::Context as _;
+use clap::{Arg, ValueEnum as _};
 use neighsteer_common::{Check, Decision, Kind};
 
 use crate::{agent::api::metrics, incidents::AnyCause};
 
-const HEAD: &str = "\
-# Reference
+/// The line of a page after which all text is generated.
+const MARK: &str = "<!-- `cargo run -p neighsteer -- reference docs/reference` generates the rest of this page. -->\n";
+const FLAG_TABLE: &str =
+    "\n| Flag or argument | Default | Variable | Meaning |\n| --- | --- | --- | --- |\n";
+/// The name under which the agent's settings are listed, in place of a command's name.
+const SETTINGS: &str = "settings";
 
-`cargo run -p neighsteer -- reference > docs/reference.md` writes this file.
+/// The flags of `neighsteer reference`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ReferenceArgs {
+    /// Update the pages in this directory instead of printing their generated parts
+    directory: Option<PathBuf>,
+}
 
-| exit code | meaning |
-| --- | --- |
-| 0 | done, and nothing was found |
-| 1 | done, and something was found: a difference, a missing binding, a bad frame |
-| 2 | not done: standard error says why |
-";
-const METRICS: &str = "
-## Metrics
+/// Updates the pages in the given directory, or prints their generated parts.
+pub(crate) fn run(
+    args: &ReferenceArgs,
+    cli: clap::Command,
+    writer: &mut impl io::Write,
+) -> anyhow::Result<()> {
+    for (name, generated) in pages(cli)? {
+        let Some(directory) = &args.directory else {
+            writer.write_all(generated.as_bytes())?;
+            continue;
+        };
+        let page = directory.join(name);
+        fs::write(&page, updated(&page, &generated)?)
+            .with_context(|| format!("cannot write {}", page.display()))?;
+    }
+    Ok(())
+}
 
-`neighsteer agent --http 127.0.0.1:9477` serves them at `/metrics`, in the format of OpenMetrics. No label holds an
-address, a MAC or a tenant's network.
+/// The text of a page, with `generated` in place of everything after [`MARK`].
+fn updated(page: &Path, generated: &str) -> anyhow::Result<String> {
+    let name = page.display();
+    let text = fs::read_to_string(page).with_context(|| format!("cannot read {name}"))?;
+    let parts = text.split_once(MARK);
+    let (written, _) = parts.with_context(|| format!("{name} lacks the line {MARK}"))?;
+    Ok(format!("{written}{MARK}{generated}"))
+}
 
-| metric | labels | |
-| --- | --- | --- |
-";
-const FLAGS: &str = "\n| flag or argument | default | environment | |\n| --- | --- | --- | --- |\n";
-
-/// The reference as Markdown.
-pub(crate) fn markdown(mut cli: clap::Command) -> Result<String, fmt::Error> {
+/// Each page's file name and generated part.
+fn pages(mut cli: clap::Command) -> Result<[(&'static str, String); 4], fmt::Error> {
     cli.build();
-    let mut text = HEAD.to_owned();
-    // Rows that were printed, and the command that has them.
-    let mut known = BTreeMap::new();
-    let commands = cli.get_subcommands();
-    let commands = commands.filter(|it| !it.is_hide_set() && it.get_name() != "help");
-    for command in std::iter::once(&cli).chain(commands) {
+    Ok([
+        ("commands.md", commands(&cli)? + &output_words()),
+        ("settings.md", settings_tables(&cli)?),
+        ("metrics.md", metrics_table()?),
+        ("incidents.md", causes_table()?),
+    ])
+}
+
+/// The agent's own flags that also have a variable and a key.
+fn settings(cli: &clap::Command) -> impl Iterator<Item = &Arg> {
+    let agent = cli.find_subcommand("agent").into_iter();
+    let flags = agent.flat_map(visible_arguments);
+    flags.filter(|flag| flag.get_env().is_some() && !flag.is_global_set())
+}
+
+fn visible_arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
+    let is_builtin = |arg: &Arg| ["help", "version"].contains(&arg.get_id().as_str());
+    let arguments = command.get_arguments();
+    arguments.filter(move |arg| !arg.is_hide_set() && !is_builtin(arg))
+}
+
+/// A section for each command. A flag that several commands share has one row, which the other commands link to.
+fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
+    let mut text = String::new();
+    let mut owners = BTreeMap::from_iter(settings(cli).map(|flag| (row(flag), SETTINGS)));
+    let subcommands = cli.get_subcommands();
+    let visible = subcommands.filter(|sub| !sub.is_hide_set() && sub.get_name() != "help");
+    for command in std::iter::once(cli).chain(visible) {
         let name = command.get_name();
         let about = command.get_long_about().or(command.get_about());
         let usage = command.clone().render_usage();
         let about = about.cloned().unwrap_or_default();
         writeln!(text, "\n## {name}\n\n{about}\n\n```text\n{usage}\n```")?;
         let (mut rows, mut shared) = (String::new(), BTreeMap::<&str, Vec<String>>::new());
-        for arg in command.get_arguments() {
+        for arg in visible_arguments(command) {
             let row = row(arg);
-            let first = *known.entry(row.clone()).or_insert(name);
-            if arg.is_hide_set() || ["help", "version"].contains(&arg.get_id().as_str()) {
-            } else if first == name {
+            let owner = *owners.entry(row.clone()).or_insert(name);
+            if owner == name {
                 rows.push_str(&row);
-            } else if first != cli.get_name() {
+            } else if owner != cli.get_name() {
                 let flag = arg.get_long().unwrap_or_default();
-                shared.entry(first).or_default().push(format!("`--{flag}`"));
+                shared.entry(owner).or_default().push(format!("`--{flag}`"));
             }
         }
         if !rows.is_empty() {
-            write!(text, "{FLAGS}{rows}")?;
+            write!(text, "{FLAG_TABLE}{rows}")?;
         }
-        for (first, flags) in shared {
-            writeln!(text, "\nAs in [{first}](#{first}): {}.", flags.join(", "))?;
+        for (owner, flags) in shared {
+            let list = flags.join(", ");
+            if owner != SETTINGS {
+                writeln!(text, "\nAs in [{owner}](#{owner}): {list}.")?;
+            } else if flags.len() == settings(cli).count() {
+                text.push_str("\nThe command takes all [settings](settings.md#all-settings).\n");
+            } else {
+                writeln!(text, "\n[Settings](settings.md#all-settings): {list}.")?;
+            }
         }
         if let Some(help) = command.get_after_help() {
             writeln!(text, "\n```text\n{help}\n```")?;
         }
     }
-    text.push_str("\n## Words in the output\n\n");
-    let checks = Check::ALL.map(|check| check.to_string());
-    let causes = Vec::from_iter(AnyCause::all().map(|cause| cause.to_string()));
-    for (what, words) in [
-        ("Kinds of frames", Kind::ALL.map(Kind::name).join(", ")),
-        ("Decisions", Decision::ALL.map(Decision::name).join(", ")),
-        ("Failed checks", checks.join(", ")),
-        ("Causes of incidents", causes.join(", ")),
-    ] {
-        writeln!(text, "* {what}: {words}")?;
+    Ok(text)
+}
+
+/// The names that commands print for frames.
+fn output_words() -> String {
+    let kinds = Kind::ALL.map(Kind::name).join(", ");
+    let decisions = Decision::ALL.map(Decision::name).join(", ");
+    let checks = Check::ALL.map(|check| check.to_string()).join(", ");
+    format!(
+        "\n## Words in the output\n\n* Kinds of frames: {kinds}\n* Decisions: {decisions}\n* Failed checks: {checks}\n"
+    )
+}
+
+/// The settings, in one table for each heading of `neighsteer agent --help`.
+fn settings_tables(cli: &clap::Command) -> Result<String, fmt::Error> {
+    let mut tables = Vec::<(&str, String)>::new();
+    for flag in settings(cli) {
+        let heading = flag.get_help_heading().unwrap_or("General");
+        match tables.iter_mut().find(|(known, _)| *known == heading) {
+            Some((_, rows)) => rows.push_str(&row(flag)),
+            None => tables.push((heading, row(flag))),
+        }
     }
-    text.push_str(METRICS);
+    let mut text = "\n## All settings\n".to_owned();
+    for (heading, rows) in tables {
+        write!(text, "\n### {heading}\n{FLAG_TABLE}{rows}")?;
+    }
+    Ok(text)
+}
+
+fn metrics_table() -> Result<String, fmt::Error> {
+    let mut text =
+        "\n## All metrics\n\n| Metric | Labels | Meaning |\n| --- | --- | --- |\n".to_owned();
     for metric in metrics::all() {
         let suffix = if metric.is_counter { "_total" } else { "" };
         let (name, labels, help) = (metric.name, code(&metric.labels.join("`, `")), metric.help);
@@ -88,7 +159,24 @@ pub(crate) fn markdown(mut cli: clap::Command) -> Result<String, fmt::Error> {
     Ok(text)
 }
 
-/// A flag's row.
+fn causes_table() -> Result<String, fmt::Error> {
+    let mut text = "\n## All causes\n\n| Cause | Meaning |\n| --- | --- |\n".to_owned();
+    for cause in AnyCause::all() {
+        let value = match cause {
+            AnyCause::Added(added) => added.to_possible_value(),
+            AnyCause::Released(released) => released.to_possible_value(),
+        };
+        let help = value.and_then(|value| value.get_help().cloned());
+        let help = help.unwrap_or_default();
+        writeln!(
+            text,
+            "| [`{cause}`](../troubleshooting.md#{cause}) | {help} |"
+        )?;
+    }
+    Ok(text)
+}
+
+/// A flag's row in a table that starts with [`FLAG_TABLE`].
 fn row(arg: &Arg) -> String {
     let mut help = arg.get_help().cloned().unwrap_or_default().to_string();
     for value in arg.get_possible_values() {
@@ -97,15 +185,15 @@ fn row(arg: &Arg) -> String {
         }
     }
     let defaults = arg.get_default_values().iter();
-    let defaults = defaults.map(|it| it.to_string_lossy());
-    let defaults: Vec<_> = defaults.filter(|it| it != "false").collect();
+    let defaults = defaults.map(|value| value.to_string_lossy());
+    let defaults: Vec<_> = defaults.filter(|value| value != "false").collect();
     let flag = code(&arg.to_string()).replace('|', "\\|");
     let default = code(&defaults.join(" "));
     let env = code(&arg.get_env().unwrap_or_default().to_string_lossy());
     format!("| {flag} | {default} | {env} | {help} |\n")
 }
 
-/// A cell as code, unless it is empty.
+/// A table cell as Markdown code. An empty cell stays empty.
 fn code(cell: &str) -> String {
     match cell {
         "" => String::new(),
@@ -115,14 +203,19 @@ fn code(cell: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
     #[test]
-    fn the_reference_in_docs_is_that_of_this_command_line() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference.md");
-        let committed = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(
-            committed
-                == super::markdown(<crate::cli::Cli as clap::CommandFactory>::command()).unwrap(),
-            "docs/reference.md is out of date: run `cargo run -p neighsteer -- reference > docs/reference.md`"
-        );
+    fn the_reference_pages_match_the_code() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
+        for (name, generated) in pages(crate::cli::Cli::command()).unwrap() {
+            let page = directory.join(name);
+            assert!(
+                fs::read_to_string(&page).unwrap() == updated(&page, &generated).unwrap(),
+                "{name} is out of date: run `cargo run -p neighsteer -- reference docs/reference`"
+            );
+        }
     }
 }
