@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 
 use crate::{
-    api, build_ebpf, chart, cycles, exec, files, setup, setup::tools, workspace::Workspace,
+    api, build_ebpf, chart, cycles, exec, files, links, setup, setup::tools, workspace::Workspace,
 };
 
 /// Folders that a person's or a build machine's files are in.
@@ -35,6 +35,8 @@ enum Check {
     Cycles,
     /// The committed eBPF objects, against their sources
     Objects,
+    /// Links and anchors in Markdown files, and pages of docs/ that other files name
+    Links,
     /// The Helm chart, and the manifests that it renders
     Chart,
     /// actionlint: GitHub's workflows
@@ -90,6 +92,7 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
             Check::Paths => paths(workspace),
             Check::Cycles => cycles::check(workspace),
             Check::Objects => objects(workspace),
+            Check::Links => links::check(workspace),
             Check::Chart => chart::check(workspace),
             Check::Workflows => workflows(workspace),
             Check::Deny => deny(workspace),

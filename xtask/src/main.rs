@@ -13,6 +13,7 @@ mod exec;
 mod files;
 mod fuzz;
 mod lab;
+mod links;
 mod lint;
 mod package;
 mod progress;

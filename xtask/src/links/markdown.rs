@@ -1,0 +1,65 @@
+//! The links and the headings of a Markdown page.
+
+use std::collections::BTreeSet;
+
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+/// The targets of all links and images that have no scheme, such as `https:`.
+pub(super) fn relative_links(text: &str) -> impl Iterator<Item = String> {
+    Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
+        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. })
+            if !dest_url.contains(':') =>
+        {
+            Some(dest_url.into_string())
+        }
+        _ => None,
+    })
+}
+
+/// The anchors that GitHub gives the page's headings. A repeated heading gets a number.
+pub(super) fn anchors(text: &str) -> BTreeSet<String> {
+    let (mut anchors, mut words) = (BTreeSet::new(), String::new());
+    for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
+        match event {
+            Event::Start(Tag::Heading { .. }) => words.clear(),
+            Event::Text(part) | Event::Code(part) => words.push_str(&part),
+            Event::End(TagEnd::Heading(_)) => {
+                let first = anchor(&words);
+                let (mut candidate, mut repeats) = (first.clone(), 0);
+                while !anchors.insert(candidate) {
+                    repeats += 1;
+                    candidate = format!("{first}-{repeats}");
+                }
+            }
+            _ => {}
+        }
+    }
+    anchors
+}
+
+/// The anchor of a heading: lower case, without punctuation, with hyphens for spaces.
+pub(super) fn anchor(heading: &str) -> String {
+    let mut anchor = heading.to_lowercase().replace(' ', "-");
+    anchor.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
+    anchor
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headings_get_the_anchors_that_github_gives_them() {
+        let page = "# OVN's `own` gate, 0.1\n```\n# code\n```\n## Limits\ntext\n## Limits\n";
+        assert_eq!(
+            Vec::from_iter(anchors(page)),
+            ["limits", "limits-1", "ovns-own-gate-01"]
+        );
+    }
+
+    #[test]
+    fn links_in_tables_count_and_links_in_code_or_to_other_sites_do_not() {
+        let page = "| a |\n| - |\n| [b](c.md#d) |\n\n`[e](f.md)` [g](https://h.example/i.md)";
+        assert_eq!(Vec::from_iter(relative_links(page)), ["c.md#d"]);
+    }
+}
