@@ -12,19 +12,19 @@ use super::{
 };
 
 const ORIGIN: &str = "\
-`cargo xtask bench --report --docs` generates this page from [one run](performance/run.json): see
-[Development](development.md#measure).
+`cargo xtask bench --report --docs` generates this page from [one run](performance/run.json).
+[Benchmarks](../contributing/benchmarks.md) explains how to measure on your own machine.
 
 ";
 
 const VARIANTS: &str = "\
-| variant | what runs |
+| Variant | What runs |
 | --- | --- |
 | legacy | OVN-Kubernetes' flows, which copy ARP and NDP to every gateway router. No agent |
-| neighsteer (all), neighsteer (asked) | the agent with `--mirror all` or `--mirror asked`. The default, `auto`, chooses one of them, and is `asked` on OVN 26.03 |
-| neighsteer (rows alone) | the agent with `--mirror asked --no-redirect` |
-| reference mirror | the bench's own model of the mirror in newer sources of OVN-Kubernetes. It monitors whole tables, and writes one transaction for each neighbour, with one worker for new neighbours and one for refreshes |
-| OVN alone | no agent and no mirror. A single pod is in the default network, whose router resolves neighbours itself. Pods that connect together have the fan-out |
+| neighsteer (all), neighsteer (asked) | The agent with `--mirror all` or `--mirror asked`. On OVN 26.03, the default is `asked` |
+| neighsteer (rows alone) | The agent with `--mirror asked --no-redirect` |
+| reference mirror | The benchmark's own model of the mirror in newer sources of OVN-Kubernetes. The model monitors whole tables, and writes one transaction for each neighbour. One worker handles new neighbours, and one handles refreshes |
+| OVN alone | No agent and no mirror. A single ping comes from the default network, where the router resolves neighbours itself. Simultaneous connections use the fan-out |
 ";
 
 const HEAD: &str = r#"<!doctype html>
@@ -39,14 +39,14 @@ th,td{padding:.2rem 1rem .2rem 0;border-bottom:1px solid #8886;text-align:left}
 </style>
 "#;
 
-/// docs/performance.md and its pictures, by path.
+/// docs/reference/performance.md and its pictures, by path.
 pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     let mut documents = BTreeMap::new();
     let text = report(run, ORIGIN, |Scenario { name, title, .. }, svg| {
         documents.insert(format!("{FOLDER}/{name}.svg"), svg);
         format!("![{title}: charts of the tables below](performance/{name}.svg)")
     })?;
-    documents.insert("docs/performance.md".to_owned(), text);
+    documents.insert("docs/reference/performance.md".to_owned(), text);
     let all = SCENARIOS.iter().flat_map(|scenario| tables(run, scenario));
     let readme = Vec::from_iter(all.filter(|table| README.contains(&table.chart.name)));
     if !readme.is_empty() {

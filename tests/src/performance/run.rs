@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::figure::Figure;
 
 /// The folder of the committed run.
-pub const FOLDER: &str = "docs/performance";
+pub const FOLDER: &str = "docs/reference/performance";
 
 /// The run's file in a folder.
 pub const DATA: &str = "run.json";

@@ -67,15 +67,15 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &["steering", "wire"],
         title: "Cost of an ARP reply",
         text: "External hosts send unicast ARP replies to the node. Open vSwitch stops a frame after 4,096 resubmits, and the \
-               gateway routers that it has not reached by then do not learn the host. The steering flows are the same in both \
-               mirror modes, so only new neighbours are measured with both.\n\n\
-               A new neighbour costs more than its frame, because OVN adds flows for each router that gets its MAC binding. \
-               `--mirror all` gives every router that binding, so it saves much less than `--mirror asked`, and with very few \
-               UDNs it can cost more than the fan-out. Past the resubmit limit, legacy does only a part of this work.\n\n\
+               remaining gateway routers do not learn the host. Both mirror modes use the same steering flows, so only new \
+               neighbours are measured in both modes.\n\n\
+               A new neighbour costs more than its frame, because OVN adds flows for each router that gets the binding. \
+               `--mirror all` gives every router the binding, and therefore saves much less than `--mirror asked`. With very \
+               few UDNs, `all` can cost more than the fan-out. Past the resubmit limit, legacy does only a part of this work.\n\n\
                Known neighbours send the same replies a second time. With legacy, OVN's meter has kept most routers from \
-               learning the first ones, so that figure still includes new bindings.\n\n\
-               An ARP request for the external address of a service takes a flow of its own. The service here is a UDN's, so \
-               the source gets the request too.",
+               learning the first replies, so the figure for known neighbours still includes new bindings.\n\n\
+               An ARP request for a service's external address matches a separate flow. The measured service belongs to a UDN, \
+               so the source also gets the request.",
         charts: &[
             lines("lookups", "Resubmits for one ARP reply", UDNS),
             bars("routers", "Gateway routers that learn the neighbour", UDNS),
@@ -88,14 +88,15 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "pings",
         aliases: &["asking", "versions"],
         title: "First ping to a neighbour",
-        text: "A pod pings a host that it has not sent to before. The variants differ only in the program that writes the \
-               routers' MAC bindings. They take turns, round by round. With `--mirror asked`, a neighbour that only the source \
-               knows is resolved like a new one.\n\n\
-               Connections that start together are TCP's, from the first seven UDNs, which the fan-out reaches at any size. So is \
-               the one during a burst, which exceeds OVN's meter. Their time runs until the host's reset, and includes retries.\n\n\
-               OVN releases a buffered packet at the end of an iteration of ovn-controller, and a reply that misses one waits \
-               for the next ones. So single pings differ by a factor of two or more, most of all during a burst. If the ranges of two \
-               variants overlap, their ratio can be very different in the next run.",
+        text: "A pod pings a host for the first time. The variants differ only in the program that writes the routers' MAC \
+               bindings, and take turns in each round. With `--mirror asked`, a follower must resolve a neighbour even if the \
+               source knows that neighbour.\n\n\
+               Simultaneous connections use TCP, and come from the first seven UDNs, which the fan-out reaches at any size. The \
+               connection during a burst uses TCP too, and the burst exceeds OVN's meter. The time of a connection runs until \
+               the host's reset, and includes retries.\n\n\
+               OVN releases a buffered packet at the end of an iteration of ovn-controller. A reply that misses an iteration \
+               waits for the next iterations. So single pings differ by a factor of two or more, especially during a burst. If \
+               the ranges of two variants overlap, their ratio can be very different in the next run.",
         charts: &[
             lines("ping-new-nothing", "New neighbour", UDNS),
             lines("ping-together-nothing", "New neighbour, 7 UDNs × 2 connections at once", UDNS),
@@ -112,10 +113,10 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "rows",
         aliases: &["mirror", "ovsdb"],
         title: "Cost of mirroring",
-        text: "A tenth of the UDNs send to all neighbours, and the others are idle. Rows are refreshed and age out, but faster \
-               than on a node. Writes and CPU time are scaled back to a node's time, which understates the work that a daemon \
-               does on a timer. The daemons' cost also grows with the number of UDNs, which differs between sizes. OVN 26.03 \
-               probes rows that nobody uses, which adds to the cost of the reference mirror and of `--mirror all`.",
+        text: "A tenth of the UDNs send to all neighbours, and the other UDNs are idle. Rows are refreshed and expire faster \
+               than on a real node. The report scales writes and CPU time back to real time, which understates the work that a \
+               daemon does on a timer. The daemons' cost also grows with the number of UDNs, which differs between the columns. \
+               OVN 26.03 probes unused rows, which adds to the cost of the reference mirror and of `--mirror all`.",
         charts: &[
             lines("rows", "Size of MAC_Binding", PAIRS),
             lines("writes", "Writes of the mirror", PAIRS),
@@ -135,10 +136,10 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "programs",
         aliases: &["bpf"],
         title: "Cost of the eBPF programs",
-        text: "Every frame on the uplink passes an eBPF program. It is compared with an empty program, and with one in C that \
-               classifies and counts alike; the fastest round counts. Only neighsteer's tc program also tracks TCP SYNs and echo \
-               requests, for the incident `silent-host`. For throughput, one core sends and receives through a veth pair, \
-               with the program at the receiving end. No agent runs.",
+        text: "Every frame on the uplink passes an eBPF program. The scenario compares that program with an empty program, and \
+               with a C program that classifies and counts in the same way. The fastest round counts. Only neighsteer's tc \
+               program also tracks TCP SYNs and pings, for the incident `silent-host`. To measure throughput, one core sends \
+               and receives through a veth pair, with the program at the receiving end. No agent runs.",
         charts: &[
             bars("program-tc", "tc program, time per frame", "frame"),
             bars("program-xdp", "XDP program, time per frame", "frame"),
@@ -149,13 +150,13 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "gateway",
         aliases: &[],
         title: "Gateway failover",
-        text: "Every router has the gateway's row. The last UDN's pod sends a datagram through the gateway about every \
+        text: "Every router has a row for the gateway. The last UDN's pod sends a datagram through the gateway about every \
                millisecond, and the gateway announces a new MAC by gratuitous ARP. The time runs until the pod's packets on the \
-               wire have the new MAC and keep it.\n\n\
-               The baseline is the reference mirror, which has rows alone, as OVN-Kubernetes' own gate does: the pod follows \
-               when ovn-controller has taken its router's row. The agent also redirects the packets on the bridge until then. \
-               Past the resubmit limit, legacy does not bring the announcement to the pod's router. The variants take turns, with \
-               three failovers each.",
+               wire have the new MAC and keep that MAC.\n\n\
+               The baseline is the reference mirror, which only writes rows, like OVN-Kubernetes' own steering. The pod's \
+               packets change when ovn-controller has applied the router's row. Until then, the agent also redirects the \
+               packets on the bridge. Past the resubmit limit, legacy does not deliver the announcement to the pod's router. \
+               The variants take turns, with three failovers each.",
         charts: &[
             lines("failover", "Failover: until a pod sends to the new MAC", UDNS),
             // Of runs that were made before `failover` replaced it.
@@ -166,16 +167,17 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "start",
         aliases: &[],
         title: "Agent startup",
-        text: "The agent starts with `--mirror all` on the run's largest node. `MAC_Binding` is empty, or already has all the \
-               rows that the agent would write.",
+        text: "The agent starts with `--mirror all` on the run's largest node. `MAC_Binding` is either empty, or already has \
+               all the rows that the agent would write.",
         charts: &[bars("start", "Time since the process started", "phase")],
     },
     Scenario {
         name: "nodes",
         aliases: &[],
         title: "Static rows for node IPs",
-        text: "With `--nodes`, every follower gets a `Static_MAC_Binding` row for each IP of another node. The agent runs with \
-               `--mirror all`. Its memory is measured after a restart. `--ovn 23.03` shows why the agent limits these rows on that release.",
+        text: "With `--node-bindings static`, every follower gets a `Static_MAC_Binding` row for each IP address of the other \
+               nodes. The agent runs with `--mirror all`, and its memory is measured after a restart. A run with `--ovn 23.03` \
+               shows why the agent limits these rows on that release.",
         charts: &[
             lines("static-written", "Until all rows are committed", STATIC),
             lines("static-followed", "Until OVN has applied all rows", STATIC),
