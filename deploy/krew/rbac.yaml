@@ -1,4 +1,4 @@
-# The rights that `kubectl neighsteer` needs: see docs/cluster.md, "Rights". Bind them to a user or a group.
+# The rights that `kubectl neighsteer` needs: see docs/reference/plugin.md, "Rights". Bind them to a user or a group.
 #
 # Enough for every command but why. The chart has roles for users who only look. Exec cannot be limited to some pods of a DaemonSet or to some
 # commands: who has this Role is root on the nodes, through any privileged pod of this namespace.

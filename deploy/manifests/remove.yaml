@@ -251,7 +251,7 @@ rules:
     resources: ["egressips"]
     verbs: ["list"]
 ---
-# For users of `kubectl neighsteer` who only look: see docs/cluster.md, "Rights". The chart binds these roles to nobody.
+# For users of `kubectl neighsteer` who only look: see docs/reference/plugin.md, "Rights". The chart binds these roles to nobody.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,4 +1,4 @@
-//! Committed bundles, which every later release must read. See "Released interfaces" in docs/development.md.
+//! Committed bundles, which every later release must read. See docs/contributing/compatibility.md.
 
 use std::{
     fs::{self, File},

@@ -38,7 +38,7 @@ fn a_run_always_gives_the_same_tables() {
     let run = Run::parse(SMALL).unwrap();
     insta::assert_snapshot!("text", run.text());
     let documents = run.documents().unwrap();
-    insta::assert_snapshot!("performance.md", documents["docs/performance.md"]);
+    insta::assert_snapshot!("performance.md", documents["docs/reference/performance.md"]);
 }
 
 #[test]
@@ -90,8 +90,8 @@ fn a_failover_is_compared_with_rows_alone_and_is_in_the_readmes_chart() {
     );
     let documents = run.with_ratios().documents().unwrap();
     let rows = "| reference mirror | 500 |\n| legacy | 900 = 1.80× |\n| neighsteer (asked) | 10 = 0.020× |";
-    assert!(documents["docs/performance.md"].contains(rows));
-    assert!(documents["docs/performance/readme.svg"].contains("Failover"));
+    assert!(documents["docs/reference/performance.md"].contains(rows));
+    assert!(documents["docs/reference/performance/readme.svg"].contains("Failover"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The known ways in which a node does worse with the agent, each as narrow as the records allow.
 //!
-//! docs/development.md lists them.
+//! docs/contributing/twins.md lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What each mode does with the gate off and on: the table of docs/operating.md.
+//! What each mode does with the gate off and on: the table in docs/reference/layouts.md, "DPU nodes".
 
 use std::{collections::BTreeSet, net::IpAddr};
 

@@ -53,7 +53,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     }
     ensure!(
         broken.is_empty(),
-        "changes since {BASELINE} break users of {}; see \"Released interfaces\" in docs/development.md",
+        "changes since {BASELINE} break users of {}; see docs/contributing/compatibility.md",
         broken.join(", ")
     );
     Ok(())

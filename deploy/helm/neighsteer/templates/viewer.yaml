@@ -1,5 +1,5 @@
 {{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
-# For users of `kubectl neighsteer` who only look: see docs/cluster.md, "Rights". The chart binds these roles to nobody.
+# For users of `kubectl neighsteer` who only look: see docs/reference/plugin.md, "Rights". The chart binds these roles to nobody.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

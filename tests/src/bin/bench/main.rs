@@ -55,7 +55,7 @@ struct Args {
     /// The folder of the page; implies --report [default: target/performance]
     #[arg(long, value_name = "FOLDER")]
     to: Option<PathBuf>,
-    /// Also write docs/performance.md, its charts and its data; implies --report
+    /// Also write docs/reference/performance.md, its charts and its data; implies --report
     #[arg(long)]
     docs: bool,
     /// Read an earlier run from this file instead of measuring

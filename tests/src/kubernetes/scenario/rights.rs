@@ -1,4 +1,4 @@
-//! The rights of docs/cluster.md, under the API server's own RBAC.
+//! The rights of docs/reference/plugin.md, under the API server's own RBAC.
 
 use anyhow::{Result, ensure};
 

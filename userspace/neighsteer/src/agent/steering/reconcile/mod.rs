@@ -221,7 +221,7 @@ impl Bridge<'_> {
     }
 
     /// Writes the difference, in an order that leaves every frame a path at all times: see
-    /// docs/architecture.md.
+    /// docs/contributing/architecture.md.
     async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
         let (flows, no_flood, record) =
             (&difference.flows, &difference.no_flood, &difference.record);
