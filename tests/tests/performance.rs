@@ -165,3 +165,25 @@ fn every_figure_of_the_committed_run_is_in_a_chart() {
         assert!(charts.contains(&&*figure.scenario), "{}", figure.scenario);
     }
 }
+
+#[test]
+fn the_readme_has_the_figures_of_the_committed_run() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
+    let run = Run::parse(&read(&format!("{FOLDER}/{DATA}"))).unwrap();
+    let readme = read("README.md");
+    for (chart, variant, unit) in [
+        ("lookups", variant::ALL, ""),
+        ("routers", variant::LEGACY, " %"),
+        ("failover", variant::ASKED, " ms"),
+        ("vswitchd-cpu-new", variant::LEGACY, " s"),
+        ("vswitchd-cpu-new", variant::ASKED, " s"),
+    ] {
+        let is_shown = |figure: &&Figure| {
+            figure.scenario == chart && figure.variant == variant && figure.x == 500_u16.into()
+        };
+        let median = run.figures.iter().find(is_shown).unwrap().median.unwrap();
+        let cell = format!("| {median:.0}{unit} |");
+        assert!(readme.contains(&cell), "the README lacks {cell} of {chart}");
+    }
+}
