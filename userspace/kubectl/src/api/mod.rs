@@ -32,7 +32,9 @@ const ONLY_METADATA: &str =
 /// Why a request or a command in a pod has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("you lack the right to {verb} {resource} {scope}: docs/reference/plugin.md has the Role")]
+    #[error(
+        "you lack the right to {verb} {resource} {scope}: docs/reference/plugin.md has the Role"
+    )]
     Forbidden {
         verb: Text,
         resource: Text,
