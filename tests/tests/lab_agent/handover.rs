@@ -146,7 +146,7 @@ fn a_new_agent_that_could_not_work_ends_and_leaves_the_old_one_running() {
 fn a_waiting_agent_with_another_port_answers_its_own_probes_and_ends_at_sigterm() {
     let rig = Rig::start(1, &[]);
     // Like the agent of 0.1.0, one without `--wait-for-lock` does not hand over.
-    let old = rig.steering_agent_with(&["--http", HTTP]);
+    let old = rig.steering_agent_with(&["--steer", "--http", HTTP]);
     let other = "127.0.0.1:9479";
     let flags = ["--steer", "--wait-for-lock", "--http", other];
     let mut new = waiting_agent(&rig, &flags);
