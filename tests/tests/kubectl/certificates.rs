@@ -7,7 +7,7 @@ use rcgen::{
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
 use tokio_rustls::rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
+    ALL_VERSIONS, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
     client::danger::HandshakeSignatureValid,
     pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime},
     server::danger::{ClientCertVerified, ClientCertVerifier},
@@ -15,27 +15,27 @@ use tokio_rustls::rustls::{
 
 use crate::network::{Network, SERVED};
 
-type Change = fn(&mut CertificateParams);
+type Change<'a> = &'a dyn Fn(&mut CertificateParams);
 
-pub const PLAIN: Change = |_| {};
-pub const CA: Change = |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-const NO_CA: Change = |params| params.is_ca = IsCa::ExplicitNoCa;
-const EXPIRED: Change = |params| params.not_after = date_time_ymd(2001, 1, 1);
-const FUTURE: Change = |params| params.not_before = date_time_ymd(3000, 1, 1);
-const OTHER_NAME: Change = |params| params.subject_alt_names.truncate(1);
-const FOR_CLIENTS: Change =
-    |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-const FOR_ANYTHING: Change =
-    |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
-const NOT_FOR_SIGNING: Change =
-    |params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-const LAST_CA: Change = |params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-const UNKNOWN_CRITICAL: Change = |params| {
+pub const PLAIN: Change<'_> = &|_| {};
+pub const CA: Change<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+const NO_CA: Change<'_> = &|params| params.is_ca = IsCa::ExplicitNoCa;
+const EXPIRED: Change<'_> = &|params| params.not_after = date_time_ymd(2001, 1, 1);
+const FUTURE: Change<'_> = &|params| params.not_before = date_time_ymd(3000, 1, 1);
+const OTHER_NAME: Change<'_> = &|params| params.subject_alt_names.truncate(1);
+const FOR_CLIENTS: Change<'_> =
+    &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+const FOR_ANYTHING: Change<'_> =
+    &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
+const NOT_FOR_SIGNING: Change<'_> =
+    &|params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+const LAST_CA: Change<'_> = &|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+const UNKNOWN_CRITICAL: Change<'_> = &|params| {
     let mut extension = CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 32473], vec![5, 0]);
     extension.set_criticality(true);
     params.custom_extensions.push(extension);
 };
-const OTHER_DOMAIN: Change = |params| {
+const OTHER_DOMAIN: Change<'_> = &|params| {
     params.name_constraints = Some(NameConstraints {
         permitted_subtrees: vec![GeneralSubtree::DnsName("other.invalid".to_owned())],
         excluded_subtrees: Vec::new(),
@@ -46,10 +46,12 @@ const OTHER_DOMAIN: Change = |params| {
 pub struct Chain {
     certificates: Vec<rcgen::Certificate>,
     key: Vec<u8>,
+    /// Certificates that the server sends after its chain.
+    pub unrelated: Vec<CertificateDer<'static>>,
 }
 
 impl Chain {
-    pub fn new(changes: &[&[Change]]) -> Self {
+    pub fn new(changes: &[&[Change<'_>]]) -> Self {
         let (mut certificates, mut issuer, mut last_key) = (Vec::new(), None, Vec::new());
         for (position, changes) in changes.iter().enumerate() {
             let names = ["api.invalid", "127.0.0.1", "0.0.0.0"].map(str::to_owned);
@@ -67,6 +69,15 @@ impl Chain {
         Self {
             certificates,
             key: last_key,
+            unrelated: Vec::new(),
+        }
+    }
+
+    pub fn of_one(certificate: rcgen::Certificate, key: &KeyPair) -> Self {
+        Self {
+            certificates: vec![certificate],
+            key: key.serialize_der(),
+            unrelated: Vec::new(),
         }
     }
 
@@ -77,6 +88,7 @@ impl Chain {
     fn parts(&self) -> (Vec<CertificateDer<'static>>, PrivatePkcs8KeyDer<'static>) {
         let chain = self.certificates.iter().rev();
         let chain = chain.map(|certificate| certificate.der().clone());
+        let chain = chain.chain(self.unrelated.iter().cloned());
         (chain.collect(), self.key.clone().into())
     }
 
@@ -95,20 +107,26 @@ impl Chain {
     }
 }
 
-/// Compares the clients at a server with this chain, if they trust these certificates.
-#[track_caller]
-fn compare(chain: &Chain, trusted: &str, settings: &str, is_accepted: bool) {
+/// A server with this chain, and a kubeconfig with these `trusted` certificates and further settings of the cluster.
+pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
     let mut network = Network::new();
     let port = network.server(Some(chain.tls()));
     network.write("ca.crt", trusted);
     let cluster = format!("server: 'https://127.0.0.1:{port}', certificate-authority: ca.crt");
     network.write_config(&format!("{cluster}, {settings}"), "");
+    network
+}
+
+/// Compares the clients at a server with this chain, if they trust these certificates.
+#[track_caller]
+pub fn compare(chain: &Chain, trusted: &str, settings: &str, is_accepted: bool) {
+    let network = serve(chain, trusted, settings);
     network.expect(&[], if is_accepted { &[SERVED] } else { &[] });
 }
 
-/// The same if they trust the first certificate.
+/// Compares the clients at a server with a new chain, if they trust its first certificate.
 #[track_caller]
-fn compare_chain(changes: &[&[Change]], is_accepted: bool) {
+pub fn compare_chain(changes: &[&[Change<'_>]], is_accepted: bool) {
     let chain = Chain::new(changes);
     compare(&chain, &chain.pem(0), "", is_accepted);
 }
@@ -187,6 +205,56 @@ fn without_an_authority_those_of_the_system_count_unless_nothing_is_verified() {
     network.expect(&[("SSL_CERT_FILE", "other.crt")], &[]);
     network.write_config(&format!("{server}, insecure-skip-tls-verify: true"), "");
     network.expect(&[], &[SERVED]);
+}
+
+#[test]
+fn a_server_without_the_key_of_its_certificate_is_refused() {
+    let mut chain = Chain::new(&[&[CA], &[PLAIN]]);
+    let with_version = |chain: &Chain, version| {
+        let tls = ServerConfig::builder_with_protocol_versions(&[version]).with_no_client_auth();
+        tls.with_cert_resolver(chain.tls().cert_resolver)
+    };
+    for expected in [&[SERVED][..], &[]] {
+        for version in ALL_VERSIONS {
+            let mut network = Network::new();
+            let port = network.server(Some(with_version(&chain, *version)));
+            network.write("ca.crt", &chain.pem(0));
+            let cluster =
+                format!("server: 'https://127.0.0.1:{port}', certificate-authority: ca.crt");
+            network.write_config(&cluster, "");
+            network.expect(&[], expected);
+        }
+        chain.key = KeyPair::generate().unwrap().serialize_der();
+    }
+}
+
+#[test]
+fn a_setting_that_is_given_as_a_file_and_as_data_is_refused() {
+    let (mut network, chain) = (Network::new(), Chain::new(&[&[CA]]));
+    let port = network.server(Some(chain.tls()));
+    let key = KeyPair::try_from(&*chain.key).unwrap().serialize_pem();
+    let [certificate, key] = [("ca.crt", chain.pem(0)), ("user.key", key)].map(|(name, pem)| {
+        network.write(name, &pem);
+        let mut base64 = Command::new("base64");
+        let output = base64.arg("-w0").arg(network.folder().join(name)).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    });
+    let cluster =
+        format!("server: 'https://127.0.0.1:{port}', certificate-authority-data: {certificate}");
+    let user = format!("client-certificate-data: {certificate}, client-key-data: {key}");
+    for (of_cluster, of_user, expected) in [
+        ("certificate-authority: ''", "client-key: ''", &[SERVED][..]),
+        ("certificate-authority: ca.crt", "", &[]),
+        ("", "client-certificate: ca.crt", &[]),
+        ("", "client-key: user.key", &[]),
+        ("", "username: a, password: b", &[]),
+    ] {
+        network.write_config(
+            &format!("{cluster}, {of_cluster}"),
+            &format!("{user}, {of_user}"),
+        );
+        network.expect(&[], expected);
+    }
 }
 
 /// Demands a certificate of any kind. webpki cannot read one of version 1.

@@ -3,6 +3,7 @@
 
 mod access;
 mod bundle;
+mod certificate_fields;
 mod certificates;
 mod commands;
 mod fleet;

@@ -211,9 +211,7 @@ impl Network {
     pub fn expect_of_plugin(&self, flags: &str, variables: &[(&str, &str)], expected: &[&str]) {
         let mut kubectl = Command::new("kubectl");
         kubectl.args(["get", "--raw", "/api"]);
-        let mut plugin = Command::new(binary());
-        plugin.arg("status");
-        for mut client in [kubectl, plugin] {
+        for mut client in [kubectl, plugin()] {
             client.args(flags.split_whitespace());
             self.run(client, variables, expected);
         }
@@ -223,6 +221,18 @@ impl Network {
     #[track_caller]
     pub fn expect(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.expect_of_plugin("", variables, expected);
+        self.expect_of_agent(variables, expected);
+    }
+
+    /// The plugin and the agent.
+    #[track_caller]
+    pub fn expect_without_kubectl(&self, variables: &[(&str, &str)], expected: &[&str]) {
+        self.run(plugin(), variables, expected);
+        self.expect_of_agent(variables, expected);
+    }
+
+    #[track_caller]
+    fn expect_of_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
         let mut agent = Command::new(neighsteer_tests::lab::binary().unwrap());
         agent.args("doctor --nodes kubernetes --kubeconfig config".split(' '));
         let nothing = self.folder().join("nothing").display().to_string();
@@ -243,6 +253,12 @@ impl Drop for Network {
             drop(TcpStream::connect(("127.0.0.1", *port)));
         }
     }
+}
+
+fn plugin() -> Command {
+    let mut plugin = Command::new(binary());
+    plugin.arg("status");
+    plugin
 }
 
 fn take(stream: &mut impl Read, length: usize) -> io::Result<Vec<u8>> {

@@ -8,12 +8,12 @@ use kube::{
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
-use crate::Error;
+use crate::error::Error;
 
-/// Merges files as kubectl does: the first one that has a name or a current context wins.
+/// Merges kubeconfigs as kubectl does: the first file that defines a name or the current context wins.
 ///
 /// # Errors
-/// If kube refuses to merge them.
+/// If kube refuses to merge the files.
 pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, KubeconfigError> {
     let mut merged = Kubeconfig::default();
     for mut file in files {
@@ -44,6 +44,7 @@ pub fn config(kubeconfig: Kubeconfig) -> Result<Config, Error> {
     let user = users.find(|named| Some(&named.name) == context.user.as_ref());
     let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
     normalize(&mut cluster, &mut user);
+    refuse_contradictions(&cluster, &user)?;
 
     let loaded = ExecAuthCluster::try_from(&cluster)?;
     let authority = loaded.certificate_authority_data.as_deref();
@@ -78,7 +79,27 @@ pub fn config(kubeconfig: Kubeconfig) -> Result<Config, Error> {
     Ok(config)
 }
 
-/// As Go, this skips a block of PEM that it cannot read.
+/// Refuses the pairs of settings that kubectl refuses, of which kube would silently ignore one.
+fn refuse_contradictions(cluster: &Cluster, user: &AuthInfo) -> Result<(), Error> {
+    let has_certificate =
+        user.client_certificate.is_some() || user.client_certificate_data.is_some();
+    let contradiction = if cluster.certificate_authority.is_some()
+        && cluster.certificate_authority_data.is_some()
+    {
+        "certificate-authority and certificate-authority-data exclude each other"
+    } else if user.client_certificate.is_some() && user.client_certificate_data.is_some() {
+        "client-certificate and client-certificate-data exclude each other"
+    } else if has_certificate && user.client_key.is_some() && user.client_key_data.is_some() {
+        "client-key and client-key-data exclude each other"
+    } else if user.token.is_some() && (user.username.is_some() || user.password.is_some()) {
+        "a token and a username or password exclude each other"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Setting(contradiction))
+}
+
+/// The certificates of a PEM file, in DER. A block that cannot be decoded is skipped, as in Go.
 fn authorities(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let certificates = CertificateDer::pem_slice_iter(pem).flatten();
     let certificates = Vec::from_iter(certificates.map(|der| der.to_vec()));
@@ -103,7 +124,11 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
         &mut user.impersonate,
         &mut user.impersonate_uid,
     ]);
-    for secret in [&mut user.token, &mut user.client_key_data] {
+    for secret in [
+        &mut user.token,
+        &mut user.password,
+        &mut user.client_key_data,
+    ] {
         secret.take_if(|secret| secret.expose_secret().is_empty());
     }
     // Go's base64 skips the line breaks that the program `base64` writes.

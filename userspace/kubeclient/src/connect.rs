@@ -23,12 +23,12 @@ use tower::Service as _;
 
 use crate::{proxy::Proxy, tls::Tls};
 
-/// An idle connection gets a TCP keepalive after so long,
+/// How long a connection is idle before its first TCP keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// again after so long,
-const KEEPALIVE_AGAIN: Duration = Duration::from_secs(10);
-/// and is given up after so many times.
-const KEEPALIVE_TIMES: u32 = 3;
+/// The time between two TCP keepalives.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of unanswered TCP keepalives that end a connection.
+const KEEPALIVE_RETRIES: u32 = 3;
 
 trait Io: Read + Write + Send + Unpin {}
 
@@ -36,14 +36,14 @@ impl<T: Read + Write + Send + Unpin> Io for T {}
 
 pub(crate) struct Connector {
     pub(crate) proxy: Option<Proxy>,
-    /// `None` if neither the server nor the proxy has TLS.
+    /// The TLS settings; `None` if neither the server nor the proxy has TLS.
     pub(crate) tls: Option<Tls>,
     pub(crate) timeout: Option<Duration>,
 }
 
 pub(crate) struct Stream {
     io: Box<dyn Io>,
-    /// Whether a proxy reads the requests, which then name the server.
+    /// Whether the requests go to an HTTP proxy without a tunnel, and so must have absolute URLs.
     is_to_proxy: bool,
 }
 
@@ -121,13 +121,13 @@ async fn tcp(peer: Uri) -> io::Result<Stream> {
     connector.set_nodelay(true);
     // A watch may be silent for long; only the kernel can tell that from a server that is gone.
     connector.set_keepalive(Some(KEEPALIVE));
-    connector.set_keepalive_interval(Some(KEEPALIVE_AGAIN));
-    connector.set_keepalive_retries(Some(KEEPALIVE_TIMES));
+    connector.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
+    connector.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
     let stream = connector.call(peer).await.map_err(io::Error::other)?;
     Ok(Stream::new(stream))
 }
 
-/// hyper's SOCKS client would take 443 for every scheme.
+/// Adds port 80 to an `http` URL without a port: hyper's SOCKS client would take 443 for every scheme.
 fn with_port(server: Uri) -> Uri {
     if server.port().is_some() || server.scheme_str() == Some("https") {
         return server;
@@ -136,14 +136,14 @@ fn with_port(server: Uri) -> Uri {
     format!("http://{host}:80").parse().unwrap_or(server)
 }
 
-/// Names the proxy, and the innermost cause, which is the one that says something.
+/// An error that names the proxy and the innermost cause: hyper's outer errors say nothing of use.
 fn failed(proxy: &Proxy, error: &(dyn std::error::Error + 'static)) -> io::Error {
     let causes = std::iter::successors(Some(error), |&error| error.source());
     let (url, cause) = (&proxy.url, causes.last().unwrap_or(error));
     io::Error::other(format!("the proxy {url} fails: {cause}"))
 }
 
-/// Hands hyper's clients of proxies a connection that is made already.
+/// A connector that hands an open connection to hyper's SOCKS or CONNECT client.
 struct Established(Option<Stream>);
 
 impl tower::Service<Uri> for Established {

@@ -6,8 +6,10 @@
 
 mod config;
 mod connect;
+mod error;
 mod proxy;
 mod tls;
+mod x509;
 
 use std::sync::Arc;
 
@@ -16,35 +18,17 @@ use hyper_util::{client::legacy::Client as HttpClient, rt::TokioExecutor};
 use kube::{
     Client, Config,
     client::{Body, ConfigExt as _},
-    config::KubeconfigError,
 };
 use tower::{BoxError, ServiceBuilder};
 
-pub use self::config::{config, merge};
+pub use self::{
+    config::{config, merge},
+    error::Error,
+};
 use self::{connect::Connector, proxy::Proxy, tls::Tls};
 
-/// Why there is no client. kube's errors may quote a secret.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// kube refuses the kubeconfig.
-    #[error("the kubeconfig cannot be used")]
-    Kubeconfig(#[from] KubeconfigError),
-    /// kube refuses the credentials.
-    #[error("the credentials cannot be used")]
-    Credentials(#[source] BoxError),
-    /// A setting is wrong. The text quotes nothing.
-    #[error("{0}")]
-    Setting(&'static str),
-}
-
-impl From<kube::Error> for Error {
-    fn from(error: kube::Error) -> Self {
-        Self::Credentials(error.into())
-    }
-}
-
-/// Makes a client that retries nothing. Blocks: it reads files, and may run a credential plugin. Must be called on a
-/// tokio runtime.
+/// Makes a client of the API server that retries no request. The call blocks while it reads files or runs a credential
+/// plugin, and needs a tokio runtime.
 ///
 /// # Errors
 /// If the proxy, the certificates or the credentials cannot be used.

@@ -7,13 +7,13 @@ use http::{HeaderValue, Uri};
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 
-use crate::Error;
+use crate::error::Error;
 
-/// It has no `Debug`, because of the password.
+/// An HTTP or SOCKS5 proxy. The type has no `Debug`, which would print the password.
 pub(crate) struct Proxy {
-    /// With a port, and without the user.
+    /// The proxy's URL, always with a port and never with a user.
     pub(crate) url: Uri,
-    /// The user and the password.
+    /// The user and the password for the proxy.
     pub(crate) login: Option<(String, String)>,
 }
 
@@ -38,7 +38,7 @@ impl Proxy {
         Ok(Self { url, login })
     }
 
-    /// The proxy that the variables name for this server. A kubeconfig's `proxy-url` goes before them, `NO_PROXY` included.
+    /// The proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` choose for this server. They count only without a `proxy-url`.
     pub(crate) fn from_environment(
         server: &Uri,
         variable: impl Fn(&str) -> Option<String>,
@@ -95,7 +95,7 @@ fn address(text: &str) -> Option<IpAddr> {
     text.parse().ok().map(|ip: IpAddr| ip.to_canonical())
 }
 
-/// Whether an entry of `NO_PROXY` names this server. One that is malformed names none.
+/// Whether an entry of `NO_PROXY` names this server. A malformed entry names no server.
 fn matches(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" {
         return true;

@@ -1,6 +1,5 @@
 //! TLS settings: the trusted certificate authorities, and the client certificate.
 
-mod certificate;
 mod verify;
 
 use std::{fs, io, sync::Arc};
@@ -23,7 +22,7 @@ use tokio_rustls::{
 };
 
 use self::verify::Verifier;
-use crate::{Error, proxy::host};
+use crate::{error::Error, proxy::host};
 
 pub(crate) struct Tls {
     pub(crate) connector: TlsConnector,
@@ -39,14 +38,15 @@ impl Tls {
         let is_verified = !config.accept_invalid_certs;
         let roots = config.root_cert.take();
         let roots = is_verified.then(|| roots.or_else(system_roots)).flatten();
-        if roots.is_some() || !is_verified {
+        let has_own_verifier = roots.is_some() || !is_verified;
+        if has_own_verifier {
             // kube then loads no CA itself. After a CA rotation, requests fail until the caller creates a new client.
             (config.root_cert, config.root_cert_file) = (Some(Vec::new()), None);
         }
         let mut tls = with_identity(config)?;
-        if let Some(roots) = roots {
+        if has_own_verifier {
             let algorithms = tls.crypto_provider().signature_verification_algorithms;
-            let verifier = Arc::new(Verifier::new(roots, algorithms));
+            let verifier = Arc::new(Verifier { roots, algorithms });
             tls.dangerous().set_certificate_verifier(verifier);
         }
         let connector = Arc::new(tls).into();
@@ -74,7 +74,8 @@ fn system_roots() -> Option<Vec<Vec<u8>>> {
     None
 }
 
-/// rustls refuses a client certificate of X.509 version 1, which `openssl x509 -req` makes and the API server accepts.
+/// The TLS settings with the client certificate. rustls refuses a client certificate of X.509 version 1, which
+/// `openssl x509 -req` makes and the API server accepts.
 fn with_identity(mut config: Config) -> Result<ClientConfig, Error> {
     let refusal = match config.rustls_client_config() {
         Err(

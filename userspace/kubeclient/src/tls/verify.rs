@@ -1,153 +1,42 @@
-//! Verifies a server's certificate as Go does. webpki builds the chain, and checks signatures and names. Go differs from it:
-//!
-//! * it accepts a server's certificate that is itself among the trusted ones, or that says `CA:TRUE`;
-//! * it checks a trusted certificate as it does an intermediate one: its time, constraints and purposes.
+//! Has rustls verify a server by the rules of Go.
+
+use std::{fmt, sync::Arc, time::Duration};
 
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme,
-    client::{
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{
-        AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName,
-        SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
-    },
-    server::ParsedCertificate,
+    CertificateError, DigitallySignedStruct, Error, OtherError, PeerMisbehaved, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::WebPkiSupportedAlgorithms,
+    pki_types::{CertificateDer, ServerName, UnixTime},
 };
-use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
 
-use super::certificate::Certificate;
+use crate::x509::{Certificate, Refusal, verify_chain};
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    roots: Vec<CertificateDer<'static>>,
-    /// One for each root.
-    anchors: Vec<TrustAnchor<'static>>,
-    algorithms: WebPkiSupportedAlgorithms,
+    /// The trusted certificates in DER. `None` with `insecure-skip-tls-verify`: a server's certificates must then only parse.
+    pub(super) roots: Option<Vec<Vec<u8>>>,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
-    /// As Go, this skips a root that it cannot read.
-    pub(super) fn new(roots: Vec<Vec<u8>>, algorithms: WebPkiSupportedAlgorithms) -> Self {
-        let roots = roots.into_iter().map(CertificateDer::from);
-        let roots = roots.filter_map(|root| {
-            let anchor = webpki::anchor_from_trusted_cert(&root).ok()?.to_owned();
-            Some((root, anchor))
-        });
-        let (roots, anchors) = roots.unzip();
-        Self {
-            roots,
-            anchors,
-            algorithms,
-        }
-    }
-
-    fn verify_chain(
+    /// Verifies the handshake's signature with at most `max_algorithms` of the algorithms for its scheme.
+    fn verify_handshake(
         &self,
-        server: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), webpki::Error> {
-        let certificate = Certificate::parse(server)?;
-        certificate.check(now)?;
-        if self.roots.iter().any(|root| **root == **server) {
-            return Ok(());
-        }
-        // webpki refuses `CA:TRUE` before it checks anything else. So it gets a copy with that flag cleared, and the
-        // issuer's signature is verified over the original.
-        let copy = CertificateDer::from(certificate.as_end_entity(server));
-        let signed_copy = certificate.as_end_entity(&certificate.signed);
-        let algorithms = self.algorithms.all.iter().map(|&algorithm| OverOriginal {
-            algorithm,
-            copy: &signed_copy,
-            original: &certificate.signed,
-        });
-        let algorithms = Vec::from_iter(algorithms);
-        let algorithms = algorithms.iter();
-        let algorithms = algorithms.map(|each| each as &dyn SignatureVerificationAlgorithm);
-        let check = |path: &VerifiedPath<'_>| self.check_issuers(path, now);
-        let server = EndEntityCert::try_from(&copy)?;
-        let path = server.verify_for_usage(
-            &Vec::from_iter(algorithms),
-            &self.anchors,
-            intermediates,
-            now,
-            PurposeCheckedElsewhere,
-            None,
-            Some(&check),
-        );
-        path.map(drop)
-    }
-
-    fn check_issuers(&self, path: &VerifiedPath<'_>, now: UnixTime) -> Result<(), webpki::Error> {
-        let mut below = 0;
-        for issuer in path.intermediate_certificates() {
-            Certificate::parse(&issuer.der())?.check_as_issuer(now, below)?;
-            below += 1;
-        }
-        // A renewed authority may be there twice, with the same name and key.
-        let mut result = Err(webpki::Error::UnknownIssuer);
-        for (root, anchor) in self.roots.iter().zip(&self.anchors) {
-            if result.is_err() && anchor == path.anchor() {
-                result = Certificate::parse(root).and_then(|root| root.check_as_issuer(now, below));
-            }
-        }
-        result
-    }
-}
-
-/// [`Certificate::check`] does it, and knows `anyExtendedKeyUsage`.
-struct PurposeCheckedElsewhere;
-
-impl ExtendedKeyUsageValidator for PurposeCheckedElsewhere {
-    fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        Ok(())
-    }
-}
-
-/// An algorithm that verifies the signature of `original` when it is given `copy`.
-#[derive(Debug)]
-struct OverOriginal<'a> {
-    algorithm: &'static dyn SignatureVerificationAlgorithm,
-    copy: &'a [u8],
-    original: &'a [u8],
-}
-
-impl SignatureVerificationAlgorithm for OverOriginal<'_> {
-    fn verify_signature(
-        &self,
-        key: &[u8],
         message: &[u8],
-        signature: &[u8],
-    ) -> Result<(), InvalidSignature> {
-        let is_copy = message == self.copy;
-        let message = if is_copy { self.original } else { message };
-        self.algorithm.verify_signature(key, message, signature)
-    }
-
-    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.algorithm.public_key_alg_id()
-    }
-
-    fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.algorithm.signature_alg_id()
-    }
-}
-
-fn refusal(error: webpki::Error) -> CertificateError {
-    match error {
-        webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
-        webpki::Error::CertExpired { time, not_after } => {
-            CertificateError::ExpiredContext { time, not_after }
+        server: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+        max_algorithms: usize,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        if self.roots.is_some() {
+            let mut schemes = self.algorithms.mapping.iter();
+            let scheme = schemes.find(|(scheme, _)| *scheme == signature.scheme);
+            let (_, algorithms) =
+                scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+            let algorithms = algorithms.iter().copied().take(max_algorithms);
+            let key = Certificate::parse(server)?.key;
+            key.verify(algorithms, message, signature.signature())?;
         }
-        webpki::Error::CertNotValidYet { time, not_before } => {
-            CertificateError::NotValidYetContext { time, not_before }
-        }
-        webpki::Error::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
-        webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
-        other => CertificateError::Other(OtherError(std::sync::Arc::new(other))),
+        Ok(HandshakeSignatureValid::assertion())
     }
 }
 
@@ -160,30 +49,98 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        (self.verify_chain(server, intermediates, now)).map_err(refusal)?;
-        verify_server_name(&ParsedCertificate::try_from(server)?, name)?;
-        Ok(ServerCertVerified::assertion())
+        // Go refuses a malformed certificate of the server even if no chain needs it, and skips a malformed root.
+        let server = Certificate::parse(server)?;
+        let intermediates = intermediates.iter().map(|der| Certificate::parse(der));
+        let intermediates = intermediates.collect::<Result<Vec<_>, _>>()?;
+        let Some(roots) = &self.roots else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let roots = Vec::from_iter(roots.iter().filter_map(|der| Certificate::parse(der).ok()));
+        let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        verify_chain(&server, &intermediates, &roots, self.algorithms, now_s)?;
+        if server.is_for(name) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        Err(Error::from(CertificateError::NotValidForNameContext {
+            expected: name.to_owned(),
+            presented: server.hosts(),
+        }))
     }
 
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        server: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        self.verify_handshake(message, server, signature, usize::MAX)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        server: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        use SignatureScheme::{RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512};
+        // TLS 1.3 forbids PKCS #1, and its schemes name the curve, which is that of their first algorithm.
+        if [RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512].contains(&signature.scheme) {
+            return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into());
+        }
+        self.verify_handshake(message, server, signature, 1)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        let mut schemes = self.algorithms.supported_schemes();
+        // ring cannot verify P-521, which does not matter if nothing is verified.
+        schemes.extend(
+            self.roots
+                .is_none()
+                .then_some(SignatureScheme::ECDSA_NISTP521_SHA512),
+        );
+        schemes
+    }
+}
+
+/// A reason for which rustls has no variant. rustls prints it with `Debug`.
+#[derive(thiserror::Error)]
+#[error("{0}")]
+struct Reason(String);
+
+impl fmt::Debug for Reason {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        let at = |seconds: i64| {
+            UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).unsigned_abs()))
+        };
+        let other =
+            |text: &str| CertificateError::Other(OtherError(Arc::new(Reason(text.to_owned()))));
+        Self::InvalidCertificate(match refusal {
+            Refusal::UnknownIssuer => CertificateError::UnknownIssuer,
+            Refusal::BadSignature => CertificateError::BadSignature,
+            Refusal::NotForServers => CertificateError::InvalidPurpose,
+            Refusal::UnknownCriticalExtension => CertificateError::UnhandledCriticalExtension,
+            Refusal::Expired(not_after) => CertificateError::ExpiredContext {
+                time: UnixTime::now(),
+                not_after: at(not_after),
+            },
+            Refusal::NotValidYet(not_before) => CertificateError::NotValidYetContext {
+                time: UnixTime::now(),
+                not_before: at(not_before),
+            },
+            Refusal::Malformed(field) => other(&format!("a certificate has a malformed {field}")),
+            Refusal::UnsupportedAlgorithm => other("a signature's algorithm is not supported"),
+            Refusal::IssuerIsNoAuthority => other("an issuer may not sign certificates"),
+            Refusal::PathTooLong => other("the chain is longer than an issuer allows"),
+            Refusal::NameNotPermitted => other("an issuer's name constraints forbid a name"),
+            Refusal::NoValidPolicy => other("the chain has no valid certificate policy"),
+            Refusal::TooComplex => other("the chain has too many issuers or name constraints"),
+        })
     }
 }
