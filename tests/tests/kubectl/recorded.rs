@@ -80,3 +80,43 @@ fn the_nodes_program_lists_several_bundles_and_reads_the_one_whose_path_is_given
     let flag = line.rsplit(' ').next().unwrap();
     run(program.as_ref(), &case, &format!("topology {flag}")).expect(0, &["this is node worker-8"]);
 }
+
+#[test]
+fn both_programs_warn_of_another_nodes_bundle_that_is_empty() {
+    let (case, program) = (case(), neighsteer_tests::lab::binary().unwrap());
+    fs::write(case.path().join("other.tar"), "").unwrap();
+    for program in [program.as_ref(), &*binary()] {
+        let expected = [
+            "warning: not searched for bundles: ./other.tar: ",
+            "worker-7",
+        ];
+        run(program, &case, "incidents --from .").expect(1, &expected);
+    }
+}
+
+#[test]
+fn both_programs_read_a_pipe() {
+    let (case, program) = (case(), neighsteer_tests::lab::binary().unwrap());
+    for program in [program.as_ref(), &*binary()] {
+        for script in [
+            "cat other.tar | \"$0\" audit --from -",
+            "cat other.tar | \"$0\" audit --from /dev/stdin",
+            "\"$0\" audit --from /dev/stdin <other.tar",
+            "tar c other.tar | \"$0\" audit --from /dev/fd/3/other.tar 3<&0 </dev/null",
+        ] {
+            let mut shell = Command::new("sh");
+            let shell = shell.args(["-c", script]).arg(program).current_dir(&case);
+            Ended::from(shell.output().unwrap()).expect(0, &["worker-8", "br-ex"]);
+        }
+    }
+}
+
+#[test]
+fn the_plugin_refuses_a_bundle_with_two_entries_of_one_name() {
+    let case = case();
+    let mut tar = fs::read(case.path().join("other.tar")).unwrap();
+    tar.extend_from_within(..);
+    fs::write(case.path().join("other.tar"), tar).unwrap();
+    let expected = ["worker-8: its bundle is refused: it has a second entry"];
+    run(&binary(), &case, "incidents --from .").expect(1, &expected);
+}

@@ -3,9 +3,11 @@
 use std::{io, path::PathBuf};
 
 use crate::{
-    MANIFEST, MAX_ENTRIES, MAX_PACKED_BYTES, MAX_UNPACKED_BYTES,
-    search::MAX_BUNDLES,
-    walk::{MAX_LAYERS, MAX_PATH_BYTES, MAX_RATIO},
+    format::MANIFEST,
+    limits::{
+        MAX_BUNDLES, MAX_ENTRIES, MAX_LAYERS, MAX_PACKED_BYTES, MAX_PATH_BYTES, MAX_RATIO,
+        MAX_UNPACKED_BYTES,
+    },
 };
 
 /// Why a bundle cannot be found or read. Each text follows the name of a file.
@@ -22,6 +24,17 @@ pub enum Error {
     Unsupported(&'static str),
     #[error("it is damaged or cut off; copy it again")]
     Damaged,
+    /// A tar file, or the gzip stream around it, ends within an entry or a header.
+    #[error("it is damaged or cut off; copy it again")]
+    CutOff,
+    #[error("it lacks the end marker of a tar file, so it may be cut off; copy it again")]
+    NoEndMarker,
+    #[error("it looks like a bundle, but its {MANIFEST} is missing or damaged")]
+    NoManifest,
+    #[error("it lacks a part that its manifest lists; copy it again")]
+    Incomplete,
+    #[error("it is a link or no regular file; give the file or folder that it stands for")]
+    Link,
     #[error("it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it")]
     NoBundle,
     #[error("it has no bundle: {} is damaged, or another program's", .0.display())]
@@ -34,6 +47,10 @@ pub enum Error {
     LargeBundle,
     #[error("unpacked, it has more than {} MiB and more than {MAX_RATIO} times its size", MAX_UNPACKED_BYTES >> 20)]
     Expands,
+    #[error(
+        "it has too many gzip members, zip entries or compressed blocks that are empty or nearly so"
+    )]
+    EmptyStreams,
     #[error("it has more than {MAX_ENTRIES} entries")]
     ManyEntries,
     #[error("it has more than {MAX_BUNDLES} bundles")]
@@ -52,6 +69,13 @@ pub enum Error {
     Twice(String),
     #[error("{}: {}", .0.display(), .1)]
     Inside(PathBuf, Box<Self>),
+}
+
+impl Error {
+    /// Whether an archive with this failure only ends early, so that the entries before its end can be trusted.
+    pub(crate) const fn spares_earlier_entries(&self) -> bool {
+        matches!(self, Self::CutOff | Self::NoEndMarker)
+    }
 }
 
 impl From<io::Error> for Error {

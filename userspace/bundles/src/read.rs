@@ -1,136 +1,252 @@
 //! Reads the files of bundles that were found.
 
-use std::{collections::BTreeMap, io::Read, ops::Bound};
-
-use crate::{
-    Error, Files, Found, Input, MAX_ENTRIES, MAX_UNPACKED_BYTES,
-    walk::{Entry, Step, Visitor, below, join, walk},
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+    ops::Bound,
 };
 
+use crate::{
+    error::Error,
+    input::Input,
+    limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
+    place::{below, folders, is_below, join},
+    search::{Found, fingerprint},
+    walk::{Kind, Step, Visitor, walk},
+};
+
+/// A bundle's files, by their path below its folder.
+pub type Files = BTreeMap<String, Vec<u8>>;
+
 impl Input {
-    /// All files of a bundle.
+    /// Reads all files of a bundle.
     ///
     /// # Errors
-    /// If it is damaged, exceeds a limit, or has anything but files and folders.
+    /// If the bundle is damaged, exceeds a limit, or has anything but files and folders.
     pub fn read(&self, bundle: &Found) -> Result<Files, Error> {
         let mut whole = Whole {
-            folder: &bundle.place,
+            tally: Tally::new(bundle),
             files: Files::new(),
-            entries: 0,
-            room: MAX_UNPACKED_BYTES,
         };
-        walk(self, &mut whole)?;
-        Ok(whole.files)
+        walk(self, &mut whole);
+        whole.tally.refusal.map_or(Ok(whole.files), Err)
     }
 
-    /// Hands over one file of each of these bundles that has it, in a single pass. Only one is in memory at a time.
-    ///
-    /// # Errors
-    /// If the input itself cannot be read.
+    /// Hands `take` the file `name` of each of these bundles, or the reason why that bundle is refused. The limits are
+    /// those of [`read`](Self::read), but only one file is in memory at a time. A sound bundle without this file is left out.
     pub fn read_part<'a>(
         &self,
         bundles: impl IntoIterator<Item = &'a Found>,
         name: &str,
         mut take: impl FnMut(&Found, Result<Vec<u8>, Error>),
-    ) -> Result<(), Error> {
-        let places = bundles.into_iter();
-        let places = places.map(|found| (join(&found.place, name), found));
-        let mut part = Part {
-            wanted: places.collect(),
-            take: &mut take,
-        };
-        walk(self, &mut part)
+    ) {
+        // The entry that breaks a limit may follow the wanted file, so the check has a pass of its own.
+        let tallies = bundles
+            .into_iter()
+            .map(|found| (found.place.clone(), Tally::new(found)));
+        let mut check = Check(tallies.collect());
+        walk(self, &mut check);
+        let mut wanted = BTreeMap::new();
+        for tally in check.0.into_values() {
+            let found = tally.bundle;
+            if let Some(error) = tally.refusal {
+                take(found, Err(error));
+            } else if !found.parts.iter().all(|part| tally.names.contains(part)) {
+                take(found, Err(Error::Incomplete));
+            } else if tally.names.contains(&fingerprint(name)) {
+                wanted.insert(join(&found.place, name), found);
+            }
+        }
+        let mut part = Part { wanted, take };
+        walk(self, &mut part);
+        for found in part.wanted.into_values() {
+            (part.take)(found, Err(Error::Damaged));
+        }
     }
 }
 
-/// Reads a file and takes its size from `room`. The size that a zip file claims may be wrong.
-fn read_within(room: &mut u64, size: u64, content: &mut dyn Read) -> Result<Vec<u8>, Error> {
-    if size > *room {
-        return Err(Error::LargeBundle);
-    }
+/// Reads a file, which must have the size that it claims.
+fn read_exactly(size: u64, content: &mut dyn Read) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
-    let length = content.take(*room + 1).read_to_end(&mut bytes)?;
-    *room = room.checked_sub(length as u64).ok_or(Error::LargeBundle)?;
-    Ok(bytes)
+    content
+        .take(size.min(MAX_UNPACKED_BYTES) + 1)
+        .read_to_end(&mut bytes)?;
+    (bytes.len() as u64 == size)
+        .then_some(bytes)
+        .ok_or(Error::Damaged)
 }
 
-struct Whole<'a> {
-    folder: &'a str,
-    files: Files,
+/// Whether `places` has a key at or below `place`.
+fn leads_to<T>(place: &str, places: &BTreeMap<String, T>) -> bool {
+    let folder = format!("{place}/");
+    let mut later = places.range::<str, _>((Bound::Included(&*folder), Bound::Unbounded));
+    places.contains_key(place)
+        || later
+            .next()
+            .is_some_and(|(next, _)| next.starts_with(&folder))
+}
+
+/// Counts the entries of one bundle against the limits.
+struct Tally<'a> {
+    bundle: &'a Found,
     entries: usize,
-    room: u64,
+    bytes: u64,
+    /// The fingerprints of the files' names.
+    names: BTreeSet<u64>,
+    /// The first reason to refuse the bundle.
+    refusal: Option<Error>,
+}
+
+impl<'a> Tally<'a> {
+    const fn new(bundle: &'a Found) -> Self {
+        Self {
+            bundle,
+            entries: 0,
+            bytes: 0,
+            names: BTreeSet::new(),
+            refusal: None,
+        }
+    }
+
+    /// Counts an entry inside the bundle, unless the bundle is refused already.
+    fn count(&mut self, place: &str, kind: Kind) {
+        if self.refusal.is_some() {
+            return;
+        }
+        let name = below(place, &self.bundle.place).unwrap_or(place);
+        self.entries += 1;
+        self.refusal = match kind {
+            _ if self.entries > MAX_ENTRIES => Some(Error::ManyEntries),
+            Kind::Folder => None,
+            Kind::LongPath => Some(Error::LongPath),
+            Kind::LinkOut | Kind::Other => Some(Error::NoFile(name.to_owned())),
+            Kind::File(size) => {
+                self.bytes = self.bytes.saturating_add(size);
+                if self.names.insert(fingerprint(name)) {
+                    (self.bytes > MAX_UNPACKED_BYTES).then_some(Error::LargeBundle)
+                } else {
+                    Some(Error::Twice(name.to_owned()))
+                }
+            }
+        };
+    }
+}
+
+/// Reads all files of one bundle.
+struct Whole<'a> {
+    tally: Tally<'a>,
+    files: Files,
 }
 
 impl Visitor for Whole<'_> {
-    fn step(&self, place: &str) -> Step {
-        if below(self.folder, place).is_some() {
-            Step::Enter
-        } else if below(place, self.folder).is_some() {
-            Step::Visit
+    fn visit(&mut self, place: &str, kind: Kind) -> Step {
+        let folder = &self.tally.bundle.place;
+        if is_below(folder, place) {
+            return Step::Enter;
+        }
+        if !is_below(place, folder) {
+            return Step::Skip;
+        }
+        self.tally.count(place, kind);
+        match kind {
+            _ if self.is_done() => Step::Skip,
+            Kind::Folder => Step::Enter,
+            _ => Step::Read,
+        }
+    }
+
+    fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
+        let name = below(place, &self.tally.bundle.place).unwrap_or(place);
+        self.files
+            .insert(name.to_owned(), read_exactly(size, content)?);
+        Ok(())
+    }
+
+    fn failed(&mut self, place: &str, error: Error) {
+        let bundle = self.tally.bundle;
+        let concerns_bundle = if is_below(&bundle.place, place) {
+            bundle.is_damaged || !error.spares_earlier_entries()
         } else {
-            Step::Skip
-        }
-    }
-
-    fn visit(&mut self, place: &str, entry: Entry<'_>) -> Result<(), Error> {
-        self.entries += 1;
-        if self.entries > MAX_ENTRIES {
-            return Err(Error::ManyEntries);
-        }
-        let name = below(place, self.folder).unwrap_or(place).to_owned();
-        match entry {
-            Entry::Folder => Ok(()),
-            Entry::Other => Err(Error::NoFile(name)),
-            Entry::File(..) if self.files.contains_key(&name) => Err(Error::Twice(name)),
-            Entry::File(size, content) => {
-                let bytes = read_within(&mut self.room, size, content)?;
-                self.files.insert(name, bytes);
-                Ok(())
-            }
-        }
-    }
-
-    fn failed(&mut self, _: &str, error: Error) -> Result<(), Error> {
-        Err(error)
-    }
-}
-
-type Take<'a> = dyn FnMut(&Found, Result<Vec<u8>, Error>) + 'a;
-
-struct Part<'a, 'b> {
-    /// By the place of the file.
-    wanted: BTreeMap<String, &'a Found>,
-    take: &'b mut Take<'b>,
-}
-
-impl Visitor for Part<'_, '_> {
-    fn step(&self, place: &str) -> Step {
-        let folder = format!("{place}/");
-        let from = (Bound::Included(&*folder), Bound::Unbounded);
-        let next = self.wanted.range::<str, _>(from).next();
-        if self.wanted.contains_key(place) {
-            Step::Visit
-        } else if next.is_some_and(|(wanted, _)| wanted.starts_with(&folder)) {
-            Step::Enter
-        } else {
-            Step::Skip
-        }
-    }
-
-    fn visit(&mut self, place: &str, entry: Entry<'_>) -> Result<(), Error> {
-        let mut room = MAX_UNPACKED_BYTES;
-        let bytes = match entry {
-            Entry::File(size, content) => read_within(&mut room, size, content),
-            Entry::Folder | Entry::Other => Err(Error::NoFile(place.to_owned())),
+            is_below(place, &bundle.place)
         };
+        if concerns_bundle {
+            self.tally.refusal.get_or_insert(error);
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.tally.refusal.is_some()
+    }
+}
+
+/// Counts the entries of many bundles, by the bundle's place, and reads no file.
+struct Check<'a>(BTreeMap<String, Tally<'a>>);
+
+impl<'a> Check<'a> {
+    fn innermost(&mut self, place: &str) -> Option<&mut Tally<'a>> {
+        let folder = folders(place).find(|folder| self.0.contains_key(*folder))?;
+        self.0.get_mut(folder)
+    }
+}
+
+impl Visitor for Check<'_> {
+    fn visit(&mut self, place: &str, kind: Kind) -> Step {
+        let is_open = self.innermost(place).is_some_and(|tally| {
+            tally.count(place, kind);
+            tally.refusal.is_none()
+        });
+        if (is_open && kind == Kind::Folder) || leads_to(place, &self.0) {
+            Step::Enter
+        } else {
+            Step::Skip
+        }
+    }
+
+    fn read(&mut self, _: &str, _: u64, _: &mut dyn Read) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// The search has reported the failure, and a bundle that loses a part by it is refused as incomplete.
+    fn failed(&mut self, _: &str, _: Error) {}
+
+    fn is_done(&self) -> bool {
+        false
+    }
+}
+
+/// Reads one file of each of many bundles.
+struct Part<'a, F> {
+    /// The bundles whose file is not read yet, by the place of that file.
+    wanted: BTreeMap<String, &'a Found>,
+    take: F,
+}
+
+impl<F: FnMut(&Found, Result<Vec<u8>, Error>)> Visitor for Part<'_, F> {
+    fn visit(&mut self, place: &str, _: Kind) -> Step {
+        if self.wanted.contains_key(place) {
+            Step::Read
+        } else if leads_to(place, &self.wanted) {
+            Step::Enter
+        } else {
+            Step::Skip
+        }
+    }
+
+    fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
+        let bytes = read_exactly(size, content)?;
         if let Some(found) = self.wanted.remove(place) {
-            (self.take)(found, bytes);
+            (self.take)(found, Ok(bytes));
         }
         Ok(())
     }
 
-    /// The search has reported it.
-    fn failed(&mut self, _: &str, _: Error) -> Result<(), Error> {
-        Ok(())
+    fn failed(&mut self, place: &str, error: Error) {
+        if let Some(found) = self.wanted.remove(place) {
+            (self.take)(found, Err(error));
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.wanted.is_empty()
     }
 }

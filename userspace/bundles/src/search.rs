@@ -1,52 +1,57 @@
-//! Lists the bundles of an input.
+//! Lists the bundles of an input, and whatever may be a bundle but cannot be read.
 
 use std::{
-    collections::BTreeSet,
-    hash::{BuildHasher as _, RandomState},
-    io::Read as _,
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher as _, Hash, RandomState},
+    io::Read,
     path::PathBuf,
+    sync::LazyLock,
 };
 
 use neighsteer_contract::manifest::Recording;
 use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
-    Error, Input, MANIFEST,
-    walk::{Entry, Step, Visitor, below, walk},
+    error::Error,
+    format::{MANIFEST, is_named_like_bundle, presumed_bundle},
+    input::Input,
+    limits::{MAX_BUNDLES, MAX_ENTRIES},
+    place::{folders, is_below, split},
+    walk::{Kind, Step, Visitor, walk},
 };
 
-/// Twice the nodes that Kubernetes supports.
-pub(crate) const MAX_BUNDLES: usize = 10_000;
 const MAX_MANIFEST_BYTES: u64 = 8 << 20;
-/// So many failures are kept.
+/// The most failures that a search reports.
 const MAX_FAILURES: usize = 100;
-/// The longest name of a node in Kubernetes.
+/// The most characters of a node's name in Kubernetes.
 const MAX_NAME: usize = 253;
 
-/// A bundle, as its manifest describes it.
+/// A bundle that a search has found, as its manifest describes it.
 #[derive(Debug)]
 pub struct Found {
-    /// The path by which the user can name it.
+    /// The path by which the user can name the bundle.
     pub path: PathBuf,
-    /// Its format, which may be newer than ours.
+    /// The bundle's format, which may be newer than [`FORMAT`](crate::FORMAT).
     pub format: u64,
-    /// The node that was recorded.
+    /// The name of the node that was recorded.
     pub node: String,
-    /// When, ms since the epoch.
+    /// When the recording began, ms since the epoch.
     pub at_ms: i64,
-    /// Whether it is in an archive that could not be read to its end.
+    /// Whether an archive around the bundle is damaged, or is cut off within the bundle.
     pub is_damaged: bool,
     pub(crate) place: String,
-    /// Of the manifest, which has the time of each part.
-    hash: u64,
+    /// The fingerprints of the names of the parts that the manifest lists.
+    pub(crate) parts: Vec<u64>,
+    /// The fingerprint of the manifest, which has the time of each part and so identifies a recording.
+    recording: u64,
 }
 
-/// What an input holds.
+/// The result of searching an input for bundles.
 #[derive(Debug)]
 pub struct Search {
-    /// At least one, by node and time. Copies of one recording count once.
+    /// The bundles, at least one, sorted by node and time. Copies of one recording count once.
     pub bundles: Vec<Found>,
-    /// What could not be searched, and may hold further bundles.
+    /// The files and folders that could not be searched, and may hold further bundles.
     pub failures: Vec<Error>,
 }
 
@@ -58,107 +63,202 @@ struct Signature {
     parts: Option<IgnoredAny>,
 }
 
+/// The names of the parts that a manifest lists.
+#[derive(Default, Deserialize)]
+struct Listing {
+    parts: BTreeMap<String, IgnoredAny>,
+}
+
+/// A hash that stands in for a name or a manifest, which may be too large to keep for each bundle.
+pub(crate) fn fingerprint(value: impl Hash) -> u64 {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    HASHER.hash_one(value)
+}
+
 struct Searcher<'a> {
     input: &'a Input,
-    search: Search,
-    hasher: RandomState,
+    bundles: Vec<Found>,
+    /// The failures by their place, in the order of the walk.
+    failures: Vec<(String, Error)>,
+    /// The places that have the name or a part of a bundle.
+    presumed: BTreeSet<String>,
+    /// The place of the entry that was visited last.
+    last: String,
+    /// A `manifest.json` that is not ours.
     other_manifest: Option<PathBuf>,
+    /// The failure of the input as a whole.
+    refusal: Option<Error>,
 }
 
 impl Input {
-    /// Lists the bundles.
+    /// Lists the bundles of this input.
     ///
     /// # Errors
-    /// If there is none, or the input itself cannot be read.
+    /// If there is no bundle, or the input as a whole cannot be read.
     pub fn search(&self) -> Result<Search, Error> {
         let mut searcher = Searcher {
             input: self,
-            search: Search {
-                bundles: Vec::new(),
-                failures: Vec::new(),
-            },
-            hasher: RandomState::new(),
+            bundles: Vec::new(),
+            failures: Vec::new(),
+            presumed: BTreeSet::new(),
+            last: String::new(),
             other_manifest: None,
+            refusal: None,
         };
-        walk(self, &mut searcher)?;
-        let mut search = searcher.search;
-        if search.bundles.is_empty() {
-            let failure = search.failures.into_iter().next();
-            let other = searcher.other_manifest.map(Error::OtherManifest);
-            return Err(failure.or(other).unwrap_or(Error::NoBundle));
+        walk(self, &mut searcher);
+        searcher.finish()
+    }
+}
+
+impl Searcher<'_> {
+    /// Whether `place` is inside the path that the user has given, or on the way there.
+    fn is_wanted(&self, place: &str) -> bool {
+        is_below(place, &self.input.within) || is_below(&self.input.within, place)
+    }
+
+    fn add_failure(&mut self, place: &str, error: Error) {
+        if self.failures.len() < MAX_FAILURES {
+            self.failures.push((place.to_owned(), error));
         }
+    }
+
+    fn finish(mut self) -> Result<Search, Error> {
+        if let Some(error) = self.refusal.take() {
+            if !error.spares_earlier_entries() || self.bundles.iter().all(|found| found.is_damaged)
+            {
+                return Err(error);
+            }
+            self.failures.push((String::new(), error));
+        }
+        self.report_missing_manifests();
         let order = |found: &Found| {
             let Found { node, place, .. } = found;
             (node.clone(), found.at_ms, found.is_damaged, place.clone())
         };
-        search.bundles.sort_by_cached_key(order);
-        let mut seen = BTreeSet::new();
-        search.bundles.retain(|found| seen.insert(found.hash));
-        // Files are found by their path, so one node would get the other's.
-        let mut places = BTreeSet::new();
-        if !search
-            .bundles
-            .iter()
-            .all(|found| places.insert(&found.place))
-        {
-            return Err(Error::SamePlace);
+        self.bundles.sort_by_cached_key(order);
+        self.remove_shared_places();
+        let mut recordings = BTreeSet::new();
+        self.bundles
+            .retain(|found| recordings.insert(found.recording));
+        let locate =
+            |(place, error): (String, Error)| Error::Inside(self.input.path(&place), error.into());
+        let mut failures = self.failures.into_iter().map(locate);
+        if self.bundles.is_empty() {
+            let other = self.other_manifest.map(Error::OtherManifest);
+            return Err(failures.next().or(other).unwrap_or(Error::NoBundle));
         }
-        Ok(search)
+        Ok(Search {
+            failures: failures.collect(),
+            bundles: self.bundles,
+        })
+    }
+
+    fn report_missing_manifests(&mut self) {
+        let mut presumed = std::mem::take(&mut self.presumed);
+        presumed.retain(|place| {
+            !self
+                .failures
+                .iter()
+                .any(|(failed, _)| is_below(failed, place))
+        });
+        // A bundle may have been unpacked into a new folder with the name of its archive.
+        for found in &self.bundles {
+            for place in folders(&found.place).chain([&*found.place]) {
+                presumed.remove(place);
+            }
+        }
+        for place in presumed {
+            self.add_failure(&place, Error::NoManifest);
+        }
+    }
+
+    /// Removes different recordings that have one place: files are found by their place, so one node would get the other's.
+    fn remove_shared_places(&mut self) {
+        let (mut recordings, mut shared) = (BTreeMap::new(), BTreeSet::new());
+        for found in &self.bundles {
+            if *recordings.entry(&found.place).or_insert(found.recording) != found.recording {
+                shared.insert(found.place.clone());
+            }
+        }
+        self.bundles.retain(|found| !shared.contains(&found.place));
+        for place in shared {
+            self.add_failure(&place, Error::SamePlace);
+        }
     }
 }
 
 impl Visitor for Searcher<'_> {
-    fn step(&self, place: &str) -> Step {
-        let within = &self.input.within;
-        if below(place, within).or(below(within, place)).is_none() {
-            Step::Skip
-        } else if place.rsplit('/').next() == Some(MANIFEST) {
-            Step::Visit
-        } else {
-            Step::Enter
+    fn visit(&mut self, place: &str, kind: Kind) -> Step {
+        place.clone_into(&mut self.last);
+        if !self.is_wanted(place) {
+            return Step::Skip;
         }
+        let presumed = presumed_bundle(place).filter(|folder| is_below(folder, &self.input.within));
+        if self.presumed.len() < MAX_BUNDLES {
+            self.presumed.extend(presumed.map(str::to_owned));
+        }
+        match kind {
+            Kind::File(_) if split(place).1 == MANIFEST => return Step::Read,
+            Kind::File(_) | Kind::Folder => return Step::Enter,
+            Kind::LongPath => self.add_failure(place, Error::LongPath),
+            Kind::Other if !is_named_like_bundle(place) => {}
+            Kind::LinkOut | Kind::Other => self.add_failure(place, Error::Link),
+        }
+        Step::Skip
     }
 
-    fn visit(&mut self, place: &str, entry: Entry<'_>) -> Result<(), Error> {
-        let Entry::File(_, content) = entry else {
-            return Ok(());
-        };
+    fn read(&mut self, place: &str, _: u64, content: &mut dyn Read) -> Result<(), Error> {
         let mut bytes = Vec::new();
-        content.take(MAX_MANIFEST_BYTES).read_to_end(&mut bytes)?;
-        let signature = serde_json::from_slice::<Signature>(&bytes).ok();
-        let Some(signature) = signature.filter(|ours| ours.node.or(ours.parts).is_some()) else {
-            self.other_manifest = Some(self.input.path(place));
-            return Ok(());
+        let mut content = content.take(MAX_MANIFEST_BYTES);
+        content.read_to_end(&mut bytes)?;
+        let signature = match serde_json::from_slice::<Signature>(&bytes) {
+            Ok(signature) if signature.node.or(signature.parts).is_some() => signature,
+            Err(error) if error.is_eof() && content.limit() > 0 => return Err(Error::Damaged),
+            _ => {
+                self.other_manifest = Some(self.input.path(place));
+                return Ok(());
+            }
         };
-        if self.search.bundles.len() == MAX_BUNDLES {
-            return Err(Error::ManyBundles);
+        if self.bundles.len() == MAX_BUNDLES {
+            self.refusal = Some(Error::ManyBundles);
+            return Ok(());
         }
         let recording: Recording = serde_json::from_slice(&bytes).unwrap_or_default();
-        let folder = place.rsplit_once('/').map_or("", |(folder, _)| folder);
-        self.search.bundles.push(Found {
+        let (folder, _) = split(place);
+        let listing: Listing = serde_json::from_slice(&bytes).unwrap_or_default();
+        let parts = listing.parts.keys().take(MAX_ENTRIES);
+        self.bundles.push(Found {
             path: self.input.path(folder),
             format: signature.format,
             node: recording.node.chars().take(MAX_NAME).collect(),
             at_ms: recording.at_ms,
             is_damaged: false,
             place: folder.to_owned(),
-            hash: self.hasher.hash_one(&bytes),
+            parts: parts.map(fingerprint).collect(),
+            recording: fingerprint(&bytes),
         });
         Ok(())
     }
 
-    fn failed(&mut self, place: &str, error: Error) -> Result<(), Error> {
-        if matches!(error, Error::ManyBundles) {
-            return Err(error);
+    fn failed(&mut self, place: &str, error: Error) {
+        let bundles = self.bundles.iter_mut().rev();
+        for found in bundles.take_while(|found| is_below(&found.place, place)) {
+            found.is_damaged |= match error {
+                Error::NoArchive | Error::NoEndMarker => false,
+                Error::CutOff => is_below(&self.last, &found.place),
+                _ => true,
+            };
         }
-        let bundles = self.search.bundles.iter_mut().rev();
-        for found in bundles.take_while(|found| below(&found.place, place).is_some()) {
-            found.is_damaged = true;
+        // Most files around a bundle are no archives, and were never meant to be.
+        let is_expected = matches!(error, Error::NoArchive) && !is_named_like_bundle(place);
+        if place.is_empty() {
+            self.refusal.get_or_insert(error);
+        } else if !is_expected && self.is_wanted(place) {
+            self.add_failure(place, error);
         }
-        if self.search.failures.len() < MAX_FAILURES {
-            let failure = Error::Inside(self.input.path(place), error.into());
-            self.search.failures.push(failure);
-        }
-        Ok(())
+    }
+
+    fn is_done(&self) -> bool {
+        self.refusal.is_some()
     }
 }

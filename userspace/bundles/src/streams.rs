@@ -2,77 +2,194 @@
 
 use std::{
     cell::Cell,
-    io::{self, BufRead, Read},
+    io::{self, BufRead as _, BufReader, ErrorKind, Read},
 };
 
-use flate2::bufread::GzDecoder;
+use flate2::bufread::{DeflateDecoder, GzDecoder};
+
+use crate::{
+    error::Error,
+    limits::{
+        BYTES_PER_STREAM, MAX_BYTES_WITHOUT_OUTPUT, MAX_LAYERS, MAX_RATIO, MAX_UNPACKED_BYTES,
+        SHARED_STREAMS,
+    },
+};
 
 pub(crate) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 
-/// How many more bytes may be read. Several readers can share it.
-#[derive(Debug, Default)]
+/// A number of bytes or streams that may still be used; `None` once more were asked for. Several readers can share it.
+#[derive(Debug)]
 pub(crate) struct Allowance(Cell<Option<u64>>);
 
 impl Allowance {
-    pub(crate) fn set(&self, bytes: u64) {
-        self.0.set(Some(bytes));
+    pub(crate) const fn new(amount: u64) -> Self {
+        Self(Cell::new(Some(amount)))
     }
 
-    pub(crate) fn is_exceeded(&self) -> bool {
-        self.0.get().is_none()
+    pub(crate) fn set(&self, amount: u64) {
+        self.0.set(Some(amount));
+    }
+
+    pub(crate) fn spend(&self, amount: u64) -> io::Result<()> {
+        let left = self.0.get().and_then(|left| left.checked_sub(amount));
+        self.0.set(left);
+        left.map(drop).ok_or(ErrorKind::InvalidData.into())
+    }
+
+    /// Adds `amount` while `work` runs. What `work` uses beyond `amount` stays spent, and the rest of `amount` is lost.
+    fn with_more<T>(&self, amount: u64, work: impl FnOnce() -> T) -> T {
+        let before = self.0.get().unwrap_or(0);
+        self.set(before.saturating_add(amount));
+        let result = work();
+        self.set(self.0.get().unwrap_or(0).min(before));
+        result
     }
 
     pub(crate) const fn limit<R>(&self, reader: R) -> Limited<'_, R> {
         Limited {
             reader,
             allowance: self,
-            has_failed: false,
+            position: 0,
+            ending: None,
         }
     }
 }
 
-/// Fails once its allowance is exceeded.
+/// What unpacking the files of one input may still cost.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    /// Unpacked bytes, in all layers together.
+    pub(crate) bytes: Allowance,
+    /// gzip members, zip files and zip entries.
+    pub(crate) streams: Allowance,
+}
+
+impl Budget {
+    pub(crate) const fn new() -> Self {
+        Self {
+            bytes: Allowance::new(MAX_UNPACKED_BYTES),
+            streams: Allowance::new(SHARED_STREAMS),
+        }
+    }
+
+    /// Runs `unpack` with the share of a file of `size` bytes added, which no other file can use up.
+    pub(crate) fn for_file(
+        &self,
+        size: u64,
+        unpack: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let streams = size / BYTES_PER_STREAM + MAX_LAYERS as u64;
+        self.bytes.with_more(size.saturating_mul(MAX_RATIO), || {
+            self.streams.with_more(streams, || {
+                let result = unpack();
+                self.check().and(result)
+            })
+        })
+    }
+
+    /// Fails if the present file has exceeded the budget.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        self.bytes.spend(0).map_err(|_| Error::Expands)?;
+        self.streams.spend(0).map_err(|_| Error::EmptyStreams)
+    }
+
+    pub(crate) fn gunzip<R: Read>(&self, packed: R) -> io::Result<impl Read> {
+        let member = Some(GzDecoder::new(self.start_stream(packed)?));
+        Ok(self.bytes.limit(Gunzip(member)))
+    }
+
+    pub(crate) fn inflate<R: Read>(&self, packed: R) -> io::Result<impl Read> {
+        let decoder = DeflateDecoder::new(self.start_stream(packed)?);
+        Ok(self.bytes.limit(Inflate(decoder)))
+    }
+
+    fn start_stream<R: Read>(&self, reader: R) -> io::Result<BufReader<Packed<'_, R>>> {
+        self.streams.spend(1)?;
+        Ok(BufReader::new(Packed {
+            reader,
+            streams: &self.streams,
+            since_output: 0,
+        }))
+    }
+}
+
+/// A reader that fails once its allowance of bytes is exceeded.
 pub(crate) struct Limited<'a, R> {
     reader: R,
     allowance: &'a Allowance,
-    /// A decoder reports its error once. The archive around an inner one must get it too.
-    has_failed: bool,
+    /// The number of bytes that were read.
+    pub(crate) position: u64,
+    /// How the reader has ended. A decoder reports its error once, but the archive around an inner one must get it too.
+    ending: Option<Result<(), ErrorKind>>,
+}
+
+impl<R> Limited<'_, R> {
+    /// Whether the reader has run out of bytes, as opposed to finding wrong ones.
+    pub(crate) const fn is_at_end(&self) -> bool {
+        matches!(self.ending, Some(Ok(()) | Err(ErrorKind::UnexpectedEof)))
+    }
 }
 
 impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if !self.has_failed {
-            let read = self.reader.read(buffer);
-            let length = read.inspect_err(|_| self.has_failed = true)?;
-            let left = self.allowance.0.get();
-            let left = left.and_then(|left| left.checked_sub(length as u64));
-            self.allowance.0.set(left);
-            if left.is_some() {
-                return Ok(length);
-            }
+        if let Some(Err(kind)) = self.ending {
+            return Err(kind.into());
         }
-        Err(io::ErrorKind::InvalidData.into())
+        let read = self.reader.read(buffer);
+        let read = read.and_then(|length| self.allowance.spend(length as u64).map(|()| length));
+        match &read {
+            Ok(0) if !buffer.is_empty() => self.ending = Some(Ok(())),
+            Ok(length) => self.position += *length as u64,
+            Err(error) => self.ending = Some(Err(error.kind())),
+        }
+        read
+    }
+}
+
+/// The input of a decoder. Empty members and blocks take time and yield nothing, so a long run of them exceeds the budget.
+struct Packed<'a, R> {
+    reader: R,
+    streams: &'a Allowance,
+    /// The bytes that the decoder has read since its last output.
+    since_output: usize,
+}
+
+impl<R: Read> Read for Packed<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.since_output > MAX_BYTES_WITHOUT_OUTPUT {
+            self.streams.spend(u64::MAX)?;
+        }
+        let length = self.reader.read(buffer)?;
+        self.since_output += length;
+        Ok(length)
+    }
+}
+
+/// Unpacks an entry of a zip file.
+struct Inflate<'a, R>(DeflateDecoder<BufReader<Packed<'a, R>>>);
+
+impl<R: Read> Read for Inflate<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.get_mut().get_mut().since_output = 0;
+        self.0.read(buffer)
     }
 }
 
 /// Unpacks all members of a gzip file and ignores what follows them, as `gzip` does. flate2's `MultiGzDecoder` refuses
 /// the padding that some transfers add.
-pub(crate) struct Gunzip<R>(Option<GzDecoder<R>>);
+struct Gunzip<'a, R>(Option<GzDecoder<BufReader<Packed<'a, R>>>>);
 
-impl<R: BufRead> Gunzip<R> {
-    pub(crate) fn new(packed: R) -> Self {
-        Self(Some(GzDecoder::new(packed)))
-    }
-}
-
-impl<R: BufRead> Read for Gunzip<R> {
+impl<R: Read> Read for Gunzip<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while let Some(member) = &mut self.0 {
             let length = member.read(buffer)?;
+            let packed = member.get_mut();
             if length > 0 || buffer.is_empty() {
+                packed.get_mut().since_output = 0;
                 return Ok(length);
             }
-            let has_more = member.get_mut().fill_buf()?.first() == GZIP_MAGIC.first();
+            let has_more = packed.fill_buf()?.first() == GZIP_MAGIC.first();
+            packed.get_ref().streams.spend(has_more.into())?;
             let ended = self.0.take().filter(|_| has_more);
             self.0 = ended.map(|ended| GzDecoder::new(ended.into_inner()));
         }

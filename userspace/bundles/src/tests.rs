@@ -11,6 +11,7 @@ use rawzip::{CompressionMethod, ZipArchiveWriter};
 use tar::{EntryType, Header};
 
 use super::*;
+use crate::limits::{MAX_ENTRIES, MAX_LAYERS, MAX_PACKED_BYTES};
 
 type Entries<'a> = &'a [(&'a str, &'a [u8])];
 
@@ -20,7 +21,7 @@ fn manifest(node: &str) -> Vec<u8> {
     format!(r#"{{"format":1,"node":"{node}","at_ms":7}}"#).into_bytes()
 }
 
-/// A header that `tar` might refuse to write.
+/// A tar header, also for a path that `tar` would refuse to write.
 fn header(path: &str, kind: EntryType, size: u64) -> Vec<u8> {
     let mut header = Header::new_gnu();
     header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
@@ -61,7 +62,7 @@ fn zip(entries: Entries<'_>) -> Vec<u8> {
     archive.finish().unwrap()
 }
 
-/// Its part holds the node's name, and comes before the manifest.
+/// A packed bundle with one part, which holds the node's name and comes before the manifest.
 fn bundle(node: &str) -> Vec<u8> {
     gzip(&tar(&[
         (&format!("{node}/{PART}"), node.as_bytes()),
@@ -77,10 +78,23 @@ fn wrapped(packed: &[u8]) -> [Vec<u8>; 5] {
     [packed.to_vec(), gzip(packed), case, mailed, both]
 }
 
+/// The files of the input's only bundle.
 fn read_one(input: &Input) -> Result<Files, Error> {
     let search = input.search()?;
     assert_eq!(search.bundles.len(), 1, "{search:?}");
-    input.read(&search.bundles[0])
+    let whole = input.read(&search.bundles[0]);
+    // Reading one part has the same limits.
+    let mut refusal = None;
+    input.read_part(&search.bundles, PART, |_, part| refusal = part.err());
+    if !search.bundles[0].is_damaged
+        && !matches!(whole, Err(Error::Damaged | Error::Unsupported(_)))
+    {
+        assert_eq!(
+            format!("{refusal:?}"),
+            format!("{:?}", whole.as_ref().err())
+        );
+    }
+    whole
 }
 
 #[track_caller]
@@ -139,7 +153,7 @@ fn each_of_several_nodes_is_listed_with_a_path_that_leads_to_it_alone() {
         assert_eq!(part.unwrap(), found.node.as_bytes());
         parts += 1;
     };
-    input.read_part(&bundles[1..], PART, take).unwrap();
+    input.read_part(&bundles[1..], PART, take);
     assert_eq!(parts, 3);
 }
 
@@ -154,7 +168,7 @@ fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
     let Search { bundles, failures } = input.search().unwrap();
     let damaged = Vec::from_iter(bundles.iter().map(|found| found.is_damaged));
     assert_eq!(damaged, [false, true]);
-    assert!(matches!(input.read(&bundles[1]), Err(Error::Damaged)));
+    assert!(matches!(input.read(&bundles[1]), Err(Error::CutOff)));
     assert_eq!(
         Vec::from_iter(failures.iter().map(ToString::to_string)),
         [
@@ -230,7 +244,9 @@ fn a_packed_bundle_past_the_limit_is_refused_before_its_content_is_read() {
     ];
     let start = start.concat();
     file.write_all(&start).unwrap();
-    file.as_file().set_len(start.len() as u64 + size).unwrap();
+    file.as_file()
+        .set_len(start.len() as u64 + size + 1_024)
+        .unwrap();
     let read = read_one(&Input::open(file.path()).unwrap());
     assert!(matches!(read, Err(Error::LargeBundle)), "{read:?}");
 }
@@ -256,7 +272,7 @@ fn a_large_zip_file_inside_an_archive_is_not_kept_in_memory() {
     large[..4].copy_from_slice(b"PK\x03\x04");
     let mut packed = header("a.zip", EntryType::Regular, large.len() as u64);
     packed.append(&mut large);
-    packed.resize(packed.len().next_multiple_of(512), 0);
+    packed.resize(packed.len().next_multiple_of(512) + 1_024, 0);
     is_refused(packed, "a zip file of more than 64 MiB");
 }
 
@@ -278,8 +294,182 @@ fn layers_of_any_kind_end_at_the_limit() {
         |packed| zip(&[("a", packed)]),
     ];
     for layer in layers {
-        let deepest = (2..walk::MAX_LAYERS).fold(bundle("a"), |packed, _| layer(&packed));
+        let deepest = (2..MAX_LAYERS).fold(bundle("a"), |packed, _| layer(&packed));
         is_refused(layer(&deepest), "more than 8 layers");
         read_one(&Input::from_bytes(deepest)).unwrap();
     }
+}
+
+/// The failures of a search that finds a sound bundle of node `a` and no other.
+#[track_caller]
+fn failures_beside_a(input: &Input) -> String {
+    assert_eq!(read_one(input).unwrap()[PART], b"a");
+    let failures = input.search().unwrap().failures;
+    Vec::from_iter(failures.iter().map(ToString::to_string)).join("\n")
+}
+
+#[test]
+fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archive() {
+    let (other, whole) = (bundle("b"), manifest("b"));
+    for (name, content, expected) in [
+        ("b.tar.gz", &b""[..], "b.tar.gz: it is no folder and no tar"),
+        ("b.tgz", &other[..1], "b.tgz: it is no folder and no tar"),
+        ("b.tgz", &other[..30], "b.tgz: it is damaged or cut off"),
+        (
+            "b.TAR.gz",
+            &gzip(b""),
+            "b.TAR.gz: it is no folder and no tar",
+        ),
+        (
+            "b.zip",
+            b"<html>Not found",
+            "b.zip: it is no folder and no tar",
+        ),
+        ("b/manifest.json", b"", "b/manifest.json: it is damaged"),
+        (
+            "b/manifest.json",
+            &whole[..20],
+            "b/manifest.json: it is damaged",
+        ),
+        ("b/agent/status.json", b"{}", "b: it looks like a bundle"),
+        (
+            "b/rows/open-vswitch.jsonl",
+            b"",
+            "b: it looks like a bundle",
+        ),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+        fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
+        let entries: Entries<'_> = &[(name, content), ("a.tgz", &bundle("a"))];
+        let [tar, zip] = [tar(entries), zip(entries)].map(Input::from_bytes);
+        for input in [Input::open(folder.path()).unwrap(), tar, zip] {
+            let failures = failures_beside_a(&input);
+            assert!(
+                failures.contains(expected) && !failures.contains('\n'),
+                "{name}: {failures}"
+            );
+        }
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn a_link_that_may_stand_for_another_nodes_bundle_is_reported() {
+    use std::os::unix::fs::symlink;
+    let link = header("b.tar.gz", EntryType::Symlink, 0);
+    let packed = [link, tar(&[("a.tgz", &bundle("a"))])].concat();
+    assert!(failures_beside_a(&Input::from_bytes(packed)).contains("b.tar.gz: it is a link"));
+
+    let [folder, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
+    fs::write(elsewhere.path().join("b"), bundle("b")).unwrap();
+    let (link, input) = (
+        folder.path().join("other"),
+        Input::open(folder.path()).unwrap(),
+    );
+    for (target, is_reported) in [
+        (elsewhere.path().join("b"), true),
+        (elsewhere.path().to_owned(), true),
+        (folder.path().join("a.tgz"), false),
+        (folder.path().to_owned(), false),
+    ] {
+        symlink(&target, &link).unwrap();
+        let failures = failures_beside_a(&input);
+        assert_eq!(
+            failures.contains("other: it is a link"),
+            is_reported,
+            "{target:?}"
+        );
+        fs::remove_file(&link).unwrap();
+    }
+}
+
+#[test]
+fn an_archive_that_is_cut_in_its_second_bundle_gives_the_first_and_is_reported() {
+    let whole = tar(&[
+        ("a/manifest.json", &manifest("a")),
+        ("a/agent/status.json", b"a"),
+        ("b/manifest.json", &manifest("b")),
+        ("b/agent/status.json", b"b"),
+    ]);
+    for length in (2_048..=4_096).step_by(128) {
+        let unfinished = gzip(&whole[..length]);
+        let unfinished = unfinished[..unfinished.len() - 8].to_vec();
+        for (packed, is_plain) in [(whole[..length].to_vec(), true), (unfinished, false)] {
+            let input = Input::from_bytes(packed);
+            // Until the next header is whole, nothing shows that the first bundle has ended.
+            if length < 2_560 && !(is_plain && length == 2_048) {
+                assert!(matches!(input.search(), Err(Error::CutOff)), "{length}");
+                continue;
+            }
+            let Search { bundles, failures } = input.search().unwrap();
+            assert!(!failures.is_empty() && !bundles[0].is_damaged, "{length}");
+            assert_eq!(input.read(&bundles[0]).unwrap()[PART], b"a");
+        }
+    }
+}
+
+#[test]
+fn an_entry_that_cannot_be_read_does_not_block_the_bundle_beside_it() {
+    let long = "d/".repeat(600);
+    let packed = zip(&[(&format!("{long}x"), b""), ("a.tgz", &bundle("a"))]);
+    assert!(failures_beside_a(&Input::from_bytes(packed)).contains("a path of more than"));
+    // The offsets of the flags and of the method in a record of the central directory.
+    for (offset, value, expected) in [(8, 1, "a password"), (10, 12, "another method")] {
+        let mut packed = zip(&[("notes.txt", b"notes"), ("a.tgz", &bundle("a"))]);
+        let record = packed.windows(4).position(|bytes| bytes == b"PK\x01\x02");
+        packed[record.unwrap() + offset] = value;
+        let failures = failures_beside_a(&Input::from_bytes(packed));
+        assert!(
+            failures.contains(&format!("notes.txt: it is packed with {expected}")),
+            "{failures}"
+        );
+    }
+    let [one, other] = ["b", "c"].map(manifest);
+    let shared = tar(&[
+        ("b/manifest.json", &one),
+        ("b/manifest.json", &other),
+        ("a", &bundle("a")),
+    ]);
+    assert!(failures_beside_a(&Input::from_bytes(shared)).contains("the same path"));
+}
+
+#[test]
+fn streams_and_blocks_that_hold_nothing_are_refused_early() {
+    const EXPECTED: &str = "empty or nearly so";
+    let empty = gzip(b"").repeat(100_000);
+    let start = gzip(&header("a", EntryType::Regular, 1 << 20));
+    let tiny = [start, gzip(b"a").repeat(100_000)].concat();
+    let stored_blocks = [&gzip(b"")[..10], &b"\0\0\0\xff\xff".repeat(100_000)].concat();
+    for packed in [gzip(&empty), empty, gzip(&tiny), stored_blocks] {
+        is_refused(packed, EXPECTED);
+    }
+}
+
+#[test]
+fn the_files_of_a_folder_share_what_they_may_unpack_to_and_cannot_use_up_a_bundles_share() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = gzip(&header("zeros", EntryType::Regular, 70 << 20));
+    let zeros = gzip(&[start, gzip(&vec![0; 1 << 20]).repeat(71)].concat());
+    for name in ["1", "2", "3"] {
+        fs::write(folder.path().join(name), &zeros).unwrap();
+    }
+    fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
+    let Search { bundles, failures } = Input::open(folder.path()).unwrap().search().unwrap();
+    assert_eq!((bundles.len(), failures.len()), (1, 2), "{failures:?}");
+    assert!(failures[0].to_string().contains("200 times its size"));
+}
+
+#[test]
+fn no_part_is_read_of_a_bundle_that_lacks_a_listed_one() {
+    let lists = br#"{"format":1,"parts":{"agent/status.json":1,"host.json":1}}"#;
+    let input = Input::from_bytes(tar(&[(MANIFEST, lists), (PART, b"a")]));
+    let mut parts = Vec::new();
+    input.read_part(&input.search().unwrap().bundles, PART, |_, part| {
+        parts.push(part)
+    });
+    assert!(matches!(parts[..], [Err(Error::Incomplete)]), "{parts:?}");
 }

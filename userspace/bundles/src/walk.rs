@@ -3,26 +3,23 @@
 use std::{
     fs::{self, File},
     io::{BufReader, Cursor, Read, Seek},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
-use flate2::read::DeflateDecoder;
 use rawzip::{CompressionMethod, ZipArchive};
 use tar::{Archive, EntryType, Header};
 
 use crate::{
-    Error, Input, MAX_PACKED_BYTES, MAX_UNPACKED_BYTES,
-    streams::{Allowance, GZIP_MAGIC, Gunzip},
+    error::Error,
+    input::Input,
+    limits::{MAX_LAYERS, MAX_PACKED_BYTES, MAX_PATH_BYTES},
+    place::join,
+    streams::{Allowance, Budget, GZIP_MAGIC},
 };
 
-/// A `.tar.gz` is two layers.
-pub(crate) const MAX_LAYERS: usize = 8;
-pub(crate) const MAX_PATH_BYTES: usize = 1_024;
-/// A must-gather is far larger than a bundle. So a file may unpack to the size of a bundle and so many times its own,
-/// which bounds the time. Logs reach a tenth of that, and zeros five times as much.
-pub(crate) const MAX_RATIO: u64 = 200;
-/// The limit of the headers and the padding between two entries of a tar file: `tar` reads a long name into memory.
+/// The most bytes of headers and padding between two entries of a tar file: `tar` reads a long name into memory.
 const MAX_HEADER_BYTES: u64 = 4 << 20;
+/// The bytes of a block in a tar file.
 const BLOCK: usize = 512;
 const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
 const UNSUPPORTED: [(&[u8], &str); 5] = [
@@ -33,76 +30,69 @@ const UNSUPPORTED: [(&[u8], &str); 5] = [
     (b"Rar!\x1a\x07", "RAR"),
 ];
 
-/// What to do at a place, which is a path below the input.
+/// What an entry of a folder or an archive is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A regular file, with the size in bytes that it claims.
+    File(u64),
+    Folder,
+    /// A symbolic link on the disk to a file or folder outside the input.
+    LinkOut,
+    /// Any other link, a device or the like.
+    Other,
+    /// An entry whose path is too long. Its place has only the start of that path.
+    LongPath,
+}
+
+/// What a visitor wants done with an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Skip,
-    /// Look into it, if it is a folder or an archive.
+    /// Visit the entries inside, if the entry is a folder or an archive.
     Enter,
-    /// Hand it to the visitor, and look into it if it is a folder.
-    Visit,
-}
-
-pub(crate) enum Entry<'a> {
-    /// With the size that it claims.
-    File(u64, &'a mut dyn Read),
-    Folder,
-    /// A link, a device or the like.
-    Other,
+    /// Hand the content to [`Visitor::read`], if the entry is a file.
+    Read,
 }
 
 pub(crate) trait Visitor {
-    fn step(&self, place: &str) -> Step;
+    /// Notes an entry, and decides what to do with it.
+    fn visit(&mut self, place: &str, kind: Kind) -> Step;
 
-    fn visit(&mut self, place: &str, entry: Entry<'_>) -> Result<(), Error>;
+    /// Takes the content of a file that claims to have `size` bytes.
+    fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error>;
 
-    /// Something below the input cannot be read. The walk goes on unless this fails.
-    fn failed(&mut self, place: &str, error: Error) -> Result<(), Error>;
+    /// Notes that the file, folder or archive at `place` could not be read to its end. The walk goes on with the next entry.
+    fn failed(&mut self, place: &str, error: Error);
+
+    /// Whether the walk can end early.
+    fn is_done(&self) -> bool;
 }
 
-/// What `place` has after `folder`; `None` if it is not at or below it.
-pub(crate) fn below<'a>(place: &'a str, folder: &str) -> Option<&'a str> {
-    let rest = place.strip_prefix(folder)?;
-    if folder.is_empty() || rest.is_empty() {
-        return Some(rest);
-    }
-    rest.strip_prefix('/')
-}
-
-pub(crate) fn join(folder: &str, name: &str) -> String {
-    let slash = if folder.is_empty() || name.is_empty() {
-        ""
-    } else {
-        "/"
-    };
-    format!("{folder}{slash}{name}")
-}
-
-pub(crate) fn walk(input: &Input, visitor: &mut dyn Visitor) -> Result<(), Error> {
+pub(crate) fn walk(input: &Input, visitor: &mut dyn Visitor) {
     let mut walk = Walk {
         visitor,
-        unpacked: &Allowance::default(),
+        budget: &Budget::new(),
+        root: input
+            .root
+            .canonicalize()
+            .unwrap_or_else(|_| input.root.clone()),
     };
-    if let Some(bytes) = &input.bytes {
-        return walk.seekable("", bytes.len() as u64, Cursor::new(bytes));
-    }
-    let metadata = input.root.metadata()?;
-    if metadata.is_dir() {
-        walk.folder("", &input.root)
-    } else if metadata.is_file() {
-        walk.seekable("", metadata.len(), File::open(&input.root)?)
-    } else {
-        Err(Error::NoArchive)
-    }
+    let result = match &input.bytes {
+        Some(bytes) => walk.seekable("", bytes.len() as u64, Cursor::new(bytes)),
+        None if input.root.is_dir() => walk.folder("", &input.root),
+        None => walk.archive_on_disk("", &input.root),
+    };
+    walk.report("", result);
 }
 
 struct Walk<'a> {
     visitor: &'a mut dyn Visitor,
-    /// What the present file of the disk may still unpack to, in all its layers.
-    unpacked: &'a Allowance,
+    budget: &'a Budget,
+    /// The input's path without links.
+    root: PathBuf,
 }
 
-/// What is left for the archives further inside.
+/// The limits that are left for the archives inside the present one.
 #[derive(Clone, Copy)]
 struct Room {
     layers: usize,
@@ -118,82 +108,80 @@ impl Room {
 }
 
 impl Walk<'_> {
-    /// Follows no link.
+    fn report(&mut self, place: &str, result: Result<(), Error>) {
+        if let Err(error) = result {
+            self.visitor.failed(place, error);
+        }
+    }
+
+    /// Visits a folder of the disk, and follows no link.
     fn folder(&mut self, folder: &str, path: &Path) -> Result<(), Error> {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             let place = join(folder, &entry.file_name().to_string_lossy());
             let result = self.on_disk(&place, &entry);
-            self.settle(&place, result)?;
+            self.report(&place, result);
+            if self.visitor.is_done() {
+                break;
+            }
         }
         Ok(())
     }
 
     fn on_disk(&mut self, place: &str, entry: &fs::DirEntry) -> Result<(), Error> {
-        let step = self.visitor.step(place);
-        if step == Step::Skip {
-            return Ok(());
-        }
-        if place.len() > MAX_PATH_BYTES {
-            return Err(Error::LongPath);
-        }
         let (path, metadata) = (entry.path(), entry.metadata()?);
-        if metadata.is_dir() {
-            self.without_content(place, Entry::Folder)?;
-            self.folder(place, &path)
-        } else if !metadata.is_file() {
-            self.without_content(place, Entry::Other)
-        } else if step == Step::Visit {
-            let file = Entry::File(metadata.len(), &mut File::open(path)?);
-            self.visitor.visit(place, file)
+        let is_outside = |target: PathBuf| {
+            !target.starts_with(&self.root) && (target.is_file() || target.is_dir())
+        };
+        let kind = if place.len() > MAX_PATH_BYTES {
+            Kind::LongPath
+        } else if metadata.is_dir() {
+            Kind::Folder
+        } else if metadata.is_file() {
+            Kind::File(metadata.len())
+        } else if path.canonicalize().is_ok_and(is_outside) {
+            Kind::LinkOut
         } else {
-            self.seekable(place, metadata.len(), File::open(path)?)
+            Kind::Other
+        };
+        match (self.visitor.visit(place, kind), kind) {
+            (Step::Enter, Kind::Folder) => self.folder(place, &path),
+            (Step::Enter, Kind::File(_)) => self.archive_on_disk(place, &path),
+            (Step::Read, Kind::File(size)) => {
+                self.visitor.read(place, size, &mut File::open(path)?)
+            }
+            _ => Ok(()),
         }
     }
 
-    fn without_content(&mut self, place: &str, entry: Entry<'_>) -> Result<(), Error> {
-        if self.visitor.step(place) != Step::Visit {
-            return Ok(());
-        }
-        self.visitor.visit(place, entry)
+    fn archive_on_disk(&mut self, place: &str, path: &Path) -> Result<(), Error> {
+        let file = File::open(path)?;
+        self.seekable(place, file.metadata()?.len(), file)
     }
 
-    /// Has the visitor decide on a failure. Most files around a bundle are no archives.
-    fn settle(&mut self, place: &str, result: Result<(), Error>) -> Result<(), Error> {
-        match result {
-            Ok(()) | Err(Error::NoArchive) => Ok(()),
-            Err(error) => self.visitor.failed(place, error),
-        }
-    }
-
-    /// A file of the disk, or standard input.
+    /// Visits an archive of `size` bytes that is inside no other archive.
     fn seekable(
         &mut self,
         place: &str,
         size: u64,
         mut file: impl Read + Seek,
     ) -> Result<(), Error> {
-        let allowed = size.saturating_mul(MAX_RATIO);
-        self.unpacked
-            .set(allowed.saturating_add(MAX_UNPACKED_BYTES));
         let room = Room {
             layers: MAX_LAYERS,
             memory: MAX_PACKED_BYTES,
         };
         let is_zip = head(&mut file)?.starts_with(ZIP_MAGIC);
         file.rewind()?;
-        let result = if is_zip {
-            self.zip(place, file, room.inside()?)
-        } else {
-            self.stream(place, &mut BufReader::new(file), room)
-        };
-        if self.unpacked.is_exceeded() {
-            return Err(Error::Expands);
-        }
-        result
+        self.budget.for_file(size, || {
+            if is_zip {
+                self.zip(place, file, room.inside()?)
+            } else {
+                self.stream(place, &mut BufReader::new(file), room)
+            }
+        })
     }
 
-    /// Goes by the content, since mail programs and browsers change names.
+    /// Visits an archive of any format. The content decides the format, since mail programs and browsers change names.
     fn stream(&mut self, place: &str, stream: &mut dyn Read, room: Room) -> Result<(), Error> {
         let head = head(stream)?;
         let mut stream = head.as_slice().chain(stream);
@@ -201,8 +189,7 @@ impl Walk<'_> {
             self.tar(place, &mut stream, room.inside()?)
         } else if head.starts_with(GZIP_MAGIC) {
             let room = room.inside()?;
-            let mut unpacked = self.unpacked.limit(Gunzip::new(BufReader::new(stream)));
-            self.stream(place, &mut unpacked, room)
+            self.stream(place, &mut self.budget.gunzip(stream)?, room)
         } else if head.starts_with(ZIP_MAGIC) {
             let (mut room, mut bytes) = (room.inside()?, Vec::new());
             let length = stream.take(room.memory + 1).read_to_end(&mut bytes)?;
@@ -216,86 +203,110 @@ impl Walk<'_> {
     }
 
     fn tar(&mut self, folder: &str, stream: &mut dyn Read, room: Room) -> Result<(), Error> {
-        let until_next = Allowance::default();
-        until_next.set(MAX_HEADER_BYTES);
-        let mut archive = Archive::new(until_next.limit(stream));
+        let until_next = Allowance::new(MAX_HEADER_BYTES);
+        let mut stream = until_next.limit(stream);
+        match self.tar_entries(folder, &mut stream, &until_next, room) {
+            Err(Error::Damaged) if stream.is_at_end() => Err(Error::CutOff),
+            Ok(end) if stream.position <= end && !self.visitor.is_done() => Err(Error::NoEndMarker),
+            result => result.map(drop),
+        }
+    }
+
+    /// Visits the entries of a tar file, and returns the position at which the last one ends.
+    fn tar_entries(
+        &mut self,
+        folder: &str,
+        stream: &mut dyn Read,
+        until_next: &Allowance,
+        room: Room,
+    ) -> Result<u64, Error> {
+        let mut archive = Archive::new(stream);
         // This reads archives that `cat` has joined, and reaches the checksum at the end of a gzip file.
         archive.set_ignore_zeros(true);
+        let mut end = 0;
         for entry in archive.entries()? {
             let mut entry = entry?;
-            let (kind, size) = (entry.header().entry_type(), entry.size());
-            let stored = match kind {
-                EntryType::GNUSparse => entry.header().entry_size()?,
-                _ => size,
+            let (kind, stored) = match entry.header().entry_type() {
+                EntryType::Regular => (Some(Kind::File(entry.size())), entry.size()),
+                EntryType::Directory => (Some(Kind::Folder), entry.size()),
+                EntryType::GNUSparse => (Some(Kind::Other), entry.header().entry_size()?),
+                EntryType::XGlobalHeader => (None, entry.size()),
+                _ => (Some(Kind::Other), entry.size()),
             };
             until_next.set(stored.saturating_add(MAX_HEADER_BYTES));
-            let place = inside(folder, &String::from_utf8_lossy(&entry.path_bytes()))?;
-            match kind {
-                EntryType::Regular => self.packed_file(&place, size, &mut entry, room)?,
-                EntryType::Directory => self.without_content(&place, Entry::Folder)?,
-                EntryType::XGlobalHeader => {}
-                _ => self.without_content(&place, Entry::Other)?,
+            end = entry.raw_file_position().saturating_add(stored);
+            end = end.checked_next_multiple_of(BLOCK as u64).unwrap_or(end);
+            let Some(kind) = kind else { continue };
+            let (place, kind) =
+                inside(folder, &String::from_utf8_lossy(&entry.path_bytes()), kind)?;
+            self.packed(&place, kind, room, || Ok(&mut entry))?;
+            if self.visitor.is_done() {
+                break;
             }
         }
-        Ok(())
+        Ok(end)
     }
 
     fn zip(&mut self, folder: &str, file: impl Read + Seek, room: Room) -> Result<(), Error> {
         const KIND: u32 = 0o170_000;
         const REGULAR: u32 = 0o100_000;
+        let budget = self.budget;
+        budget.streams.spend(1)?;
         let mut buffer = vec![0; rawzip::MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
         let archive = ZipArchive::from_seekable(file, &mut buffer)?;
         let mut records = archive.entries(&mut buffer);
         while let Some(record) = records.next_entry()? {
             // Windows PowerShell writes backslashes.
             let name = String::from_utf8_lossy(record.file_path().as_bytes()).replace('\\', "/");
-            let place = inside(folder, &name)?;
-            if name.ends_with('/') {
-                self.without_content(&place, Entry::Folder)?;
-                continue;
-            }
-            if ![0, REGULAR].contains(&(record.mode().value() & KIND)) {
-                self.without_content(&place, Entry::Other)?;
-                continue;
-            }
-            if self.visitor.step(&place) == Step::Skip {
-                continue;
-            }
-            if record.flags().is_encrypted() {
-                return Err(Error::Unsupported("a password"));
-            }
-            let entry = archive.get_entry(record.wayfinder())?;
-            // The packed bytes count too: many entries can share them.
-            let packed = self.unpacked.limit(entry.reader());
-            let content: Box<dyn Read> = match record.compression_method() {
-                CompressionMethod::STORE => Box::new(packed),
-                CompressionMethod::DEFLATE => {
-                    Box::new(self.unpacked.limit(DeflateDecoder::new(packed)))
-                }
-                _ => return Err(Error::Unsupported("another method of zip than deflate")),
+            let kind = if name.ends_with('/') {
+                Kind::Folder
+            } else if [0, REGULAR].contains(&(record.mode().value() & KIND)) {
+                Kind::File(record.uncompressed_size_hint())
+            } else {
+                Kind::Other
             };
-            let mut content = entry.verifying_reader(content);
-            self.packed_file(&place, record.uncompressed_size_hint(), &mut content, room)?;
+            let (place, kind) = inside(folder, &name, kind)?;
+            self.packed(&place, kind, room, || {
+                if record.flags().is_encrypted() {
+                    return Err(Error::Unsupported("a password"));
+                }
+                let entry = archive.get_entry(record.wayfinder())?;
+                // The packed bytes count too: many entries can share them.
+                let packed = budget.bytes.limit(entry.reader());
+                let content: Box<dyn Read> = match record.compression_method() {
+                    CompressionMethod::STORE => Box::new(packed),
+                    CompressionMethod::DEFLATE => Box::new(budget.inflate(packed)?),
+                    _ => return Err(Error::Unsupported("another method of zip than deflate")),
+                };
+                Ok(entry.verifying_reader(content))
+            })?;
+            if self.visitor.is_done() {
+                break;
+            }
         }
         Ok(())
     }
 
-    fn packed_file(
+    /// Visits an entry of an archive. An entry that cannot be read fails the archive only if it has used up the budget.
+    fn packed<R: Read>(
         &mut self,
         place: &str,
-        size: u64,
-        content: &mut dyn Read,
+        kind: Kind,
         room: Room,
+        open: impl FnOnce() -> Result<R, Error>,
     ) -> Result<(), Error> {
-        let result = match self.visitor.step(place) {
-            Step::Skip => Ok(()),
-            Step::Enter => self.stream(place, content, room),
-            Step::Visit => self.visitor.visit(place, Entry::File(size, content)),
+        let result = match (self.visitor.visit(place, kind), kind) {
+            (Step::Enter, Kind::File(_)) => {
+                open().and_then(|mut content| self.stream(place, &mut content, room))
+            }
+            (Step::Read, Kind::File(size)) => {
+                open().and_then(|mut content| self.visitor.read(place, size, &mut content))
+            }
+            _ => Ok(()),
         };
-        if self.unpacked.is_exceeded() {
-            return Err(Error::Expands);
-        }
-        self.settle(place, result)
+        self.budget.check()?;
+        self.report(place, result);
+        Ok(())
     }
 }
 
@@ -305,7 +316,7 @@ fn head(stream: &mut dyn Read) -> Result<Vec<u8>, Error> {
     Ok(head)
 }
 
-/// The oldest format of tar has no magic number, but each has a checksum.
+/// Whether `head` is a tar header, by its checksum: the oldest format of tar has no magic number.
 fn is_tar(head: &[u8]) -> bool {
     if head.len() != BLOCK {
         return false;
@@ -316,14 +327,17 @@ fn is_tar(head: &[u8]) -> bool {
     given.is_some() && given == header.cksum().ok()
 }
 
-/// The place of an archive's entry.
-fn inside(archive: &str, path: &str) -> Result<String, Error> {
-    if path.len() > MAX_PATH_BYTES {
-        return Err(Error::LongPath);
+/// The place and the kind of the entry that has this `path` in an archive.
+fn inside(archive: &str, path: &str, kind: Kind) -> Result<(String, Kind), Error> {
+    let (start, rest) = path.split_at(path.floor_char_boundary(MAX_PATH_BYTES));
+    if path.starts_with('/') || path.split('/').any(|name| name == "..") {
+        return Err(Error::LeadsOut(start.to_owned()));
     }
-    let names = Vec::from_iter(path.split('/').filter(|name| !["", "."].contains(name)));
-    if path.starts_with('/') || names.contains(&"..") {
-        return Err(Error::LeadsOut(path.to_owned()));
-    }
-    Ok(join(archive, &names.join("/")))
+    let names = Vec::from_iter(start.split('/').filter(|name| !["", "."].contains(name)));
+    let kind = if rest.is_empty() {
+        kind
+    } else {
+        Kind::LongPath
+    };
+    Ok((join(archive, &names.join("/")), kind))
 }

@@ -3,6 +3,8 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     env,
+    ffi::OsString,
+    io::Write as _,
     path::{Path, PathBuf},
     process::{self, ExitCode, Stdio},
 };
@@ -53,9 +55,9 @@ pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
     };
     let format = args.output;
     match &args.command {
-        Command::Status => print(format, open()?.status()?),
-        Command::Incidents { all } => print(format, open()?.incidents(*all)?),
-        Command::Neighbors { wanted } => print(format, open()?.neighbors(*wanted)?),
+        Command::Status => print(format, open()?.status()),
+        Command::Incidents { all } => print(format, open()?.incidents(*all)),
+        Command::Neighbors { wanted } => print(format, open()?.neighbors(*wanted)),
         Command::Audit(audit) => print(format, open()?.audit(&audit.arguments())?),
         Command::Why(why) => print(format, open()?.why(why, args.pod_namespace())?),
         _ => bail!("--from is for status, incidents, neighbors, audit and why"),
@@ -88,18 +90,18 @@ impl Recorded {
         Ok(Self { input, bundles })
     }
 
-    /// Ages count to the last recording.
+    /// The time of the latest recording, ms since the epoch. Ages count to that time.
     fn at_ms(&self) -> i64 {
         let times = self.bundles.values().map(|found| found.at_ms);
         times.max().unwrap_or_default()
     }
 
-    /// Hands over each node's recorded answer. `merge` returns its caveats.
+    /// Hands `merge` each node's recorded answer in `part`. `merge` returns the caveats of that answer.
     fn each<T: DeserializeOwned>(
         &self,
         part: &str,
         mut merge: impl FnMut(&Text, T) -> Vec<Text>,
-    ) -> anyhow::Result<Coverage> {
+    ) -> Coverage {
         let mut coverage = Coverage::default();
         let is_readable = |found: &&Found| found.format <= FORMAT && !found.is_damaged;
         for (node, found) in &self.bundles {
@@ -133,39 +135,39 @@ impl Recorded {
                         .insert(node, Text::new(error.to_string())),
                 ),
             }
-        })?;
-        Ok(coverage)
+        });
+        coverage
     }
 
-    fn status(&self) -> anyhow::Result<(StatusReport, Coverage)> {
+    fn status(&self) -> (StatusReport, Coverage) {
         let mut report = StatusReport::default();
         let coverage = self.each("agent/status.json", |node, status: Status| {
             let caveats = caveats::of_status(&status);
             let status = NodeStatus::new(status, Text::new("-"), Text::new("-"));
             report.nodes.insert(node.clone(), status);
             caveats
-        })?;
-        Ok((report, coverage))
+        });
+        (report, coverage)
     }
 
-    fn incidents(&self, with_over: bool) -> anyhow::Result<(impl Report + use<>, Coverage)> {
+    fn incidents(&self, with_over: bool) -> (impl Report + use<>, Coverage) {
         let mut merger = incidents::Merger::new(with_over);
         let coverage = self.each("agent/incidents.json", |node, answer: Incidents| {
             let caveats = caveats::of_incidents(&answer);
             merger.add(node, answer);
             caveats
-        })?;
-        Ok((merger.finish(self.at_ms()), coverage))
+        });
+        (merger.finish(self.at_ms()), coverage)
     }
 
-    fn neighbors(&self, wanted: Wanted) -> anyhow::Result<(impl Report + use<>, Coverage)> {
+    fn neighbors(&self, wanted: Wanted) -> (impl Report + use<>, Coverage) {
         const PART: &str = "agent/neighbors.json";
         let mut addresses = BTreeSet::new();
         self.each(PART, |_, entries: Vec<Neighbor>| {
             let entries = entries.iter().filter(|entry| wanted.is(entry));
             addresses.extend(entries.map(|entry| entry.address));
             Vec::new()
-        })?;
+        });
         let mut addresses = addresses.into_iter();
         let compared = Vec::from_iter(addresses.by_ref().take(MAX_ADDRESSES));
         let mut merger = neighbors::Merger::default();
@@ -174,16 +176,16 @@ impl Recorded {
             let caveats = entries.iter().filter_map(caveats::of_neighbor).collect();
             merger.add(node, entries);
             caveats
-        })?;
+        });
         let mut report = merger.finish(wanted, &Owners::default(), self.at_ms());
         report.more_addresses = addresses.collect();
-        Ok((report, coverage))
+        (report, coverage)
     }
 
     fn audit(&self, arguments: &[&str]) -> anyhow::Result<(AuditReport, Coverage)> {
         let (mut report, mut coverage) = (AuditReport::default(), Coverage::default());
         for (node, found) in &self.bundles {
-            let (stdout, exit) = neighsteer(arguments, found)?;
+            let (stdout, exit) = neighsteer(arguments, &self.input, found)?;
             coverage.add_caveats(node, exit.caveats());
             match exit.answer::<List<Audit>>(serde_json::from_slice(&stdout)) {
                 Ok((audits, code)) => {
@@ -209,7 +211,11 @@ impl Recorded {
             Some(namespace) => format!("{namespace}/{}", args.pod),
             None => args.pod.clone(),
         };
-        let (stdout, exit) = neighsteer(&["why", &pod, &args.address.to_string()], found)?;
+        let (stdout, exit) = neighsteer(
+            &["why", &pod, &args.address.to_string()],
+            &self.input,
+            found,
+        )?;
         let (why, _) = exit.answer::<contract::Why>(serde_json::from_slice(&stdout))?;
         let mut coverage = Coverage {
             answered: 1,
@@ -226,20 +232,36 @@ impl Recorded {
     }
 }
 
-/// `audit` and `why` conclude from a bundle's rows and flows, which only the program `neighsteer` can do.
-fn neighsteer(arguments: &[&str], bundle: &Found) -> anyhow::Result<(Vec<u8>, Exit)> {
-    ensure!(
-        !bundle.path.starts_with("-"),
-        "this command cannot read standard input: give the bundle as a file"
-    );
+/// Runs the program `neighsteer` on one bundle: only that program can conclude from a bundle's rows and flows.
+fn neighsteer(
+    arguments: &[&str],
+    input: &Input,
+    bundle: &Found,
+) -> anyhow::Result<(Vec<u8>, Exit)> {
     let beside = env::current_exe().map(|plugin| plugin.with_file_name("neighsteer"));
     let program = beside.ok().filter(|program| program.is_file());
     let mut command = process::Command::new(program.unwrap_or_else(|| PathBuf::from("neighsteer")));
-    command.args(arguments).args(["--output", "json", "--from"]);
-    command.arg(Path::new(".").join(&bundle.path));
-    let output = command.stdin(Stdio::null()).output().context(
+    let mut from = OsString::from("--from=");
+    from.push(&bundle.path);
+    command.args(arguments).args(["--output", "json"]).arg(from);
+    // The path may be /dev/stdin, with a file behind it.
+    command.stdin(
+        input
+            .piped_bytes()
+            .map_or_else(Stdio::inherit, |_| Stdio::piped()),
+    );
+    let child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
+    let mut child = child.context(
         "with --from, this command needs the program `neighsteer` in PATH, which runs on Linux",
     )?;
+    if let Some((mut stdin, bytes)) = child.stdin.take().zip(input.piped_bytes()) {
+        // The program reads all input before it prints. If it ends earlier, its exit code and error say why.
+        drop(stdin.write_all(bytes));
+    }
+    let output = child.wait_with_output()?;
     let code = output.status.code().and_then(|code| code.try_into().ok());
     Ok((output.stdout, Exit::new(code.unwrap_or(2), output.stderr)))
 }

@@ -3,8 +3,8 @@
 //! It holds what the daemons sent, not what was concluded from it, so a later release can conclude otherwise.
 
 mod archive;
+mod decode;
 pub(crate) mod parts;
-mod read;
 #[cfg(test)]
 mod tests;
 
@@ -18,10 +18,10 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::output::terminal::say;
 
-/// Room for the manifest and for the headers of the archive.
+/// The bytes of a bundle's limit that are kept free for the manifest and the headers of the archive.
 const RESERVE_BYTES: u64 = 8 << 20;
 
-/// The parts of a node, in memory.
+/// The recording of one node, with all its parts in memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bundle {
     pub(crate) manifest: Manifest,
@@ -62,7 +62,7 @@ impl Bundle {
         }
     }
 
-    /// The folder of the archive, which is also its default name.
+    /// The name of the one folder in the archive, from which the archive's default file name is made.
     pub(crate) fn folder(&self) -> String {
         let node: String = self.manifest.node.chars().take(100).collect();
         let time = self.time().strftime("%Y%m%dT%H%M%SZ");
@@ -74,7 +74,7 @@ impl Bundle {
         Timestamp::from_millisecond(self.manifest.at_ms).unwrap_or_default()
     }
 
-    /// The archive, with the manifest first.
+    /// Packs the bundle as a `.tar.gz`, with the manifest first.
     pub(crate) fn pack(&self) -> io::Result<Vec<u8>> {
         let manifest = parts::json(&self.manifest)?;
         let files = self.files.iter().map(|(name, bytes)| (&**name, &**bytes));
@@ -83,7 +83,7 @@ impl Bundle {
         archive::pack(&self.folder(), seconds, files)
     }
 
-    /// Reads the one bundle in a folder or an archive, or in standard input if the path is `-`.
+    /// Reads the one bundle in a folder, an archive or a pipe, or in standard input if the path is `-`.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let input = Input::open(path).map_err(anyhow::Error::from);
         let bundle = input.and_then(|input| Self::only_one(&input));
@@ -100,7 +100,8 @@ impl Bundle {
                 let time = Timestamp::from_millisecond(found.at_ms).unwrap_or_default();
                 let (node, path) = (&found.node, found.path.display());
                 let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
-                say(&format!("node {node} at {time}: --from={path}"));
+                let damaged = if found.is_damaged { " (damaged)" } else { "" };
+                say(&format!("node {node} at {time}{damaged}: --from={path}"));
             }
             let bundles = search.bundles.len();
             bail!("it has {bundles} bundles: choose one by its path above");

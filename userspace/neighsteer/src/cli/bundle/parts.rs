@@ -22,7 +22,7 @@ use crate::{
 
 pub(super) const AGENT_FOLDER: &str = "agent/";
 pub(crate) const STATUS: &str = "agent/status.json";
-/// The commands whose answers are recorded. None of them changes anything.
+/// The agent's commands that a bundle records, each with the name of its part. No command here changes the node.
 pub(crate) const ANSWERS: [(Command, &str); 7] = [
     (Command::Status, STATUS),
     (Command::Incidents, "agent/incidents.json"),
@@ -39,12 +39,12 @@ pub(crate) const HOST: &str = "host.json";
 pub(crate) const ROUTING: &str = "rows/routing.jsonl";
 pub(crate) const STATIC_BINDINGS: &str = "rows/static-mac-bindings.jsonl";
 pub(crate) const BINDINGS: &str = "rows/mac-bindings.jsonl";
-/// The same rows some seconds later, only if a follower's row differed: it may have been in flight.
+/// The `MAC_Binding` rows some seconds later, recorded only if a follower's row differed: its update may have been in flight.
 pub(crate) const LATER_BINDINGS: &str = "rows/mac-bindings-later.jsonl";
 pub(crate) const DATAPATH_PORTS: &str = "switch/dpif.txt";
 pub(crate) const TRACES: &str = "switch/traces.json";
 
-/// Keys of maps such as `external_ids` whose values are not recorded.
+/// If a key of a map such as `external_ids` contains one of these words, its value is not recorded.
 const SECRET_WORDS: [&str; 8] = [
     "auth",
     "psk",
@@ -60,7 +60,7 @@ const REDACTED: &str = "(redacted)";
 /// The output of `ofproto/trace`, by bridge and flow.
 pub(crate) type Traces = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The rows that the topology is built from.
+/// The name of the part with this database's rows that the topology is built from.
 pub(crate) const fn database(database: Database) -> &'static str {
     match database {
         Database::OpenVSwitch => "rows/open-vswitch.jsonl",
@@ -85,9 +85,10 @@ pub(crate) fn fdb(bridge: &str) -> String {
 pub(super) fn file_name(name: &str) -> String {
     let mut encoded = String::new();
     for byte in name.bytes() {
-        match byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
-            true => encoded.push(byte.into()),
-            false => drop(write!(encoded, "%{byte:02X}")),
+        if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            let _ = write!(encoded, "%{byte:02X}");
         }
     }
     encoded
@@ -98,7 +99,7 @@ pub(super) fn file_name(name: &str) -> String {
 #[serde(default)]
 pub(crate) struct Host {
     pub(crate) mode: NodeMode,
-    /// By interface.
+    /// The host's IP addresses, by interface.
     pub(crate) addresses: BTreeMap<String, Vec<IpAddr>>,
     pub(crate) without_carrier: BTreeSet<String>,
     /// The values of `--host-representor`.
@@ -129,8 +130,8 @@ pub(crate) fn json(value: &impl Serialize) -> io::Result<Vec<u8>> {
 }
 
 pub(crate) fn encode_flows(flows: &[InstalledFlow]) -> Vec<u8> {
-    let line = |it: &InstalledFlow| {
-        let (packets, bytes, flow) = (it.packets, it.bytes, &it.flow);
+    let line = |installed: &InstalledFlow| {
+        let (packets, bytes, flow) = (installed.packets, installed.bytes, &installed.flow);
         format!("n_packets={packets}, n_bytes={bytes}, {flow}\n")
     };
     String::from_iter(flows.iter().map(line)).into_bytes()
@@ -158,7 +159,7 @@ pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {
     ports.collect()
 }
 
-/// One line for each row, without secrets.
+/// Encodes rows as JSON, one line for each, with secrets redacted.
 pub(crate) fn encode_rows(changes: &[Change]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for change in changes {
@@ -188,7 +189,7 @@ pub(super) fn decode_rows(text: &str, mut take: impl FnMut(Change)) -> anyhow::R
     Ok(())
 }
 
-/// No column that is read is meant for secrets, but any program can put one into a map.
+/// Redacts the secrets in a map. No column that is read is meant for secrets, but any program can put one into a map.
 fn without_secrets(value: &Datum) -> Datum {
     let Datum::Map(pairs) = value else {
         return value.clone();
@@ -212,7 +213,7 @@ fn is_secret(key: &str, value: &str) -> bool {
     let mut hosts = value
         .split("://")
         .skip(1)
-        .filter_map(|it| it.split('/').next());
+        .filter_map(|after_scheme| after_scheme.split('/').next());
     let mut keys = inner.chain([key.as_str()]);
     keys.any(|key| SECRET_WORDS.iter().any(|word| key.contains(word)))
         || hosts.any(|host| host.contains('@'))

@@ -74,7 +74,7 @@ fn what_is_no_bundle_of_this_release_is_refused_with_the_reason() {
         (Vec::new(), "no tar or zip archive"),
         (gzip(&[b'x'; 600]), "no tar or zip archive"),
         (packed(&[("a.txt", "")]), "has no manifest.json"),
-        (packed(&[("a.tar.gz", "")]), "has no manifest.json"),
+        (packed(&[("a.tar.gz", "")]), "a.tar.gz: it is no folder"),
         (packed(&nested), "it has 2 bundles"),
         (packed(&[(MANIFEST, "{}")]), "manifest.json is damaged"),
         (
@@ -157,6 +157,6 @@ fn rows_read_back_without_the_values_that_may_be_secrets() {
     };
     let text = parts::encode_rows(&[change(ids(None))]).unwrap();
     let mut read = Vec::new();
-    parts::decode_rows(str::from_utf8(&text).unwrap(), |it| read.push(it.new)).unwrap();
+    parts::decode_rows(str::from_utf8(&text).unwrap(), |row| read.push(row.new)).unwrap();
     assert_eq!(read, [change(ids(Some("(redacted)"))).new]);
 }

@@ -28,7 +28,9 @@ use crate::{
 impl Bundle {
     /// The agent's answer to a command.
     pub(crate) fn answer<T: DeserializeOwned>(&self, command: Command) -> anyhow::Result<T> {
-        let part = parts::ANSWERS.iter().find(|(it, _)| *it == command);
+        let part = parts::ANSWERS
+            .iter()
+            .find(|(recorded, _)| *recorded == command);
         let (_, name) = part.context("a bundle has no answer to this command")?;
         self.json(name)
     }
@@ -37,7 +39,7 @@ impl Bundle {
         self.json(parts::HOST)
     }
 
-    /// The groups. Routers of other chassis are among what is left out only with `every_chassis`.
+    /// The model of the node's bridges and gateway routers. Routers of other chassis are read only with `every_chassis`.
     pub(crate) fn model(&self, every_chassis: bool) -> anyhow::Result<Model> {
         let mut model = Model::default();
         for database in DATABASES {
@@ -151,7 +153,7 @@ fn dpu(host: Host) -> anyhow::Result<Option<Dpu>> {
     if host.mode != NodeMode::Dpu {
         return Ok(None);
     }
-    let configured = host.representors.iter().map(|it| it.parse());
+    let configured = host.representors.iter().map(|flag| flag.parse());
     let configured = configured.collect::<Result<_, String>>();
     let configured = configured
         .map_err(|error| anyhow!("the bundle's part {} is damaged: {error}", parts::HOST))?;

@@ -1,0 +1,23 @@
+//! The limits on the memory and the time that an input takes.
+
+/// The most bytes of one bundle's files together.
+pub const MAX_UNPACKED_BYTES: u64 = 128 << 20;
+/// The most files and folders of one bundle.
+pub(crate) const MAX_ENTRIES: usize = 4_096;
+/// The most bytes that are kept in memory while they are packed: a pipe's, and those of the zip files inside another archive.
+pub(crate) const MAX_PACKED_BYTES: u64 = 64 << 20;
+/// The most bundles of one input: twice the nodes that Kubernetes supports.
+pub(crate) const MAX_BUNDLES: usize = 10_000;
+/// The most layers of tar, gzip and zip around a file. A `.tar.gz` is two layers.
+pub(crate) const MAX_LAYERS: usize = 8;
+/// The longest path of an entry in an archive or below a folder.
+pub(crate) const MAX_PATH_BYTES: usize = 1_024;
+/// How many times its size a file may unpack to. All files of an input share [`MAX_UNPACKED_BYTES`] more.
+/// A must-gather is far larger than a bundle; its logs reach a tenth of this ratio, and zeros five times as much.
+pub(crate) const MAX_RATIO: u64 = 200;
+/// A file may have one gzip member or zip entry for this many bytes of its size: each takes time, even an empty one.
+pub(crate) const BYTES_PER_STREAM: u64 = 128;
+/// The further gzip members and zip entries that all files of an input share.
+pub(crate) const SHARED_STREAMS: u64 = 2 * MAX_ENTRIES as u64;
+/// The most compressed bytes in a row that may unpack to nothing.
+pub(crate) const MAX_BYTES_WITHOUT_OUTPUT: usize = 32 << 10;
