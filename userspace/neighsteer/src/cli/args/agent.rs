@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn steer_has_the_charts_default_for_nodes_and_the_two_gates_keep_their_static_rows() {
+    fn nodes_have_the_charts_default_unless_the_two_gates_steer() {
         use crate::statics::Strategy::{Asked, Static};
         let values = include_str!("../../../../../deploy/helm/neighsteer/values.yaml");
         assert!(values.contains(&format!("node-bindings: {Asked}\n")));
@@ -318,5 +318,7 @@ mod tests {
             assert!(config.gates.steering(), "{flags}");
             assert_eq!(config.nodes.bindings, bindings, "{flags}");
         }
+        let observer = Agent::parse_from(["agent", "--nodes", "/nodes"]);
+        assert_eq!(observer.settings.config().unwrap().nodes.bindings, Asked);
     }
 }

@@ -35,7 +35,7 @@ pub struct NodeArgs {
     #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
     node_name: Option<String>,
     /// static: every follower has a static binding for each node IP. asked: each gateway router resolves a
-    /// node by ARP or NDP when it needs it [default: asked with --steer, as in the chart; static with the two gates]
+    /// node by ARP or NDP when it needs it [default: asked; static if the two gates turn steering on without --steer]
     #[arg(
         long,
         value_parser = deprecated::node_bindings(),
