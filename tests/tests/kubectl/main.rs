@@ -1,5 +1,5 @@
 //! `kubectl neighsteer` against the tests' API server. Its agents answer with what release a98ed01 printed on a lab with
-//! ten UDNs, changed as a test needs it. `lab_kubectl` has a real agent.
+//! ten UDNs, changed as a test needs it. `lab_diagnosis` has a real agent.
 
 mod access;
 mod bundle;
@@ -8,7 +8,6 @@ mod certificates;
 mod commands;
 mod fleet;
 mod network;
-mod plugin;
 mod recorded;
 mod rollout;
 mod routes;
@@ -16,7 +15,10 @@ mod viewer;
 
 use std::time::SystemTime;
 
-use neighsteer_tests::apiserver::{Cluster, Exec};
+use neighsteer_tests::{
+    apiserver::{Cluster, Exec},
+    plugin,
+};
 use serde_json::{Value, json};
 
 const ONE: &str = "52:54:00:00:00:0a";

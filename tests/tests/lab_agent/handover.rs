@@ -9,8 +9,7 @@ use neighsteer_tests::{
 
 use crate::{
     probes::wait_for_answer_at,
-    rig::{Rig, TIMEOUT},
-    starts::steers_and_mirrors,
+    rig::{Rig, TIMEOUT, steers_and_mirrors},
 };
 
 const HTTP: &str = "127.0.0.1:9477";

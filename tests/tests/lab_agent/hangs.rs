@@ -18,10 +18,7 @@ use std::{
 use neighsteer_tests::lab::{Daemon, wait_until};
 use nix::sys::signal::Signal;
 
-use crate::{
-    rig::{Rig, STEER, TIMEOUT},
-    starts::steers_and_mirrors,
-};
+use crate::rig::{Rig, STEER, TIMEOUT, steers_and_mirrors};
 
 fn wait_until_steered(rig: &Rig) {
     rig.wait_for_status("a steered bridge", |status| {

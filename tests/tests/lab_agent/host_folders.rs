@@ -13,8 +13,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT},
-    starts::{goes_on_without, steers_and_mirrors},
+    rig::{Rig, STEER, TIMEOUT, steers_and_mirrors},
+    starts::goes_on_without,
 };
 
 /// Mounts a folder at each path: sh -c POD sh [PATH FOLDER]… -- COMMAND

@@ -14,8 +14,7 @@ use neighsteer_tests::{
 
 use crate::{
     host_folders::POD,
-    rig::{Rig, STEER, TIMEOUT},
-    starts::steers_and_mirrors,
+    rig::{Rig, STEER, TIMEOUT, steers_and_mirrors},
 };
 
 const SWITCH_USER: u32 = 800;

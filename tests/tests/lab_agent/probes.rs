@@ -10,10 +10,7 @@ use neighsteer_tests::{
     monitoring::http_get,
 };
 
-use crate::{
-    rig::{Rig, STEER, TIMEOUT},
-    starts::steers_and_mirrors,
-};
+use crate::rig::{Rig, STEER, TIMEOUT, steers_and_mirrors};
 
 const HTTP: &str = "127.0.0.1:9477";
 

@@ -17,18 +17,7 @@ use neighsteer_tests::{
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-use crate::rig::{COOKIE, Rig, STEER, TIMEOUT, packets};
-
-/// Waits until bridges are steered, and a binding is mirrored.
-pub fn steers_and_mirrors(rig: &Rig, neighbour: &str) {
-    rig.wait_for_status("steering", |status| {
-        let bridges = status["steering"].as_array()?;
-        let bridge = bridges.iter().find(|it| it["bridge"] == "br-ex")?;
-        (bridge["converged"] == true && bridge["flows"] == rig.flows()).then_some(())
-    });
-    rig.source_learns(neighbour);
-    rig.wait_for_bindings(neighbour.parse().unwrap(), &[0, 1]);
-}
+use crate::rig::{COOKIE, Rig, STEER, TIMEOUT, packets, steers_and_mirrors};
 
 fn steered_by_mac(rig: &Rig, sent: usize) -> u64 {
     let frames = vec![arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4); sent];

@@ -5,13 +5,12 @@ mod idle;
 mod redirects;
 mod relay;
 mod resolver;
-#[path = "../lab_agent/rig.rs"]
-#[expect(dead_code, reason = "the other tests with an agent use more of it")]
-mod rig;
 mod scans;
 mod scenarios;
+mod twins;
+mod versions;
 
-use neighsteer_tests::lab::OvnVersion;
+use neighsteer_tests::{lab::OvnVersion, rig};
 
 /// Makes two tests of each scenario, one for each version.
 macro_rules! on_both_versions {
@@ -57,4 +56,10 @@ on_both_versions! {
     a_router_resolves_again_once_the_learn_flows_are_back,
     a_limited_router_keeps_its_gateway_in_both_families,
     a_tenant_that_scans_is_limited_so_that_others_can_resolve,
+    the_agent_steers_says_so_and_is_cleaned_up_after,
+    a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only_changes_one,
+    the_first_packet_of_a_pod_to_an_unresolved_host_is_answered,
+    a_gateway_with_another_mac_reaches_every_follower,
+    a_followers_row_that_vanishes_under_a_live_source_is_put_back,
+    one_sign_of_the_source_restores_the_rows_of_all_followers,
 }

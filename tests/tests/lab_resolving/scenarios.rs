@@ -16,7 +16,7 @@ use nix::{
 };
 
 use crate::rig::{PING, Rig, STEER, TIMEOUT};
-pub use crate::{corrections::*, redirects::*, relay::*, resolver::*, scans::*};
+pub use crate::{corrections::*, redirects::*, relay::*, resolver::*, scans::*, versions::*};
 
 pub const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
 

@@ -9,11 +9,11 @@ mod events;
 mod fault;
 mod manager;
 mod pausing;
-#[path = "../lab_agent/rig.rs"]
-#[expect(dead_code, reason = "the other tests with an agent use more of it")]
-mod rig;
 mod seen;
 mod services;
 mod standing_down;
 mod swap;
+mod topology;
 mod uplink_group;
+
+use neighsteer_tests::rig;

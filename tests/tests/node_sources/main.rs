@@ -4,5 +4,6 @@ mod common;
 mod events;
 mod faults;
 mod follow;
+mod memory;
 mod starting;
 mod uplinks;

@@ -2,8 +2,10 @@
 //! `cargo xtask vm run`.
 
 mod bond;
+mod costs;
 mod ovs_bond;
 mod redirect;
+mod twins;
 
 use std::{fs, path::Path, process::Command, time::Duration};
 

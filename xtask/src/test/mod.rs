@@ -171,6 +171,7 @@ fn run_tier(
         .env(seed::VARIABLE, seed.to_string());
     if run.tier == Tier::Newest {
         cargo.env(lab::VERSION_VARIABLE, "newest");
+        cargo.args(tiers::NOT_ON_NEWEST.map(|module| format!("--skip={module}")));
     }
     if let (Some(root), Tier::Pure | Tier::Kernel | Tier::Lab | Tier::Newest) = (plain, run.tier) {
         // `.cargo/run` goes in there, where no cargo says where snapshots are.

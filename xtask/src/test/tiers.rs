@@ -1,4 +1,4 @@
-//! Which test belongs to which tier: by what cargo lists, and the file's prefix.
+//! Which test belongs to which tier: by what cargo lists, and the prefix of the binary's name.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub(crate) enum Tier {
     Pure,
     /// Integration tests against this machine's kernel (kernel_*)
     Kernel,
-    /// Integration tests against real OVS and OVN (lab_*, ovs_*, ovsdb_*, openflow_*, released)
+    /// Integration tests against real OVS and OVN (lab_*, released)
     Lab,
     /// The labs of steering, mirroring and incidents again, on the OVN of Debian's sid
     Newest,
@@ -24,22 +24,20 @@ pub(crate) enum Tier {
     Vm,
 }
 
-/// Prefixes of the files whose tests start real daemons.
-const LAB_PREFIXES: [&str; 5] = ["lab_", "ovs_", "ovsdb_", "openflow_", "released"];
+/// Prefixes of the binaries whose tests start real daemons.
+const LAB_PREFIXES: [&str; 2] = ["lab_", "released"];
 
-/// The files that run on the newest OVN too. `lab_resolving`, `lab_demo` and `lab_versions` choose it themselves.
-const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_neighbours", "lab_steering"];
+/// The binaries that run on the newest OVN too. `lab_resolving` and the demo choose that OVN themselves.
+const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
 
-/// Files whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
-/// The last one follows them, so that both halves end at the same time.
-const WAITING: [&str; 3] = [
-    "--test=lab_neighbours",
-    "--test=lab_nodes",
-    "--test=ovsdb_faults",
-];
+/// The modules of [`ON_NEWEST`] that run only on the default OVN.
+pub(super) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
+
+/// Binaries whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
+const WAITING: [&str; 2] = ["--test=lab_incidents", "--test=lab_mirroring"];
 
 impl Tier {
-    /// The tier of an integration test's file.
+    /// The tier of an integration test's binary.
     pub(crate) fn of(test: &str) -> Self {
         if test.starts_with("kernel_") {
             Self::Kernel
@@ -73,7 +71,7 @@ impl Run {
     pub(super) fn take_waiting(&mut self) -> Option<Self> {
         let waiting = self
             .selection
-            .extract_if(.., |it| WAITING.contains(&it.as_str()));
+            .extract_if(.., |flag| WAITING.contains(&flag.as_str()));
         let (tier, selection): (_, Vec<_>) = (self.tier, waiting.collect());
         (!selection.is_empty()).then_some(Self { tier, selection })
     }
@@ -121,6 +119,8 @@ fn integration_tests(targets: &[Target], tier: Tier) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, path::Path};
+
     use super::*;
 
     fn test_file(name: &str) -> Target {
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_test_file_is_taken_up_by_its_prefix_alone() {
-        let targets = ["cli", "kernel_verdicts", "lab_fan_out", "ovsdb_client"].map(test_file);
+        let targets = ["cli", "kernel_verdicts", "lab_fan_out", "released"].map(test_file);
         let selections: Vec<_> = plan(&targets, &[Tier::Pure, Tier::Lab])
             .into_iter()
             .map(|run| (run.tier, run.selection.join(" ")))
@@ -154,19 +154,30 @@ mod tests {
             selections,
             [
                 (Tier::Pure, "--test=cli".to_owned()),
-                (
-                    Tier::Lab,
-                    "--test=lab_fan_out --test=ovsdb_client".to_owned()
-                ),
+                (Tier::Lab, "--test=lab_fan_out --test=released".to_owned()),
             ]
         );
     }
 
     #[test]
     fn steering_runs_on_the_newest_ovn_too_and_the_ovsdb_client_does_not() {
-        let targets = ["lab_steering", "ovsdb_client"].map(test_file);
+        let targets = ["lab_steering", "lab_ovsdb"].map(test_file);
         let [newest] = plan(&targets, &[Tier::Newest]).try_into().unwrap();
         assert_eq!(newest.selection, ["--test=lab_steering"]);
+    }
+
+    #[test]
+    fn the_binaries_and_modules_that_are_named_here_exist() {
+        let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests");
+        let main = |binary: &str| fs::read_to_string(tests.join(binary).join("main.rs")).unwrap();
+        let on_newest = ON_NEWEST.map(main).concat();
+        for module in NOT_ON_NEWEST {
+            let line = format!("\nmod {};", module.trim_end_matches(':'));
+            assert_eq!(on_newest.matches(&line).count(), 1, "{module}");
+        }
+        for flag in WAITING {
+            assert!(tests.join(flag.trim_start_matches("--test=")).is_dir());
+        }
     }
 
     #[test]

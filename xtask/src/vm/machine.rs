@@ -15,8 +15,8 @@ use crate::{
     workspace::Workspace,
 };
 
-/// The test files that run an agent on a lab.
-const WITH_AGENT: [&str; 3] = ["vm_agent", "vm_costs", "vm_twins"];
+/// The test binary that runs an agent on a lab.
+const WITH_AGENT: &str = "vm_agent";
 /// Processors, and tests at a time in most machines.
 const PROCESSORS: &str = "2";
 /// What QEMU emulates them with: one thread, in turn. A thread for each would run code that the other
@@ -58,7 +58,7 @@ pub(super) struct Job {
 impl Job {
     /// The tests of a file whose names contain the filter.
     pub(super) fn test(name: &str, filter: Option<&str>) -> Self {
-        let has_agent = WITH_AGENT.contains(&name);
+        let has_agent = name == WITH_AGENT;
         let threads = if has_agent { "1" } else { PROCESSORS };
         let arguments = [
             "--show-output",

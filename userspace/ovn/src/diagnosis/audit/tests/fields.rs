@@ -1,4 +1,4 @@
-//! Frames as fields. Whether Open vSwitch reads the same in them, it is asked itself (`ovs_trace`).
+//! Frames as fields. Whether Open vSwitch reads the same in them, it is asked itself (`lab_openflow`).
 
 use crate::diagnosis::audit::Fields;
 

@@ -1,0 +1,6 @@
+//! The classifier of frames, without a kernel.
+
+mod arm64;
+mod captures;
+mod validity;
+mod verdicts;

@@ -1,0 +1,399 @@
+//! A bundle gives the answers that its node gave, and every JSON answer names its node.
+
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    net::Ipv4Addr,
+    os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
+    path::{Path, PathBuf},
+    process::{Command, Output},
+    time::Duration,
+};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    frames,
+    lab::{Daemon, FlowSet, GATEWAY_IPV4, Lab, Network, binary, wait_until},
+    monitoring::http_get,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::rig::{PING, Rig, STEER, now_ms};
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+const NODE: &str = "worker-7";
+const HTTP: &str = "127.0.0.1:9477";
+const NOBODY: u32 = 65_534;
+const SECRET: &str = "s3cr3t-v4lue";
+
+/// The exit code and the JSON.
+type Answer = (Option<i32>, Value);
+
+/// A command on the node, with JSON output.
+fn command(rig: &Rig, line: &str) -> Command {
+    let mut command = rig.lab.neighsteer(&["--output=json"]).unwrap();
+    command.envs(rig.lab.shell_environment());
+    command.env("NEIGHSTEER_BPFFS", rig.bpffs());
+    command.args(line.split_whitespace());
+    command
+}
+
+fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Without what differs by design: ages, and why no probe was sent.
+fn answer(mut command: Command) -> Answer {
+    fn clean(value: &mut Value) {
+        match value {
+            Value::Object(fields) => {
+                fields.remove("age_ms");
+                if fields.get("part").is_some_and(|it| it == "wire") {
+                    fields.remove("advice");
+                }
+                fields.values_mut().for_each(clean);
+            }
+            Value::Array(values) => values.iter_mut().for_each(clean),
+            Value::String(text) => *text = text.replace("this is a bundle", "--passive is given"),
+            _ => {}
+        }
+    }
+    let output = command.output().unwrap();
+    let json = serde_json::from_slice(&output.stdout);
+    let mut json = json.unwrap_or_else(|_| stderr(&output).into());
+    clean(&mut json);
+    (output.status.code(), json)
+}
+
+/// A folder outside the lab, which every user can read.
+struct Laptop(TempDir);
+
+impl Laptop {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        // A file that this process had open for writing might be busy when it is run.
+        let mut install = Command::new("install");
+        install.arg(binary().unwrap()).arg(folder.path());
+        assert!(install.status().unwrap().success());
+        Self(folder)
+    }
+
+    fn file(&self) -> PathBuf {
+        self.0.path().join("case.tar.gz")
+    }
+
+    /// Records the node by standard output. Returns the warnings.
+    fn record(&self, rig: &Rig, flags: &str) -> Result<String, String> {
+        let output = command(rig, &format!("bundle - {flags}")).output().unwrap();
+        fs::write(self.file(), &output.stdout).unwrap();
+        fs::set_permissions(self.file(), fs::Permissions::from_mode(0o644)).unwrap();
+        match output.status.success() {
+            true => Ok(stderr(&output)),
+            false => Err(stderr(&output)),
+        }
+    }
+
+    /// Reads the bundle as a user without any privilege.
+    fn read(&self, line: &str) -> Answer {
+        let mut command = Command::new(self.0.path().join("neighsteer"));
+        command.env_clear().uid(NOBODY).gid(NOBODY);
+        command.arg("--output=json").args(line.split_whitespace());
+        command.arg("--from").arg(self.file());
+        answer(command)
+    }
+
+    /// Records until the node is at rest, and these commands say the same of it and of the bundle.
+    fn same_answers(&self, rig: &Rig, flags: &str, lines: &[(&str, i32)]) -> Vec<Answer> {
+        let (for_all, _) = flags.split_once("--address").unwrap_or((flags, ""));
+        wait_until(TIMEOUT, "the same answers", || {
+            let warnings = self.record(rig, flags)?;
+            // A daemon that stalls costs a part.
+            let is_stall =
+                |it: &str| it.contains("bundle lacks") && !it.contains("no agent answers");
+            if warnings.lines().any(is_stall) {
+                return Err(warnings);
+            }
+            let answers = lines.iter().map(|(line, code)| {
+                let live = answer(command(rig, &format!("{line} {for_all}")));
+                let recorded = self.read(line);
+                let (text, other) = (&live.1, &recorded.1);
+                let differs = format!("{line}: {:?} {text}, {:?} {other}", live.0, recorded.0);
+                (live == recorded && live.0 == Some(*code))
+                    .then_some(live)
+                    .ok_or(differs)
+            });
+            answers.collect::<Result<_, String>>()
+        })
+        .unwrap()
+    }
+
+    /// What `tar` unpacks of these files, or of all.
+    fn unpacked(&self, pattern: &str) -> Vec<u8> {
+        let mut tar = Command::new("tar");
+        tar.arg("-xzOf").arg(self.file());
+        let output = tar.args(["--wildcards", pattern]).output().unwrap();
+        assert!(output.status.success(), "{}", stderr(&output));
+        output.stdout
+    }
+}
+
+/// Has two hosts claim one address until that is an incident, and a pod reach the gateway.
+fn cause_traffic(rig: &Rig) {
+    let (address, other) = (Ipv4Addr::new(172, 18, 0, 9), Ipv4Addr::new(172, 18, 0, 77));
+    let claims = [0xa, 0xb].map(|it| frames::who_has(Mac([0x52, 0, 0, 0, 0, it]), address, other));
+    wait_until(TIMEOUT, "a reply of the gateway", || {
+        let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
+        reply.unwrap().ok_or("no reply")
+    })
+    .unwrap();
+    wait_until(TIMEOUT, "an incident", || {
+        rig.lab.send_from_outside(&claims, Duration::ZERO).unwrap();
+        let (code, incidents) = answer(command(rig, "incidents"));
+        (code == Some(1)).then_some(()).ok_or(incidents)
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_has_ended() {
+    let (rig, laptop) = (Rig::start(2, &[1]), Laptop::new());
+    let secret = format!("external_ids:k8s-api-token={SECRET}");
+    rig.lab.vsctl(["set", "open", ".", &secret]).unwrap();
+    let agent = rig.steering_agent_with(&[&STEER[..], &["--node-name", NODE]].concat());
+    cause_traffic(&rig);
+    let lines = [
+        ("topology", 0),
+        ("audit", 0),
+        ("bindings --all", 0),
+        ("why tenant-1 172.18.0.1 --passive", 0),
+        ("why tenant-1 8.8.8.8 --passive", 0),
+        ("why default 2001:db8::8 --passive", 0),
+        ("why tenant-2 172.18.0.99 --passive", 0),
+    ];
+    let answers = laptop.same_answers(&rig, "--address 172.18.0.99", &lines);
+
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    assert!(!text(&laptop.unpacked("*")).contains(SECRET));
+    assert!(text(&laptop.unpacked("*/open-vswitch.jsonl")).contains("k8s-api-token"));
+    let manifest: Value = serde_json::from_slice(&laptop.unpacked("*/manifest.json")).unwrap();
+    for program in ["neighsteer", "agent", "ovs-vswitchd", "ovn-northd", "linux"] {
+        assert!(manifest["versions"][program].is_string(), "{manifest}");
+    }
+    let capture = rig.lab.directory().join("events.pcapng");
+    fs::write(&capture, laptop.unpacked("*/events.pcapng")).unwrap();
+    let classify = format!("classify {}", capture.display());
+    let frames = command(&rig, &classify).output().unwrap().stdout;
+    assert!(text(&frames).contains("arp-request"));
+    if let Some(fixture) = env::var_os("NEIGHSTEER_TEST_BUNDLE") {
+        fs::copy(laptop.file(), fixture).unwrap();
+    }
+
+    // The incident ends by itself, so it has a bundle of its own.
+    let other = Laptop::new();
+    let incidents = wait_until(TIMEOUT, "the same incidents", || {
+        other.record(&rig, "")?;
+        let live = answer(command(&rig, "incidents --all"));
+        let is_same = live == other.read("incidents --all") && live.1.is_object();
+        is_same.then(|| live.clone()).ok_or(live.1.to_string())
+    })
+    .unwrap();
+    assert!(incidents.1.to_string().contains("address-disputed"));
+
+    drop((agent, rig));
+    for ((line, _), live) in lines.iter().zip(answers) {
+        assert_eq!(laptop.read(line), live, "{line}");
+    }
+    assert_eq!(other.read("incidents --all"), incidents);
+    let (code, unknown) = laptop.read("why tenant-2 172.18.0.98");
+    assert_eq!((code, &unknown["verdict"]), (Some(2), &"unknown".into()));
+    assert!(unknown.to_string().contains("--address 172.18.0.98"));
+}
+
+#[test]
+fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_be_read() {
+    let (mut rig, laptop) = (Rig::unmanaged(2, &[]), Laptop::new());
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    for (network, mac) in [(0, "02:aa:00:00:00:01"), (1, "02:aa:00:00:00:02")] {
+        let inserted = (rig.lab).insert_mac_binding(Network(network), "172.18.0.9", mac, now_ms());
+        inserted.unwrap();
+    }
+    let ports = rig.lab.openflow_ports().unwrap();
+    let port = ports[&Network(1).patch_port()];
+    let flow = format!("priority=900,ip,in_port={port},nw_dst=8.8.8.8,actions=drop");
+    rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
+    let lines = [
+        ("audit", 1),
+        ("bindings", 1),
+        ("why tenant-1 172.18.0.9 --passive", 0),
+        ("why tenant-1 9.9.9.9 --passive", 0),
+    ];
+    laptop.same_answers(&rig, "", &lines);
+    assert!(!laptop.unpacked("*/mac-bindings-later.jsonl").is_empty());
+    let (code, error) = laptop.read("incidents");
+    assert_eq!(code, Some(2));
+    assert!(error.to_string().contains("no agent answers"), "{error}");
+    // A flow tells this address from the one that was traced.
+    let dropped = "why tenant-1 8.8.8.8 --passive";
+    assert_eq!(laptop.read(dropped).0, Some(2));
+    laptop.same_answers(&rig, "--address 8.8.8.8", &[(dropped, 1)]);
+
+    rig.lab.stop_daemon(Daemon::Southbound).unwrap();
+    wait_until(TIMEOUT, "a bundle with the other parts", || {
+        let warnings = laptop.record(&rig, "")?;
+        assert!(warnings.contains("rows/southbound.jsonl"), "{warnings}");
+        let is_rest_there = !warnings.contains("switch/") && !warnings.contains("northbound.jsonl");
+        is_rest_there.then_some(()).ok_or(warnings)
+    })
+    .unwrap();
+    let flows = String::from_utf8(laptop.unpacked("*/br-ex.flows")).unwrap();
+    assert!(flows.contains("nw_dst=8.8.8.8"), "{flows}");
+    let (code, error) = laptop.read("topology");
+    assert_eq!(code, Some(2));
+    assert!(error.to_string().contains("OVN_Southbound"), "{error}");
+
+    let file = rig.lab.directory().join("case.tar.gz");
+    let to_file = format!("bundle {}", file.display());
+    fs::write(&file, "kept").unwrap();
+    assert_eq!(answer(command(&rig, &to_file)).0, Some(2));
+    assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
+    fs::remove_file(&file).unwrap();
+    rig.lab.stop_daemon(Daemon::OvsDatabase).unwrap();
+    let (code, error) = answer(command(&rig, &to_file));
+    assert!(error.to_string().contains("nothing to record"), "{error}");
+    assert_eq!((code, file.exists()), (Some(2), false));
+}
+
+#[test]
+fn a_bundle_of_a_dpu_knows_its_representor() {
+    let (rig, laptop) = (
+        Rig::build(Lab::builder().manager(false), 1, &[]),
+        Laptop::new(),
+    );
+    rig.lab.become_dpu("pf0hpf").unwrap();
+    let flags = format!("--mode dpu --sysfs {}", rig.lab.sysfs().display());
+    for flags in [flags.clone(), flags + " --host-representor br-ex=pf0hpf"] {
+        let answers = laptop.same_answers(&rig, &flags, &[("topology", 0), ("audit", 1)]);
+        let host = answers[0].1["groups"][0]["host"].to_string();
+        assert!(host.contains("pf0hpf"), "{host}");
+    }
+}
+
+/// Whether there are documents, and each object at the top of them has the name in this field.
+fn names_the_node(text: &str, field: &str) -> Result<(), String> {
+    let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
+    let objects = documents.map_while(Result::ok).flat_map(|it| match it {
+        Value::Array(objects) => objects,
+        object => vec![object],
+    });
+    let objects = Vec::from_iter(objects);
+    let is_named = !objects.is_empty() && objects.iter().all(|it| it[field] == NODE);
+    is_named.then_some(()).ok_or_else(|| text.to_owned())
+}
+
+/// The commands that `--help` lists.
+fn all_commands(binary: &Path) -> BTreeSet<String> {
+    let help = Command::new(binary).arg("--help").output().unwrap().stdout;
+    let help = String::from_utf8(help).unwrap();
+    let lines = help.lines().skip_while(|it| *it != "Commands:").skip(1);
+    let lines = lines.take_while(|it| !it.is_empty());
+    let names = lines.filter_map(|it| it.strip_prefix("  ")?.split(' ').next());
+    names.filter(|it| !it.is_empty()).map(Into::into).collect()
+}
+
+#[test]
+fn every_command_and_route_with_json_names_the_node() {
+    let rig = Rig::start(1, &[1]);
+    let (lab, flags) = (&rig.lab, ["--node-name", NODE, "--http", HTTP]);
+    let mut agent = rig.steering_agent_with(&[&STEER[..], &flags].concat());
+    cause_traffic(&rig);
+    // `classify` reads captures of any node, and the others print no JSON.
+    let mut walked = BTreeSet::from(["classify", "top", "help"].map(String::from));
+    let mut walk = |line: &str, field, variable: Option<&str>| {
+        walked.extend(line.split(' ').next().map(String::from));
+        wait_until(TIMEOUT, line, || {
+            let mut command = command(&rig, line);
+            command.envs(variable.map(|it| ("NEIGHSTEER_NODE_NAME", it)));
+            let output = command.current_dir(lab.directory()).output().unwrap();
+            names_the_node(&String::from_utf8_lossy(&output.stdout), field)
+                .map_err(|text| text + &stderr(&output))
+        })
+        .unwrap();
+    };
+    // Only the agent has the name.
+    for line in [
+        "status",
+        "stats",
+        "flows",
+        "flows --diff",
+        "bindings",
+        "events --recent",
+        "incidents",
+        "topology",
+        "audit",
+        "trace --arp-reply --from 172.18.0.9/52:00:00:00:00:0a",
+        "why default 172.18.0.1 --passive",
+        "doctor",
+        "bundle",
+        "config show",
+        "version",
+        "agent --dry-run",
+        "pause",
+        "resume",
+    ] {
+        walk(line, "node", None);
+    }
+    // The released `node` of these two is something else.
+    walk("neighbors", "node_name", None);
+    let watch = lab.start_agent(command(&rig, "bindings --watch")).unwrap();
+    wait_until(TIMEOUT, "bindings --watch", || {
+        names_the_node(&watch.log(), "node_name")
+    })
+    .unwrap();
+
+    let get = |path: &str| http_get(lab.node_netns(), HTTP, path).unwrap_or_default();
+    let routes = wait_until(TIMEOUT, "the list of routes", || {
+        let answer = get("/none");
+        let routes = answer.split_once("try ").map(|(_, it)| it.to_owned());
+        routes.ok_or(answer)
+    });
+    let routes = routes.unwrap();
+    let mut json_routes = 0;
+    for path in routes
+        .split([' ', ',', '\n'])
+        .filter(|it| it.starts_with('/'))
+    {
+        json_routes += wait_until(TIMEOUT, path, || {
+            let answer = get(&path.replace("/why", "/why?from=default&address=172.18.0.1"));
+            let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+            let is_json = head.contains("application/json");
+            if !head.contains(" 200 ")
+                || is_json && !head.contains(&format!("neighsteer-node: {NODE}"))
+            {
+                return Err(answer);
+            }
+            match path {
+                _ if !is_json => return Ok(0),
+                // Its keys are bridges.
+                "/rates" => {}
+                "/neighbors" => names_the_node(body, "node_name")?,
+                _ => names_the_node(body, "node")?,
+            }
+            Ok(1)
+        })
+        .unwrap();
+    }
+    assert!(json_routes >= 4, "{routes}");
+
+    agent.terminate(TIMEOUT).unwrap();
+    let uplink = lab.uplink();
+    for line in [
+        "cleanup",
+        &format!("attach {uplink}"),
+        &format!("detach {uplink}"),
+    ] {
+        walk(line, "node", Some(NODE));
+    }
+    assert_eq!(walked, all_commands(&binary().unwrap()));
+}

@@ -1,0 +1,153 @@
+//! What `neighsteer doctor` says of OVN, and of the tables that can fill.
+
+use neighsteer_tests::lab::{Daemon, Network};
+use serde_json::Value;
+
+use crate::rig::Rig;
+
+/// The verdict on ovn-northd, and what was found.
+fn northd(rig: &Rig) -> [String; 2] {
+    let output = rig.run(&["doctor", "--output", "json"]);
+    let checks: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    let check = checks.iter().find(|it| it["check"] == "ovn-northd");
+    let check = check.unwrap_or_else(|| panic!("{checks:?}"));
+    ["verdict", "found"].map(|key| check[key].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn a_dead_northd_is_an_error_and_one_that_cannot_be_seen_is_judged_by_what_it_copied() {
+    let mut rig = Rig::start(1, &[]);
+    let [verdict, found] = northd(&rig);
+    assert_eq!(verdict, "ok", "{found}");
+    assert!(found.contains("active"), "{found}");
+
+    rig.lab.kill_daemon(Daemon::Northd).unwrap();
+    let [verdict, found] = northd(&rig);
+    assert_eq!(verdict, "error", "{found}");
+
+    // As where it runs in a container of its own.
+    let pid_file = rig.lab.directory().join("ovn-northd.pid");
+    std::fs::remove_file(pid_file).unwrap();
+    let [verdict, found] = northd(&rig);
+    assert_eq!(verdict, "warning", "{found}");
+    assert!(found.contains("is not known"), "{found}");
+    let now = rig::now_ms() / 1000;
+    let mut command = rig.lab.tool("ovn-nbctl");
+    let heartbeat = format!("options:e2e_timestamp={now}");
+    let set = command.args(["set", "NB_Global", ".", &heartbeat]).status();
+    assert!(set.unwrap().success());
+    let [verdict, found] = northd(&rig);
+    assert_eq!(verdict, "error", "{found}");
+    assert!(found.contains("e2e_timestamp"), "{found}");
+
+    rig.lab.start_daemon(Daemon::Northd).unwrap();
+    rig.lab.sync_northd().unwrap();
+    let hidden = rig.lab.directory().join("hidden.pid");
+    let pid_file = rig.lab.directory().join("ovn-northd.pid");
+    std::fs::rename(&pid_file, &hidden).unwrap();
+    let [verdict, found] = northd(&rig);
+    assert_eq!(verdict, "ok", "{found}");
+    assert!(found.contains("ovnkube"), "{found}");
+}
+
+/// The verdict of a check, and what was found with the advice; `None` if there is no such check.
+fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
+    let output = rig.run(&[&["doctor", "--output", "json"], flags].concat());
+    let checks: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    let check = checks.iter().find(|check| check["check"] == name)?;
+    let [verdict, found, advice] =
+        ["verdict", "found", "advice"].map(|key| check[key].as_str().unwrap_or_default());
+    println!("{verdict} {name}: {found}; {advice}");
+    Some((verdict.to_owned(), format!("{found}; {advice}")))
+}
+
+fn nbctl(rig: &Rig, arguments: &[&str]) {
+    let status = rig.lab.tool("ovn-nbctl").args(arguments).status();
+    assert!(status.unwrap().success(), "{arguments:?}");
+}
+
+#[test]
+fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_quiet_mode() {
+    let mut rig = Rig::start(1, &[]);
+    assert_eq!(check(&rig, &[], "OVN"), None);
+    // northd would write its own version back.
+    rig.lab.kill_daemon(Daemon::Northd).unwrap();
+    let version = "options:northd_internal_version=27.03.0-22.0.0-90.1";
+    nbctl(&rig, &["set", "NB_Global", ".", version]);
+    let (verdict, found) = check(&rig, &[], "OVN").unwrap();
+    assert_eq!(verdict, "warning");
+    assert!(found.contains("OVN 27.03.0 is untested"), "{found}");
+    let (_, found) = check(&rig, &rig::STEER, "mirror on br-ex").unwrap();
+    assert!(found.starts_with("mode asked"), "{found}");
+}
+
+#[test]
+fn the_hosts_neighbour_tables_have_their_entries_their_limit_and_the_interface_with_most() {
+    let rig = Rig::start(1, &[]);
+    let ip = |arguments: String| {
+        let mut ip = rig.lab.node_netns().command("ip");
+        assert!(
+            ip.args(arguments.split(' ')).status().unwrap().success(),
+            "{arguments}"
+        );
+    };
+    // While it is down, the kernel adds no entry of its own.
+    ip("link add busy0 type veth peer name busy1".to_owned());
+    let enable = || std::fs::write("/proc/sys/net/ipv6/conf/busy0/disable_ipv6", "0");
+    rig.lab.node_netns().enter(enable).unwrap().unwrap();
+    for (family, prefix) in [("ipv4", "192.0.2."), ("ipv6", "2001:db8::")] {
+        let kinds = [
+            (1..=30, "lladdr 02:00:00:00:00:01 nud reachable"),
+            (31..=35, "nud incomplete"),
+            (36..=75, "lladdr 02:00:00:00:00:01 nud permanent"),
+        ];
+        for (hosts, state) in kinds {
+            for host in hosts {
+                ip(format!("neigh add {prefix}{host} dev busy0 {state}"));
+            }
+        }
+        let name = format!("{} neighbour table", family.replace("ip", "IP"));
+        let (_, found) = check(&rig, &[], &name).unwrap();
+        let limit =
+            std::fs::read_to_string(format!("/proc/sys/net/{family}/neigh/default/gc_thresh3"));
+        // Only the machine's first network namespace has that file.
+        let limit = format!("{} entries (gc_thresh3)", limit.unwrap_or_default().trim());
+        assert!(found.contains(&limit), "{found}");
+        assert!(
+            found.contains("the interface with most is busy0: 35, 5 of them unresolved"),
+            "{found}"
+        );
+    }
+}
+
+#[test]
+fn the_tables_of_a_bridge_have_their_figures_and_an_option_that_lets_rows_grow_is_a_warning() {
+    let rig = Rig::start(1, &[]);
+    rig.source_learns("172.18.7.7");
+    let (verdict, found) = check(&rig, &[], "FDB of br-ex").unwrap();
+    assert!(
+        verdict == "ok" && found.contains(" of 8192 entries"),
+        "{found}"
+    );
+    let (verdict, found) = check(&rig, &[], "MAC bindings on br-ex").unwrap();
+    assert!(
+        verdict == "ok" && found.contains("the router with most is GR_"),
+        "{found}"
+    );
+
+    let router = Network(1).gateway_router();
+    nbctl(
+        &rig,
+        &[
+            "remove",
+            "Logical_Router",
+            &router,
+            "options",
+            "mac_binding_age_threshold",
+        ],
+    );
+    let (verdict, found) = check(&rig, &[], "MAC bindings on br-ex").unwrap();
+    assert_eq!(verdict, "warning");
+    let words = format!("1 gateway router with no mac_binding_age_threshold in effect: {router}");
+    assert!(found.contains(&words), "{found}");
+}

@@ -1,0 +1,167 @@
+//! `kubectl neighsteer` reads what a real agent prints. The tests' API server runs each command in a lab's node.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::{Ipv4Addr, TcpStream},
+    sync::Arc,
+    time::Duration,
+};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    apiserver::{Cluster, Right},
+    frames::arp_announcement,
+    lab::{FlowSet, Lab, wait_until},
+    plugin::Plugin,
+};
+use serde_json::json;
+
+use crate::rig::Rig;
+
+const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+const HTTP: &str = "127.0.0.1:9477";
+
+/// Two nodes, whose agent is the same. A viewer may forward ports, and the other user may exec.
+fn plugin(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
+    let (rig, of_ports) = (Arc::clone(rig), Arc::clone(rig));
+    let mut cluster = Cluster::new(move |_, words| {
+        // The lab's pods have no names of Kubernetes.
+        let words = words[1..]
+            .iter()
+            .map(|&it| if it == "shop/web" { "default" } else { it });
+        let mut command = rig.lab.neighsteer(&Vec::from_iter(words)).unwrap();
+        command.envs(rig.lab.shell_environment());
+        command.env("NEIGHSTEER_BPFFS", rig.bpffs());
+        command.output().unwrap().into()
+    });
+    cluster.ports = Arc::new(move |_, port, request| {
+        let request = request.replace("shop%2Fweb", "default");
+        let answer = of_ports.lab.node_netns().enter(|| {
+            let (mut agent, mut answer) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+            agent.write_all(request.as_bytes())?;
+            agent.read_to_string(&mut answer).map(|_| answer)
+        });
+        answer.unwrap().ok()
+    });
+    let stream = if is_viewer {
+        "pods/portforward"
+    } else {
+        "pods/exec"
+    };
+    let rights = [
+        ("list", "pods"),
+        ("get", "pods"),
+        ("get", stream),
+        ("create", stream),
+    ];
+    cluster.rights = Some(Vec::from(rights.map(|(verb, resource)| Right {
+        namespace: None,
+        verb: verb.to_owned(),
+        resource: resource.to_owned(),
+    })));
+    for node in ["node-1", "node-2"] {
+        cluster.add_agent(node, |pod| {
+            let settings = format!("http = \"{HTTP}\"");
+            pod["metadata"]["annotations"] = json!({"neighsteer/settings": settings});
+        });
+    }
+    let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": "node-1"}});
+    cluster.add("/api/v1/namespaces/shop/pods", pod);
+    Plugin::new(cluster)
+}
+
+#[test]
+fn every_command_reads_the_answers_of_a_real_agent() {
+    let rig = Arc::new(Rig::build(Lab::builder().meter(false), 2, &[0]));
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);
+    let (plugin, viewer) = (plugin(&rig, false), plugin(&rig, true));
+    let expect = |before: &dyn Fn(), arguments: &str, code, texts: &[&str]| {
+        wait_until(TIMEOUT, arguments, || {
+            before();
+            let ended = plugin.run(arguments);
+            ended.fits(code, texts).map(|()| ended.expect(code, texts))
+        })
+        .unwrap()
+    };
+
+    expect(&|| {}, "check", 0, &["node-1 br-ex 3 ", " below "]);
+    let status = expect(&|| {}, "status -o json", 0, &[]).json();
+    assert_eq!(status["nodes"]["node-2"]["state"], "observing");
+    expect(
+        &|| {},
+        "why shop/web 172.18.0.1",
+        0,
+        &["node-2: ok from the network default: 172.18.0.1 answers from"],
+    );
+    expect(
+        &|| {},
+        "why shop/web 172.18.0.77",
+        1,
+        &["also fails on 1 of 1 other node"],
+    );
+
+    expect(&|| {}, "doctor", 0, &["NODE CHECKS ERRORS WARNINGS"]);
+    expect(
+        &|| {},
+        "audit",
+        0,
+        &["only observe:\n node-1, node-2: br-ex: "],
+    );
+    expect(&|| {}, "pause --node node-1", 0, &["node-1: ", "paused"]);
+    expect(&|| {}, "resume --node node-1", 0, &["node-1: "]);
+    let view = |arguments: &str, code, texts: &[&str]| {
+        wait_until(TIMEOUT, arguments, || {
+            viewer.run(arguments).fits(code, texts)
+        })
+        .unwrap();
+    };
+    view("status", 0, &["observing 0 0"]);
+    view("neighbors 172.18.0.1", 0, &["same MAC: 2 of 2 nodes"]);
+    let passive = [
+        "ok route",
+        "--passive is given",
+        "the right to create pods/exec",
+        "node-2: ",
+    ];
+    view("why shop/web 172.18.0.1 --passive", 0, &passive);
+
+    let dispute = || {
+        let claims = (0..30).map(|it| arp_announcement(Mac([0x52, 0, 0, 0, 0, it % 2]), SHARED));
+        let pace = Duration::from_millis(100);
+        rig.lab
+            .send_from_outside(&Vec::from_iter(claims), pace)
+            .unwrap();
+    };
+    expect(
+        &dispute,
+        "incidents",
+        1,
+        &["on 2 of 2 nodes: br-ex: ", "(address-disputed, began"],
+    );
+    let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
+    expect(&dispute, "neighbors 52:00:00:00:00:01", 1, &claimants);
+    let viewed = viewer.run("neighbors 52:00:00:00:00:01");
+    assert!(
+        viewed.stdout.contains("172.18.0.9 on br-ex is at "),
+        "{viewed:?}"
+    );
+    let viewed = viewer.run("incidents --all");
+    assert!(viewed.stdout.contains("(address-disputed, "), "{viewed:?}");
+    plugin
+        .run("bundle case --request-timeout 5m")
+        .expect(0, &["saved 2 nodes"]);
+    let recorded = plugin
+        .run("status --from case/node-1.tar.gz -o json")
+        .json();
+    let mut nodes = recorded["nodes"].as_object().unwrap().values();
+    assert_eq!(nodes.next().unwrap()["are_problems_known"], true);
+    assert!(plugin.folder.path().join("case/node-1.tar.gz").is_file());
+    let version = status["nodes"]["node-1"]["ovn_version"].as_str();
+    assert!(
+        version.is_some_and(|it| it.contains(".03.") || it.contains(".09.")),
+        "{status}"
+    );
+}

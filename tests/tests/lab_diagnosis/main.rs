@@ -1,0 +1,11 @@
+//! The commands that explain a node, on a lab.
+
+mod audit;
+mod bundle;
+mod doctor;
+mod kubectl;
+mod page;
+mod read_only;
+mod why;
+
+use neighsteer_tests::rig;

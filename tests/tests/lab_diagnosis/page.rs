@@ -1,0 +1,84 @@
+//! The agent's page in a real browser.
+
+use std::{net::Ipv4Addr, time::Duration};
+
+use neighsteer_tests::{
+    browser::Browser,
+    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    lab::{Daemon, Lab, Network, wait_until},
+};
+use serde_json::{Value, json};
+
+use crate::rig::{Rig, STEER, TIMEOUT};
+
+const HTTP: &str = "127.0.0.1:9477";
+const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+fn name_network(lab: &Lab, network: u16, name: &str) {
+    let key = "k8s.ovn.org/network";
+    let rename = json!({
+        "op": "mutate", "table": "Logical_Router",
+        "where": [["name", "==", Network(network).gateway_router()]],
+        "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", ["map", [[key, name]]]]],
+    });
+    let renamed = lab.with_database(Daemon::Northbound, |it| it.transact(vec![rename]));
+    renamed.unwrap();
+}
+
+fn texts(browser: &mut Browser, selector: &str) -> Value {
+    let texts =
+        format!("[...document.querySelectorAll('{selector}')].map(it => it.textContent).sort()");
+    browser.evaluate(&texts).unwrap_or_default()
+}
+
+#[test]
+fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_phone() {
+    let rig = Rig::start(3, &[1]);
+    let lab = &rig.lab;
+    name_network(lab, 1, "team-a_blue");
+    name_network(lab, 3, MARKUP);
+    let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
+    let mut browser = Browser::open(lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
+
+    let macs = [1, 2, 3].map(|it| Mac([2, 0, 0, 0, 9, it]));
+    let longest = "fd00:18::aaaa:bbbb:cccc:dddd".parse().unwrap();
+    let frames = [
+        arp_announcement(macs[0], SHARED),
+        arp_announcement(macs[1], SHARED),
+        unsolicited_advertisement(macs[2], longest),
+    ];
+    let expected = json!([[NOBODY, SHARED], [NOBODY, SHARED], ["team-a/blue"]]);
+    wait_until(TIMEOUT * 2, format_args!("marks on {expected}"), || {
+        lab.send_from_outside(&frames, Duration::from_millis(100))
+            .unwrap();
+        lab.ping(Network(1), NOBODY.into(), Duration::from_secs(1))
+            .unwrap();
+        let marked = [".hosts .marked", "tbody .marked", ".networks .marked"];
+        let marked = json!(marked.map(|it| texts(&mut browser, it)));
+        (marked == expected).then_some(()).ok_or(marked)
+    })
+    .unwrap();
+
+    let title = format!("neighsteer on {}", rig.status()["node"].as_str().unwrap());
+    assert_eq!(texts(&mut browser, "h1, head title"), json!([title, title]));
+    let networks = json!([MARKUP, "default", "team-a/blue", "tenant-2"]);
+    assert_eq!(texts(&mut browser, ".networks li"), networks);
+    let hosts = texts(&mut browser, ".hosts li").to_string();
+    assert!(!hosts.contains("169.254."), "{hosts}");
+    assert_eq!(texts(&mut browser, "img"), json!([]));
+
+    for width in [360, 1100] {
+        browser.resize(width, 700).unwrap();
+        let cut_off = "[...document.querySelectorAll('html, body *:not(svg *)')]
+            .filter(it => it.scrollWidth > it.clientWidth + 1 || (it.matches('li') && it.scrollHeight > it.clientHeight))
+            .map(it => it.outerHTML.slice(0, 200))";
+        assert_eq!(browser.evaluate(cut_off).unwrap(), json!([]), "{width} px");
+        // For docs/page.png.
+        if let Some(folder) = std::env::var_os("PAGE_SCREENSHOTS") {
+            let file = std::path::Path::new(&folder).join(format!("{width}.png.base64"));
+            std::fs::write(file, browser.screenshot().unwrap()).unwrap();
+        }
+    }
+}

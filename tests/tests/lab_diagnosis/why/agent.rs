@@ -1,0 +1,227 @@
+//! Beside an agent that observes, steers or is paused.
+
+use std::{process::Stdio, thread, time::Duration};
+
+use neighsteer_tests::lab::{BRIDGE_MAC, FlowSet, Network};
+
+use super::{ONE, add_flow, expect, node, ping, run_why, why};
+use crate::rig::{Rig, now_ms};
+
+/// A command that takes the agent's state directory.
+fn with_state(rig: &Rig, mut command: std::process::Command) -> std::process::Output {
+    command.arg("--state-dir").arg(rig.lab.state_directory());
+    command.output().unwrap()
+}
+
+#[test]
+fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_probe_are_mentioned()
+{
+    let rig = node();
+    let default = rig.lab.openflow_ports().unwrap()[&Network::DEFAULT.patch_port()];
+    let to_default =
+        format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},NORMAL");
+    let mut observer = rig.agent(&[]);
+    add_flow(&rig, &to_default);
+    why(&rig, "tenant-1 172.18.0.1", 1, &["the agent only observes"]);
+    // Only the source has the row now.
+    expect(0, &["missing and stale rows are no fault"], || {
+        with_state(&rig, rig.command(&["bindings"]))
+    });
+    observer.terminate(super::TIMEOUT).unwrap();
+
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let _agent = rig.agent(&crate::rig::STEER);
+    let mut host = 20;
+    expect(
+        0,
+        &[
+            "after a request of its own",
+            "probe has created the binding of",
+        ],
+        || {
+            host += 1;
+            let address = format!("172.18.0.{host}");
+            rig.lab.add_external_host(address.parse().unwrap()).unwrap();
+            run_why(&rig, &format!("tenant-1 {address}"))
+        },
+    );
+    ping(&rig, 1, &format!("172.18.0.{host}"), true);
+    expect(0, &["the agent last saw it at"], || {
+        run_why(&rig, "default 172.18.0.1");
+        run_why(&rig, "tenant-1 172.18.0.1 --passive")
+    });
+    expect(1, &["no host answers", "no-answer is open"], || {
+        ping(&rig, 1, "172.18.0.77", false);
+        run_why(&rig, "tenant-1 172.18.0.77")
+    });
+
+    let port = Network(1).external_port();
+    rig.lab
+        .insert_static_binding(&port, "172.18.0.8", &ONE.to_string())
+        .unwrap();
+    rig.lab
+        .add_external_host("172.18.0.8".parse().unwrap())
+        .unwrap();
+    why(
+        &rig,
+        "tenant-1 172.18.0.8",
+        1,
+        &["(Static_MAC_Binding)", "neighsteer did not write it"],
+    );
+
+    rig.lab
+        .add_external_host("172.18.0.7".parse().unwrap())
+        .unwrap();
+    assert!(
+        with_state(&rig, rig.lab.neighsteer(&["pause"]).unwrap())
+            .status
+            .success()
+    );
+    add_flow(&rig, &to_default);
+    why(
+        &rig,
+        "tenant-1 172.18.0.7",
+        1,
+        &["the agent is paused: run `neighsteer resume`"],
+    );
+}
+
+#[test]
+fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
+    let rig = Rig::start(1, &[1]);
+    let mut agent = rig.steering_agent();
+    expect(0, &["no findings"], || {
+        ping(&rig, 1, "172.18.0.2", false);
+        rig.run(&["audit"])
+    });
+
+    // Without the agent's lease, a request makes a learnt flow. The manager would replace our flows.
+    rig.lab.pause_manager().unwrap();
+    agent.kill().unwrap();
+    expect(0, &["no findings"], || {
+        // The address that `audit` traces a reply of.
+        ping(&rig, 1, "172.18.0.2", false);
+        let mut output = rig.run(&["audit"]);
+        if !rig
+            .lab
+            .flows("br-ex")
+            .unwrap()
+            .iter()
+            .any(|it| it.contains("table=52,") && !it.contains("learn("))
+        {
+            output.stdout = b"the learnt flow has expired".to_vec();
+        }
+        output
+    });
+
+    let learn = |network, ip: &str| {
+        rig.lab
+            .insert_mac_binding(Network(network), ip, &ONE.to_string(), now_ms())
+            .unwrap();
+    };
+    let mut host = 20;
+    expect(0, &[], || {
+        host += 1;
+        let ip = format!("172.18.0.{host}");
+        learn(0, &ip);
+        let bindings = rig
+            .command(&["bindings"])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        // The delay of a slow mirror, not a wait for something to be true.
+        thread::sleep(Duration::from_secs(2));
+        learn(1, &ip);
+        bindings.wait_with_output().unwrap()
+    });
+    learn(0, "172.18.0.19");
+    expect(1, &["missing: 172.18.0.19"], || rig.run(&["bindings"]));
+}
+
+#[test]
+fn audit_says_if_our_flows_are_there_and_no_agent_holds_the_lease() {
+    let rig = Rig::unmanaged(1, &[]);
+    let lease = || {
+        let output = rig.run(&["audit", "--output", "json"]);
+        let audits: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        audits[0]["resolver_lease"].as_bool()
+    };
+    assert_eq!(lease(), None);
+    let mut agent = rig.steering_agent();
+    rig.wait_for_lease(true);
+    assert_eq!(lease(), Some(true));
+    agent.kill().unwrap();
+    rig.wait_for_lease(false);
+    assert_eq!(lease(), Some(false));
+    let words = ["no agent holds the resolver's lease"];
+    expect(0, &words, || rig.run(&["audit"]));
+}
+
+#[test]
+fn a_request_that_the_agent_sends_passes_unless_the_bridge_keeps_it_from_the_uplink() {
+    let rig = Rig::start(1, &[1]);
+    let _agent = rig.steering_agent();
+    let request = format!(
+        "trace --arp-request --from 172.18.0.3/{BRIDGE_MAC} --to 172.18.0.9 --in-port {}",
+        Network(1).patch_port()
+    );
+    expect(0, &["to the agent alone"], || {
+        rig.run(&Vec::from_iter(request.split(' ')))
+    });
+    why(
+        &rig,
+        "tenant-1 172.18.0.9 --passive",
+        0,
+        &["after a request of its own"],
+    );
+
+    let uplink = rig.lab.openflow_ports().unwrap()[&rig.lab.uplink()].to_string();
+    (rig.lab
+        .ofctl_on("br-ex", &["mod-port"], &[&uplink, "no-flood"]))
+    .unwrap();
+    why(
+        &rig,
+        "tenant-1 172.18.0.9 --passive",
+        1,
+        &["ARP requests of", "do not leave br-ex"],
+    );
+}
+
+#[test]
+fn the_fan_out_fails_an_audit_unless_the_agent_only_observes() {
+    let rig = Rig::start(2, &[]);
+    rig.lab
+        .set_flows(neighsteer_tests::lab::FlowSet::Legacy)
+        .unwrap();
+    expect(1, &["fan-out"], || rig.run(&["audit"]));
+    let _agent = rig.agent(&[]);
+    let state = rig.lab.state_directory().display().to_string();
+    let audit = || rig.run(&["audit", "--state-dir", &state]);
+    expect(0, &["fan-out", "\nthe agent only observes"], audit);
+}
+
+#[test]
+fn why_says_that_no_agent_holds_the_lease_only_while_that_is_so() {
+    let rig = Rig::start(1, &[1]);
+    let mut agent = rig.steering_agent();
+    rig.lab.pause_manager().unwrap();
+    let addresses = ["172.18.0.1", "fd00:18::1"];
+    for address in addresses {
+        expect(0, &["nothing is wrong"], || {
+            let mut output = run_why(&rig, &format!("tenant-1 {address}"));
+            // A stalled agent loses its lease for a moment.
+            if String::from_utf8_lossy(&output.stdout).contains("lease") {
+                output.stdout = b"the lease is missing".to_vec();
+            }
+            output
+        });
+    }
+    agent.kill().unwrap();
+    for address in addresses {
+        let texts = [
+            "no agent holds the resolver's lease on br-ex",
+            "no agent answers",
+        ];
+        why(&rig, &format!("tenant-1 {address}"), 0, &texts);
+    }
+}

@@ -1,0 +1,71 @@
+//! The bridge's forwarding entry for a neighbor.
+
+use std::time::Duration;
+
+use neighsteer_tests::{
+    frames::who_has,
+    lab::{BRIDGE_MAC, Network},
+};
+
+use super::{add_flow, expect, node, ping, run_why, succeed};
+
+#[test]
+fn the_entry_of_a_machine_that_has_left_a_localnet_port_is_named_and_so_is_its_repair_by_the_probe()
+{
+    let mut rig = node();
+    let localnet = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
+    let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
+    let mark = Network::DEFAULT.conntrack_mark();
+    // As on a node whose pods reach localnet machines.
+    for family in ["ip", "ipv6"] {
+        let commit = format!("ct(commit,zone=64000,exec(set_field:{mark:#x}->ct_mark))");
+        add_flow(
+            &rig,
+            &format!("priority=101,{family},in_port={default},actions={commit},NORMAL"),
+        );
+    }
+    let advertisements = format!("priority=52,icmp6,icmpv6_type=136,dl_dst={BRIDGE_MAC}");
+    add_flow(
+        &rig,
+        &format!("{advertisements},actions=output:{default},NORMAL"),
+    );
+    let pod = rig.lab.pod_netns(Network(u16::MAX));
+    succeed(pod.command("ip"), "link set eth0 up");
+    let machine = rig.lab.add_peer_node(1).unwrap();
+    let (mac, uplink) = (machine.mac(), rig.lab.uplink());
+    let last_frame = [who_has(mac, [0; 4].into(), [172, 18, 0, 130].into())];
+    for address in machine.addresses().map(|address| address.to_string()) {
+        let stale = format!(
+            "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet}"
+        );
+        let repaired = format!("moved the FDB entry of {mac} from {localnet} to {uplink}");
+        expect(1, &[&stale, &repaired], || {
+            ping(&rig, 0, &address, true);
+            rig.lab
+                .send(&pod, "eth0", &last_frame, Duration::ZERO)
+                .unwrap();
+            run_why(&rig, &format!("default {address}"))
+        });
+        ping(&rig, 0, &address, true);
+        expect(0, &["nothing is wrong"], || {
+            run_why(&rig, &format!("default {address}"))
+        });
+    }
+}
+
+#[test]
+fn the_flow_that_lacks_normal_and_the_flooding_are_named_also_if_the_routers_packets_are_not_switched()
+ {
+    let rig = node();
+    let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
+    let peer = rig.lab.add_peer_node(1).unwrap();
+    for (address, protocol) in peer.addresses().into_iter().zip(["arp", "icmp6"]) {
+        let flow = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
+        add_flow(&rig, &format!("cookie=0x7,{flow}{default},LOCAL"));
+        let named = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
+        expect(0, &["br-ex floods the packets for", &named], || {
+            rig.lab.flush_fdb().unwrap();
+            run_why(&rig, &format!("default {address}"))
+        });
+    }
+}

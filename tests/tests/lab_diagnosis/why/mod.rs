@@ -1,0 +1,129 @@
+//! `why`, `audit` and `bindings` say what is true: on a lab, held against pings of real pods.
+
+mod agent;
+mod forwarding;
+mod next_hops;
+mod routes;
+mod wire;
+
+use std::{
+    net::Ipv4Addr,
+    process::{Command, Output},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+
+use neighsteer::{
+    datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
+    gateway::{Form, Received},
+    ids::Mac,
+};
+use neighsteer_tests::lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, wait_until};
+
+use crate::rig::Rig;
+
+const ONE: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+/// One run of `why` may take 9 s.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A node as OVN-Kubernetes makes it today: two UDNs, and a pod in the default network and in the first UDN.
+fn node() -> Rig {
+    let rig = Rig::build(Lab::builder(), 2, &[0, 1]);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    rig
+}
+
+/// Waits until a command ends with this code and prints all these texts. A stalled daemon can miss a probe.
+fn expect(code: i32, texts: &[&str], mut run: impl FnMut() -> Output) {
+    wait_until(TIMEOUT, format!("exit code {code} with {texts:?}"), || {
+        let output = run();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let fits = output.status.code() == Some(code) && texts.iter().all(|it| text.contains(it));
+        fits.then(|| println!("{text}"))
+            .ok_or(format!("{}: {text}", output.status))
+    })
+    .unwrap();
+}
+
+fn run_why(rig: &Rig, arguments: &str) -> Output {
+    rig.run(&Vec::from_iter(
+        ["why"].into_iter().chain(arguments.split(' ')),
+    ))
+}
+
+fn why(rig: &Rig, arguments: &str, code: i32, texts: &[&str]) {
+    expect(code, texts, || run_why(rig, arguments));
+}
+
+/// Checks that a pod's ping is answered, or that it is not.
+fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
+    let ping = || {
+        let timeout = Duration::from_secs(1);
+        rig.lab
+            .ping(Network(network), address.parse().unwrap(), timeout)
+            .unwrap()
+    };
+    // The datapath's cached flows outlive a change for a moment.
+    wait_until(
+        TIMEOUT,
+        format!("a ping of {address}: {is_answered}"),
+        || {
+            (ping().is_some() == is_answered)
+                .then_some(())
+                .ok_or("the opposite")
+        },
+    )
+    .unwrap();
+}
+
+fn succeed(mut command: Command, arguments: &str) {
+    let output = command.args(arguments.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{arguments}: {output:?}");
+}
+
+fn nbctl(rig: &Rig, arguments: &str) {
+    succeed(rig.lab.tool("ovn-nbctl"), arguments);
+    rig.lab.sync().unwrap();
+}
+
+fn add_flow(rig: &Rig, flow: &str) {
+    rig.lab.ofctl_on("br-ex", &["add-flow"], &[flow]).unwrap();
+}
+
+fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
+    frame.splice(12..12, [0x81, 0, 0, vlan]);
+    frame
+}
+
+/// Runs `test` while a host outside responds to each ARP request for an address on a VLAN with these frames.
+fn with_host(rig: &Rig, (address, vlan): (Ipv4Addr, u16), frames: &[Vec<u8>], test: impl FnOnce()) {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let outside = rig.lab.external_netns();
+    let socket = outside
+        .enter(|| PacketSocket::open(EXTERNAL_INTERFACE).unwrap())
+        .unwrap();
+    let listener = outside.enter(|| NeighborSocket::open().unwrap()).unwrap();
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                let frame = listener.next_until(Instant::now() + Duration::from_millis(100));
+                let request = frame
+                    .unwrap()
+                    .and_then(|(_, frame)| Received::parse(&frame));
+                if request.is_some_and(|it| it.form == Form::Request(address) && it.vlan == vlan) {
+                    frames.iter().for_each(|frame| socket.send(frame).unwrap());
+                }
+            }
+        });
+        let _stop = Stop(&is_done);
+        test();
+    });
+}

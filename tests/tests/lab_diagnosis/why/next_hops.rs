@@ -1,0 +1,261 @@
+//! Next hops with ECMP and BFD, next hops that northd ignores, and those that are other nodes.
+
+use std::{
+    net::{IpAddr, UdpSocket},
+    process::Output,
+    sync::{Arc, Weak},
+    thread,
+    time::Duration,
+};
+
+use neighsteer_tests::lab::{Network, POD_IPV4, POD_IPV6, PeerNode};
+
+use super::{ONE, add_flow, expect, nbctl, node, ping, succeed, why};
+use crate::rig::{Rig, now_ms};
+
+const REMOTE: [&str; 2] = ["192.0.2.1", "2001:db8::1"];
+const BFD_PORT: u16 = 3784;
+
+/// A host that answers BFD (RFC 5880) until this is dropped.
+struct BfdPeer {
+    _running: Arc<()>,
+}
+
+impl BfdPeer {
+    fn start(peer: &PeerNode) -> Self {
+        let bind = || UdpSocket::bind(("::", BFD_PORT)).unwrap();
+        let socket = peer.namespace().enter(bind).unwrap();
+        socket
+            .set_read_timeout(Some(Duration::from_millis(100)))
+            .unwrap();
+        let running = Arc::new(());
+        let weak = Arc::downgrade(&running);
+        thread::spawn(move || Self::answer(&socket, &weak));
+        Self { _running: running }
+    }
+
+    fn answer(socket: &UdpSocket, running: &Weak<()>) {
+        const DOWN: u8 = 1;
+        const INIT: u8 = 2;
+        const UP: u8 = 3;
+        let mut packet = [0; 24];
+        while running.strong_count() > 0 {
+            let Ok((_, mut sender)) = socket.recv_from(&mut packet) else {
+                continue;
+            };
+            packet[1] = if packet[1] >> 6 == DOWN { INIT } else { UP } << 6;
+            // The sender's discriminator serves as ours too.
+            packet.copy_within(4..8, 8);
+            sender.set_port(BFD_PORT);
+            // The link may be down.
+            drop(socket.send_to(&packet, sender));
+        }
+    }
+}
+
+/// Two hosts that have the remote addresses, as the external gateways of the default network's pod.
+fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
+    let (router, port) = (
+        Network::DEFAULT.gateway_router(),
+        Network::DEFAULT.external_port(),
+    );
+    [1, 2].map(|number| {
+        let peer = rig.lab.add_peer_node(number).unwrap();
+        let ip = || peer.namespace().command("ip");
+        succeed(ip(), "link set lo up");
+        let pods = [IpAddr::from(POD_IPV4), POD_IPV6.into()];
+        for ((hop, pod), remote) in peer.addresses().into_iter().zip(pods).zip(REMOTE) {
+            succeed(ip(), &format!("addr add {remote} dev lo"));
+            nbctl(
+                rig,
+                &format!("{options} --policy=src-ip lr-route-add {router} {pod} {hop} {port}"),
+            );
+        }
+        peer
+    })
+}
+
+fn of_agent(rig: &Rig, arguments: &[&str]) -> Output {
+    let mut command = rig.lab.neighsteer(arguments).unwrap();
+    command.arg("--state-dir").arg(rig.lab.state_directory());
+    command.output().unwrap()
+}
+
+#[test]
+fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
+    let rig = node();
+    let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
+    let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
+    for udp in ["udp", "udp6"] {
+        add_flow(
+            &rig,
+            &format!(
+                "priority=650,in_port={uplink},{udp},tp_dst={BFD_PORT},actions=output:{default}"
+            ),
+        );
+    }
+    let _agent = rig.agent(&[]);
+    let peers = external_gateways(&rig, "--ecmp --bfd");
+    let [first_daemon, second_daemon] = peers.each_ref().map(BfdPeer::start);
+    let [first, second] = peers.each_ref().map(PeerNode::addresses);
+    let families = || (0..2).map(|family| (REMOTE[family], first[family], second[family]));
+    for (remote, first, second) in families() {
+        why(
+            &rig,
+            &format!("lab/pod {remote}"),
+            0,
+            &[&format!("through {first}, {second} on")],
+        );
+    }
+    why(
+        &rig,
+        "default 192.0.2.1",
+        0,
+        &["checked only if it is named"],
+    );
+
+    // The first gateway dies.
+    drop(first_daemon);
+    succeed(
+        peers[0].namespace().command("ip"),
+        "addr flush scope global",
+    );
+    for (remote, first, second) in families() {
+        let texts = [
+            format!("through {second} on"),
+            format!("BFD to {first} is down"),
+        ];
+        why(
+            &rig,
+            &format!("lab/pod {remote}"),
+            0,
+            &[&texts[0], &texts[1]],
+        );
+        ping(&rig, 0, remote, true);
+    }
+
+    // The second one still answers ARP and NDP.
+    drop(second_daemon);
+    for (remote, first, second) in families() {
+        let cause = [
+            format!("BFD to {first}, {second} is down"),
+            "OVN has taken out the route from".to_owned(),
+        ];
+        why(
+            &rig,
+            &format!("lab/pod {remote}"),
+            1,
+            &[&cause[1], "Instead, GR_"],
+        );
+        ping(&rig, 0, remote, false);
+        expect(1, &["bfd-down", &cause[0], &cause[1]], || {
+            of_agent(&rig, &["incidents"])
+        });
+    }
+}
+
+#[test]
+fn a_stale_ecmp_route_and_a_policy_that_northd_ignores_are_named() {
+    let rig = node();
+    let [gone, alive] = external_gateways(&rig, "--ecmp");
+    let (dead, others) = (gone.addresses(), alive.addresses());
+    gone.remove().unwrap();
+    for ((dead, other), remote) in dead.into_iter().zip(others).zip(REMOTE) {
+        let share = format!(
+            "ECMP sends some connections to {dead}, and the others to {other}; without BFD"
+        );
+        why(
+            &rig,
+            &format!("lab/pod {remote}"),
+            1,
+            &["no host answers", &share],
+        );
+    }
+
+    let router = Network(1).gateway_router();
+    for (remote, field, hop) in [
+        ("192.0.2.9", "ip4", "203.0.113.1"),
+        ("2001:db8::9", "ip6", "2001:db8:f::1"),
+    ] {
+        succeed(
+            rig.lab.external_netns().command("ip"),
+            &format!("addr add {remote} dev ext0"),
+        );
+        nbctl(
+            &rig,
+            &format!("lr-policy-add {router} 10 {field}.dst=={remote} reroute {hop}"),
+        );
+        let ignored = format!("northd ignores the next hop {hop} of the reroute policy");
+        why(&rig, &format!("tenant-1 {remote}"), 0, &[&ignored]);
+        ping(&rig, 1, remote, true);
+    }
+}
+
+/// Routes lead through a dead node with these addresses and through a dead router: only the router is an incident.
+fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str]) {
+    let (router, port) = (
+        Network::DEFAULT.gateway_router(),
+        Network::DEFAULT.external_port(),
+    );
+    let routes = [
+        ("10.244.1.1", format!("{} {port}", node[0])),
+        ("fd00:244:1::1", format!("{} {port}", node[1])),
+        // The agent monitors a route without a port only by its row.
+        ("192.0.2.1", "172.18.0.78".to_owned()),
+        ("2001:db8::1", "fd00:18::78".to_owned()),
+    ];
+    for (address, via) in &routes {
+        nbctl(rig, &format!("lr-route-add {router} {address} {via}"));
+    }
+    let _agent = rig.agent(flags);
+    expect(
+        1,
+        &["the next hop 172.18.0.78", "the next hop fd00:18::78"],
+        || {
+            thread::scope(|scope| {
+                for (address, _) in &routes {
+                    scope.spawn(|| ping(rig, 0, address, false));
+                }
+            });
+            let output = of_agent(rig, &["incidents"]);
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(!node.iter().any(|address| text.contains(address)), "{text}");
+            output
+        },
+    );
+    for address in node {
+        (rig.lab
+            .insert_mac_binding(Network::DEFAULT, address, &ONE.to_string(), now_ms()))
+        .unwrap();
+        expect(0, &["  node\n"], || of_agent(rig, &["neighbors", address]));
+    }
+}
+
+#[test]
+fn a_dead_node_that_the_databases_show_is_no_next_hop_and_no_incident() {
+    let rig = node();
+    nbctl(
+        &rig,
+        "create address_set name=nodes addresses=\"fd00:18::77\" external_ids:\"k8s.ovn.org/name\"=node-ips \
+         external_ids:\"k8s.ovn.org/owner-type\"=ClusterNodeIPs",
+    );
+    succeed(
+        rig.lab.tool("ovn-sbctl"),
+        "chassis-add other geneve 172.18.0.77",
+    );
+    only_the_dead_router_is_an_incident(&rig, ["172.18.0.77", "fd00:18::77"], &[]);
+}
+
+#[test]
+fn a_dead_node_that_only_its_node_object_shows_is_no_next_hop_and_no_incident() {
+    let rig = node();
+    let (manifests, peer) = (
+        rig.lab.manifests().unwrap(),
+        rig.lab.add_peer_node(7).unwrap(),
+    );
+    manifests.put(&peer).unwrap();
+    let [ipv4, ipv6] = peer.addresses().map(|address| address.to_string());
+    peer.remove().unwrap();
+    let flags = ["--nodes", manifests.directory().to_str().unwrap()];
+    only_the_dead_router_is_an_incident(&rig, [&ipv4, &ipv6], &flags);
+}

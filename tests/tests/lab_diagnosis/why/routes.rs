@@ -1,0 +1,173 @@
+//! Routes, policies, and addresses that are no neighbor's.
+
+use neighsteer_tests::lab::{NODE, Network};
+
+use super::{add_flow, nbctl, node, ping, succeed, why};
+
+#[test]
+fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_node_are_named() {
+    let rig = node();
+    let router = Network(1).gateway_router();
+    succeed(
+        rig.lab.external_netns().command("ip"),
+        "addr add 192.0.2.1/32 dev ext0",
+    );
+    let through_gateway = [
+        "network tenant-1 to",
+        "through 172.18.0.1 on br-ex",
+        "beyond it is not checked",
+    ];
+    why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
+    ping(&rig, 1, "192.0.2.1", true);
+    why(
+        &rig,
+        "default 2001:db8::1",
+        0,
+        &["through fd00:18::1 on br-ex"],
+    );
+
+    nbctl(
+        &rig,
+        &format!("lr-route-add {router} 192.0.2.0/24 172.18.0.77"),
+    );
+    why(
+        &rig,
+        "tenant-1 192.0.2.1",
+        1,
+        &["no host answers for 172.18.0.77"],
+    );
+    ping(&rig, 1, "192.0.2.1", false);
+    nbctl(
+        &rig,
+        &format!("lr-policy-add {router} 10 ip4.dst==192.0.2.1 reroute 172.18.0.1"),
+    );
+    why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
+    ping(&rig, 1, "192.0.2.1", true);
+    let (port, network) = (Network(1).pod_port(), Network(1).name());
+    nbctl(
+        &rig,
+        &format!("set logical_switch_port {port} external_ids:k8s.ovn.org/network={network}"),
+    );
+    nbctl(
+        &rig,
+        &format!("lr-policy-add {router} 20 ip4.src==10.100.0.2 drop"),
+    );
+    why(
+        &rig,
+        "lab/pod 192.0.2.1",
+        1,
+        &["by the drop policy `ip4.src==10.100.0.2` at priority 20"],
+    );
+    ping(&rig, 1, "192.0.2.1", false);
+    nbctl(&rig, &format!("lr-policy-add {router} 30 tcp.dst==80 drop"));
+    why(
+        &rig,
+        "lab 192.0.2.1",
+        2,
+        &["network tenant-1 to", "addresses alone do not decide"],
+    );
+    nbctl(&rig, &format!("lr-policy-del {router}"));
+    nbctl(&rig, &format!("lr-route-del {router} ::/0"));
+    why(
+        &rig,
+        "tenant-1 2001:db8::1",
+        1,
+        &["has no route to 2001:db8::1"],
+    );
+
+    why(
+        &rig,
+        "tenant-1 10.100.0.7",
+        2,
+        &[
+            "in 10.100.0.0/16, a pod subnet",
+            "error: the result is unknown",
+        ],
+    );
+    nbctl(
+        &rig,
+        "lb-add web 10.96.0.9:80 10.100.0.2:80 -- set load_balancer web external_ids:k8s.ovn.org/owner=shop/web",
+    );
+    why(&rig, "tenant-1 10.96.0.9", 2, &["the Service shop/web"]);
+    why(&rig, "default 172.18.0.3", 0, &["this node's own address"]);
+    ping(&rig, 0, "172.18.0.3", true);
+    succeed(
+        rig.lab.node_netns().command("ip"),
+        "addr add 172.18.0.60/32 dev br-ex",
+    );
+    why(
+        &rig,
+        "tenant-1 172.18.0.60",
+        2,
+        &["this node's own address on br-ex"],
+    );
+    nbctl(
+        &rig,
+        &format!("lr-nat-add GR_{NODE} snat 172.18.0.62 10.100.0.99"),
+    );
+    why(
+        &rig,
+        "tenant-1 172.18.0.62",
+        2,
+        &["this node's own EgressIP"],
+    );
+
+    nbctl(
+        &rig,
+        &format!("set logical_router {router} external_ids:k8s.ovn.org/network=shop_blue-net"),
+    );
+    for name in [
+        "shop/blue-net",
+        "shop",
+        "blue-net",
+        "shop_blue-net",
+        &router,
+    ] {
+        why(
+            &rig,
+            &format!("{name} 172.18.0.1"),
+            0,
+            &["from the network shop/blue-net to"],
+        );
+    }
+
+    // Gateway mode local: the pods' packets go to the management port.
+    let (switch, management) = (
+        Network(1).pod_switch(),
+        format!("k8s-{}", Network(1).pod_switch()),
+    );
+    nbctl(&rig, &format!("lsp-add {switch} {management}"));
+    let mut addresses = rig.lab.tool("ovn-nbctl");
+    addresses.args([
+        "lsp-set-addresses",
+        &management,
+        "0a:58:0a:64:00:09 10.100.0.9",
+    ]);
+    assert!(addresses.status().unwrap().success());
+    nbctl(
+        &rig,
+        &format!("lr-policy-add {router} 10 ip4.src==10.100.0.0/16 reroute 10.100.0.9"),
+    );
+    why(
+        &rig,
+        "shop 172.18.0.1",
+        2,
+        &["gateway mode local", "172.18.0.1 answers from"],
+    );
+    ping(&rig, 1, "172.18.0.1", false);
+    why(
+        &rig,
+        "shop 172.18.0.77",
+        1,
+        &["gateway mode local", "no host answers"],
+    );
+
+    // As before ovnkube-node has written the flows of a new network.
+    add_flow(&rig, "priority=101,ip,nw_src=169.254.0.13,actions=NORMAL");
+    why(
+        &rig,
+        "tenant-2 172.18.0.1",
+        1,
+        &["with the masquerade address 169.254.0.13"],
+    );
+}

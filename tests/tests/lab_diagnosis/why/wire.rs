@@ -1,0 +1,235 @@
+//! What hosts on the wire reply, and what the bridge does with it.
+
+use std::net::Ipv4Addr;
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::{
+    chart::Pod,
+    frames::{arp_announcement, arp_reply},
+    lab::{BRIDGE_MAC, Daemon, FlowSet, NODE_IPV4, Network, binary},
+};
+
+use super::{
+    ONE, OTHER, add_flow, expect, nbctl, node, ping, run_why, succeed, tagged, why, with_host,
+};
+use crate::rig::now_ms;
+
+const HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+
+#[test]
+fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
+    let rig = node();
+    let reply = |mac| arp_reply(mac, HOST, BRIDGE_MAC, NODE_IPV4);
+    for (frames, found) in [
+        (
+            vec![tagged(reply(ONE), 7)],
+            "on VLAN 7, but the gateway routers accept frames only untagged",
+        ),
+        (
+            vec![arp_announcement(ONE, HOST)],
+            "only with a gratuitous ARP request",
+        ),
+        (
+            vec![arp_reply(ONE, HOST, OTHER, NODE_IPV4)],
+            "sends its replies to 52:00:00:00:00:0b",
+        ),
+    ] {
+        with_host(&rig, (HOST, 0), &frames, || {
+            why(&rig, "tenant-1 172.18.0.9", 1, &[found]);
+            ping(&rig, 1, "172.18.0.9", false);
+        });
+        assert!(
+            rig.lab.mac_bindings(HOST.into()).unwrap().is_empty(),
+            "{found}"
+        );
+    }
+    // A second host that replies too, as a proxy does, and one that defends its address.
+    for second in [reply(OTHER), arp_announcement(OTHER, HOST)] {
+        with_host(&rig, (HOST, 0), &[reply(ONE), second], || {
+            why(
+                &rig,
+                "tenant-1 172.18.0.9",
+                1,
+                &["2 hosts answer for 172.18.0.9"],
+            );
+        });
+    }
+
+    let mut peer = rig.lab.add_peer_node(1).unwrap();
+    let mut number = 0;
+    for address in peer.addresses() {
+        let address = address.to_string();
+        let texts = [
+            "WRONG    binding",
+            "the probe has corrected the row",
+            "probe has changed the binding of",
+        ];
+        expect(1, &texts, || {
+            // The host gets another MAC, and does not announce it.
+            ping(&rig, 1, &address, true);
+            number += 1;
+            peer.set_mac(Mac([0x52, 0, 0, 0, 1, number])).unwrap();
+            run_why(&rig, &format!("tenant-1 {address}"))
+        });
+        why(
+            &rig,
+            &format!("tenant-1 {address}"),
+            0,
+            &["nothing is wrong"],
+        );
+        ping(&rig, 1, &address, true);
+    }
+}
+
+#[test]
+fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unknown() {
+    let mut rig = node();
+    let with_capabilities = |capabilities: &[String]| {
+        let granted: String = capabilities.iter().map(|it| format!(",+{it}")).collect();
+        let mut command = rig.lab.node_netns().command("setpriv");
+        command.args([
+            &format!("--bounding-set=-all{granted}"),
+            "--inh-caps=-all",
+            "--",
+        ]);
+        command
+            .arg(binary().unwrap())
+            .args(["why", "tenant-1", "172.18.0.1"]);
+        command.args(rig.lab.agent_flags()).output().unwrap()
+    };
+    let mut capabilities = Pod::of_the_chart().capabilities();
+    expect(0, &["172.18.0.1 answers from"], || {
+        with_capabilities(&capabilities)
+    });
+    capabilities.retain(|it| it != "net_raw");
+    expect(
+        2,
+        &["unknown  wire", "lacks the capability NET_RAW"],
+        || with_capabilities(&capabilities),
+    );
+    why(
+        &rig,
+        "tenant-1 172.18.0.1 --passive",
+        0,
+        &["unknown  wire", "--passive is given"],
+    );
+
+    let ports = rig.lab.openflow_ports().unwrap();
+    let [default, udn] = [0, 1].map(|id| ports[&Network(id).patch_port()]);
+    add_flow(
+        &rig,
+        &format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},LOCAL"),
+    );
+    add_flow(
+        &rig,
+        &format!("priority=200,ip,in_port={default},actions=NORMAL"),
+    );
+    let peer = rig.lab.add_peer_node(1).unwrap();
+    let address = peer.ipv4();
+    expect(
+        1,
+        &[
+            "floods every packet",
+            "lacks NORMAL (cookie=0x0, table=0, priority=200,arp,",
+        ],
+        || {
+            rig.lab.flush_fdb().unwrap();
+            run_why(&rig, &format!("default {address}"))
+        },
+    );
+    why(
+        &rig,
+        &format!("tenant-1 {address}"),
+        1,
+        &["leaves this router out", "start the agent"],
+    );
+    ping(&rig, 1, &address.to_string(), false);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+
+    add_flow(
+        &rig,
+        &format!("priority=200,arp,in_port={udn},actions=drop"),
+    );
+    expect(1, &["ARP requests of GR_"], || {
+        rig.lab.clear_mac_bindings().unwrap();
+        run_why(&rig, &format!("tenant-1 {address}"))
+    });
+    add_flow(&rig, "priority=200,arp,in_port=LOCAL,actions=drop");
+    why(
+        &rig,
+        &format!("default {address}"),
+        2,
+        &["do not take the host's request to the uplink"],
+    );
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+
+    // A UDN's packets leave by the uplink, although the localnet pod is on this node.
+    rig.lab.add_secondary_localnet("phys").unwrap();
+    let pod = rig.lab.pod_netns(Network(u16::MAX));
+    succeed(pod.command("ip"), "addr add 172.18.0.129/16 dev eth0");
+    succeed(pod.command("ip"), "link set eth0 up");
+    why(
+        &rig,
+        "tenant-1 172.18.0.129",
+        1,
+        &["but 172.18.0.129 is behind patch-cluster_udn_phys"],
+    );
+    ping(&rig, 1, "172.18.0.129", false);
+
+    rig.lab.add_external_host(HOST.into()).unwrap();
+    rig.lab.kill_daemon(Daemon::Controller).unwrap();
+    why(
+        &rig,
+        "tenant-1 172.18.0.9",
+        2,
+        &["has created no MAC_Binding row", "ovn-controller"],
+    );
+    ping(&rig, 1, "172.18.0.9", false);
+    rig.lab
+        .insert_mac_binding(Network(1), "172.18.0.9", &OTHER.to_string(), now_ms())
+        .unwrap();
+    why(
+        &rig,
+        "tenant-1 172.18.0.9",
+        1,
+        &["to do: delete the row in the southbound database"],
+    );
+    succeed(rig.lab.external_netns().command("ip"), "link set ext0 down");
+    why(&rig, "tenant-1 172.18.0.1", 1, &["has no carrier"]);
+}
+
+#[test]
+fn on_a_gateway_vlan_the_probe_leaves_as_the_hosts_own_requests_do() {
+    let rig = node();
+    for network in rig.lab.networks() {
+        nbctl(
+            &rig,
+            &format!(
+                "set logical_switch_port {} tag_request=100",
+                network.localnet_port()
+            ),
+        );
+    }
+    let reply = tagged(arp_reply(ONE, HOST, BRIDGE_MAC, NODE_IPV4), 100);
+    with_host(&rig, (HOST, 100), &[reply], || {
+        // The bridge's own port as a trunk, and as an access port.
+        for tag in ["tag=[]", "tag=100"] {
+            rig.lab.vsctl(["set", "port", "br-ex", tag]).unwrap();
+            why(
+                &rig,
+                "tenant-1 172.18.0.9",
+                0,
+                &["172.18.0.9 answers from 52:00:00:00:00:0a"],
+            );
+        }
+    });
+    let untagged = arp_reply(ONE, HOST, BRIDGE_MAC, NODE_IPV4);
+    with_host(&rig, (HOST, 100), &[untagged], || {
+        why(
+            &rig,
+            "tenant-1 172.18.0.9",
+            1,
+            &["untagged, but the gateway routers accept frames only on VLAN 100"],
+        );
+    });
+}

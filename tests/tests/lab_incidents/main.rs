@@ -1,0 +1,474 @@
+//! What is wrong on the external network is found, explained and closed: on a lab, with frames of real hosts.
+
+mod faults;
+mod healthy;
+mod identity;
+mod incidents;
+mod ordinary;
+mod services;
+mod sharing;
+mod silent;
+mod tables;
+
+use std::{
+    fs::{self, File},
+    net::Ipv4Addr,
+    process::{Child, Command},
+    thread,
+    time::{Duration, Instant},
+};
+
+use neighsteer::{datapath::pins::Pins, ids::Mac};
+use neighsteer_tests::{
+    frames::arp_reply,
+    lab::{
+        BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, Lab, NODE_IPV4, Namespace,
+        Network, wait_until,
+    },
+    monitoring::{http_get, queries},
+    rig,
+};
+use serde_json::{Value, json};
+
+use crate::rig::{PING, Rig, STEER, TIMEOUT};
+
+const ONE: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+const HTTP: &str = "127.0.0.1:9477";
+const PROMETHEUS: &str = "127.0.0.1:9490";
+
+/// What a command that asks the agent prints as JSON, and its exit code.
+fn ask(rig: &Rig, command: &[&str]) -> (Value, Option<i32>) {
+    let directory = rig.lab.state_directory().display().to_string();
+    let flags = ["--output", "json", "--state-dir", &directory];
+    let output = rig
+        .lab
+        .neighsteer(&[command, &flags].concat())
+        .unwrap()
+        .output()
+        .unwrap();
+    let value = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
+    (value, output.status.code())
+}
+
+/// The causes and subjects of the open incidents.
+fn open(rig: &Rig) -> Vec<String> {
+    let (report, code) = ask(rig, &["incidents"]);
+    let open = report["open"].as_array().cloned().unwrap_or_default();
+    assert_eq!(code, Some(i32::from(!open.is_empty())), "{report}");
+    let text = |it: &Value, key: &str| it[key].as_str().unwrap_or_default().to_owned();
+    open.iter()
+        .map(|it| format!("{} {}", text(it, "cause"), text(it, "subject")))
+        .collect()
+}
+
+/// Causes what is wrong, until these incidents are open and no others; without any, waits for the end of all.
+/// Says how long it took.
+fn wait_for(rig: &Rig, expected: &[String], cause: impl Fn()) {
+    let start = Instant::now();
+    wait_until(TIMEOUT, format!("{expected:?}"), || {
+        cause();
+        let open = open(rig);
+        (open == expected).then_some(()).ok_or(format!("{open:?}"))
+    })
+    .unwrap();
+    println!("{expected:?} after {:.1} s", start.elapsed().as_secs_f32());
+}
+
+/// The part of the way that `why` finds wrong.
+fn wrong(rig: &Rig, arguments: &[&str]) -> Option<String> {
+    let output = rig.run(&[&["why"], arguments, &["--output", "json"]].concat());
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let steps = report["steps"].as_array().unwrap();
+    let wrong = steps.iter().find(|step| step["is_right"] == false);
+    assert_eq!(
+        output.status.code(),
+        Some(i32::from(wrong.is_some())),
+        "{report}"
+    );
+    println!("{wrong:?}");
+    wrong.map(|step| step["part"].as_str().unwrap().to_owned())
+}
+
+/// A host outside tells this node by `arping` that an address is at its MAC address, so many times in a row. This node's
+/// address it announces to all.
+fn arping(rig: &Rig, mac: Mac, address: Ipv4Addr, times: u32) -> Ended {
+    arping_at(
+        rig.lab.external_netns(),
+        EXTERNAL_INTERFACE,
+        mac,
+        address,
+        times,
+    )
+}
+
+fn arping_at(
+    namespace: &Namespace,
+    interface: &str,
+    mac: Mac,
+    address: Ipv4Addr,
+    times: u32,
+) -> Ended {
+    let mut arping = namespace.command("arping");
+    // 4,000 a second at most.
+    arping.args(["-q", "-P", "-W", "0.00025", "-c", &times.to_string()]);
+    arping.args([
+        "-i",
+        interface,
+        "-s",
+        &mac.to_string(),
+        "-S",
+        &address.to_string(),
+    ]);
+    match address == NODE_IPV4 {
+        true => arping.args(["-U", &address.to_string()]),
+        false => arping.args(["-t", &BRIDGE_MAC.to_string(), &NODE_IPV4.to_string()]),
+    };
+    Ended(arping.spawn().unwrap())
+}
+
+/// What the agent's port answers.
+fn get(rig: &Rig, path: &str) -> String {
+    http_get(rig.lab.node_netns(), HTTP, path).unwrap()
+}
+
+/// Gives the external bridge the port vm0 for a virtual machine, whose end is vm1.
+fn add_port(rig: &Rig) {
+    for arguments in [
+        "link add vm0 type veth peer name vm1",
+        "link set vm0 up",
+        "link set vm1 up",
+    ] {
+        let mut ip = rig.lab.node_netns().command("ip");
+        assert!(ip.args(arguments.split(' ')).status().unwrap().success());
+    }
+    rig.lab.vsctl(["add-port", "br-ex", "vm0"]).unwrap();
+}
+
+/// A process that ends with the test.
+struct Ended(Child);
+
+impl Ended {
+    fn wait(mut self) {
+        // `arping` ends with 1 where nobody answers.
+        assert!(matches!(self.0.wait().unwrap().code(), Some(0 | 1)));
+    }
+}
+
+impl Drop for Ended {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+#[test]
+fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explained_and_closed() {
+    let rig = Rig::start(2, &[0, 1]);
+    let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
+    assert!(
+        rig.lab
+            .ping(Network(1), GATEWAY_IPV4.into(), PING)
+            .unwrap()
+            .is_some()
+    );
+    assert_eq!(open(&rig), [""; 0]);
+
+    let expected = [
+        format!("node-address-taken {NODE_IPV4}"),
+        format!("address-disputed {SHARED}"),
+        format!("no-answer {NOBODY}"),
+    ];
+    wait_for(&rig, &expected, || {
+        for (mac, address) in [(ONE, SHARED), (OTHER, SHARED), (OTHER, NODE_IPV4)] {
+            arping(&rig, mac, address, 1).wait();
+        }
+        rig.lab
+            .ping(Network(1), NOBODY.into(), Duration::from_secs(1))
+            .unwrap();
+    });
+    let (listed, _) = ask(&rig, &["neighbors", &SHARED.to_string()]);
+    assert_eq!(listed[0]["claims"].as_array().unwrap().len(), 2, "{listed}");
+    let gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
+    assert_eq!(wrong(&rig, &gateway).as_deref(), Some("incident"));
+    assert!(get(&rig, "/metrics").contains("\nneighsteer_incidents{cause=\"address-disputed\"} 1"));
+
+    wait_for(&rig, &[], || {});
+    let metrics = get(&rig, "/metrics");
+    let (head, body) = metrics.split_once("\r\n\r\n").unwrap();
+    assert!(
+        head.contains("200 OK") && head.contains("openmetrics-text"),
+        "{head}"
+    );
+    assert!(body.ends_with("# EOF\n"), "{body}");
+    let uplink = rig.lab.uplink();
+    for (kind, decision) in [("arp-reply", "steer-arp"), ("arp-announcement", "flood")] {
+        let counted = rig::packets(&rig, kind, decision);
+        let line = format!(
+            "neighsteer_frames_total{{bridge=\"br-ex\",interface=\"{uplink}\",direction=\"ingress\",kind=\"{kind}\",decision=\"{decision}\"}} {counted}.0\n"
+        );
+        assert!(counted > 0 && body.contains(&line), "{line}{body}");
+    }
+    assert!(get(&rig, "/readyz").contains("200 OK"));
+
+    let file = rig
+        .lab
+        .directory()
+        .join("events.pcapng")
+        .display()
+        .to_string();
+    let directory = rig.lab.state_directory().display().to_string();
+    let events = [
+        "events",
+        "--recent",
+        "--write",
+        &file,
+        "--state-dir",
+        &directory,
+    ];
+    let events = rig.lab.neighsteer(&events).unwrap().output().unwrap();
+    let events = String::from_utf8(events.stdout).unwrap();
+    let announced = format!("{NODE_IPV4} is at {OTHER}, to all; flood (node-address-announced)");
+    assert!(events.contains(&announced), "{events}");
+    let filter = format!("arp.src.proto_ipv4 == {SHARED} && arp.src.hw_mac == {ONE}");
+    let read = Command::new("tshark")
+        .args(["-n", "-r", &file, "-Y", &filter])
+        .args(["-T", "fields", "-e", "frame.comment"])
+        .output()
+        .unwrap();
+    let comments = String::from_utf8(read.stdout).unwrap();
+    assert!(
+        comments.contains(&format!("{SHARED} is at {ONE}; steer-arp")),
+        "{comments}"
+    );
+}
+
+#[test]
+fn a_real_prometheus_scrapes_the_agent_and_answers_every_query_of_the_dashboard_and_the_alerts() {
+    let rig = Rig::start(1, &[]);
+    let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
+    let folder = rig.lab.directory().join("prometheus");
+    fs::create_dir(&folder).unwrap();
+    let config = format!(
+        "scrape_configs: [{{job_name: neighsteer, scrape_interval: 1s, static_configs: [{{targets: ['{HTTP}']}}]}}]"
+    );
+    fs::write(folder.join("prometheus.yml"), config).unwrap();
+    let mut prometheus = rig.lab.node_netns().command("prometheus");
+    prometheus.arg(format!(
+        "--config.file={}",
+        folder.join("prometheus.yml").display()
+    ));
+    prometheus.arg(format!(
+        "--storage.tsdb.path={}",
+        folder.join("data").display()
+    ));
+    prometheus.arg(format!("--web.listen-address={PROMETHEUS}"));
+    prometheus.stderr(File::create(folder.join("log")).unwrap());
+    let _prometheus = Ended(prometheus.spawn().unwrap());
+    let query = |text: &str| {
+        let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        let path = format!("/api/v1/query?query={encoded}");
+        let answer = http_get(rig.lab.node_netns(), PROMETHEUS, &path)?;
+        let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+        let body = body.trim_start_matches(|c| c != '{');
+        Ok::<Value, std::io::Error>(serde_json::from_str(body).unwrap_or_else(|_| body.into()))
+    };
+    wait_until(TIMEOUT, "a first scrape", || {
+        match query("neighsteer_build_info") {
+            Ok(answer) if answer["data"]["result"][0]["value"][1] == "1" => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .unwrap();
+    for text in queries().unwrap() {
+        let answer = query(&text.replace("$instance", ".*")).unwrap();
+        assert_eq!(answer["status"], "success", "{text}: {answer}");
+    }
+}
+
+#[test]
+fn why_names_the_first_thing_that_is_wrong_on_the_way_to_an_address() {
+    let rig = Rig::start(2, &[0, 1]);
+    let _agent = rig.steering_agent();
+    assert_eq!(wrong(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]), None);
+    assert_eq!(wrong(&rig, &["default", "8.8.8.8"]), None);
+    let nobody = ["tenant-1", &NOBODY.to_string()];
+    assert_eq!(wrong(&rig, &nobody).as_deref(), Some("wire"));
+}
+
+#[test]
+fn without_an_agent_why_finds_the_router_that_keeps_an_old_mac() {
+    let rig = Rig::start(2, &[0, 1]);
+    let gateway = GATEWAY_IPV4.to_string();
+    rig.lab
+        .insert_mac_binding(Network(1), &gateway, "02:aa:00:00:00:09", rig::now_ms())
+        .unwrap();
+    let output = rig.run(&["why", "tenant-1", &gateway]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(
+        text.contains("sends to 02:aa:00:00:00:09 (MAC_Binding), but"),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_routers() {
+    // One reply that fans out to these routers would exceed the meter: a second incident.
+    let rig = Rig::build(Lab::builder().meter(false), 100, &[]);
+    // The ports stay without flooding.
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    rig.lab.set_flows(FlowSet::Base).unwrap();
+    let _agent = rig.agent(&[]);
+    let observes = |status: &Value| (status["steering_gate"] == false).then_some(());
+    rig.wait_for_status("an agent that observes", observes);
+    assert_eq!(open(&rig), [""; 0]);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for(&rig, &["lookup-limit uplink".to_owned()], || {});
+    let (report, _) = ask(&rig, &["incidents"]);
+    let what = report["open"][0]["what"].as_str().unwrap();
+    assert!(what.contains(" of 101") && what.contains("more"), "{what}");
+    let gateway = GATEWAY_IPV4.to_string();
+    assert_eq!(
+        wrong(&rig, &["tenant-99", &gateway]).as_deref(),
+        Some("answer")
+    );
+    assert_eq!(wrong(&rig, &["default", &gateway]), None);
+    rig.lab.set_flows(FlowSet::Base).unwrap();
+    wait_for(&rig, &[], || {});
+}
+
+#[test]
+fn a_network_that_scans_and_a_host_that_floods_are_named() {
+    let rig = Rig::start(2, &[0, 1]);
+    let _agent = rig.steering_agent();
+    let scan = || {
+        thread::scope(|scope| {
+            for host in 100..120 {
+                let address = Ipv4Addr::new(172, 18, 0, host);
+                let lab = &rig.lab;
+                let patience = Duration::from_secs(1);
+                scope.spawn(move || lab.ping(Network(1), address.into(), patience).unwrap());
+            }
+        });
+    };
+    let scans = format!("scan {}", Network(1).external_port());
+    wait_for(&rig, std::slice::from_ref(&scans), scan);
+    let gateway = GATEWAY_IPV4.to_string();
+    let part = |network: &str| wrong(&rig, &[network, &gateway]);
+    assert_eq!(part("tenant-1").as_deref(), Some("incident"));
+    assert_eq!(part("tenant-2"), None);
+    wait_for(&rig, &[scans, "flood uplink".to_owned()], || {
+        thread::scope(|scope| {
+            scope.spawn(scan);
+            // Unlike arping, it makes up for delays.
+            let flood = vec![arp_reply(ONE, SHARED, BRIDGE_MAC, NODE_IPV4); 4_000];
+            let pace = Duration::from_micros(250);
+            rig.lab.send_from_outside(&flood, pace).unwrap();
+        });
+    });
+    assert_eq!(part("tenant-2").as_deref(), Some("incident"));
+    wait_for(&rig, &[], || {});
+}
+
+#[test]
+fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_everywhere() {
+    const NAME: &str = "<b>\u{1b}[31m\n\u{202e}evil";
+    let rig = Rig::start(1, &[1]);
+    let key = "k8s.ovn.org/network";
+    let named = |name: &str| json!(["map", [[key, name]]]);
+    let rename = ["Logical_Router", "Logical_Switch"].map(|table| {
+        json!({"op": "mutate", "table": table,
+            "where": [["external_ids", "includes", named(&Network(1).name())]],
+            "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", named(NAME)]]})
+    });
+    rig.lab
+        .with_database(Daemon::Northbound, |northbound| {
+            northbound.transact(rename.into())
+        })
+        .unwrap();
+    let agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
+    wait_for(&rig, &[format!("no-answer {NOBODY}")], || {
+        let patience = Duration::from_secs(1);
+        rig.lab.ping(Network(1), NOBODY.into(), patience).unwrap();
+    });
+    let (report, _) = ask(&rig, &["incidents"]);
+    assert!(
+        report["open"][0]["what"].as_str().unwrap().contains(NAME),
+        "{report}"
+    );
+    let directory = rig.lab.state_directory().display().to_string();
+    let of_agent = ["incidents", "neighbors", "status"].map(|command| {
+        let mut command = rig
+            .lab
+            .neighsteer(&[command, "--state-dir", &directory])
+            .unwrap();
+        command.output().unwrap().stdout
+    });
+    let network = [&["why", NAME, "172.18.0.1"][..], &["topology"]];
+    let others = network.map(|arguments| rig.run(arguments).stdout);
+    let printed = of_agent
+        .into_iter()
+        .chain(others)
+        .map(|it| String::from_utf8(it).unwrap());
+    for text in printed.chain([agent.log()]) {
+        let is_harmless = |c: char| !c.is_control() && c != '\u{202e}' || c == '\n';
+        assert!(
+            !text.is_empty() && text.chars().all(is_harmless),
+            "{text:?}"
+        );
+        assert!(
+            !text.contains("\nevil") && !text.contains("\n\\u202eevil"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
+    let rig = Rig::start(1, &[]);
+    let flags = [&STEER[..], &["--http", HTTP]].concat();
+    let mut agent = rig.steering_agent_with(&flags);
+    let frames = vec![arp_reply(ONE, SHARED, BRIDGE_MAC, NODE_IPV4); 5_000];
+    let send = |frames: &[Vec<u8>]| {
+        let pace = Duration::from_micros(50);
+        rig.lab.send_from_outside(frames, pace).unwrap();
+    };
+    let before = rig::packets(&rig, "arp-reply", "steer-arp");
+    send(&frames[..1]);
+    assert_eq!(rig::packets(&rig, "arp-reply", "steer-arp"), before + 1);
+    thread::scope(|scope| {
+        scope.spawn(|| send(&frames));
+        agent.kill().unwrap();
+    });
+    agent = rig.steering_agent_with(&flags);
+    send(&frames);
+    let expected = before + 10_001;
+    assert_eq!(rig::packets(&rig, "arp-reply", "steer-arp"), expected);
+
+    let uplink = rig.lab.uplink();
+    let pin = Pins::new(rig.bpffs(), &uplink).map("counters");
+    let dumped = Command::new("bpftool")
+        .args(["-j", "map", "dump", "pinned"])
+        .arg(pin)
+        .output()
+        .unwrap();
+    let dumped: Value = serde_json::from_slice(&dumped.stdout).unwrap();
+    let entries = dumped.as_array().unwrap().iter().map(|it| &it["formatted"]);
+    let replies = entries.filter(|it| it["key"]["decision"] == "SteerArp");
+    let values = replies.flat_map(|it| it["values"].as_array().unwrap());
+    let counted = values.map(|it| it["value"]["packets"].as_u64().unwrap());
+    assert_eq!(counted.sum::<u64>(), expected, "{dumped}");
+
+    let line = format!(
+        "interface=\"{uplink}\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"}} {expected}.0\n"
+    );
+    wait_until(TIMEOUT, "the same in the metrics", || {
+        let metrics = get(&rig, "/metrics");
+        metrics.contains(&line).then_some(()).ok_or(metrics)
+    })
+    .unwrap();
+    drop(agent);
+}

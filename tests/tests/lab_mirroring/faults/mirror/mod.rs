@@ -1,0 +1,249 @@
+//! The mirror.
+
+mod clocks;
+mod clusters;
+mod networks;
+mod others;
+mod servers;
+mod two;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
+
+use neighsteer::{
+    agent::{
+        clock::Clock,
+        databases::{MAC_BINDING, MAC_BINDING_COLUMNS},
+    },
+    mirror::{BindingRow, GroupMembers, RowOperation, Settings, Status, recompute},
+    ovsdb::{
+        Backoff, Clause, Client, Operation, Options, Remote, Row, SessionError, TableRequest, Uuid,
+    },
+    topology::BridgeGroup,
+    writer::Retry,
+};
+use neighsteer_tests::{
+    database::DatabaseServer,
+    mirroring::{Mirroring, SOURCE, Turn, follower_port, group},
+    southbound::{self, now},
+};
+
+use crate::faults::rig::{self, Part, Subject};
+
+/// After how many seconds rows expire.
+pub const AGE: &str = "300";
+/// An hour, ms.
+pub const HOUR: i64 = 3_600_000;
+
+/// Quick to try again: a test waits for it.
+pub fn settings() -> Settings {
+    Settings {
+        correction_ms: 200,
+        retry: Retry::new(100, 1_000),
+        moving: Retry::new(100, 1_000),
+        compare_ms: 1_000,
+        spread_ms: 500,
+        ..Settings::default()
+    }
+}
+
+/// A mirror, and what it has to do with.
+pub struct Mirror {
+    /// The source's first, then the followers'.
+    pub datapaths: Vec<Uuid>,
+    pub group: BridgeGroup,
+    pub mirroring: Mirroring,
+    pub settings: Settings,
+    /// How many ms the node's clock is ahead.
+    shift: Arc<AtomicI64>,
+}
+
+pub type Rig<S = DatabaseServer> = rig::Rig<Mirror, S>;
+
+impl Rig {
+    /// A mirror of so many followers on a server of its own.
+    pub async fn start(followers: usize) -> Self {
+        let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
+        let remotes = vec![server.remote()];
+        Rig::on(server, remotes, followers).await
+    }
+
+    /// Ends the mirror, as an agent that is killed.
+    pub async fn restart_mirror(&mut self) {
+        self.mirroring = self.another_mirror(None).await;
+    }
+}
+
+impl<S> Rig<S> {
+    pub async fn on(server: S, remotes: Vec<Remote>, followers: usize) -> Self {
+        let writer = Mirror::writer(remotes[0].clone()).await;
+        let datapaths = southbound::datapaths(&writer, followers + 1).await.unwrap();
+        let group = group(&datapaths, AGE).unwrap();
+        let (shift, settings) = (Arc::default(), settings());
+        let mirror = Mirror {
+            mirroring: mirroring(None, remotes.clone(), &group, &shift, settings).await,
+            datapaths,
+            group,
+            settings,
+            shift,
+        };
+        let mut rig = Self::new(server, remotes, writer, mirror);
+        rig.converge().await;
+        rig
+    }
+
+    /// A second agent for the same routers.
+    pub async fn another_mirror(&self, lock: Option<&str>) -> Mirroring {
+        let remotes = self.readers.clone();
+        mirroring(lock, remotes, &self.group, &self.shift, self.settings).await
+    }
+
+    /// The source learns these neighbours now.
+    pub async fn learn(&self, ips: &[&str]) {
+        let datapath = self.datapaths[0];
+        let rows: Vec<Operation> = ips
+            .iter()
+            .map(|ip| southbound::insert(SOURCE, datapath, ip, now()))
+            .collect();
+        self.write(&rows).await;
+    }
+}
+
+impl Mirror {
+    pub fn status(&self) -> Status {
+        self.mirroring.status().unwrap()
+    }
+
+    /// Passes the current group to the mirror.
+    pub fn regroup(&mut self) {
+        self.mirroring.regroup(&self.group);
+    }
+
+    /// Steps the node's clock.
+    pub fn step_clock(&self, ms: i64) {
+        self.shift.fetch_add(ms, Ordering::Relaxed);
+    }
+}
+
+impl Part for Mirroring {
+    async fn step(&mut self) -> Option<Arc<SessionError>> {
+        match self.turn().await.unwrap() {
+            Turn::Disconnected(error) => Some(error),
+            _ => None,
+        }
+    }
+}
+
+impl Subject for Mirror {
+    type Part = Mirroring;
+    type Row = BindingRow;
+    type Operation = RowOperation;
+
+    const DATABASE: &'static str = "OVN_Southbound";
+    const TABLE: &'static str = MAC_BINDING;
+
+    fn table() -> TableRequest {
+        TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS)
+    }
+
+    fn read(uuid: Uuid, row: &Row) -> BindingRow {
+        BindingRow::parse(uuid, row).unwrap()
+    }
+
+    async fn writer(remote: Remote) -> Client {
+        southbound::writer(remote).await.unwrap()
+    }
+
+    fn part(&mut self) -> &mut Mirroring {
+        &mut self.mirroring
+    }
+
+    fn is_idle(&self) -> bool {
+        let status = self.status();
+        status.synced && status.in_flight == 0
+    }
+
+    fn left_to_do(&self, rows: &[BindingRow]) -> Vec<RowOperation> {
+        let members = GroupMembers::of(&self.group, Arc::default());
+        let clock = Clock::shifted(Arc::clone(&self.shift));
+        recompute(rows, &members, &self.settings, clock.now())
+    }
+
+    fn check(&self, rows: &[BindingRow]) {
+        let mut source_macs = BTreeMap::new();
+        for row in rows.iter().filter(|row| &*row.port == SOURCE) {
+            source_macs.insert(row.ip, row.mac);
+        }
+        for follower in &self.group.followers {
+            for (ip, mac) in &source_macs {
+                let of_both = rows
+                    .iter()
+                    .filter(|row| row.port == follower.external_port && row.ip == *ip);
+                let macs: Vec<_> = of_both.map(|row| row.mac).collect();
+                assert_eq!(macs, [*mac], "{ip} on {}", follower.external_port);
+            }
+        }
+        // Server and tests share a clock: nothing is of the future.
+        let ahead = rows.iter().find(|row| row.timestamp > now() + 1_000);
+        assert_eq!(ahead, None);
+    }
+
+    fn describe(&self) -> String {
+        format!("{:?}", self.status())
+    }
+}
+
+async fn mirroring(
+    lock: Option<&str>,
+    remotes: Vec<Remote>,
+    group: &BridgeGroup,
+    shift: &Arc<AtomicI64>,
+    settings: Settings,
+) -> Mirroring {
+    let clock = Clock::shifted(Arc::clone(shift));
+    let adjust = |options| Options {
+        transact_timeout: Duration::from_secs(30),
+        leader_only: true,
+        probe_interval: Some(Duration::from_secs(2)),
+        backoff: Backoff {
+            longest: Duration::from_millis(500),
+            ..Backoff::default()
+        },
+        ..options
+    };
+    Mirroring::start(lock, remotes, group, clock, settings, adjust)
+        .await
+        .unwrap()
+}
+
+/// Deletes the rows of one port about one neighbour.
+pub fn delete(port: &str, ip: &str) -> Operation {
+    Operation::delete(MAC_BINDING)
+        .filter(Clause::equal("logical_port", port))
+        .filter(Clause::equal("ip", ip))
+        .into()
+}
+
+/// Gives the source's row about a neighbour another MAC, now.
+pub fn relearn(ip: &str, mac: &str) -> Operation {
+    Operation::update(MAC_BINDING)
+        .filter(Clause::equal("logical_port", SOURCE))
+        .filter(Clause::equal("ip", ip))
+        .set("mac", mac)
+        .set("timestamp", now())
+        .into()
+}
+
+/// The followers' rows about a neighbour, by port.
+pub fn of_followers<'a>(rows: &'a [BindingRow], followers: usize, ip: &str) -> Vec<&'a BindingRow> {
+    let ip: std::net::IpAddr = ip.parse().unwrap();
+    let ports: Vec<String> = (1..=followers).map(follower_port).collect();
+    let has = |row: &&BindingRow| row.ip == ip && ports.iter().any(|port| **port == *row.port);
+    rows.iter().filter(has).collect()
+}

@@ -1,0 +1,354 @@
+//! Static rows. Besides: never a row for a port that was gone.
+
+mod clusters;
+mod gathering;
+mod guards;
+mod history;
+mod others;
+mod servers;
+mod state_file;
+mod two;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
+
+use neighsteer::{
+    agent::databases::{STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS},
+    ids::Mac,
+    ovsdb::{Client, LockState, Remote, Row, SessionError, TableRequest, Uuid},
+    statics::{
+        BridgeBindings, Mode, Owner, RowOperation, Settings, StaticRow, Status, Target, Treatment,
+        Wanted, WantedBindings, recompute,
+    },
+    writer::Retry,
+};
+use neighsteer_tests::{
+    database::DatabaseServer,
+    mirroring::{BRIDGE, SOURCE},
+    northbound::{self, Gateway},
+    static_rows::StaticWriter,
+};
+use tempfile::TempDir;
+
+use self::history::{History, changes, history};
+use crate::faults::rig::{self, Part, Subject};
+
+pub const LOCK: &str = "neighsteer_static_test";
+/// A gateway router's port on another chassis, and one of hybrid overlay.
+const FOREIGN_PORTS: [&str; 2] = ["rtoe-GR_net1_elsewhere", "rtos-node"];
+
+/// Small transactions, and quick to try again: a test waits for it.
+pub fn settings() -> Settings {
+    Settings {
+        gather_ms: 100,
+        most_gather_ms: 500,
+        chunk_rows: 100,
+        unseen_ms: 1_000,
+        retry: Retry::new(100, 500),
+        ..Settings::default()
+    }
+}
+
+/// For a test whose steps have to fit into one window, on a busy machine too.
+pub fn long_windows() -> Settings {
+    Settings {
+        gather_ms: 2_000,
+        most_gather_ms: 10_000,
+        ..settings()
+    }
+}
+
+/// A node's address, of one family or the other.
+pub fn node_ip(node: u16) -> IpAddr {
+    let [high, low] = node.to_be_bytes();
+    if node.is_multiple_of(2) {
+        Ipv4Addr::new(172, 18, high, low).into()
+    } else {
+        Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, node).into()
+    }
+}
+
+/// A MAC, which differs with both.
+pub fn mac(node: u16, version: u8) -> Mac {
+    let [high, low] = node.to_be_bytes();
+    Mac([2, 0, 0, version, high, low])
+}
+
+/// Static rows, and what they have to do with.
+pub struct Statics {
+    pub gateways: Vec<Gateway>,
+    pub targets: Vec<Target>,
+    pub nodes: BTreeMap<IpAddr, Mac>,
+    pub mode: Mode,
+    pub settings: Settings,
+    pub statics: StaticWriter,
+    /// Where the ports are kept.
+    pub state: TempDir,
+    /// Rows that are not ours, as they were.
+    foreign: BTreeMap<Uuid, StaticRow>,
+}
+
+pub type Rig<S = DatabaseServer> = rig::Rig<Statics, S>;
+
+impl Rig {
+    /// Followers on a server of its own, and nodes. Nothing is planned yet.
+    pub async fn start(followers: usize, nodes: u16) -> Self {
+        Self::start_with(followers, nodes, settings()).await
+    }
+
+    pub async fn start_with(followers: usize, nodes: u16, settings: Settings) -> Self {
+        let server = DatabaseServer::start(DatabaseServer::NORTHBOUND).unwrap();
+        let remotes = vec![server.remote()];
+        Rig::on(server, remotes, followers, nodes, settings).await
+    }
+
+    /// All that was ever committed.
+    pub fn history(&self) -> History {
+        history(&self.server)
+    }
+
+    /// Ends a test: all is as wanted, and no row was ever inserted for a port that was not there.
+    pub async fn finish(&mut self) {
+        self.converge().await;
+        self.history().check_ports(&self.gateways);
+    }
+}
+
+impl<S> Rig<S> {
+    pub async fn on(
+        server: S,
+        remotes: Vec<Remote>,
+        followers: usize,
+        nodes: u16,
+        settings: Settings,
+    ) -> Self {
+        let writer = Statics::writer(remotes[0].clone()).await;
+        let gateways = northbound::gateways(&writer, followers).await.unwrap();
+        let state = tempfile::tempdir().unwrap();
+        let statics = StaticWriter::start(LOCK, remotes.clone(), state.path(), settings.clone());
+        let target = |gateway: &Gateway| Target {
+            port: Arc::clone(&gateway.port),
+            port_row: Some(gateway.port_row),
+            bridge: Some(BRIDGE.into()),
+            treatment: Treatment::Follower,
+        };
+        let statics = Statics {
+            targets: gateways.iter().map(target).collect(),
+            gateways,
+            nodes: (1..=nodes)
+                .map(|node| (node_ip(node), mac(node, 0)))
+                .collect(),
+            mode: Mode::Write,
+            settings,
+            statics: statics.await.unwrap(),
+            state,
+            foreign: BTreeMap::new(),
+        };
+        let mut rig = Self::new(server, remotes, writer, statics);
+        rig.write_foreign_rows().await;
+        rig
+    }
+
+    /// The rows that OVN-Kubernetes writes for masquerade addresses, and rows on other ports. Some of both do
+    /// not override, unlike our rows.
+    async fn write_foreign_rows(&mut self) {
+        let mut inserts = Vec::new();
+        for gateway in &self.gateways {
+            for ip in ["169.254.0.2", "169.254.0.4", "fd69::2", "fd69::4"] {
+                let overrides = ip != "fd69::4";
+                inserts.push(northbound::insert(
+                    &gateway.port,
+                    ip,
+                    "0a:58:a9:fe:00:02",
+                    overrides,
+                ));
+            }
+        }
+        for port in FOREIGN_PORTS.iter().chain([&SOURCE]) {
+            for node in [1, 2, 9_999] {
+                let ip = node_ip(node).to_string();
+                inserts.push(northbound::insert(port, &ip, "0a:58:00:00:00:01", false));
+            }
+        }
+        self.write(&inserts).await;
+        let rows = self.rows().await;
+        self.foreign = rows.into_iter().map(|row| (row.uuid, row)).collect();
+    }
+
+    /// Another agent for the same chassis.
+    pub async fn another_writer(&self, state: &TempDir) -> StaticWriter {
+        let mut another = StaticWriter::start(
+            LOCK,
+            self.readers.clone(),
+            state.path(),
+            self.settings.clone(),
+        )
+        .await
+        .unwrap();
+        another
+            .rows
+            .plan(self.targets.clone(), Some(&self.wanted()), self.mode);
+        another
+    }
+
+    /// The database loses a gateway router. Our static rows get no update yet.
+    pub async fn lose(&self, gateway: usize) {
+        self.write(&[northbound::remove(&self.gateways[gateway])])
+            .await;
+    }
+
+    /// Waits until a transaction is due, and lets the rows know nothing of what happens meanwhile.
+    pub async fn until_due(&mut self) {
+        let due = |rig: &Self| rig.statics.rows.next_deadline();
+        self.run_until("deadline", |rig| due(rig).is_some()).await;
+        tokio::time::sleep_until(due(self).unwrap().into()).await;
+    }
+
+    /// The agent's loop, until so many transactions are committed.
+    pub async fn run_until_committed(&mut self, transactions: u64) {
+        self.run_until("transactions", |rig| {
+            rig.status().counters.transactions >= transactions
+        })
+        .await;
+    }
+}
+
+impl Statics {
+    /// The bindings of all nodes.
+    fn wanted(&self) -> WantedBindings {
+        let bindings = self.nodes.iter();
+        let bridge = BridgeBindings {
+            bindings: bindings
+                .map(|(ip, mac)| (*ip, Wanted::Binding(*mac)))
+                .collect(),
+            own: BTreeSet::new(),
+        };
+        WantedBindings {
+            bridges: [(BRIDGE.into(), bridge)].into(),
+            warnings: BTreeSet::new(),
+        }
+    }
+
+    /// Passes the current desired state to the static rows.
+    pub fn plan(&mut self) {
+        let remembered = self.statics.rows.remembered();
+        let mut targets = self.targets.clone();
+        targets.retain(|it| it.treatment != Treatment::Gone || remembered.contains(&it.port));
+        let wanted = self.wanted();
+        self.statics.rows.plan(targets, Some(&wanted), self.mode);
+    }
+
+    /// A node has another MAC from now on.
+    pub fn set_mac(&mut self, node: u16, version: u8) {
+        self.nodes.insert(node_ip(node), mac(node, version));
+        self.plan();
+    }
+
+    /// Reports to the static rows that a gateway router is gone.
+    pub fn report_router_loss(&mut self, gateway: usize) {
+        let target = &mut self.targets[gateway];
+        target.port_row = None;
+        target.bridge = None;
+        target.treatment = Treatment::Gone;
+        self.plan();
+    }
+
+    pub fn status(&self) -> Status {
+        self.statics.rows.status()
+    }
+
+    pub fn lock(&self) -> LockState {
+        self.statics.rows.lock_state()
+    }
+
+    /// The rows of one port for node addresses.
+    pub fn of_port<'a>(&self, rows: &'a [StaticRow], port: &str) -> Vec<&'a StaticRow> {
+        let of_port = rows.iter().filter(|row| &*row.port == port);
+        of_port
+            .filter(|row| !self.foreign.contains_key(&row.uuid))
+            .collect()
+    }
+}
+
+impl Part for StaticWriter {
+    async fn step(&mut self) -> Option<Arc<SessionError>> {
+        self.turn().await.unwrap()
+    }
+}
+
+impl Subject for Statics {
+    type Part = StaticWriter;
+    type Row = StaticRow;
+    type Operation = RowOperation;
+
+    const DATABASE: &'static str = "OVN_Northbound";
+    const TABLE: &'static str = STATIC_MAC_BINDING;
+
+    fn table() -> TableRequest {
+        TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS)
+    }
+
+    fn read(uuid: Uuid, row: &Row) -> StaticRow {
+        StaticRow::parse(uuid, row).unwrap()
+    }
+
+    async fn writer(remote: Remote) -> Client {
+        northbound::writer(remote).await.unwrap()
+    }
+
+    fn part(&mut self) -> &mut StaticWriter {
+        &mut self.statics
+    }
+
+    fn is_idle(&self) -> bool {
+        self.statics.rows.is_idle()
+    }
+
+    fn left_to_do(&self, rows: &[StaticRow]) -> Vec<RowOperation> {
+        let (wanted, masquerade) = (self.wanted(), &self.settings.masquerade);
+        recompute(rows, &self.targets, Some(&wanted), self.mode, masquerade)
+    }
+
+    fn check(&self, rows: &[StaticRow]) {
+        let (theirs, ours): (Vec<_>, Vec<_>) = rows
+            .iter()
+            .cloned()
+            .partition(|row| self.foreign.contains_key(&row.uuid));
+        assert_eq!(theirs.len(), self.foreign.len(), "a row of others is gone");
+        for row in theirs {
+            assert_eq!(self.foreign[&row.uuid], row);
+        }
+        let mut expected = BTreeSet::new();
+        if self.mode == Mode::Write {
+            for target in self
+                .targets
+                .iter()
+                .filter(|it| it.treatment == Treatment::Follower)
+            {
+                let of_port = self.nodes.iter();
+                expected.extend(of_port.map(|(ip, mac)| (Arc::clone(&target.port), *ip, *mac)));
+            }
+        }
+        let mut found = BTreeSet::new();
+        for row in &ours {
+            // A test's other client has written it: it stays, in the place of ours.
+            if row.owner == Owner::Foreign {
+                expected.retain(|(port, ip, _)| (port, Some(*ip)) != (&row.port, row.ip));
+            }
+        }
+        for row in ours.into_iter().filter(|row| row.owner == Owner::Ours) {
+            assert!(row.override_dynamic_mac, "{row:?}");
+            let said = (row.port, row.ip.unwrap(), row.mac.unwrap());
+            assert!(found.insert(said.clone()), "twice: {said:?}");
+        }
+        assert_eq!(found.len(), expected.len());
+        assert_eq!(found, expected);
+    }
+
+    fn describe(&self) -> String {
+        format!("{:?}", self.status())
+    }
+}

@@ -1,0 +1,7 @@
+//! The rows that the agent writes: copies of bindings, and static rows of other nodes.
+
+mod faults;
+mod flood;
+mod static_rows;
+
+use neighsteer_tests::rig;

@@ -1,0 +1,117 @@
+//! Static rows wait until the wire has confirmed a node's MAC: a fabric may answer for all nodes with its own.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    process::Stdio,
+};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::lab::{FlowSet, Lab, Network, node_manifest};
+
+use super::support::Nodes;
+use crate::rig::{PING, Rig, TIMEOUT};
+
+/// Waits until the agent steers, knows so many nodes, and has no static row left to write.
+fn wait_until_idle(nodes: &Nodes, known: usize) {
+    nodes.rig.wait_for_status("an idle agent", |status| {
+        let (source, rows) = (&status["nodes"]["source"], &status["nodes"]["static_rows"]);
+        let is_idle = rows["synced"] == true && rows["waiting"] == false && rows["in_flight"] == 0;
+        (status["settled"] == true && source["nodes"]["known"] == known && is_idle).then_some(())
+    });
+    nodes.rig.lab.sync().unwrap();
+}
+
+/// Pings all addresses at once, five times a second. None may be lost.
+fn ping_all(lab: &Lab, network: Network, addresses: [IpAddr; 2], count: u32) {
+    let pings = addresses.map(|ip| {
+        let mut ping = lab.pod_netns(network).command("ping");
+        ping.args([
+            "-nq",
+            "-i0.2",
+            "-W5",
+            &format!("-c{count}"),
+            &ip.to_string(),
+        ]);
+        ping.stdout(Stdio::piped()).spawn().unwrap()
+    });
+    for output in pings.map(|ping| ping.wait_with_output().unwrap()) {
+        let summary = String::from_utf8_lossy(&output.stdout);
+        assert!(summary.contains(" 0% packet loss"), "{summary}");
+    }
+}
+
+/// Adds a node that the next hop answers for. Nothing on the wire has the MAC of its Node object.
+fn add_far_node(nodes: &Nodes) -> [IpAddr; 2] {
+    let ipv4 = Ipv4Addr::new(172, 18, 1, 9);
+    let ipv6 = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 1, 9);
+    let addresses = [ipv4.into(), ipv6.into()];
+    for ip in addresses {
+        nodes.rig.lab.add_external_host(ip).unwrap();
+    }
+    let manifest = node_manifest("far", "far", Mac([0x02, 0xdd, 0, 0, 0, 9]), ipv4, ipv6);
+    nodes.manifests.write("far", &manifest).unwrap();
+    addresses
+}
+
+#[test]
+fn a_fabric_that_answers_for_nodes_with_its_own_mac_costs_no_ping_and_opens_no_incident() {
+    let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[1, 2]), 0);
+    let lab = &nodes.rig.lab;
+    let addresses = add_far_node(&nodes);
+
+    let mut agent = nodes.agent(&[]);
+    wait_until_idle(&nodes, 2);
+    // These take longer than `old-mac` needs to open.
+    ping_all(lab, Network(1), addresses, 50);
+    let status = nodes.rig.status();
+    assert!(
+        !status["incidents"].to_string().contains("old-mac"),
+        "{status}"
+    );
+
+    agent.terminate(TIMEOUT).unwrap();
+    let _agent = nodes.agent(&[]);
+    wait_until_idle(&nodes, 2);
+    ping_all(lab, Network(2), addresses, 3);
+    assert_eq!(nodes.written(), [].into());
+}
+
+#[test]
+fn an_observer_finds_no_old_mac_in_a_node_object_behind_such_a_fabric() {
+    let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[0]), 0);
+    let lab = &nodes.rig.lab;
+    lab.set_flows(FlowSet::Legacy).unwrap();
+    let addresses = add_far_node(&nodes);
+    let directory = nodes.manifests.directory().to_str().unwrap();
+    let _agent = nodes.rig.agent(&["--nodes", directory]);
+    nodes.rig.wait_for_status("both nodes", |status| {
+        (status["nodes"]["source"]["nodes"]["known"] == 2).then_some(())
+    });
+    // These take longer than `old-mac` needs to open.
+    ping_all(lab, Network::DEFAULT, addresses, 50);
+    let status = nodes.rig.status();
+    assert!(
+        !status["incidents"].to_string().contains("old-mac"),
+        "{status}"
+    );
+}
+
+#[test]
+fn all_nodes_get_static_rows_once_a_router_has_resolved_one_to_its_own_mac() {
+    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[2]), 0);
+    for number in [1, 2] {
+        let peer = nodes.rig.lab.add_peer_node(number).unwrap();
+        nodes.manifests.put(&peer).unwrap();
+        nodes.peers.push(peer);
+    }
+    let _agent = nodes.agent(&[]);
+    wait_until_idle(&nodes, 3);
+    assert_eq!(nodes.written(), [].into());
+    let why = nodes.rig.status()["nodes"]["why"].to_string();
+    assert!(why.contains("their Node object: 4"), "{why}");
+
+    for ip in nodes.peers[0].addresses() {
+        assert!(nodes.rig.lab.ping(Network(2), ip, PING).unwrap().is_some());
+    }
+    nodes.wait_for_static_rows();
+}

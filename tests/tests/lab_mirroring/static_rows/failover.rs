@@ -1,0 +1,189 @@
+//! A node's address is claimed by another MAC than its Node object has.
+
+use std::{
+    net::IpAddr,
+    process::Stdio,
+    time::{Duration, Instant},
+};
+
+use neighsteer::{
+    audit::{Message, Neighbour},
+    ids::Mac,
+};
+use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network, wait_until};
+use serde_json::Value;
+
+use super::support::Nodes;
+use crate::rig::{PING, Rig, TIMEOUT};
+
+const POD: Network = Network(2);
+const NEW_MAC: Mac = Mac([0x02, 0xcc, 0, 0, 0, 1]);
+
+fn start() -> Nodes {
+    Nodes::on(Rig::build(Lab::builder(), 2, &[2]), 1)
+}
+
+/// Gives the peer another MAC and announces it, as a bond does. Its Node object stays.
+fn fail_over(nodes: &mut Nodes, mac: Mac) {
+    let peer = &mut nodes.peers[0];
+    peer.set_mac(mac).unwrap();
+    let frames = peer.addresses().map(|ip| announcement(ip, mac));
+    let lab = &nodes.rig.lab;
+    lab.send_from_outside(&frames, Duration::ZERO).unwrap();
+}
+
+/// A gratuitous ARP request, or an unsolicited NA.
+fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
+    let (message, to) = match ip {
+        IpAddr::V4(_) => (Message::ArpRequest, ip),
+        IpAddr::V6(_) => (Message::NeighborAdvertisement, "ff02::1".parse().unwrap()),
+    };
+    let frame = Neighbour {
+        message,
+        mac,
+        ip,
+        node_mac: BRIDGE_MAC,
+        to,
+        vlan: None,
+    };
+    frame.to_frame().unwrap()
+}
+
+fn wait_for_pings(nodes: &Nodes) {
+    for ip in nodes.addresses() {
+        wait_until(TIMEOUT, format_args!("a ping to {ip}"), || {
+            let answer = nodes.rig.lab.ping(POD, ip, Duration::from_secs(1));
+            answer
+                .unwrap()
+                .ok_or(nodes.rig.status()["nodes"].to_string())
+        })
+        .unwrap();
+    }
+}
+
+/// The open incidents that say that static rows have followed.
+fn failovers(status: &Value) -> usize {
+    let incidents = status["incidents"].as_array().into_iter().flatten();
+    let has_followed = |it: &&Value| it["effect"].to_string().contains("its static rows have");
+    incidents.filter(has_followed).count()
+}
+
+#[test]
+fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_so() {
+    let mut nodes = start();
+    let mut agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    wait_for_pings(&nodes);
+    let old = nodes.peers[0].mac();
+
+    let mut stream = nodes.rig.lab.pod_netns(POD).command("ping");
+    stream.args([
+        "-q",
+        "-i",
+        "0.01",
+        "-c",
+        "150",
+        &nodes.peers[0].ipv4().to_string(),
+    ]);
+    let stream = stream.stdout(Stdio::piped()).spawn().unwrap();
+    fail_over(&mut nodes, NEW_MAC);
+    wait_for_pings(&nodes);
+    // How many are lost depends on the machine: `--nocapture` shows it.
+    let summary = stream.wait_with_output().unwrap().stdout;
+    println!("{}", String::from_utf8_lossy(&summary));
+    nodes.wait_for_static_rows();
+    let has_incidents = |status: &Value| (failovers(status) == 2).then_some(());
+    nodes.rig.wait_for_status("incidents", has_incidents);
+
+    // The next agent finds the same.
+    agent.terminate(TIMEOUT).unwrap();
+    let _agent = nodes.agent(&[]);
+    nodes.rig.wait_for_status("incidents", has_incidents);
+    nodes.wait_for_static_rows();
+
+    fail_over(&mut nodes, old);
+    nodes.wait_for_static_rows();
+    wait_for_pings(&nodes);
+    nodes.masquerade_rows_are_untouched();
+}
+
+#[test]
+fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
+    let mut nodes = start();
+    let _agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    let capture = nodes.rig.lab.capture_outside().unwrap();
+    nodes.peers[0]
+        .set_mac(Mac([0x02, 0xcc, 0, 0, 0, 2]))
+        .unwrap();
+    let frames = nodes.peers[0]
+        .addresses()
+        .map(|ip| announcement(ip, NEW_MAC));
+    (nodes.rig.lab.send_from_outside(&frames, Duration::ZERO)).unwrap();
+    // One probe sends the claimant three requests.
+    let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
+    wait_until(TIMEOUT, "a second probe", || {
+        let requests = capture.count(|frame: &[u8]| frame.starts_with(&header));
+        (requests > 3).then_some(()).ok_or(format!("{requests}"))
+    })
+    .unwrap();
+    nodes.peers[0].set_mac(NEW_MAC).unwrap();
+    nodes.wait_for_static_rows();
+}
+
+#[test]
+fn an_agent_with_an_empty_neighbour_map_keeps_the_rows_that_have_followed_a_failover() {
+    let mut nodes = start();
+    let mut agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    fail_over(&mut nodes, NEW_MAC);
+    nodes.wait_for_static_rows();
+    agent.terminate(TIMEOUT).unwrap();
+    let cleanup = nodes.rig.run(&["cleanup", "--keep-rows"]);
+    assert!(cleanup.status.success(), "{cleanup:?}");
+    let rows = nodes.rig.lab.static_bindings().unwrap();
+
+    let _agent = nodes.agent(&[]);
+    let has_incidents = |status: &Value| (failovers(status) == 2).then_some(());
+    nodes.rig.wait_for_status("incidents", has_incidents);
+    wait_for_pings(&nodes);
+    assert_eq!(nodes.rig.lab.static_bindings().unwrap(), rows);
+}
+
+#[test]
+fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
+    let nodes = start();
+    let _agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    wait_for_pings(&nodes);
+    let (lab, peer) = (&nodes.rig.lab, &nodes.peers[0]);
+    let rows = lab.static_bindings().unwrap();
+    let ip = IpAddr::V4(peer.ipv4());
+    let reply = Neighbour {
+        message: Message::ArpReply,
+        mac: NEW_MAC,
+        ip,
+        node_mac: BRIDGE_MAC,
+        to: neighsteer_tests::lab::NODE_IPV4.into(),
+        vlan: None,
+    };
+    let forged = [announcement(ip, NEW_MAC), reply.to_frame().unwrap()];
+    let capture = lab.capture_outside().unwrap();
+    let is_probe = |frame: &[u8]| {
+        let header = [&peer.mac().0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
+        frame.starts_with(&header) && frame.get(20..22) == Some(&[0, 1])
+    };
+    let started = Instant::now();
+    wait_until(TIMEOUT, "three probes", || {
+        lab.send_from_outside(&forged, Duration::ZERO).unwrap();
+        let probes = capture.count(is_probe);
+        (probes >= 3).then_some(()).ok_or(format!("{probes}"))
+    })
+    .unwrap();
+    // On a busy machine a reply may take more than one round.
+    let (probes, seconds) = (capture.count(is_probe) as u64, started.elapsed().as_secs());
+    assert!(probes <= 3 * (1 + seconds / 2), "{probes} in {seconds} s");
+    assert_eq!(lab.static_bindings().unwrap(), rows);
+    assert!(lab.ping(POD, ip, PING).unwrap().is_some());
+    assert_eq!(failovers(&nodes.rig.status()), 0);
+}

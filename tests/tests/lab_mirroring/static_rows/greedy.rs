@@ -1,0 +1,56 @@
+//! A node's object lists addresses of other hosts.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, node_manifest};
+use serde_json::json;
+
+use super::support::Nodes;
+use crate::rig::{PING, Rig};
+
+#[test]
+fn a_node_that_lists_the_gateway_and_thousands_of_hosts_takes_none_of_them_away() {
+    let nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 2);
+    let listed: Vec<Ipv4Addr> = (20..60)
+        .flat_map(|high| (1..=250).map(move |low| Ipv4Addr::new(172, 18, high, low)))
+        .collect();
+    let mac = Mac([0x02, 0xbb, 0, 0, 0, 1]);
+    let mut greedy = node_manifest("greedy", "greedy", mac, GATEWAY_IPV4, GATEWAY_IPV6);
+    let addresses = greedy["status"]["addresses"].as_array_mut().unwrap();
+    let internal = |ip| json!({"type": "InternalIP", "address": ip});
+    addresses.extend(listed.iter().map(internal));
+    nodes.manifests.write("greedy", &greedy).unwrap();
+
+    let _agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    let host = IpAddr::V4(listed[7]);
+    nodes.rig.lab.add_external_host(host).unwrap();
+    for address in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into(), host] {
+        let answer = nodes.rig.lab.ping(Network(3), address, PING).unwrap();
+        assert!(answer.is_some(), "{address}: {}", nodes.rig.status());
+        let macs = nodes.rig.wait_for_bindings(address, &[0, 1, 2, 3]);
+        assert_eq!(macs, vec![GATEWAY_MAC.to_string(); 4], "{address}");
+    }
+    nodes.wait_for_static_rows();
+
+    let flags = nodes.flags(&[]);
+    let state = nodes.rig.lab.state_directory().display().to_string();
+    for command in [
+        [&["agent"], &flags[..], &["--dry-run"]].concat(),
+        [&["doctor"], &flags[..]].concat(),
+        vec!["status", "--state-dir", &state],
+    ] {
+        let output = match command[0] {
+            "status" => nodes.rig.lab.neighsteer(&command).unwrap().output(),
+            _ => nodes.rig.command(&command).output(),
+        };
+        let text = String::from_utf8(output.unwrap().stdout).unwrap();
+        for problem in [
+            "node greedy has 172.18.0.1, which is a next hop of this node",
+            "lacks 172.18.20.1 and 9999 more of status.addresses",
+        ] {
+            assert!(text.contains(problem), "{command:?}: {text}");
+        }
+    }
+}

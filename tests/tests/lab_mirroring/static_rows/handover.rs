@@ -1,0 +1,119 @@
+//! A node goes over to OVN-Kubernetes' own steering, and comes back.
+
+use std::{
+    net::IpAddr,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use neighsteer_tests::{
+    lab::{FlowSet, GATEWAY_IPV4, Network, wait_until},
+    stream::beside,
+};
+use serde_json::Value;
+
+use super::support::Nodes;
+use crate::rig::{PING, Rig, TIMEOUT, now_ms};
+
+const GATEWAY: IpAddr = IpAddr::V4(GATEWAY_IPV4);
+const MAC: &str = "02:aa:00:00:00:09";
+
+fn wait_for_standing_down(rig: &Rig, wanted: bool) {
+    rig.wait_for_status("who steers", |status| {
+        let mut bridges = status["steering"].as_array()?.iter();
+        let bridge = bridges.find(|it| it["bridge"] == "br-ex")?;
+        (bridge["standing_down"] == wanted && bridge["converged"] == true).then_some(())
+    });
+}
+
+/// Waits until `audit` finds this, and nothing else: what is wrong with which network's row.
+fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
+    let wanted = wanted.iter();
+    let wanted: Vec<_> = wanted
+        .map(|(id, kind)| (Network(*id).gateway_router(), (*kind).to_owned()))
+        .collect();
+    wait_until(TIMEOUT, "findings", || {
+        let output = rig.run(&["audit", "--output", "json"]);
+        let audits: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let findings = audits[0]["findings"].as_array().cloned();
+        let found = findings.iter().flatten().flat_map(|finding| {
+            let kinds = finding.as_object().into_iter().flatten();
+            let kinds = kinds.filter(|(_, ips)| ips.as_array().is_some_and(|ips| !ips.is_empty()));
+            let router = finding["router"].as_str().unwrap_or_default().to_owned();
+            kinds.map(move |(kind, _)| (router.clone(), kind.clone()))
+        });
+        let found: Vec<_> = found.collect();
+        let is_all = findings.is_some_and(|all| all.iter().all(|it| it["finding"] == "rows"));
+        match is_all && found == wanted {
+            true => Ok(()),
+            false => Err(format!("{output:?}")),
+        }
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour() {
+    let nodes = Nodes::on(Rig::unmanaged(2, &[1]), 1);
+    let rig = &nodes.rig;
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let mut agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    assert!(rig.lab.ping(Network(1), GATEWAY, PING).unwrap().is_some());
+    rig.wait_for_bindings(GATEWAY, &[0, 1, 2]);
+    let pings = |stop: &AtomicBool| {
+        let (mut answered, mut lost) = (0, 0);
+        while !stop.load(Ordering::Relaxed) {
+            let answer = rig.lab.ping(Network(1), GATEWAY, Duration::from_secs(1));
+            *answer.unwrap().map_or(&mut lost, |_| &mut answered) += 1;
+        }
+        (answered, lost)
+    };
+    let ((answered, lost), ()) = beside(pings, || {
+        // ovnkube-node starts again with its own gate on.
+        rig.lab.set_flows(FlowSet::Steering).unwrap();
+        wait_for_standing_down(rig, true);
+        assert_eq!(rig.our_flows(), Vec::<String>::new());
+        wait_for_audit(rig, &[]);
+        assert_eq!(nodes.written(), nodes.wanted());
+
+        // An agent that is to observe from now on leaves what it needs; so does `cleanup`.
+        agent.terminate(TIMEOUT).unwrap();
+        let nodes_source = nodes.manifests.directory().to_str().unwrap();
+        agent = rig.agent(&["--nodes", nodes_source]);
+        wait_for_standing_down(rig, true);
+        rig.wait_for_status("rows that are known", |status| {
+            (status["nodes"]["static_rows"]["synced"] == true).then_some(())
+        });
+
+        agent.terminate(TIMEOUT).unwrap();
+        let cleaned = rig.run(&["cleanup"]);
+        assert!(cleaned.status.success(), "{cleaned:?}");
+        wait_for_audit(rig, &[]);
+        assert_eq!(nodes.written(), nodes.wanted());
+        let learns = |id, mac| {
+            let at = now_ms() - 20_000;
+            let row = (rig.lab).insert_mac_binding(Network(id), "172.18.7.7", mac, at);
+            row.unwrap();
+        };
+        learns(0, MAC);
+        agent = nodes.agent(&[]);
+        wait_for_standing_down(rig, true);
+        wait_for_audit(rig, &[(1, "missing"), (2, "missing")]);
+        learns(1, MAC);
+        learns(2, "02:aa:00:00:00:99");
+        wait_for_audit(rig, &[(2, "wrong")]);
+        (rig.lab.delete_mac_binding(Network(2), "172.18.7.7")).unwrap();
+        learns(2, MAC);
+        wait_for_audit(rig, &[]);
+
+        // And with its gate off.
+        rig.lab.set_flows(FlowSet::Legacy).unwrap();
+        wait_for_standing_down(rig, false);
+        rig.source_learns("172.18.7.8");
+        rig.wait_for_bindings("172.18.7.8".parse().unwrap(), &[0, 1, 2]);
+        assert_eq!(nodes.written(), nodes.wanted());
+    });
+    assert!(answered > 0);
+    assert_eq!(lost, 0, "of {answered} pings");
+}

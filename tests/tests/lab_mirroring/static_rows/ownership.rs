@@ -1,0 +1,339 @@
+//! The agent and `cleanup` delete or change only static rows that neighsteer wrote.
+
+use std::{collections::BTreeSet, fs, process::Command};
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::lab::{
+    AgentProcess, Daemon, FlowSet, Lab, Network, StaticBinding, wait_until,
+};
+use serde_json::{Value, json};
+
+use super::support::Nodes;
+use crate::rig::{Rig, TIMEOUT};
+
+const OTHER_MAC: &str = "02:66:66:66:66:aa";
+
+fn start() -> Nodes {
+    Nodes::on(Rig::build(Lab::builder(), 3, &[]), 2)
+}
+
+fn rows(nodes: &Nodes) -> Vec<StaticBinding> {
+    nodes.rig.lab.static_bindings().unwrap()
+}
+
+fn nbctl(nodes: &Nodes, arguments: &[&str]) {
+    let mut command = Command::new("ovn-nbctl");
+    command.arg(format!("--db={}", nodes.rig.lab.northbound_remote()));
+    let output = command.args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Runs the `ovn-nbctl` command that a message names.
+fn follow_advice(nodes: &Nodes, message: &str) {
+    let (_, command) = message.split_once("ovn-nbctl ").unwrap();
+    let command = command.split('`').next().unwrap();
+    nbctl(nodes, &Vec::from_iter(command.split(' ')));
+}
+
+fn json_of(nodes: &Nodes, arguments: &[&str]) -> Value {
+    let output = nodes.rig.run(&[arguments, &["--output", "json"]].concat());
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+}
+
+/// The chart's default flags.
+fn observing(nodes: &Nodes) -> [&str; 6] {
+    let manifests = nodes.manifests.directory().to_str().unwrap();
+    [
+        "--nodes",
+        manifests,
+        "--node-bindings",
+        "asked",
+        "--check-interval",
+        "1",
+    ]
+}
+
+/// An observer, once it has nothing left to write.
+fn observer(nodes: &Nodes) -> AgentProcess {
+    let agent = nodes.rig.agent(&observing(nodes));
+    wait_until_idle(nodes);
+    agent
+}
+
+/// Waits until the agent knows all rows, and has written what follows from them.
+fn wait_until_idle(nodes: &Nodes) {
+    wait_until(TIMEOUT, "an agent with nothing to write", || {
+        let status = nodes.rig.status();
+        let known = &status["nodes"]["static_rows"];
+        let is_idle = status["settled"] == true
+            && status["nodes"]["strategy"].is_string()
+            && known["rows"] == rows(nodes).len()
+            && known["waiting"] == false
+            && known["in_flight"] == 0;
+        is_idle.then_some(()).ok_or(status.to_string())
+    })
+    .unwrap();
+}
+
+fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
+    nodes.rig.wait_for_status("who steers", |status| {
+        let mut bridges = status["steering"].as_array()?.iter();
+        let bridge = bridges.find(|it| it["bridge"] == "br-ex")?;
+        (bridge["standing_down"] == is_on).then_some(())
+    });
+}
+
+/// Rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write them.
+fn write_unmarked_rows(nodes: &Nodes) {
+    for (port, ip, mac) in nodes.wanted() {
+        let (ip, mac) = (ip.to_string(), mac.to_string());
+        (nodes.rig.lab.insert_static_binding(&port, &ip, &mac)).unwrap();
+    }
+}
+
+/// The routes and rows of a masquerade subnet that is not a default one.
+fn add_masquerade_subnet(nodes: &Nodes) {
+    for network in nodes.rig.lab.networks() {
+        let (router, port) = (network.gateway_router(), network.external_port());
+        let route = [
+            "lr-route-add",
+            &router,
+            "100.254.0.0/17",
+            "100.254.0.4",
+            &port,
+        ];
+        nbctl(nodes, &route);
+        let row = (nodes.rig.lab).insert_static_binding(&port, "100.254.0.4", "0a:58:64:fe:00:04");
+        row.unwrap();
+    }
+}
+
+/// The state file of a release that marked no rows.
+fn record_ports(nodes: &Nodes) {
+    let ports: Vec<_> = nodes.rig.lab.udns().map(Network::external_port).collect();
+    let state =
+        json!({"format": 2, "bridges": {}, "paused": false, "sources": {}, "static_ports": ports});
+    let directory = nodes.rig.lab.state_directory();
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("state.json"), state.to_string()).unwrap();
+}
+
+#[test]
+fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction() {
+    let nodes = start();
+    add_masquerade_subnet(&nodes);
+    let before = rows(&nodes);
+    let dry_run = json_of(
+        &nodes,
+        &[&["agent", "--dry-run"][..], &observing(&nodes)].concat(),
+    );
+    assert_eq!(dry_run["nodes"]["static_rows"], json!([]));
+
+    let lab = &nodes.rig.lab;
+    let requests = ["vlog/set", "jsonrpc:file:dbg"];
+    lab.appctl(Daemon::Northbound, &requests).unwrap();
+    let _agent = observer(&nodes);
+    assert_eq!(rows(&nodes), before);
+    let log = lab.daemon_log(Daemon::Northbound).unwrap();
+    assert!(log.contains("method=\"monitor_cond"), "{log}");
+    // All that the lab itself sends meanwhile are selects of these rows.
+    let is_labs = |line: &&str| line.contains("\"select\"") && line.contains("Static_MAC_Binding");
+    let is_request = |line: &&str| {
+        ["transact", "lock"]
+            .iter()
+            .any(|it| line.contains(&format!("method=\"{it}\"")))
+    };
+    let sent = log.lines().filter(is_request).filter(|it| !is_labs(it));
+    assert_eq!(sent.collect::<Vec<_>>(), [""; 0]);
+
+    // The routes name the subnet: its rows are not reported either.
+    let cleanup = json_of(&nodes, &["cleanup", "--dry-run"]);
+    assert_eq!(cleanup["static_bindings_deleted"], 0);
+    assert_eq!(cleanup["static_bindings_not_ours"], json!([]));
+}
+
+#[test]
+fn an_observer_notices_the_gate_of_ovn_kubernetes_and_leaves_its_rows() {
+    let nodes = start();
+    let lab = &nodes.rig.lab;
+    let mut agent = observer(&nodes);
+    lab.set_flows(FlowSet::Steering).unwrap();
+    write_unmarked_rows(&nodes);
+    let theirs = rows(&nodes);
+    wait_for_their_gate(&nodes, true);
+    wait_until_idle(&nodes);
+    assert_eq!(rows(&nodes), theirs);
+
+    // One that starts on such a node.
+    agent.terminate(TIMEOUT).unwrap();
+    let _agent = observer(&nodes);
+    wait_for_their_gate(&nodes, true);
+    let status = nodes.rig.status_command().output().unwrap();
+    assert!(status.status.success(), "{status:?}");
+    assert_eq!(rows(&nodes), theirs);
+
+    lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_their_gate(&nodes, false);
+    wait_until_idle(&nodes);
+    assert_eq!(rows(&nodes), theirs);
+}
+
+#[test]
+fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() {
+    let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
+    let lab = &nodes.rig.lab;
+    let mut agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    agent.terminate(TIMEOUT).unwrap();
+    for row in rows(&nodes) {
+        let mac = format!("mac=\"{}\"", row.mac.to_lowercase());
+        nbctl(&nodes, &["set", "Static_MAC_Binding", &row.uuid, &mac]);
+    }
+    let theirs = rows(&nodes);
+    // As after a restart of ovs-vswitchd.
+    lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
+    observer(&nodes).terminate(TIMEOUT).unwrap();
+    assert_eq!(rows(&nodes), theirs);
+
+    // The bridge is left out.
+    let uplink = "external_ids:bridge-uplink=gone";
+    lab.vsctl(["set", "Bridge", "br-ex", uplink]).unwrap();
+    lab.set_flows(FlowSet::Steering).unwrap();
+    agent = observer(&nodes);
+    assert_eq!(nodes.rig.status()["groups"], json!([]));
+    wait_for_their_gate(&nodes, true);
+    agent.terminate(TIMEOUT).unwrap();
+    assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 0);
+    assert_eq!(rows(&nodes), theirs);
+}
+
+#[test]
+fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
+    let nodes = start();
+    let other = (Network(1).external_port(), "172.18.9.9", OTHER_MAC);
+    (nodes
+        .rig
+        .lab
+        .insert_static_binding(&other.0, other.1, other.2))
+    .unwrap();
+    let theirs = nodes.written();
+    for by_cleanup in [false, true] {
+        let mut agent = nodes.agent(&[]);
+        nodes.wait_for_rows(&(&nodes.wanted() | &theirs));
+        agent.kill().unwrap();
+        nodes.forget_state();
+        let _observer = (!by_cleanup).then(|| nodes.rig.agent(&[]));
+        if by_cleanup {
+            assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 12);
+        }
+        nodes.wait_for_rows(&theirs);
+    }
+    let left = &json_of(&nodes, &["cleanup"])["static_bindings_not_ours"];
+    follow_advice(&nodes, left[0]["command"].as_str().unwrap());
+    assert_eq!(nodes.written(), BTreeSet::new());
+    nodes.masquerade_rows_are_untouched();
+}
+
+#[test]
+fn a_foreign_row_that_is_in_the_way_is_reported_and_stays() {
+    let nodes = start();
+    let (port, ip) = (Network(2).external_port(), nodes.peers[0].ipv4());
+    let theirs = (nodes.rig.lab).insert_static_binding(&port, &ip.to_string(), OTHER_MAC);
+    theirs.unwrap();
+    let mut expected = nodes.wanted();
+    expected.remove(&(port.clone(), ip.into(), nodes.peers[0].mac()));
+    expected.insert((port, ip.into(), OTHER_MAC.parse::<Mac>().unwrap()));
+    let dry_run = json_of(
+        &nodes,
+        &[&["agent", "--dry-run"][..], &nodes.flags(&[])].concat(),
+    );
+
+    let mut agent = nodes.agent(&[]);
+    nodes.wait_for_rows(&expected);
+    agent.wait_for_log("is in the way", TIMEOUT).unwrap();
+    let warnings = &nodes.rig.status()["nodes"]["warnings"];
+    assert_eq!(*warnings, dry_run["nodes"]["warnings"]);
+    let status = nodes.rig.status_command().output().unwrap();
+    assert_eq!(status.status.code(), Some(1), "{status:?}");
+    follow_advice(&nodes, warnings[0].as_str().unwrap());
+    nodes.wait_for_static_rows();
+}
+
+#[test]
+fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
+    let nodes = start();
+    write_unmarked_rows(&nodes);
+    record_ports(&nodes);
+    let mut agent = nodes.agent(&[]);
+    let state = nodes.rig.lab.state_directory().join("state.json");
+    wait_until(TIMEOUT, "the record to end", || {
+        let text = fs::read_to_string(&state).unwrap();
+        (!text.contains("rtoe-")).then_some(()).ok_or(text)
+    })
+    .unwrap();
+    assert_eq!(nodes.written(), nodes.wanted());
+    nodes.rig.lab.sync().unwrap();
+    agent.terminate(TIMEOUT).unwrap();
+    assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 12);
+    nodes.masquerade_rows_are_untouched();
+}
+
+#[test]
+fn rows_of_an_earlier_release_go_once_a_bridge_without_flows_has_them_again() {
+    let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
+    let lab = &nodes.rig.lab;
+    write_unmarked_rows(&nodes);
+    record_ports(&nodes);
+    lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
+    let _agent = observer(&nodes);
+    assert_eq!(nodes.written(), nodes.wanted());
+
+    lab.set_flows(FlowSet::Legacy).unwrap();
+    nodes.wait_for_rows(&BTreeSet::new());
+    wait_until(TIMEOUT, "the record to end", || {
+        let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
+        (!text.contains("rtoe-")).then_some(()).ok_or(text)
+    })
+    .unwrap();
+    nodes.masquerade_rows_are_untouched();
+}
+
+#[test]
+fn unmarked_rows_go_only_as_far_as_the_record_of_an_earlier_release_shows_them() {
+    let nodes = start();
+    add_masquerade_subnet(&nodes);
+    let theirs = rows(&nodes);
+    write_unmarked_rows(&nodes);
+    let deleted = || json_of(&nodes, &["cleanup"])["static_bindings_deleted"].clone();
+
+    // A reboot has removed the record.
+    assert_eq!(deleted(), 0);
+    let checks = json_of(&nodes, &["doctor"]);
+    let mut checks = checks.as_array().unwrap().iter();
+    let check = checks.find(|it| it["check"] == "static bindings").unwrap();
+    assert!(
+        check["found"].as_str().unwrap().contains(" 12 rows "),
+        "{check}"
+    );
+    assert!(
+        check["advice"]
+            .as_str()
+            .unwrap()
+            .contains("ovn-nbctl destroy")
+    );
+
+    // They may be those of OVN-Kubernetes' gate.
+    nodes.rig.lab.set_flows(FlowSet::Steering).unwrap();
+    record_ports(&nodes);
+    assert_eq!(deleted(), 0);
+
+    nodes.rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    record_ports(&nodes);
+    assert_eq!(deleted(), 12);
+    assert_eq!(rows(&nodes), theirs);
+
+    write_unmarked_rows(&nodes);
+    record_ports(&nodes);
+    let _agent = observer(&nodes);
+    assert_eq!(rows(&nodes), theirs);
+}

@@ -1,0 +1,63 @@
+//! The northbound server goes and comes back while nodes change.
+
+use neighsteer::ids::Mac;
+use neighsteer_tests::lab::{Daemon, Lab, Network};
+
+use super::support::Nodes;
+use crate::rig::{PING, Rig};
+
+#[test]
+fn nodes_that_change_around_a_restart_of_the_northbound_server_are_written_when_it_is_back() {
+    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 6, &[]), 4);
+    let _agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    for round in 1..=3 {
+        // Before, while it is away, and as it comes back.
+        change_mac(&mut nodes, 0, round);
+        nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();
+        change_mac(&mut nodes, 1, round);
+        let gone = nodes.peers.pop().unwrap();
+        nodes.manifests.remove(&gone.name()).unwrap();
+        nodes.rig.lab.start_daemon(Daemon::Northbound).unwrap();
+        change_mac(&mut nodes, 0, round + 10);
+        nodes.wait_for_static_rows();
+        nodes.masquerade_rows_are_untouched();
+        // As it was.
+        nodes.manifests.put(&gone).unwrap();
+        nodes.peers.push(gone);
+        nodes.rig.lab.restart_daemon(Daemon::Northbound).unwrap();
+        nodes.wait_for_static_rows();
+    }
+    nodes.rig.lab.sync().unwrap();
+    nodes.masquerade_rows_are_untouched();
+}
+
+#[test]
+fn a_node_that_joins_while_the_northbound_server_is_away_is_reached_by_the_mirror_until_then() {
+    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 1);
+    let _agent = nodes.agent(&[]);
+    nodes.wait_for_static_rows();
+    nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();
+    let new = nodes.rig.lab.add_peer_node(2).unwrap();
+    nodes.manifests.put(&new).unwrap();
+    nodes.rig.wait_for_status("the new node", |status| {
+        let away = status["databases"]["OVN_Northbound"]["connected"] == false;
+        (away && status["nodes"]["source"]["nodes"]["known"] == 3).then_some(())
+    });
+    for address in new.addresses() {
+        let answer = nodes.rig.lab.ping(Network(3), address, PING).unwrap();
+        assert!(answer.is_some(), "{address}: {}", nodes.rig.status());
+        nodes.rig.wait_for_bindings(address, &[0, 1, 2, 3]);
+    }
+    nodes.rig.lab.start_daemon(Daemon::Northbound).unwrap();
+    nodes.peers.push(new);
+    nodes.wait_for_static_rows();
+}
+
+fn change_mac(nodes: &mut Nodes, peer: u8, last: u8) {
+    let changed = &mut nodes.peers[usize::from(peer)];
+    changed
+        .set_mac(Mac([0x02, 0xee, 0, 0, peer, last]))
+        .unwrap();
+    nodes.manifests.put(changed).unwrap();
+}

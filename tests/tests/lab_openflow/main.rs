@@ -1,0 +1,29 @@
+//! The OpenFlow client, plans and flows on a real ovs-vswitchd without OVN. ovs-ofctl and `ofproto/trace` are the oracles.
+
+mod equivalence;
+mod faults;
+mod flows;
+mod ovs;
+mod plans;
+mod ports;
+mod trace;
+mod watches;
+
+use std::time::Duration;
+
+use neighsteer::openflow::{Switch, SwitchError};
+use ovs::{BRIDGE, Ovs};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+fn native(ovs: &Ovs) -> Switch {
+    Switch::new(ovs.rundir()).with_timeout(TIMEOUT)
+}
+
+/// What happens before the deadline, which no healthy run comes near.
+async fn soon<T>(future: impl Future<Output = Result<T, SwitchError>>) -> T {
+    tokio::time::timeout(TIMEOUT, future)
+        .await
+        .expect("nothing came in time")
+        .unwrap()
+}

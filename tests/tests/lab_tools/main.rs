@@ -1,0 +1,4 @@
+//! The lab itself, and the demo.
+
+mod demo;
+mod lab;
