@@ -32,13 +32,13 @@ pub struct Flood {
     pub before_honest: usize,
 }
 
-struct Rig {
+struct FloodedMirror {
     agent: Mirroring,
     datapath: Uuid,
     followers: usize,
 }
 
-impl Rig {
+impl FloodedMirror {
     fn status(&self) -> anyhow::Result<Status> {
         self.agent.status().context("nothing is mirrored")
     }
@@ -98,7 +98,7 @@ pub async fn flood(
     let (group, remotes) = (group(&datapaths, AGE)?, vec![server.remote()]);
     let clock = Clock::start();
     let agent = Mirroring::start(None, remotes, &group, clock, settings, |it| it).await?;
-    let mut rig = Rig {
+    let mut mirror = FloodedMirror {
         agent,
         datapath: *datapaths.first().context("no source")?,
         followers,
@@ -114,31 +114,31 @@ pub async fn flood(
         })
         .collect();
     for ips in ips.chunks(AT_ONCE) {
-        let rows: Vec<Operation> = ips.iter().map(|ip| rig.row(ip, NEIGHBOUR_MAC)).collect();
+        let rows: Vec<Operation> = ips.iter().map(|ip| mirror.row(ip, NEIGHBOUR_MAC)).collect();
         writer.transact(&rows).await?;
     }
     // No status either before the answer to the new condition.
     let learnt = |status: Status| status.bindings >= forged;
-    while !rig.agent.status().is_some_and(learnt) {
-        rig.agent.turn().await?;
+    while !mirror.agent.status().is_some_and(learnt) {
+        mirror.agent.turn().await?;
     }
     let waiting = memory_bytes(std::process::id(), "VmRSS")?;
     let mut before_honest = 0;
     for number in 0..honest {
         let ip = format!("192.0.2.{number}");
-        let row = rig.row(&ip, &format!("02:00:00:00:01:{number:02x}"));
+        let row = mirror.row(&ip, &format!("02:00:00:00:01:{number:02x}"));
         writer.transact(&[row]).await?;
-        before_honest = before_honest.max(rig.mirrored(&ip).await?);
+        before_honest = before_honest.max(mirror.mirrored(&ip).await?);
     }
     let is_done = |status: &Status| {
         let mirrored = status.bindings - status.left_out;
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
     // A status looks at every neighbour.
-    while !(rig.agent.is_idle() && is_done(&rig.status()?)) {
-        rig.agent.turn().await?;
+    while !(mirror.agent.is_idle() && is_done(&mirror.status()?)) {
+        mirror.agent.turn().await?;
     }
-    let status = rig.status()?;
+    let status = mirror.status()?;
     Ok(Flood {
         rows: status.rows,
         left_out: status.left_out,

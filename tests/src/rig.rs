@@ -14,13 +14,20 @@ use neighsteer::{
 };
 use serde_json::Value;
 
-use crate::lab::{AgentProcess, Builder, FlowSet, Lab, Network, OvnVersion, wait_until};
+use crate::{
+    frames::arp_reply,
+    lab::{
+        AgentProcess, BRIDGE, BRIDGE_MAC, Builder, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab,
+        NODE_IPV4, Network, OvnVersion, wait_until,
+    },
+    tools::stdout,
+};
 
 /// How long anything may take on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// OVN's buffer holds a packet for up to 10 s.
 pub const PING: Duration = Duration::from_secs(10);
-/// Both gates.
+/// The two flags with which an agent steers.
 pub const STEER: [&str; 2] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
@@ -32,12 +39,11 @@ pub const COOKIE: &str = "0x6e65696768737472";
 /// How many flows of ours steer a bridge with one ingress port and both families, whatever the number of followers.
 pub const FLOWS: usize = 23;
 
-/// A lab without fan-out flows, and the agent's pins below a directory of its own.
+/// A lab, and a folder for its agents' pins. Except with [`Rig::on`], the lab has no fan-out flows.
 pub struct Rig {
     /// The node.
     pub lab: Lab,
-    /// The folder that agents get as `--bpffs`.
-    pub bpffs: PathBuf,
+    bpffs: PathBuf,
     /// `--mirror` of its agents, if their flags name none.
     mirror: Option<&'static str>,
 }
@@ -60,14 +66,14 @@ impl Rig {
         Self::build(Lab::builder().manager(false), udns, pods).mirroring_to_all()
     }
 
-    /// A lab that is to be otherwise than by default too.
+    /// A lab of this builder, with so many UDNs, and pods in these networks.
     pub fn build(builder: Builder, udns: u16, pods: &[u16]) -> Self {
-        let lab = builder
-            .udns(udns)
-            .pods(pods.iter().copied())
-            .flows(FlowSet::Base)
-            .start()
-            .unwrap();
+        let builder = builder.udns(udns).pods(pods.iter().copied());
+        Self::on(builder.flows(FlowSet::Base).start().unwrap())
+    }
+
+    /// The rig on a lab that runs, with whichever flows the lab has.
+    pub fn on(lab: Lab) -> Self {
         let bpffs = Path::new(DEFAULT_BPFFS);
         bpffs::ensure(bpffs).unwrap();
         let bpffs = bpffs.join(format!("neighsteer-test-{}", lab.state().id));
@@ -85,12 +91,7 @@ impl Rig {
         self
     }
 
-    /// How many flows of ours steer the bridge.
-    pub fn flows(&self) -> usize {
-        FLOWS
-    }
-
-    /// Where this test's pins are.
+    /// The folder that agents get as `--bpffs`.
     pub fn bpffs(&self) -> &Path {
         &self.bpffs
     }
@@ -105,20 +106,22 @@ impl Rig {
         command.args(self.bpffs_flags()).output().unwrap()
     }
 
+    /// The interfaces that `neighsteer stats` lists; `None` if it prints no list.
+    pub fn stats(&self) -> Option<Vec<Value>> {
+        serde_json::from_slice(&self.datapath(&["stats", "--output", "json"]).stdout).ok()
+    }
+
     /// An agent that steers and mirrors, once it has converged.
     pub fn steering_agent(&self) -> AgentProcess {
         self.steering_agent_with(&STEER)
     }
 
-    /// The same with these flags.
+    /// An agent with these flags, once it steers and mirrors.
     pub fn steering_agent_with(&self, flags: &[&str]) -> AgentProcess {
         let agent = self.agent(flags);
         self.wait_for_status("steering and mirroring", |status| {
             let followers = status["groups"][0]["followers"].as_array()?.len();
-            let bridge = status["steering"]
-                .as_array()?
-                .iter()
-                .find(|bridge| bridge["bridge"] == "br-ex")?;
+            let bridge = bridge(status, BRIDGE)?;
             let mirror = &status["mirror"]["br-ex"];
             let converged = bridge["converged"] == true && bridge["flows"] == FLOWS;
             (converged && mirror["synced"] == true && mirror["followers"] == followers)
@@ -145,13 +148,25 @@ impl Rig {
 
     /// `neighsteer status`, as JSON.
     pub fn status_command(&self) -> Command {
-        let directory = self.lab.state_directory().display().to_string();
-        self.lab
-            .neighsteer(&["status", "--output", "json", "--state-dir", &directory])
-            .unwrap()
+        self.query(&["status", "--output", "json"])
     }
 
-    /// Waits until the status says something.
+    /// `neighsteer` with a subcommand that queries the agent, such as `incidents` or `pause`.
+    pub fn query(&self, arguments: &[&str]) -> Command {
+        let mut command = self.lab.neighsteer(arguments).unwrap();
+        command.arg("--state-dir").arg(self.lab.state_directory());
+        command
+    }
+
+    /// The JSON that [`Rig::query`] prints, or `Null` if no agent answers, and the exit code.
+    pub fn query_json(&self, arguments: &[&str]) -> (Value, Option<i32>) {
+        let mut command = self.query(arguments);
+        let output = command.args(["--output", "json"]).output().unwrap();
+        let json = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        (json, output.status.code())
+    }
+
+    /// Waits until `wanted` finds something in the status, and returns that.
     pub fn wait_for_status<T>(&self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
         wait_until(TIMEOUT, what, || {
             let status = self.status();
@@ -160,7 +175,29 @@ impl Rig {
         .unwrap()
     }
 
-    /// The source learns a neighbour now, as a row says.
+    /// Waits until br-ex's part of the status meets a condition.
+    pub fn wait_for_bridge(&self, what: &str, holds: impl Fn(&Value) -> bool) {
+        self.wait_for_status(what, |status| holds(bridge(status, BRIDGE)?).then_some(()));
+    }
+
+    /// Asserts that a ping of a network's pod is answered.
+    #[track_caller]
+    pub fn ping(&self, network: Network, address: IpAddr) {
+        let answer = self.lab.ping(network, address, PING).unwrap();
+        assert!(
+            answer.is_some(),
+            "no answer of {address}: {}",
+            self.status()
+        );
+    }
+
+    /// Runs `ovn-nbctl`, which must succeed.
+    #[track_caller]
+    pub fn nbctl(&self, arguments: &[&str]) {
+        stdout(self.lab.tool("ovn-nbctl").args(arguments));
+    }
+
+    /// Inserts a binding of this address for the source, with the present time.
     pub fn source_learns(&self, ip: &str) {
         self.lab
             .insert_mac_binding(Network::DEFAULT, ip, "02:aa:00:00:00:09", now_ms())
@@ -220,6 +257,22 @@ impl Rig {
     /// Runs [`Rig::command`] to its end.
     pub fn run(&self, arguments: &[&str]) -> Output {
         self.command(arguments).output().unwrap()
+    }
+
+    /// The JSON that [`Rig::command`] must print.
+    #[track_caller]
+    pub fn json(&self, arguments: &[&str]) -> Value {
+        self.json_and_code(arguments).0
+    }
+
+    /// [`Rig::json`], and the exit code.
+    #[track_caller]
+    pub fn json_and_code(&self, arguments: &[&str]) -> (Value, Option<i32>) {
+        let output = self.run(&[arguments, &["--output", "json"]].concat());
+        match serde_json::from_slice(&output.stdout) {
+            Ok(json) => (json, output.status.code()),
+            Err(error) => panic!("{error}: {output:?}"),
+        }
     }
 
     /// Takes OVN-Kubernetes' flows off br-ex: what is left switches, and has a flow of another program,
@@ -282,25 +335,50 @@ impl Drop for Holder {
     }
 }
 
-/// The first datapath counter that fits, in packets.
+/// The frames of a kind that the uplink's program has counted with this decision.
 pub fn packets(rig: &Rig, kind: &str, decision: &str) -> u64 {
-    let output = rig.datapath(&["stats", "--output", "json"]);
-    let stats: Value = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-    let uplink = rig.lab.uplink();
-    let interfaces = stats.as_array().cloned().unwrap_or_default();
-    let counters = interfaces
+    let stats = rig.stats().unwrap_or_default();
+    packets_on(&stats, &rig.lab.uplink(), kind, decision)
+}
+
+/// The frames of a kind that [`Rig::stats`] has for an interface and a decision.
+pub fn packets_on(stats: &[Value], interface: &str, kind: &str, decision: &str) -> u64 {
+    stats
         .iter()
-        .filter(|interface| interface["interface"] == *uplink);
-    counters
-        .flat_map(|interface| {
-            interface["counters"]
-                .as_array()
-                .cloned()
-                .unwrap_or_default()
-        })
+        .filter(|stats| stats["interface"] == interface)
+        .filter_map(|stats| stats["counters"].as_array())
+        .flatten()
         .filter(|counter| counter["kind"] == kind && counter["decision"] == decision)
         .filter_map(|counter| counter["packets"].as_u64())
         .sum()
+}
+
+/// A bridge's part of the agent's status.
+pub fn bridge<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
+    let bridges = status["steering"].as_array()?;
+    bridges.iter().find(|bridge| bridge["bridge"] == name)
+}
+
+/// The gateway's unicast ARP reply to the node.
+pub fn gateway_reply() -> Vec<u8> {
+    arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4)
+}
+
+/// Whether a frame is an ARP request or NS of the node for an address, with or without a VLAN tag.
+pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
+    let tag = if frame[12..14] == [0x81, 0] { 4 } else { 0 };
+    let (kind, body) = frame[12 + tag..].split_at(2);
+    let is_for_address = match ip {
+        IpAddr::V4(ip) => {
+            kind == [8, 6] && body.get(7) == Some(&1) && body.get(24..28) == Some(&ip.octets())
+        }
+        IpAddr::V6(ip) => {
+            kind == [0x86, 0xdd]
+                && body.get(40) == Some(&135)
+                && body.get(48..64) == Some(&ip.octets())
+        }
+    };
+    frame[6..12] == BRIDGE_MAC.0 && is_for_address
 }
 
 /// Milliseconds since the epoch.

@@ -7,15 +7,21 @@ use std::process::Command;
 /// # Panics
 /// When it cannot be run, or fails.
 pub fn run(program: &str, arguments: &[&str]) -> String {
-    match Command::new(program).args(arguments).output() {
+    stdout(Command::new(program).args(arguments))
+}
+
+/// Runs a command that must succeed; returns what it printed.
+///
+/// # Panics
+/// When it cannot be run, or fails.
+#[track_caller]
+pub fn stdout(command: &mut Command) -> String {
+    match command.output() {
         Ok(output) if output.status.success() => {
             String::from_utf8_lossy(&output.stdout).into_owned()
         }
-        Ok(output) => panic!(
-            "{program} {arguments:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        ),
-        Err(error) => panic!("{program}: {error}"),
+        Ok(output) => panic!("{command:?}: {output:?}"),
+        Err(error) => panic!("{command:?}: {error}"),
     }
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use neighsteer::agent::control;
 use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::Lab;
@@ -219,6 +220,15 @@ impl AgentProcess {
     pub fn wait(&mut self, deadline: Duration) -> Result<ExitStatus> {
         let status = self.process.wait(deadline, "the agent");
         status?.ok_or_else(|| LabError::Choice("the agent is another process's child".to_owned()))
+    }
+
+    /// Sends the agent a signal, such as SIGSTOP to make it hang.
+    ///
+    /// # Errors
+    /// When the process is gone.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        let pid = Pid::from_raw(self.pid().cast_signed());
+        kill(pid, signal).map_err(LabError::errno("signal", "the agent"))
     }
 
     /// Sends SIGTERM and waits for its exit.

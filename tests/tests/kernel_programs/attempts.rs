@@ -6,7 +6,7 @@ use etherparse::PacketBuilder;
 use neighsteer::datapath::{self, Hook, load, packet::PacketSocket};
 use neighsteer_tests::lab::wait_until;
 
-use crate::rig::*;
+use crate::veth::*;
 
 /// Two addresses of this node, and two of a host.
 const FAMILIES: [[&str; 4]; 2] = [
@@ -47,18 +47,18 @@ fn receive(node: &str, host: &str, port: u16, flags: u8) {
 }
 
 /// A host's unanswered attempts, and those of them that were answered before.
-fn counts(rig: &Rig, host: &str) -> Option<(u32, u32)> {
+fn counts(pair: &VethPair, host: &str) -> Option<(u32, u32)> {
     let host: IpAddr = host.parse().unwrap();
-    let mut all = datapath::destinations(UPLINK, &rig.bpffs())
+    let mut all = datapath::destinations(UPLINK, &pair.bpffs())
         .unwrap()
         .into_iter();
     let found = all.find(|read| IpAddr::from(read.attempts.address).to_canonical() == host)?;
     Some((found.attempts.count, found.expected.count))
 }
 
-fn wait_for(rig: &Rig, host: &str, expected: (u32, u32)) {
+fn wait_for(pair: &VethPair, host: &str, expected: (u32, u32)) {
     wait_until(DEADLINE, format!("{expected:?}"), || {
-        let counts = counts(rig, host);
+        let counts = counts(pair, host);
         (counts == Some(expected))
             .then_some(())
             .ok_or(format!("{counts:?}"))
@@ -68,25 +68,25 @@ fn wait_for(rig: &Rig, host: &str, expected: (u32, u32)) {
 
 #[test]
 fn only_a_port_that_has_answered_this_address_is_expected_to_until_it_is_filtered() {
-    let Some(rig) = Rig::new() else { return };
-    datapath::attach(&rig.options(Hook::Tc)).unwrap();
+    let Some(pair) = VethPair::new() else { return };
+    datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, egress_ip, host, _] in FAMILIES {
         connect(node, host, 80);
-        wait_for(&rig, host, (1, 0));
+        wait_for(&pair, host, (1, 0));
         receive(node, host, 80, SYN | ACK);
-        wait_for(&rig, host, (0, 0));
+        wait_for(&pair, host, (0, 0));
         // A new agent knows it too.
-        datapath::attach(&rig.options(Hook::Tc)).unwrap();
+        datapath::attach(&pair.options(Hook::Tc)).unwrap();
         connect(node, host, 81);
         connect(egress_ip, host, 80);
-        wait_for(&rig, host, (2, 0));
+        wait_for(&pair, host, (2, 0));
         connect(node, host, 80);
-        wait_for(&rig, host, (3, 1));
+        wait_for(&pair, host, (3, 1));
         wait_until(DEADLINE, "a filtered port", || {
             receive(node, host, 22, ACK);
-            wait_for(&rig, host, (0, 0));
+            wait_for(&pair, host, (0, 0));
             connect(node, host, 80);
-            let counts = counts(&rig, host);
+            let counts = counts(&pair, host);
             (counts == Some((1, 0)))
                 .then_some(())
                 .ok_or(format!("{counts:?}"))
@@ -97,45 +97,45 @@ fn only_a_port_that_has_answered_this_address_is_expected_to_until_it_is_filtere
 
 #[test]
 fn data_is_looked_at_once_after_an_attempt_and_despite_other_senders_after_a_retry() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for [node, _, host, other] in FAMILIES {
         // A new program awaits no packet.
-        datapath::attach(&rig.options(Hook::Tc)).unwrap();
+        datapath::attach(&pair.options(Hook::Tc)).unwrap();
         connect(node, host, 80);
         for _ in 0..100 {
             receive(node, other, 22, ACK);
         }
         receive(node, host, 22, ACK);
         connect(node, host, 80);
-        wait_for(&rig, host, (2, 0));
+        wait_for(&pair, host, (2, 0));
         for _ in 0..200 {
             receive(node, other, 22, ACK);
         }
         receive(node, host, 22, ACK);
-        wait_for(&rig, host, (0, 0));
+        wait_for(&pair, host, (0, 0));
     }
 }
 
 #[test]
 fn answers_that_no_attempt_waits_for_make_no_port_expected() {
-    let Some(rig) = Rig::new() else { return };
-    datapath::attach(&rig.options(Hook::Tc)).unwrap();
+    let Some(pair) = VethPair::new() else { return };
+    datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, _, host, _] in FAMILIES {
         connect(node, host, 80);
         receive(node, host, 80, SYN | ACK);
         receive(node, host, 81, SYN | ACK);
-        wait_for(&rig, host, (0, 0));
+        wait_for(&pair, host, (0, 0));
         connect(node, host, 81);
         connect(node, host, 80);
-        wait_for(&rig, host, (2, 1));
+        wait_for(&pair, host, (2, 1));
     }
 }
 
 #[test]
 fn both_programs_are_verified_without_a_pin() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         load::check_program(hook).unwrap();
     }
-    assert!(rig.is_clean());
+    assert!(pair.is_clean());
 }

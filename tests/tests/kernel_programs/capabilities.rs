@@ -6,7 +6,7 @@ use neighsteer::datapath::{self, AttachOptions, Direction, Hook, State};
 use neighsteer_common::Validate;
 use nix::mount::{MsFlags, mount};
 
-use crate::rig::*;
+use crate::veth::*;
 
 #[test]
 fn three_capabilities_are_enough_to_attach_replace_and_detach() {
@@ -25,13 +25,13 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
         }
         return;
     }
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     // Mounting takes CAP_SYS_ADMIN: the node does it.
-    fs::create_dir(rig.bpffs()).unwrap();
+    fs::create_dir(pair.bpffs()).unwrap();
     let none = None::<&str>;
     mount(
         Some("bpf"),
-        &rig.bpffs(),
+        &pair.bpffs(),
         Some("bpf"),
         MsFlags::empty(),
         none,
@@ -39,7 +39,7 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
     .unwrap();
     again_with_three_capabilities(
         "capabilities::three_capabilities_are_enough_to_attach_replace_and_detach",
-        &rig.bpffs(),
+        &pair.bpffs(),
     );
 }
 

@@ -7,10 +7,10 @@ use neighsteer::datapath::{self, AttachOptions, DatapathError, Direction, Hook, 
 
 use neighsteer_common::{Validate, abi};
 
-use crate::rig::*;
+use crate::veth::*;
 
-fn refused(rig: &Rig, hook: Hook) -> String {
-    chain(&datapath::attach(&rig.options(hook)).unwrap_err())
+fn refused(pair: &VethPair, hook: Hook) -> String {
+    chain(&datapath::attach(&pair.options(hook)).unwrap_err())
 }
 
 fn shown() -> String {
@@ -24,8 +24,8 @@ pub fn nothing_is_attached() {
 
 #[test]
 fn an_interface_that_is_not_there_is_named() {
-    let Some(rig) = Rig::new() else { return };
-    let mut options = rig.options(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    let mut options = pair.options(Hook::Tc);
     options.interface = "eth7".to_owned();
     let error = datapath::attach(&options).unwrap_err();
     assert!(matches!(error, DatapathError::NoInterface { .. }));
@@ -33,27 +33,27 @@ fn an_interface_that_is_not_there_is_named() {
         error.to_string(),
         "there is no interface eth7 in this network namespace"
     );
-    assert!(!rig.bpffs().exists());
+    assert!(!pair.bpffs().exists());
 }
 
 #[test]
 fn a_pin_of_another_shape_is_refused_and_both_shapes_are_named() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Tc);
-    rig.detach();
-    fs::create_dir_all(rig.pins()).unwrap();
-    let pin = rig.pins().join("counters");
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
+    pair.detach();
+    fs::create_dir_all(pair.pins()).unwrap();
+    let pin = pair.pins().join("counters");
 
     let other = HashMap::<MapData, u32, u64>::create(64, 0).unwrap();
     other.pin(&pin).unwrap();
-    let error = refused(&rig, Hook::Tc);
+    let error = refused(&pair, Hook::Tc);
     for shape in [
         "a hash with 4-byte keys, 8-byte values and 64 entries",
         "not a per-CPU hash with 8-byte keys, 24-byte values and 512 entries",
     ] {
         assert!(error.contains(shape), "{error}");
     }
-    let error = datapath::counters(UPLINK, &rig.bpffs()).unwrap_err();
+    let error = datapath::counters(UPLINK, &pair.bpffs()).unwrap_err();
     assert!(
         matches!(error, DatapathError::CountersShape { .. }),
         "{error}"
@@ -63,15 +63,15 @@ fn a_pin_of_another_shape_is_refused_and_both_shapes_are_named() {
     // Right in all but the number of entries.
     let small = PerCpuHashMap::<MapData, [u32; 2], [u64; 3]>::create(64, 0).unwrap();
     small.pin(&pin).unwrap();
-    let error = refused(&rig, Hook::Xdp);
+    let error = refused(&pair, Hook::Xdp);
     assert!(error.contains("64 entries, not a"), "{error}");
-    assert_eq!(entries(&rig.pins()), 1, "the foreign pin stays");
+    assert_eq!(entries(&pair.pins()), 1, "the foreign pin stays");
     nothing_is_attached();
 }
 
 #[test]
 fn an_object_of_another_abi_version_is_refused() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     let mut object = load::OBJECT.to_vec();
     let name = abi::SETTINGS.as_bytes();
     let mut at = 0;
@@ -79,19 +79,19 @@ fn an_object_of_another_abi_version_is_refused() {
         at += start + name.len();
         object[at - 1] = b'9';
     }
-    let error = datapath::attach::attach_object(&rig.options(Hook::Tc), &object).unwrap_err();
+    let error = datapath::attach::attach_object(&pair.options(Hook::Tc), &object).unwrap_err();
     assert!(matches!(error, DatapathError::ObjectAbi), "{error}");
-    assert!(rig.is_clean());
+    assert!(pair.is_clean());
     nothing_is_attached();
 }
 
 #[test]
 fn another_xdp_program_is_not_replaced() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Xdp);
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Xdp);
     // The same program, but in a bpffs that this one does not know.
-    let mut options = rig.options(Hook::Xdp);
-    options.bpffs = rig.second_bpffs();
+    let mut options = pair.options(Hook::Xdp);
+    options.bpffs = pair.second_bpffs();
     let error = datapath::attach(&options).unwrap_err();
     assert!(
         matches!(error, DatapathError::XdpBusy { .. }),
@@ -99,15 +99,15 @@ fn another_xdp_program_is_not_replaced() {
         chain(&error)
     );
     assert!(!options.bpffs.join("neighsteer").exists());
-    assert_eq!(entries(&rig.pins()), pin_names(Mode::XdpNative).len());
+    assert_eq!(entries(&pair.pins()), pin_names(Mode::XdpNative).len());
 }
 
 #[test]
 fn a_place_that_cannot_hold_bpffs_is_named() {
-    let Some(rig) = Rig::new() else { return };
-    let file = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let file = pair.bpffs();
     fs::write(&file, "").unwrap();
-    let error = datapath::attach(&rig.options(Hook::Tc)).unwrap_err();
+    let error = datapath::attach(&pair.options(Hook::Tc)).unwrap_err();
     let text = error.to_string();
     let place = format!("cannot mount bpffs on {}", file.display());
     assert!(text.starts_with(&place), "{text}");
@@ -116,12 +116,12 @@ fn a_place_that_cannot_hold_bpffs_is_named() {
 
 #[test]
 fn another_users_lock_on_bpffs_keeps_no_program_out() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Tc);
-    let held = fs::File::open(rig.bpffs()).unwrap();
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
+    let held = fs::File::open(pair.bpffs()).unwrap();
     held.lock().unwrap();
-    assert!(rig.attach(Hook::Tc).replaced);
-    assert!(rig.detach());
+    assert!(pair.attach(Hook::Tc).replaced);
+    assert!(pair.detach());
 }
 
 /// Set for the process that has no capabilities.
@@ -153,8 +153,8 @@ fn a_process_without_capabilities_gets_an_error_that_names_them() {
         assert!(matches!(error, DatapathError::Permission), "{error}");
         return;
     }
-    // The namespaces of the rig keep the child from the machine's own interfaces.
-    let Some(_rig) = Rig::new() else { return };
+    // The namespaces of the veth pair keep the child from the machine's own interfaces.
+    let Some(_pair) = VethPair::new() else { return };
     let output = Command::new("setpriv")
         .args(["--bounding-set=-all", "--inh-caps=-all", "--"])
         .arg(env::current_exe().unwrap())

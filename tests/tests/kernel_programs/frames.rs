@@ -3,7 +3,7 @@
 use neighsteer::datapath::{self, Direction, Hook, Mode, Warning, packet::PacketSocket};
 use neighsteer_common::{Decision, Kind, Policy, Validate};
 
-use crate::rig::*;
+use crate::veth::*;
 
 const CUSTOMER: u16 = 0x8100;
 const SERVICE: u16 = 0x88a8;
@@ -33,10 +33,10 @@ const TAGGED: [(Tags, Decision, Decision); 8] = [
 
 #[test]
 fn tags_count_the_same_on_every_hook() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
         for (gateway_vlan, column) in [(Some(5), 0), (None, 1)] {
-            let mut options = rig.options(hook);
+            let mut options = pair.options(hook);
             options.clsact = clsact;
             options.policy = Some(Policy {
                 gateway_vlan,
@@ -45,63 +45,63 @@ fn tags_count_the_same_on_every_hook() {
             datapath::attach(&options).unwrap();
             for (tags, with_vlan, without) in TAGGED {
                 let decision = if column == 0 { with_vlan } else { without };
-                let before = rig.packets(Kind::ArpReply, decision);
+                let before = pair.packets(Kind::ArpReply, decision);
                 send(&arp_reply_behind(BRIDGE_MAC, tags));
-                rig.expect(Kind::ArpReply, decision, before + 1);
+                pair.expect(Kind::ArpReply, decision, before + 1);
             }
-            let all = rig.all_packets();
+            let all = pair.all_packets();
             // Behind three tags there is no ARP; the frame after it shows that it was not counted.
             send(&arp_reply_behind(
                 BRIDGE_MAC,
                 &[(CUSTOMER, 5), (CUSTOMER, 5), (CUSTOMER, 5)],
             ));
             send(&arp_reply(BROADCAST));
-            rig.expect(Kind::ArpReply, Decision::Flood, 1);
-            assert_eq!(rig.all_packets(), all + 1, "{hook} {gateway_vlan:?}");
-            rig.detach();
+            pair.expect(Kind::ArpReply, Decision::Flood, 1);
+            assert_eq!(pair.all_packets(), all + 1, "{hook} {gateway_vlan:?}");
+            pair.detach();
         }
     }
 }
 
 #[test]
 fn what_leaves_is_counted_apart_from_what_comes_in() {
-    let Some(rig) = Rig::new() else { return };
-    let mut options = rig.options(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    let mut options = pair.options(Hook::Tc);
     for clsact in [false, true] {
         options.clsact = clsact;
         options.validate = Validate::Drop;
         datapath::attach(&options).unwrap();
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         let outward = PacketSocket::open(UPLINK).unwrap();
         outward.send(&arp_reply(BRIDGE_MAC)).unwrap();
-        rig.expect(Kind::ArpReply, Decision::Undecided, 1);
-        let directions: Vec<_> = rig.counters().iter().map(|it| it.direction).collect();
+        pair.expect(Kind::ArpReply, Decision::Undecided, 1);
+        let directions: Vec<_> = pair.counters().iter().map(|it| it.direction).collect();
         assert_eq!(directions, [Direction::Ingress, Direction::Egress]);
-        let senders = datapath::senders(UPLINK, &rig.bpffs()).unwrap();
+        let senders = datapath::senders(UPLINK, &pair.bpffs()).unwrap();
         assert_eq!(senders.len(), 2, "{senders:?}");
-        let events = datapath::events(UPLINK, &rig.bpffs()).unwrap();
+        let events = datapath::events(UPLINK, &pair.bpffs()).unwrap();
         let directions: Vec<_> = events.iter().map(|it| it.direction).collect();
         assert_eq!(directions, [Direction::Ingress, Direction::Egress]);
-        rig.detach();
+        pair.detach();
     }
 }
 
 #[test]
 fn bytes_count_the_tag_that_was_taken_off() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
-        rig.attach(hook);
+        pair.attach(hook);
         send(&arp_reply_behind(BRIDGE_MAC, &[(CUSTOMER, 5)]));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        assert_eq!(rig.counters()[0].bytes, 46, "{hook}");
-        rig.detach();
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        assert_eq!(pair.counters()[0].bytes, 46, "{hook}");
+        pair.detach();
     }
 }
 
 #[test]
 fn headers_outside_the_linear_part_are_read() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     // A packet socket puts all but the Ethernet header of a frame above one page into fragments.
     let mut arp = arp_reply(BRIDGE_MAC);
     arp.resize(6000, 0);
@@ -117,41 +117,41 @@ fn headers_outside_the_linear_part_are_read() {
     ndp.extend([136, 0, 0, 0]);
     ndp.resize(6000, 0);
     for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
-        let mut options = rig.options(hook);
+        let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
         send(&arp);
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         send(&ndp);
-        rig.expect(Kind::NeighborAdvertisement, Decision::SteerNa, 1);
-        let bytes: u64 = rig.counters().iter().map(|counter| counter.bytes).sum();
+        pair.expect(Kind::NeighborAdvertisement, Decision::SteerNa, 1);
+        let bytes: u64 = pair.counters().iter().map(|counter| counter.bytes).sum();
         assert_eq!(bytes, 12_000, "{hook}");
-        rig.detach();
+        pair.detach();
     }
 }
 
 #[test]
 fn xdp_says_that_stripped_tags_escape_it_and_where_it_runs() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     run("ethtool", &["-K", UPLINK, "rxvlan", "off"]);
-    let attached = rig.attach(Hook::Xdp);
+    let attached = pair.attach(Hook::Xdp);
     assert_eq!(attached.mode, Mode::XdpNative);
     assert_eq!(attached.warnings, []);
     run("ethtool", &["-K", UPLINK, "rxvlan", "on"]);
-    let attached = rig.attach(Hook::Xdp);
+    let attached = pair.attach(Hook::Xdp);
     assert_eq!(
         attached.warnings,
         [Warning::RxVlanOffload {
             interface: UPLINK.to_owned()
         }]
     );
-    assert_eq!(rig.attach(Hook::Tc).warnings, []);
+    assert_eq!(pair.attach(Hook::Tc).warnings, []);
 }
 
 #[test]
 fn where_the_driver_has_no_xdp_the_stack_runs_it() {
-    let Some(rig) = Rig::new() else { return };
-    let mut options = rig.options(Hook::Xdp);
+    let Some(pair) = VethPair::new() else { return };
+    let mut options = pair.options(Hook::Xdp);
     options.interface = "lo".to_owned();
     let attached = datapath::attach(&options).unwrap();
     assert_eq!(attached.mode, Mode::XdpGeneric);
@@ -162,20 +162,20 @@ fn where_the_driver_has_no_xdp_the_stack_runs_it() {
     let again = datapath::attach(&options).unwrap();
     assert_eq!(again.mode, Mode::XdpGeneric);
     assert!(again.replaced);
-    assert!(datapath::detach("lo", &rig.bpffs()).unwrap());
+    assert!(datapath::detach("lo", &pair.bpffs()).unwrap());
 }
 
 #[test]
 fn later_programs_and_the_stack_get_every_frame() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
-        rig.attach(hook);
+        pair.attach(hook);
         let before = received();
         send(&arp_reply(BRIDGE_MAC));
         send(&arp_reply(BROADCAST));
-        rig.expect(Kind::ArpReply, Decision::Flood, 1);
+        pair.expect(Kind::ArpReply, Decision::Flood, 1);
         assert_eq!(received(), before + 2, "{hook}");
-        rig.detach();
+        pair.detach();
     }
 }
 

@@ -8,25 +8,25 @@ use neighsteer_common::{Decision, Kind, Policy};
 use neighsteer_tests::{lab::wait_until, vm};
 use nix::sched::{CloneFlags, unshare};
 
-use crate::{errors::nothing_is_attached, rig::*};
+use crate::{errors::nothing_is_attached, veth::*};
 
 #[test]
 fn attaching_mounts_bpffs_pins_everything_and_counts() {
-    let Some(rig) = Rig::new() else { return };
-    assert!(!rig.bpffs().exists());
-    let attached = rig.attach(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    assert!(!pair.bpffs().exists());
+    let attached = pair.attach(Hook::Tc);
     assert!(!attached.replaced && !attached.counters_kept);
     assert_eq!(attached.mode, tc_mode());
     for pin in pin_names(attached.mode) {
-        assert!(rig.pins().join(pin).exists(), "{pin}");
+        assert!(pair.pins().join(pin).exists(), "{pin}");
     }
-    assert_eq!(entries(&rig.pins()), pin_names(attached.mode).len());
+    assert_eq!(entries(&pair.pins()), pin_names(attached.mode).len());
 
     send(&arp_reply(BRIDGE_MAC));
     send(&arp_reply(BROADCAST));
-    rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
-    rig.expect(Kind::ArpReply, Decision::Flood, 1);
-    let counters = rig.counters();
+    pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+    pair.expect(Kind::ArpReply, Decision::Flood, 1);
+    let counters = pair.counters();
     assert_eq!(counters.len(), 2);
     for counter in counters {
         assert_eq!(counter.interface_index, attached.interface_index);
@@ -34,7 +34,7 @@ fn attaching_mounts_bpffs_pins_everything_and_counts() {
         let age = datapath::read::now_ns() - counter.last_seen_ns;
         assert!(age < 60_000_000_000, "{age} ns");
     }
-    let attachments = datapath::attachments(&rig.bpffs()).unwrap();
+    let attachments = datapath::attachments(&pair.bpffs()).unwrap();
     assert_eq!(attachments.len(), 1);
     assert_eq!(attachments[0].interface, UPLINK);
     assert_eq!(attachments[0].state, State::Attached);
@@ -44,39 +44,39 @@ fn attaching_mounts_bpffs_pins_everything_and_counts() {
 
 #[test]
 fn detaching_leaves_nothing() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         for clsact in [false, true] {
-            let mut options = rig.options(hook);
+            let mut options = pair.options(hook);
             options.clsact = clsact;
             datapath::attach(&options).unwrap();
-            assert!(rig.detach());
-            assert!(rig.is_clean(), "{hook}");
+            assert!(pair.detach());
+            assert!(pair.is_clean(), "{hook}");
             let shown = run("bpftool", &["net", "show", "dev", UPLINK]);
             for program in ["tc_ingress", "xdp_ingress"] {
                 assert!(!shown.contains(program), "{hook}: {shown}");
             }
             assert!(!run("ip", &["-d", "link", "show", UPLINK]).contains("xdp"));
             assert!(!run("tc", &["filter", "show", "dev", UPLINK, "ingress"]).contains("bpf"));
-            assert!(!rig.detach(), "a second time there is nothing");
+            assert!(!pair.detach(), "a second time there is nothing");
         }
     }
 }
 
 #[test]
 fn a_second_attach_replaces_the_program_and_keeps_the_counters() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for (hook, clsact, mode) in [
         (Hook::Tc, false, tc_mode()),
         (Hook::Tc, true, Mode::Clsact),
         (Hook::Xdp, false, Mode::XdpNative),
     ] {
-        let mut options = rig.options(hook);
+        let mut options = pair.options(hook);
         options.clsact = clsact;
         let first = datapath::attach(&options).unwrap();
         assert_eq!(first.mode, mode);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
 
         options.policy = Some(Policy {
             bridge_mac: SENDER_MAC,
@@ -87,19 +87,19 @@ fn a_second_attach_replaces_the_program_and_keeps_the_counters() {
         assert_eq!(second.mode, mode);
         assert_ne!(second.program_id, first.program_id);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::Normal, 1);
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        assert_eq!(rig.all_packets(), 2, "{mode} counts each frame once");
-        assert_eq!(entries(&rig.pins()), pin_names(mode).len());
-        rig.detach();
+        pair.expect(Kind::ArpReply, Decision::Normal, 1);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        assert_eq!(pair.all_packets(), 2, "{mode} counts each frame once");
+        assert_eq!(entries(&pair.pins()), pin_names(mode).len());
+        pair.detach();
     }
 }
 
 #[test]
 fn no_frame_is_missed_or_counted_twice_while_programs_are_replaced() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
-        let mut options = rig.options(hook);
+        let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
         let sent = sent_while(&arp_reply(BRIDGE_MAC), || {
@@ -108,14 +108,14 @@ fn no_frame_is_missed_or_counted_twice_while_programs_are_replaced() {
             }
         });
         assert!(sent > 0);
-        rig.expect(Kind::ArpReply, Decision::SteerArp, sent);
-        rig.detach();
+        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.detach();
     }
 }
 
 #[test]
 fn changing_the_hook_leaves_one_program() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     let steps = [
         (Hook::Tc, false, tc_mode()),
         (Hook::Xdp, false, Mode::XdpNative),
@@ -126,35 +126,35 @@ fn changing_the_hook_leaves_one_program() {
         (Hook::Tc, false, tc_mode()),
     ];
     for (sent, (hook, clsact, mode)) in (1..).zip(steps) {
-        let mut options = rig.options(hook);
+        let mut options = pair.options(hook);
         options.clsact = clsact;
         assert_eq!(datapath::attach(&options).unwrap().mode, mode);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
     }
-    assert_eq!(rig.all_packets(), 7);
+    assert_eq!(pair.all_packets(), 7);
 }
 
 #[test]
 fn the_pins_of_an_interface_that_is_gone_are_replaced() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
-        let first = rig.attach(hook);
+        let first = pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         ip(&["link", "del", UPLINK]);
         assert_eq!(
-            datapath::attachments(&rig.bpffs()).unwrap()[0].state,
+            datapath::attachments(&pair.bpffs()).unwrap()[0].state,
             State::Stale
         );
-        rig.make_pair();
-        let second = rig.attach(hook);
+        pair.make_pair();
+        let second = pair.attach(hook);
         assert!(!second.replaced);
         assert_ne!(second.interface_index, first.interface_index);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 2);
-        assert_eq!(rig.counters().len(), 2, "one for each interface index");
-        rig.detach();
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 2);
+        assert_eq!(pair.counters().len(), 2, "one for each interface index");
+        pair.detach();
     }
 }
 
@@ -166,12 +166,12 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
         ip(&["link", "set", from, "name", to]);
         ip(&["link", "set", to, "up"]);
     };
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         // Pins of an interface that is gone may have the name already.
         let options = AttachOptions {
             interface: RENAMED.to_owned(),
-            ..rig.options(hook)
+            ..pair.options(hook)
         };
         ip(&[
             "link", "add", RENAMED, "type", "veth", "peer", "name", "other",
@@ -179,15 +179,15 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
         datapath::attach(&options).unwrap();
         ip(&["link", "del", RENAMED]);
 
-        rig.attach(hook);
+        pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         rename(UPLINK, RENAMED);
         let attached = datapath::attach(&options).unwrap();
         assert!(attached.replaced);
         send(&arp_reply(BRIDGE_MAC));
         let counted = || {
-            let counters = datapath::counters(RENAMED, &rig.bpffs()).unwrap();
+            let counters = datapath::counters(RENAMED, &pair.bpffs()).unwrap();
             let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
             // A filter has no link by which its counters would be found under the new name.
             let expected = 1 + u64::from(attached.mode != Mode::Clsact);
@@ -196,9 +196,9 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
                 .ok_or(packets.to_string())
         };
         wait_until(DEADLINE, "each frame to count once", counted).unwrap();
-        assert!(datapath::detach(RENAMED, &rig.bpffs()).unwrap());
-        rig.detach();
-        assert!(rig.is_clean());
+        assert!(datapath::detach(RENAMED, &pair.bpffs()).unwrap());
+        pair.detach();
+        assert!(pair.is_clean());
         rename(RENAMED, UPLINK);
         nothing_is_attached();
     }
@@ -206,33 +206,33 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
 
 #[test]
 fn the_link_of_an_interface_in_another_namespace_is_not_taken_away() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Xdp);
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Xdp);
     // Interfaces of the same names and with the same indexes.
     let _held = fs::File::open("/proc/thread-self/ns/net").unwrap();
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
-    rig.make_pair();
+    pair.make_pair();
     for hook in [Hook::Tc, Hook::Xdp] {
-        let error = datapath::attach(&rig.options(hook)).unwrap_err();
+        let error = datapath::attach(&pair.options(hook)).unwrap_err();
         assert!(
             matches!(error, DatapathError::AttachedElsewhere { .. }),
             "{error}"
         );
     }
     let mode = Mode::XdpNative;
-    assert_eq!(entries(&rig.pins()), pin_names(mode).len());
-    assert!(rig.detach());
+    assert_eq!(entries(&pair.pins()), pin_names(mode).len());
+    assert!(pair.detach());
 }
 
 #[test]
 fn what_a_killed_process_leaves_is_taken_over() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     // The pins that are there between two steps of an attachment.
-    let pins = rig.pins();
+    let pins = pair.pins();
     for hook in [Hook::Tc, Hook::Xdp] {
-        let attached = rig.attach(hook);
+        let attached = pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         let _ = fs::remove_file(pins.join("link"));
         // A link ends some time after its pin, and that of a killed process is long gone.
         wait_until(DEADLINE, "the link to end", || {
@@ -243,20 +243,20 @@ fn what_a_killed_process_leaves_is_taken_over() {
         })
         .unwrap();
         fs::rename(pins.join("program"), pins.join("program-next")).unwrap();
-        assert!(rig.attach(hook).counters_kept);
+        assert!(pair.attach(hook).counters_kept);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 2);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 2);
         assert_eq!(entries(&pins), pin_names(attached.mode).len());
-        rig.detach();
+        pair.detach();
     }
 
     // A filter outlives every pin.
-    let mut options = rig.options(Hook::Tc);
+    let mut options = pair.options(Hook::Tc);
     options.clsact = true;
     datapath::attach(&options).unwrap();
     fs::remove_dir_all(&pins).unwrap();
     let attached = datapath::attach(&options).unwrap();
     assert!(attached.replaced && !attached.counters_kept);
     send(&arp_reply(BRIDGE_MAC));
-    rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
+    pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
 }

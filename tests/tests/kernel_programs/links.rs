@@ -6,7 +6,7 @@ use neighsteer::datapath::netlink::LinkWatch;
 use neighsteer_tests::vm;
 use tokio::time::timeout;
 
-use crate::rig::{DEADLINE, Rig, ip};
+use crate::veth::{DEADLINE, VethPair, ip};
 
 /// The link notifications of a veth pair take some ten thousand bytes of a socket, which holds twenty times as much by default.
 /// No more than it needs: each takes the kernel's lock on interfaces, for which all others wait.
@@ -14,7 +14,7 @@ const PAIRS: usize = 100;
 
 #[test]
 fn links_are_listed_again_after_the_socket_has_overflowed() {
-    let Some(_rig) = Rig::new() else { return };
+    let Some(_pair) = VethPair::new() else { return };
     // One thread alone: while it is busy here, the socket is not read.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -66,7 +66,7 @@ fn batch(lines: &str) {
 
 #[test]
 fn an_interface_keeps_its_index_with_another_name_and_a_new_one_has_another() {
-    let Some(_rig) = Rig::new() else { return };
+    let Some(_pair) = VethPair::new() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

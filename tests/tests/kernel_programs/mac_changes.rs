@@ -18,7 +18,7 @@ use neighsteer_common::abi;
 use neighsteer_tests::{frames, lab::wait_until};
 use tokio::io::unix::AsyncFd;
 
-use crate::rig::*;
+use crate::veth::*;
 
 const A: Mac = Mac([2, 0, 0, 0, 0, 0xa]);
 const B: Mac = Mac([2, 0, 0, 0, 0, 0xb]);
@@ -37,9 +37,9 @@ fn tagged(frame: &[u8], vlan: u8) -> Vec<u8> {
 }
 
 /// Sends frames from `outside`, and waits until the program on `interface` has counted them.
-fn deliver(rig: &Rig, (outside, interface): (&str, &str), frames: &[Vec<u8>]) {
+fn deliver(pair: &VethPair, (outside, interface): (&str, &str), frames: &[Vec<u8>]) {
     let counted = || {
-        let counters = datapath::counters(interface, &rig.bpffs()).unwrap();
+        let counters = datapath::counters(interface, &pair.bpffs()).unwrap();
         counters.iter().map(|it| it.packets).sum::<u64>()
     };
     let socket = PacketSocket::open(outside).unwrap();
@@ -54,13 +54,13 @@ fn deliver(rig: &Rig, (outside, interface): (&str, &str), frames: &[Vec<u8>]) {
     }
 }
 
-fn receive(rig: &Rig, frames: &[Vec<u8>]) {
-    deliver(rig, (OUTSIDE, UPLINK), frames);
+fn receive(pair: &VethPair, frames: &[Vec<u8>]) {
+    deliver(pair, (OUTSIDE, UPLINK), frames);
 }
 
 /// Takes all reports, once there are `count`.
-fn take(rig: &Rig, count: usize) -> Vec<MacChange> {
-    let mut reader = MacChanges::open(UPLINK, &rig.bpffs()).unwrap();
+fn take(pair: &VethPair, count: usize) -> Vec<MacChange> {
+    let mut reader = MacChanges::open(UPLINK, &pair.bpffs()).unwrap();
     let mut changes = Vec::new();
     let probe = || {
         changes.extend(iter::from_fn(|| reader.next()));
@@ -71,14 +71,14 @@ fn take(rig: &Rig, count: usize) -> Vec<MacChange> {
 }
 
 #[track_caller]
-fn expect_reports(rig: &Rig, expected: &[Vec<u8>]) {
-    let frames = take(rig, expected.len()).into_iter().map(|it| it.frame);
+fn expect_reports(pair: &VethPair, expected: &[Vec<u8>]) {
+    let frames = take(pair, expected.len()).into_iter().map(|it| it.frame);
     assert_eq!(Vec::from_iter(frames), expected);
 }
 
 #[test]
 fn a_mac_that_changes_and_changes_back_is_reported_each_time_and_a_known_one_is_not() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     let forms: [fn(Mac) -> Vec<u8>; 6] = [
         request,
         |mac| tagged(&request(mac), 5),
@@ -88,19 +88,19 @@ fn a_mac_that_changes_and_changes_back_is_reported_each_time_and_a_known_one_is_
         |mac| frames::neighbor_advertisement(mac, OTHER_IPV6, Mac(BRIDGE_MAC), IPV6),
     ];
     for hook in [Hook::Tc, Hook::Xdp] {
-        rig.attach(hook);
+        pair.attach(hook);
         for form in forms {
-            receive(&rig, &[A, A, B, B, A, A].map(form));
-            expect_reports(&rig, &[A, B, A].map(form));
+            receive(&pair, &[A, A, B, B, A, A].map(form));
+            expect_reports(&pair, &[A, B, A].map(form));
         }
-        rig.detach();
+        pair.detach();
     }
 }
 
 #[test]
 fn frames_that_no_router_learns_from_are_not_reported_and_hide_no_change() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
     let solicitation = frames::neighbor_solicitation(A, IPV6, OTHER_IPV6);
     let changed = |offset: usize, byte| {
         let mut frame = solicitation.clone();
@@ -116,23 +116,23 @@ fn frames_that_no_router_learns_from_are_not_reported_and_hide_no_change() {
         changed(icmpv6_type, 133),
         changed(icmpv6_type, 134),
     ];
-    receive(&rig, &ignored);
-    deliver(&rig, (UPLINK, UPLINK), &[request(A)]);
+    receive(&pair, &ignored);
+    deliver(&pair, (UPLINK, UPLINK), &[request(A)]);
     let reported = [solicitation, frames::who_has(A, IPV4, IPV4)];
-    receive(&rig, &reported);
-    expect_reports(&rig, &reported);
+    receive(&pair, &reported);
+    expect_reports(&pair, &reported);
 }
 
 #[test]
 fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_frame() {
     const ADDRESSES: u32 = 6_500;
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
     let address = |number| Ipv4Addr::from(0x0a00_0001 + number);
     let moves = (0..ADDRESSES).map(|it| frames::who_has(A, address(it), OTHER_IPV4));
     let moves = Vec::from_iter(moves);
-    receive(&rig, &moves);
-    let changes = take(&rig, 6_000);
+    receive(&pair, &moves);
+    let changes = take(&pair, 6_000);
     let lost = &moves[changes.len()..];
     assert!(!lost.is_empty());
     assert_eq!(changes[0].lost as usize, lost.len());
@@ -144,14 +144,14 @@ fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_f
             .all(|(it, sent)| it.frame == *sent)
     );
 
-    receive(&rig, &moves);
-    expect_reports(&rig, lost);
+    receive(&pair, &moves);
+    expect_reports(&pair, lost);
 }
 
 #[test]
 fn a_report_wakes_a_reader_and_says_how_old_it_is() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(async {
         #[expect(
@@ -161,7 +161,7 @@ fn a_report_wakes_a_reader_and_says_how_old_it_is() {
         fn watch<T: AsRawFd + Send>(reader: T) -> AsyncFd<T> {
             AsyncFd::new(reader).unwrap()
         }
-        let mut reader = watch(MacChanges::open(UPLINK, &rig.bpffs()).unwrap());
+        let mut reader = watch(MacChanges::open(UPLINK, &pair.bpffs()).unwrap());
         for mac in [A, B] {
             let sent = Instant::now();
             send(&request(mac));
@@ -177,29 +177,29 @@ fn a_report_wakes_a_reader_and_says_how_old_it_is() {
 
 #[test]
 fn a_new_attachment_keeps_unread_reports_and_forgets_the_last_macs() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
     // What an earlier release of the same ABI version leaves.
     for name in [abi::MAC_CHANGES, abi::MAC_LOSSES, abi::LAST_MACS] {
-        fs::remove_file(rig.pins().join(name.to_lowercase())).unwrap();
+        fs::remove_file(pair.pins().join(name.to_lowercase())).unwrap();
     }
     for _ in 0..2 {
-        assert!(rig.attach(Hook::Tc).counters_kept);
-        receive(&rig, &[request(A)]);
+        assert!(pair.attach(Hook::Tc).counters_kept);
+        receive(&pair, &[request(A)]);
     }
-    expect_reports(&rig, &[A, A].map(request));
+    expect_reports(&pair, &[A, A].map(request));
 }
 
 #[test]
 fn an_interface_has_room_for_reports_only_while_it_is_an_uplink() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for policy in [None, Some(POLICY), None] {
         let options = AttachOptions {
             policy,
-            ..rig.options(Hook::Tc)
+            ..pair.options(Hook::Tc)
         };
         datapath::attach(&options).unwrap();
-        let reader = MacChanges::open(UPLINK, &rig.bpffs());
+        let reader = MacChanges::open(UPLINK, &pair.bpffs());
         assert_eq!(reader.is_ok(), policy.is_some());
     }
 }
@@ -207,7 +207,7 @@ fn an_interface_has_room_for_reports_only_while_it_is_an_uplink() {
 #[test]
 fn the_members_of_a_bond_report_as_one_and_a_former_member_apart() {
     const SECOND: (&str, &str) = ("outside2", "uplink2");
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     ip(&[
         "link", "add", SECOND.0, "type", "veth", "peer", "name", SECOND.1,
     ]);
@@ -218,19 +218,19 @@ fn the_members_of_a_bond_report_as_one_and_a_former_member_apart() {
     for member in &bond {
         let options = AttachOptions {
             interface: member.clone(),
-            ..rig.options(Hook::Tc)
+            ..pair.options(Hook::Tc)
         };
         attach_member(&options, &bond).unwrap();
     }
-    let maps = |interface| MacChangeMaps::of(interface, &rig.bpffs()).unwrap();
+    let maps = |interface| MacChangeMaps::of(interface, &pair.bpffs()).unwrap();
     assert_eq!(maps(UPLINK), maps(SECOND.1));
-    receive(&rig, &[request(A)]);
-    deliver(&rig, SECOND, &[A, B].map(request));
-    receive(&rig, &[request(A)]);
-    expect_reports(&rig, &[A, B, A].map(request));
+    receive(&pair, &[request(A)]);
+    deliver(&pair, SECOND, &[A, B].map(request));
+    receive(&pair, &[request(A)]);
+    expect_reports(&pair, &[A, B, A].map(request));
 
-    rig.attach(Hook::Tc);
-    deliver(&rig, SECOND, &[request(B)]);
-    receive(&rig, &[request(A)]);
-    expect_reports(&rig, &[request(A)]);
+    pair.attach(Hook::Tc);
+    deliver(&pair, SECOND, &[request(B)]);
+    receive(&pair, &[request(A)]);
+    expect_reports(&pair, &[request(A)]);
 }

@@ -12,7 +12,7 @@ mod mac_changes;
 mod other_versions;
 mod plain_tools;
 mod renamed;
-mod rig;
 mod stats;
 mod validate;
 mod verdicts;
+mod veth;

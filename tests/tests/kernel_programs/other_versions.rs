@@ -7,16 +7,16 @@ use neighsteer::datapath::{self, AttachOptions, Hook, Mode, pins};
 use neighsteer_common::{Decision, Kind};
 use neighsteer_tests::lab::wait_until;
 
-use crate::{errors::nothing_is_attached, rig::*};
+use crate::{errors::nothing_is_attached, veth::*};
 
 /// How programs are attached.
 const WAYS: [(Hook, bool); 3] = [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)];
 
 /// Makes what is attached another version's. Versions 1 and 2 had the same counters, and no checks; before
 /// version 5 there were neither neighbours nor events.
-fn hand_to(rig: &Rig, version: &str) -> PathBuf {
-    let other = rig.bpffs().join("neighsteer").join(version);
-    fs::rename(rig.version(), &other).unwrap();
+fn hand_to(pair: &VethPair, version: &str) -> PathBuf {
+    let other = pair.bpffs().join("neighsteer").join(version);
+    fs::rename(pair.version(), &other).unwrap();
     let pins = other.join("uplink%2e5");
     if ["v1", "v2"].contains(&version) {
         fs::remove_file(pins.join("checks")).unwrap();
@@ -39,88 +39,88 @@ fn hand_to(rig: &Rig, version: &str) -> PathBuf {
 
 #[test]
 fn while_another_versions_program_is_replaced_each_frame_counts_once() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for (hook, clsact) in WAYS {
-        let mut options = rig.options(hook);
+        let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
         let sent = sent_while(&arp_reply(BRIDGE_MAC), || {
             for version in ["v1", "v2", "v3", "v4", "v6"] {
-                let other = hand_to(&rig, version);
+                let other = hand_to(&pair, version);
                 let attached = datapath::attach(&options).unwrap();
                 assert!(attached.replaced && attached.counters_kept, "{version}");
                 assert!(!other.exists(), "{version}");
             }
         });
         assert!(sent > 0);
-        rig.expect(Kind::ArpReply, Decision::SteerArp, sent);
-        rig.detach();
-        assert!(rig.is_clean());
+        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.detach();
+        assert!(pair.is_clean());
     }
 }
 
 #[test]
 fn another_hook_than_that_of_the_other_version_leaves_one_program() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     let ways = WAYS.into_iter().chain(WAYS.into_iter().rev());
-    rig.attach(Hook::Xdp);
+    pair.attach(Hook::Xdp);
     for (sent, (hook, clsact)) in (1..).zip(ways) {
-        hand_to(&rig, "v2");
-        let mut options = rig.options(hook);
+        hand_to(&pair, "v2");
+        let mut options = pair.options(hook);
         options.clsact = clsact;
         assert!(datapath::attach(&options).unwrap().replaced);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, sent);
+        pair.expect(Kind::ArpReply, Decision::SteerArp, sent);
     }
-    assert_eq!(rig.all_packets(), 6);
+    assert_eq!(pair.all_packets(), 6);
 }
 
 #[test]
 fn counters_of_another_shape_restart_from_zero_and_a_program_is_always_attached() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
-        rig.attach(hook);
-        let other = hand_to(&rig, "v7").join("counters");
+        pair.attach(hook);
+        let other = hand_to(&pair, "v7").join("counters");
         fs::remove_file(&other).unwrap();
         let counters = HashMap::<MapData, u32, u64>::create(64, 0).unwrap();
         counters.pin(&other).unwrap();
-        let attached = rig.attach(hook);
+        let attached = pair.attach(hook);
         assert!(attached.replaced && !attached.counters_kept);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        assert_eq!(entries(&rig.pins()), pin_names(attached.mode).len());
-        rig.detach();
-        assert!(rig.is_clean());
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        assert_eq!(entries(&pair.pins()), pin_names(attached.mode).len());
+        pair.detach();
+        assert!(pair.is_clean());
     }
 }
 
 #[test]
 fn a_program_that_cannot_be_loaded_leaves_another_versions_as_it_is() {
-    let Some(rig) = Rig::new() else { return };
-    rig.attach(Hook::Tc);
-    let other = hand_to(&rig, "v2");
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
+    let other = hand_to(&pair, "v2");
     let before = entries(&other);
-    let options = rig.options(Hook::Tc);
+    let options = pair.options(Hook::Tc);
     datapath::attach::attach_object(&options, b"no object").unwrap_err();
     assert_eq!(entries(&other), before);
-    assert!(!rig.pins().exists());
-    let attached = rig.attach(Hook::Tc);
+    assert!(!pair.pins().exists());
+    let attached = pair.attach(Hook::Tc);
     assert!(attached.replaced && attached.counters_kept);
 }
 
 #[test]
 fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
     const RENAMED: &str = "renamed";
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     for hook in [Hook::Tc, Hook::Xdp] {
         if hook == Hook::Tc && tc_mode() == Mode::Clsact {
             continue;
         }
-        rig.attach(hook);
+        pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
-        rig.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        hand_to(&rig, "v2");
+        pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+        hand_to(&pair, "v2");
         ip(&["link", "set", UPLINK, "down"]);
         ip(&["link", "set", UPLINK, "name", RENAMED]);
         ip(&["link", "set", RENAMED, "up"]);
@@ -129,7 +129,7 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
         assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_some());
         let attached = datapath::attach(&AttachOptions {
             interface: RENAMED.to_owned(),
-            ..rig.options(hook)
+            ..pair.options(hook)
         });
         assert!(attached.unwrap().replaced);
         assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_none());
@@ -144,7 +144,7 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
         wait_until(DEADLINE, "two frames", counted).unwrap();
 
         assert!(datapath::detach(RENAMED, &bpffs).unwrap());
-        assert!(rig.is_clean());
+        assert!(pair.is_clean());
         ip(&["link", "set", RENAMED, "down"]);
         ip(&["link", "set", RENAMED, "name", UPLINK]);
         ip(&["link", "set", UPLINK, "up"]);
@@ -154,17 +154,17 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
 
 #[test]
 fn what_cannot_be_removed_of_another_version_keeps_nothing_attached() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         for version in ["v2", "v6"] {
-            let directory = rig
+            let directory = pair
                 .bpffs()
                 .join(format!("neighsteer/{version}/uplink%2e5/of-that-version"));
-            rig.attach(hook);
+            pair.attach(hook);
             fs::create_dir_all(&directory).unwrap();
-            let error = datapath::detach(UPLINK, &rig.bpffs()).unwrap_err();
+            let error = datapath::detach(UPLINK, &pair.bpffs()).unwrap_err();
             assert!(error.to_string().contains("of-that-version"), "{error}");
-            assert!(!rig.pins().exists());
+            assert!(!pair.pins().exists());
             nothing_is_attached();
             fs::remove_dir(directory).unwrap();
         }

@@ -8,12 +8,12 @@ use neighsteer_tests::{
     lab::wait_until,
 };
 
-use crate::rig::*;
+use crate::veth::*;
 
 #[test]
 fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
-    let Some(rig) = Rig::new() else { return };
-    let (object, pins) = object_and_bpffs(&rig);
+    let Some(pair) = VethPair::new() else { return };
+    let (object, pins) = object_and_bpffs(&pair);
     run(
         "bpftool",
         &[
@@ -94,8 +94,8 @@ fn dump(pin: &str) -> serde_json::Value {
 
 #[test]
 fn tc_loads_the_object_by_section() {
-    let Some(rig) = Rig::new() else { return };
-    let (object, _) = object_and_bpffs(&rig);
+    let Some(pair) = VethPair::new() else { return };
+    let (object, _) = object_and_bpffs(&pair);
     run("tc", &["qdisc", "add", "dev", UPLINK, "clsact"]);
     run(
         "tc",
@@ -118,11 +118,11 @@ fn tc_loads_the_object_by_section() {
 }
 
 /// The path of the shipped object, and a mounted bpffs.
-fn object_and_bpffs(rig: &Rig) -> (String, String) {
+fn object_and_bpffs(pair: &VethPair) -> (String, String) {
     let object = kernel::object(kernel::SHIPPED);
-    neighsteer::datapath::bpffs::ensure(&rig.bpffs()).unwrap();
+    neighsteer::datapath::bpffs::ensure(&pair.bpffs()).unwrap();
     (
         object.to_str().unwrap().to_owned(),
-        rig.bpffs().to_str().unwrap().to_owned(),
+        pair.bpffs().to_str().unwrap().to_owned(),
     )
 }

@@ -6,7 +6,7 @@ use std::{fs, path::Path, thread};
 use neighsteer::datapath::{self, AttachOptions, Attached, Hook, Mode, State, pins};
 use neighsteer_tests::lab::wait_until;
 
-use crate::rig::*;
+use crate::veth::*;
 
 const NAMES: [&str; 3] = ["p0", "p1", "p.2"];
 
@@ -117,8 +117,8 @@ fn attach_and_count(bpffs: &Path, names: &[&str], hook: Hook) {
 
 #[test]
 fn pins_and_counters_follow_cyclic_renames() {
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     for hook in hooks() {
         for names in [&NAMES[..2], &NAMES] {
             make(names);
@@ -135,11 +135,11 @@ fn pins_and_counters_follow_cyclic_renames() {
                 send_by(number, 1);
                 expect(&bpffs, names[(number + 1) % names.len()], number + 2);
             }
-            assert_eq!(entries(&rig.version()), names.len());
+            assert_eq!(entries(&pair.version()), names.len());
             for name in names {
                 assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             }
-            assert!(rig.is_clean());
+            assert!(pair.is_clean());
             nothing_is_attached(names);
             delete(names);
         }
@@ -148,8 +148,8 @@ fn pins_and_counters_follow_cyclic_renames() {
 
 #[test]
 fn a_cyclically_renamed_interface_is_detached_without_being_attached_again() {
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     for hook in hooks() {
         make(&NAMES);
         attach_and_count(&bpffs, &NAMES, *hook);
@@ -157,17 +157,17 @@ fn a_cyclically_renamed_interface_is_detached_without_being_attached_again() {
         for (left, name) in (0..NAMES.len()).rev().zip(NAMES) {
             assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             nothing_is_attached(&[name]);
-            assert_eq!(entries(&rig.version()), left);
+            assert_eq!(entries(&pair.version()), left);
         }
-        assert!(rig.is_clean());
+        assert!(pair.is_clean());
         delete(&NAMES);
     }
 }
 
 #[test]
 fn a_name_that_moved_on_is_free_for_the_next() {
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     for hook in hooks() {
         make(&NAMES[..2]);
         attach_and_count(&bpffs, &NAMES[..2], *hook);
@@ -188,15 +188,15 @@ fn a_name_that_moved_on_is_free_for_the_next() {
             assert!(datapath::detach(name, &bpffs).unwrap());
             nothing_is_attached(&[name]);
         }
-        assert!(rig.is_clean());
+        assert!(pair.is_clean());
         delete(&NAMES[..2]);
     }
 }
 
 #[test]
 fn a_new_interface_of_a_former_name_takes_no_pins_away() {
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     for hook in hooks() {
         make(&["p0"]);
         attach_and_count(&bpffs, &["p0"], *hook);
@@ -216,7 +216,7 @@ fn a_new_interface_of_a_former_name_takes_no_pins_away() {
         for name in ["p0", "pz"] {
             assert!(datapath::detach(name, &bpffs).unwrap());
         }
-        assert!(rig.is_clean());
+        assert!(pair.is_clean());
         ip(&["link", "del", "p0"]);
         delete(&["pz"]);
     }
@@ -224,11 +224,11 @@ fn a_new_interface_of_a_former_name_takes_no_pins_away() {
 
 #[test]
 fn pins_that_a_killed_process_left_aside_are_found_again() {
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     let put_aside = |name: &str| {
-        let aside = rig.version().join(format!("%aside-{name}"));
-        fs::rename(rig.version().join(name), aside).unwrap();
+        let aside = pair.version().join(format!("%aside-{name}"));
+        fs::rename(pair.version().join(name), aside).unwrap();
     };
     for hook in hooks() {
         make(&NAMES[..2]);
@@ -241,7 +241,7 @@ fn pins_that_a_killed_process_left_aside_are_found_again() {
         send_by(0, 1);
         expect(&bpffs, "p1", 2);
         expect(&bpffs, "p0", 2);
-        assert_eq!(entries(&rig.version()), 2);
+        assert_eq!(entries(&pair.version()), 2);
 
         // Cleanup detaches all that are listed.
         put_aside("p0");
@@ -254,20 +254,20 @@ fn pins_that_a_killed_process_left_aside_are_found_again() {
         let all = pins::interfaces_of_every_version(&bpffs).unwrap();
         assert_eq!(Vec::from_iter(all), ["p1"]);
         assert!(datapath::detach("p1", &bpffs).unwrap());
-        assert!(rig.is_clean());
+        assert!(pair.is_clean());
     }
 }
 
 #[test]
 fn what_cannot_give_way_is_named_and_keeps_no_other_from_being_attached_or_detached() {
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     make(&NAMES);
     for name in ["p0", "p1"] {
         attach(&bpffs, name, Hook::Xdp);
     }
     ip(&["link", "del", "outside1"]);
-    fs::create_dir(rig.version().join("p1/unmovable")).unwrap();
+    fs::create_dir(pair.version().join("p1/unmovable")).unwrap();
     rename("p0", "p1");
     let error = datapath::attach(&options(&bpffs, "p1", Hook::Xdp)).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
@@ -276,10 +276,10 @@ fn what_cannot_give_way_is_named_and_keeps_no_other_from_being_attached_or_detac
     let error = datapath::detach("p1", &bpffs).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
     nothing_is_attached(&["p1"]);
-    assert!(!rig.version().join("p0").exists());
-    fs::remove_dir(rig.version().join("p1/unmovable")).unwrap();
+    assert!(!pair.version().join("p0").exists());
+    fs::remove_dir(pair.version().join("p1/unmovable")).unwrap();
     datapath::detach("p1", &bpffs).unwrap();
-    assert!(rig.is_clean());
+    assert!(pair.is_clean());
 }
 
 #[test]
@@ -293,8 +293,8 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
         }
         return;
     }
-    let Some(rig) = Rig::new() else { return };
-    let bpffs = rig.bpffs();
+    let Some(pair) = VethPair::new() else { return };
+    let bpffs = pair.bpffs();
     let names: Vec<_> = hooks()
         .iter()
         .map(|hook| NAMES.map(|name| format!("{name}-{hook}")))
@@ -315,5 +315,5 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
     for name in &all {
         assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
     }
-    assert!(rig.is_clean());
+    assert!(pair.is_clean());
 }

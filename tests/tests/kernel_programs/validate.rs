@@ -21,7 +21,7 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::rig::*;
+use crate::veth::*;
 
 /// A way for frames into the node past a program.
 struct Way {
@@ -72,8 +72,8 @@ fn advertisement(hop_limit: u8, index: u16) -> Vec<u8> {
     .to_bytes()
 }
 
-fn checks(rig: &Rig, interface: &str) -> Checks {
-    datapath::checks(interface, &rig.bpffs()).unwrap()
+fn checks(pair: &VethPair, interface: &str) -> Checks {
+    datapath::checks(interface, &pair.bpffs()).unwrap()
 }
 
 /// Gets the IPv6 packets that an interface hands to the network stack: what XDP or tc dropped is not among them.
@@ -124,10 +124,10 @@ fn failed(checks: &Checks) -> u64 {
 
 #[test]
 fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
-    let Some(rig) = Rig::new() else { return };
+    let Some(pair) = VethPair::new() else { return };
     ip(&["link", "set", "lo", "up"]);
     for way in WAYS {
-        let mut options = rig.options(way.hook);
+        let mut options = pair.options(way.hook);
         options.clsact = way.clsact;
         options.interface = way.interface.to_owned();
         let outside = PacketSocket::open(way.outside).unwrap();
@@ -142,7 +142,7 @@ fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
             let is_generic = attached.mode == Mode::XdpGeneric;
             assert_eq!(is_generic, way.interface == "lo", "{}", attached.mode);
             let what = format!("{} {validate}", attached.mode);
-            let before = checks(&rig, way.interface);
+            let before = checks(&pair, way.interface);
             let receiver = Receiver::open(way.interface);
             let [invalid, valid] = [advertisement(64, 1), advertisement(255, 2)];
             outside.send(&invalid).unwrap();
@@ -152,25 +152,25 @@ fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
             }
             // Frames keep their order: nothing came before the valid one.
             assert_eq!(receiver.next().unwrap(), valid, "{what}");
-            let now = checks(&rig, way.interface);
+            let now = checks(&pair, way.interface);
             let counted = u64::from(validate != Validate::Off);
             assert_eq!(failed(&now) - failed(&before), counted, "{what}");
             let dropped = u64::from(validate == Validate::Drop);
             assert_eq!(now.dropped - before.dropped, dropped, "{what}");
         }
         // Both frames of each round, the dropped one too.
-        let counters = datapath::counters(way.interface, &rig.bpffs()).unwrap();
+        let counters = datapath::counters(way.interface, &pair.bpffs()).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
         assert_eq!(packets, 8, "{}", way.hook);
-        datapath::detach(way.interface, &rig.bpffs()).unwrap();
+        datapath::detach(way.interface, &pair.bpffs()).unwrap();
     }
-    assert!(rig.is_clean());
+    assert!(pair.is_clean());
 }
 
 #[test]
 fn counters_are_kept_if_a_program_with_another_setting_replaces_it() {
-    let Some(rig) = Rig::new() else { return };
-    let mut options = rig.options(Hook::Tc);
+    let Some(pair) = VethPair::new() else { return };
+    let mut options = pair.options(Hook::Tc);
     for (index, validate) in (1..).zip([Validate::Count, Validate::Drop, Validate::Count]) {
         options.validate = validate;
         let attached = datapath::attach(&options).unwrap();
@@ -179,7 +179,7 @@ fn counters_are_kept_if_a_program_with_another_setting_replaces_it() {
         send(&advertisement(1, 1));
         send(&advertisement(255, 2));
         while receiver.next().unwrap() != advertisement(255, 2) {}
-        assert_eq!(failed(&checks(&rig, UPLINK)), index, "{validate}");
+        assert_eq!(failed(&checks(&pair, UPLINK)), index, "{validate}");
     }
-    assert_eq!(checks(&rig, UPLINK).dropped, 1);
+    assert_eq!(checks(&pair, UPLINK).dropped, 1);
 }

@@ -4,7 +4,7 @@ use std::process::{Command, Output, Stdio};
 
 use neighsteer_tests::lab::binary;
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
 fn refused(output: &Output, says: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -100,7 +100,7 @@ fn an_uplink_that_is_not_in_this_namespace_is_named() {
         .unwrap();
     let error = rig.wait_for_status("a steered bridge", |status| {
         let bridges = status["steering"].as_array()?;
-        let steered = bridges.iter().any(|it| it["flows"] == rig.flows());
+        let steered = bridges.iter().any(|it| it["flows"] == FLOWS);
         let error = status["datapath"][0]["error"].as_str()?;
         steered.then(|| error.to_owned())
     });

@@ -13,7 +13,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT, steers_and_mirrors},
+    rig::{FLOWS, Rig, STEER, TIMEOUT, steers_and_mirrors},
     starts::goes_on_without,
 };
 
@@ -107,7 +107,7 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     let log = agent.log();
     assert!(log.contains("has removed /var/run/openvswitch"), "{log}");
-    assert_eq!(rig.our_flows().len(), rig.flows());
+    assert_eq!(rig.our_flows().len(), FLOWS);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{COOKIE, Rig, STEER, TIMEOUT};
+use crate::rig::{self, COOKIE, Rig, STEER, TIMEOUT};
 
 const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
 
@@ -20,11 +20,7 @@ const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
 fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
     wait_until(TIMEOUT, format_args!("{command:?} to print {text}"), || {
         let output = match command[0] {
-            "status" => {
-                let mut status = rig.lab.neighsteer(command).unwrap();
-                let status = status.arg("--state-dir").arg(rig.lab.state_directory());
-                status.output().unwrap()
-            }
+            "status" => rig.query(command).output().unwrap(),
             _ => rig.run(command),
         };
         let has_text = String::from_utf8_lossy(&output.stdout).contains(text);
@@ -33,14 +29,6 @@ fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
             .ok_or(format!("{output:?}"))
     })
     .unwrap();
-}
-
-/// What the agent answers to a command, as JSON; `Null` if it does not.
-fn query(rig: &Rig, command: &[&str]) -> Value {
-    let mut command = rig.lab.neighsteer(command).unwrap();
-    command.args(["--output", "json", "--state-dir"]);
-    let output = command.arg(rig.lab.state_directory()).output().unwrap();
-    serde_json::from_slice(&output.stdout).unwrap_or_default()
 }
 
 fn reaches(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
@@ -56,8 +44,7 @@ fn reaches(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
 /// Waits until a bridge has our flows, and these interfaces have programs.
 fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
     rig.wait_for_status("steering, mirroring and programs", |status| {
-        let mut bridges = status["steering"].as_array()?.iter();
-        let steering = bridges.find(|it| it["bridge"] == bridge)?;
+        let steering = rig::bridge(status, bridge)?;
         let attached = status["datapath"].as_array()?.iter();
         let attached = attached.filter(|it| it["mode"].is_string()).count();
         (steering["converged"] == true
@@ -70,8 +57,7 @@ fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
 
 /// The frames of a kind that each member has counted with this decision.
 fn counted(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
-    let stats = rig.datapath(&["stats", "--output", "json"]).stdout;
-    let stats: Vec<Value> = serde_json::from_slice(&stats).unwrap();
+    let stats = rig.stats().unwrap();
     MEMBERS.map(|member| {
         let stats = stats.iter().find(|it| it["interface"] == member).unwrap();
         let counters = stats["counters"].as_array().unwrap().iter();
@@ -174,7 +160,7 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
     let listed = wait_until(TIMEOUT, "a host that announces itself", || {
         let frame = arp_announcement(HOST, here);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-        let listed = query(&rig, &["neighbors"]);
+        let listed = rig.query_json(&["neighbors"]).0;
         let listed = listed.as_array().cloned().unwrap_or_default();
         let host = listed.iter().find(|it| it["address"] == here.to_string());
         match host.map(claims).as_deref() {

@@ -1,9 +1,12 @@
 //! Start, stop, restart, clean up.
 
-use neighsteer_tests::lab::{Daemon, Network};
+use neighsteer_tests::{
+    lab::{Daemon, Network},
+    tools::stdout,
+};
 use serde_json::Value;
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
 #[test]
 fn sigterm_ends_the_agent_with_0_and_a_restart_writes_nothing_again() {
@@ -45,7 +48,7 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     };
     let mut foretold = cleanup(&["--dry-run"]);
-    assert_eq!(rig.our_flows().len(), rig.flows());
+    assert_eq!(rig.our_flows().len(), FLOWS);
     agent.terminate(TIMEOUT).unwrap();
     assert_eq!(cleanup(&["--dry-run"]), foretold);
     foretold["dry_run"] = false.into();
@@ -71,12 +74,7 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
 #[test]
 fn the_static_entry_that_ovnkube_writes_too_outlasts_a_pause_the_gate_and_cleanup() {
     let rig = Rig::unmanaged(1, &[]);
-    let directory = rig.lab.state_directory().display().to_string();
-    let run_command = |command: &str| {
-        let arguments = [command, "--state-dir", &directory];
-        let output = rig.lab.neighsteer(&arguments).unwrap().output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-    };
+    let run_command = |command: &str| stdout(&mut rig.query(&[command]));
     for end in ["cleanup", "gate", "pause"] {
         // As after a restart of ovs-vswitchd: the agent writes the entry first, and ovnkube-node then writes it again.
         assert!(!rig.lab.has_static_fdb_entry().unwrap());
@@ -176,7 +174,7 @@ fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
         .unwrap();
     assert_eq!(
         bridge["add_flows"].as_array().unwrap().len(),
-        rig.flows(),
+        FLOWS,
         "{report}"
     );
     assert_eq!(bridge["no_flood"].as_array().unwrap().len(), 2, "{report}");

@@ -90,13 +90,13 @@ fn a_followers_row_that_vanishes_under_a_live_source_is_put_back_and_pings_go_on
     let rig = Rig::start(2, &[2]);
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
-    assert!(rig.lab.ping(Network(2), gateway, PING).unwrap().is_some());
+    rig.ping(Network(2), gateway);
     rig.wait_for_bindings(gateway, &[0, 1, 2]);
     rig.lab
         .delete_mac_binding(Network(2), &gateway.to_string())
         .unwrap();
     rig.wait_for_bindings(gateway, &[0, 1, 2]);
-    assert!(rig.lab.ping(Network(2), gateway, PING).unwrap().is_some());
+    rig.ping(Network(2), gateway);
 }
 
 /// OVN learns any address from a reply, and any MAC.

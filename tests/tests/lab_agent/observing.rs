@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    frames::{arp_reply, neighbor_advertisement, who_has},
+    frames::{neighbor_advertisement, who_has},
     lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV4, NODE_IPV6, wait_until},
     monitoring::http_get,
 };
 
-use crate::rig::{Rig, TIMEOUT, packets};
+use crate::rig::{Rig, TIMEOUT, gateway_reply, packets};
 
 fn frames() -> [Vec<u8>; 3] {
     [
-        arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4),
+        gateway_reply(),
         neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6),
         who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
     ]

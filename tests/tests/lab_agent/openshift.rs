@@ -71,7 +71,7 @@ impl Host {
             command.arg(place).arg(match *folder {
                 "/var/run/openvswitch" => self.switch.clone(),
                 "/var/run/ovn-ic" => self.ovn.clone(),
-                "/sys/fs/bpf" => self.rig.bpffs.clone(),
+                "/sys/fs/bpf" => self.rig.bpffs().to_owned(),
                 "/run/neighsteer" => self.rig.lab.state_directory(),
                 _ => panic!("the host has no {folder}"),
             });

@@ -4,10 +4,8 @@ pub use neighsteer_tests::rig::*;
 
 /// Waits until bridges are steered, and a binding is mirrored.
 pub fn steers_and_mirrors(rig: &Rig, neighbour: &str) {
-    rig.wait_for_status("steering", |status| {
-        let bridges = status["steering"].as_array()?;
-        let bridge = bridges.iter().find(|it| it["bridge"] == "br-ex")?;
-        (bridge["converged"] == true && bridge["flows"] == rig.flows()).then_some(())
+    rig.wait_for_bridge("steering", |bridge| {
+        bridge["converged"] == true && bridge["flows"] == FLOWS
     });
     rig.source_learns(neighbour);
     rig.wait_for_bindings(neighbour.parse().unwrap(), &[0, 1]);

@@ -2,21 +2,13 @@
 
 use std::fs;
 
-use neighsteer_tests::lab::{AgentProcess, binary, wait_until};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use neighsteer_tests::lab::{binary, wait_until};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{FLOWS, Rig, TIMEOUT};
 
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
-
-fn hang_up(agent: &AgentProcess) {
-    let pid = Pid::from_raw(i32::try_from(agent.pid()).unwrap());
-    kill(pid, Signal::SIGHUP).unwrap();
-}
 
 #[test]
 fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
@@ -30,14 +22,14 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     rig.wait_for_status("an agent that observes", steers(false));
 
     fs::write(&file, GATES).unwrap();
-    hang_up(&agent);
+    agent.signal(Signal::SIGHUP).unwrap();
     rig.wait_for_status("an agent that steers", steers(true));
     rig.wait_for_status("its flows", |status| {
-        (status["steering"][0]["flows"] == rig.flows()).then_some(())
+        (status["steering"][0]["flows"] == FLOWS).then_some(())
     });
 
     fs::write(&file, format!("{GATES}colour = 1\nmirror = \"some\"\n")).unwrap();
-    hang_up(&agent);
+    agent.signal(Signal::SIGHUP).unwrap();
     let fault = "colour is not a setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
     agent.wait_for_log(fault, TIMEOUT).unwrap();
     rig.wait_for_status("the same agent", steers(true));
@@ -53,7 +45,7 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
         ("flows = 'complete'", "is managed by OVN-Kubernetes"),
     ] {
         fs::write(&file, format!("{GATES}{setting}\n")).unwrap();
-        hang_up(&agent);
+        agent.signal(Signal::SIGHUP).unwrap();
         agent.wait_for_log(fault, TIMEOUT).unwrap();
         rig.wait_for_status("the same agent", steers(true));
     }
@@ -103,7 +95,7 @@ fn signals_during_a_reload_are_neither_lost_nor_deadly() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
     wait_until(TIMEOUT, "three reloads", || {
-        hang_up(&agent);
+        agent.signal(Signal::SIGHUP).unwrap();
         assert_eq!(agent.try_wait().unwrap(), None);
         let reloads = agent
             .log()

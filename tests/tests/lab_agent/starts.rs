@@ -12,15 +12,14 @@ use std::{
 use neighsteer_common::abi;
 use neighsteer_tests::{
     chart::Pod,
-    frames::arp_reply,
-    lab::{BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, wait_until},
+    lab::{BRIDGE_MAC, Daemon, wait_until},
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-use crate::rig::{COOKIE, Rig, STEER, TIMEOUT, packets, steers_and_mirrors};
+use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, gateway_reply, packets, steers_and_mirrors};
 
 fn steered_by_mac(rig: &Rig, sent: usize) -> u64 {
-    let frames = vec![arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4); sent];
+    let frames = vec![gateway_reply(); sent];
     rig.lab.send_from_outside(&frames, Duration::ZERO).unwrap();
     packets(rig, "arp-reply", "steer-arp")
 }
@@ -80,7 +79,7 @@ fn flows_by_mark_of_an_older_agent_give_way_to_those_by_headers() {
     let is_older =
         |flow: &String| flow.contains("pkt_mark=0x6e730034") || flow.contains("priority=51");
     assert!(
-        flows.len() == rig.flows() && !flows.iter().any(is_older),
+        flows.len() == FLOWS && !flows.iter().any(is_older),
         "{flows:#?}"
     );
 }
@@ -282,11 +281,7 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
     let small = Small::mount(&rig, "size=64k");
     let mut agent = rig.steering_agent();
     let filler = small.fill();
-    let pause = || {
-        let mut command = rig.lab.neighsteer(&["pause"]).unwrap();
-        command.arg("--state-dir").arg(rig.lab.state_directory());
-        command.output().unwrap()
-    };
+    let pause = || rig.query(&["pause"]).output().unwrap();
     let paused = pause();
     assert!(paused.status.success(), "{paused:?}");
     let said = String::from_utf8_lossy(&paused.stderr);

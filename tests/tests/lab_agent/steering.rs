@@ -3,18 +3,13 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    frames::{arp_reply, neighbor_advertisement},
+    frames::neighbor_advertisement,
     lab::{
-        BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4,
-        NODE_IPV6, Network, wait_until,
+        BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV6, Network, wait_until,
     },
 };
 
-use crate::rig::{COOKIE, Rig, STEER, TIMEOUT};
-
-fn reply() -> Vec<u8> {
-    arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4)
-}
+use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, gateway_reply};
 
 fn advertisement() -> Vec<u8> {
     neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6)
@@ -38,7 +33,7 @@ fn a_steered_frame_reaches_the_source_and_the_host_alone_however_many_networks_t
     for udns in [1, 6] {
         let rig = Rig::start(udns, &[]);
         let _agent = rig.steering_agent();
-        for frame in [reply(), advertisement()] {
+        for frame in [gateway_reply(), advertisement()] {
             let trace = rig.lab.trace(&rig.lab.uplink(), &frame).unwrap();
             assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
             assert_eq!(trace.entered, 1, "{}", trace.raw);
@@ -74,7 +69,7 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
     let mut rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("all flows", |status| {
-        (status["steering"][0]["flows_added"] == rig.flows()).then_some(())
+        (status["steering"][0]["flows_added"] == FLOWS).then_some(())
     });
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     wait_until(TIMEOUT, "the flows of ovnkube-node", || {
@@ -94,7 +89,7 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
             .filter(|flow| flow.contains(COOKIE))
             .collect();
         let entry = rig.lab.has_static_fdb_entry().unwrap_or(false);
-        if flows.len() == rig.flows() && flags.len() == 2 && entry {
+        if flows.len() == FLOWS && flags.len() == 2 && entry {
             Ok(())
         } else {
             Err(format!("{flows:?} {flags:?} {entry}"))
@@ -108,7 +103,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
     let rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("all flows", |status| {
-        (status["steering"][0]["flows_added"] == rig.flows()).then_some(())
+        (status["steering"][0]["flows_added"] == FLOWS).then_some(())
     });
     let written = || {
         let status = rig.status();
@@ -176,13 +171,9 @@ fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirro
     }
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
     let mut agent = rig.steering_agent();
-    assert_eq!(rig.our_flows().len(), rig.flows());
+    assert_eq!(rig.our_flows().len(), FLOWS);
     assert!(agent.terminate(TIMEOUT).unwrap().success());
-    assert_eq!(
-        rig.our_flows().len(),
-        rig.flows(),
-        "SIGTERM leaves the flows"
-    );
+    assert_eq!(rig.our_flows().len(), FLOWS, "SIGTERM leaves the flows");
 
     let _agent = rig.agent(&[]);
     rig.wait_for_status("a pass", |status| {
@@ -192,7 +183,7 @@ fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirro
     assert_eq!(no_flood(&rig.lab), Vec::<String>::new());
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
     rig.lab
-        .send_from_outside(&[reply()], Duration::ZERO)
+        .send_from_outside(&[gateway_reply()], Duration::ZERO)
         .unwrap();
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
 }
@@ -202,7 +193,7 @@ fn without_an_agent_routers_learn_new_neighbours_as_ever() {
     let rig = Rig::unmanaged(2, &[2]);
     let mut agent = rig.steering_agent();
     agent.kill().unwrap();
-    assert_eq!(rig.our_flows().len(), rig.flows(), "the flows stay");
+    assert_eq!(rig.our_flows().len(), FLOWS, "the flows stay");
     rig.wait_for_lease(false);
     for host in ["172.18.9.9", "fd00:18::9:9"] {
         let host = host.parse().unwrap();

@@ -1,120 +1,68 @@
 //! `neighsteer topology`, `audit` and `trace` on a real node, from today's flows to a steered bridge that was
 //! then changed by hand.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Output,
-    time::Duration,
-};
-
-use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
-use neighsteer_tests::lab::{
-    BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
-    wait_until,
+use neighsteer_tests::{
+    lab::{
+        BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
+        wait_until,
+    },
+    tools::stdout,
 };
 use serde_json::Value;
 
+use crate::rig::{Rig, STEER, TIMEOUT};
+
 const UDNS: u16 = 5;
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The table, priority and match of the steering flow for ARP by the uplink.
 const FIND_ARP: &str = "priority=52,arp,in_port=";
 
-/// A lab, and a directory for the agent's pins.
-struct Node {
-    lab: Lab,
-    bpffs: PathBuf,
+/// A node with today's fan-out flows, which nothing replaces.
+fn node() -> Rig {
+    Rig::on(Lab::builder().manager(false).udns(UDNS).start().unwrap())
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.bpffs));
-    }
+/// The findings about the bridge; the exit code must fit them.
+fn findings(rig: &Rig) -> Vec<Value> {
+    let (audits, code) = rig.json_and_code(&["audit"]);
+    assert_eq!(audits[0]["bridge"], BRIDGE, "{audits}");
+    let findings = audits[0]["findings"].as_array().unwrap().clone();
+    assert_eq!(code, Some(i32::from(!findings.is_empty())), "{audits}");
+    findings
 }
 
-impl Node {
-    fn start() -> Self {
-        let lab = Lab::builder().manager(false).udns(UDNS).start().unwrap();
-        let mount = Path::new(DEFAULT_BPFFS);
-        bpffs::ensure(mount).unwrap();
-        let bpffs = mount.join(format!("neighsteer-audit-{}", lab.state().id));
-        fs::create_dir(&bpffs).unwrap();
-        Self { lab, bpffs }
-    }
+/// The only finding.
+fn only_finding(rig: &Rig) -> Value {
+    let findings = findings(rig);
+    assert_eq!(findings.len(), 1, "{findings:#?}");
+    findings[0].clone()
+}
 
-    fn run(&self, arguments: &[&str]) -> Output {
-        let mut command = self.lab.neighsteer(arguments).unwrap();
-        for pair in self.lab.agent_flags().chunks(2) {
-            if pair[0] != "--state-dir" {
-                command.args(pair);
-            }
-        }
-        command.stdin(std::process::Stdio::null()).output().unwrap()
-    }
-
-    /// Exit code and JSON output.
-    fn json(&self, arguments: &[&str]) -> (Option<i32>, Value) {
-        let output = self.run(&[arguments, &["--output", "json"]].concat());
-        let document = serde_json::from_slice(&output.stdout)
-            .unwrap_or_else(|error| panic!("{error}: {output:?}"));
-        (output.status.code(), document)
-    }
-
-    /// The findings about the bridge; the exit code must fit them.
-    fn findings(&self) -> Vec<Value> {
-        let (code, audits) = self.json(&["audit"]);
-        assert_eq!(audits[0]["bridge"], BRIDGE, "{audits}");
-        let findings = audits[0]["findings"].as_array().unwrap().clone();
-        assert_eq!(code, Some(i32::from(!findings.is_empty())), "{audits}");
-        findings
-    }
-
-    /// The only finding.
-    fn finding(&self) -> Value {
-        let findings = self.findings();
-        assert_eq!(findings.len(), 1, "{findings:#?}");
-        findings[0].clone()
-    }
-
-    fn ofctl(&self, command: &str, flow: &str) {
-        let status = self
-            .lab
+fn ofctl(rig: &Rig, command: &str, flow: &str) {
+    let bridge = rig.lab.management_remote(BRIDGE);
+    stdout(
+        rig.lab
             .tool("ovs-ofctl")
-            .args([
-                command,
-                "--strict",
-                &self.lab.management_remote(BRIDGE),
-                flow,
-            ])
-            .status();
-        assert!(status.unwrap().success(), "{command} {flow}");
-    }
+            .args([command, "--strict", &bridge, flow]),
+    );
+}
 
-    /// Lets an agent steer the bridge, and ends it: what it has set stays.
-    fn steer(&self) {
-        let bpffs = self.bpffs.display().to_string();
-        let flags = [
-            "--enable-network-segmentation",
-            "--disable-udn-arp-ndp-flood",
-            "--bpffs",
-            &bpffs,
-        ];
-        let mut agent = self.lab.agent(flags).unwrap();
-        wait_until(TIMEOUT, "an audit without a finding", || {
-            let output = self.run(&["audit"]);
-            match output.status.code() {
-                Some(0) => Ok(()),
-                _ => Err(format!("{output:?}\n{}", agent.log())),
-            }
-        })
-        .unwrap();
-        assert!(agent.terminate(TIMEOUT).unwrap().success());
-    }
+/// Lets an agent steer the bridge, and ends it: what it has set stays.
+fn steer(rig: &Rig) {
+    let mut agent = rig.agent(&STEER);
+    wait_until(TIMEOUT, "an audit without a finding", || {
+        let output = rig.run(&["audit"]);
+        match output.status.code() {
+            Some(0) => Ok(()),
+            _ => Err(format!("{output:?}\n{}", agent.log())),
+        }
+    })
+    .unwrap();
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
+}
 
-    fn arp_reply(&self, more: &[&str]) -> (Option<i32>, Value) {
-        let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
-        self.json(&[&["trace", "--arp-reply", "--from", &from], more].concat())
-    }
+fn arp_reply(rig: &Rig, more: &[&str]) -> (Value, Option<i32>) {
+    let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
+    rig.json_and_code(&[&["trace", "--arp-reply", "--from", &from], more].concat())
 }
 
 fn kinds(findings: &[Value]) -> Vec<&str> {
@@ -129,23 +77,23 @@ fn routers(trace: &Value) -> Vec<&str> {
 
 #[test]
 fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
-    let mut node = Node::start();
-    let secondary = node.lab.add_secondary_localnet("office").unwrap();
-    the_topology_is_shown(&node, &secondary.patch_port());
-    todays_flows_fan_out(&node);
+    let mut rig = node();
+    let secondary = rig.lab.add_secondary_localnet("office").unwrap();
+    the_topology_is_shown(&rig, &secondary.patch_port());
+    todays_flows_fan_out(&rig);
 
     // Over today's flows, which stay; then without them.
-    node.steer();
-    steered_frames_reach_the_source_alone(&node, &secondary.patch_port());
-    node.lab.set_flows(FlowSet::Base).unwrap();
-    assert_eq!(kinds(&node.findings()), ["not-steered"]);
-    node.steer();
-    steered_frames_reach_the_source_alone(&node, &secondary.patch_port());
-    tampering_is_found(&node);
-    garbage_is_no_frame(&node);
+    steer(&rig);
+    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port());
+    rig.lab.set_flows(FlowSet::Base).unwrap();
+    assert_eq!(kinds(&findings(&rig)), ["not-steered"]);
+    steer(&rig);
+    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port());
+    tampering_is_found(&rig);
+    garbage_is_no_frame(&rig);
 
-    node.lab.stop_daemon(Daemon::Vswitchd).unwrap();
-    let output = node.run(&["audit"]);
+    rig.lab.stop_daemon(Daemon::Vswitchd).unwrap();
+    let output = rig.run(&["audit"]);
     let message = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{message}");
     assert!(message.contains("is ovs-vswitchd running"), "{message}");
@@ -155,9 +103,9 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
 
 #[test]
 fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names_it_if_it_does() {
-    let node = Node::start();
+    let rig = node();
     let resubmits = |arguments: &[&str]| {
-        let (_, trace) = node.json(&[&["trace", "--arp-reply"], arguments].concat());
+        let trace = rig.json(&[&["trace", "--arp-reply"], arguments].concat());
         (
             trace["translation"]["lookups"].as_u64().unwrap(),
             routers(&trace).len(),
@@ -168,34 +116,38 @@ fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names
         format!("{GATEWAY_IPV4}/{GATEWAY_MAC}"),
     );
     let of_host = || resubmits(&["--from", &host, "--in-port", "LOCAL"]);
-    node.steer();
+    steer(&rig);
     let (outside, _) = resubmits(&["--from", &gateway]);
     let (inside, routers) = of_host();
     assert!(inside <= outside, "{inside} and {outside}");
     assert_eq!(routers, 1);
 
-    node.ofctl("del-flows", &format!("priority=16,arp,dl_dst={BRIDGE_MAC}"));
+    ofctl(
+        &rig,
+        "del-flows",
+        &format!("priority=16,arp,dl_dst={BRIDGE_MAC}"),
+    );
     assert!(of_host().0 > outside);
-    let findings = node.findings();
+    let findings = findings(&rig);
     assert_eq!(kinds(&findings), ["missing-flow", "fan-out"]);
     let fan_out = &findings[1];
     assert_eq!(fan_out["traffic"], serde_json::json!(["unicast-arp"]));
     let in_ports = fan_out["in_ports"].as_array().unwrap();
     assert!(in_ports.contains(&BRIDGE.into()), "{fan_out}");
-    assert!(!in_ports.contains(&node.lab.uplink().into()), "{fan_out}");
+    assert!(!in_ports.contains(&rig.lab.uplink().into()), "{fan_out}");
 }
 
-fn the_topology_is_shown(node: &Node, secondary: &str) {
+fn the_topology_is_shown(rig: &Rig, secondary: &str) {
     let elsewhere = serde_json::json!({
         "op": "insert", "table": "Logical_Router",
         "row": {"name": "GR_elsewhere", "options": ["map", [["chassis", "another"]]]},
     });
-    node.lab
+    rig.lab
         .with_database(Daemon::Northbound, |northbound| {
             northbound.transact(vec![elsewhere])
         })
         .unwrap();
-    let (code, topology) = node.json(&["topology"]);
+    let (topology, code) = rig.json_and_code(&["topology"]);
     assert_eq!(code, Some(0));
     let group = &topology["groups"][0];
     assert_eq!(group["source"]["name"], Network::DEFAULT.gateway_router());
@@ -203,17 +155,17 @@ fn the_topology_is_shown(node: &Node, secondary: &str) {
     assert_eq!(group["secondary"][0]["name"], secondary);
     assert_eq!(group["bridge_mac"], BRIDGE_MAC.to_string());
     assert_eq!(topology["skipped"][0]["object"], "GR_elsewhere");
-    let output = node.run(&["topology"]);
+    let output = rig.run(&["topology"]);
     let text = String::from_utf8(output.stdout).unwrap();
     let elsewhere = "1 router";
     let router = Network(5).gateway_router();
-    for wanted in [secondary, &node.lab.uplink(), &router, elsewhere] {
+    for wanted in [secondary, &rig.lab.uplink(), &router, elsewhere] {
         assert!(text.contains(wanted), "{wanted} is not in\n{text}");
     }
 }
 
-fn todays_flows_fan_out(node: &Node) {
-    let findings = node.findings();
+fn todays_flows_fan_out(rig: &Rig) {
+    let findings = findings(rig);
     assert_eq!(
         kinds(&findings),
         [
@@ -250,17 +202,17 @@ fn todays_flows_fan_out(node: &Node) {
             (1, 14, 5, 6)
         ]
     );
-    let (code, trace) = node.arp_reply(&[]);
+    let (trace, code) = arp_reply(rig, &[]);
     assert_eq!(code, Some(1), "{trace}");
     assert_eq!(trace["classifier"]["decision"], "steer-arp");
     assert_eq!(trace["disagreements"][0]["disagreement"], "not-steered");
     assert_eq!(trace["disagreements"][0]["priority"], 10);
-    let mut expected: Vec<String> = node.lab.networks().map(|it| it.gateway_router()).collect();
+    let mut expected: Vec<String> = rig.lab.networks().map(|it| it.gateway_router()).collect();
     expected.sort();
     let mut seen = routers(&trace);
     seen.sort_unstable();
     assert_eq!(seen, expected);
-    let (_, audits) = node.json(&["audit"]);
+    let audits = rig.json(&["audit"]);
     let arp = &audits[0]["lookups"][0];
     assert_eq!(
         (arp["routers"].as_u64(), &arp["over_limit"]),
@@ -268,13 +220,13 @@ fn todays_flows_fan_out(node: &Node) {
     );
 }
 
-fn steered_frames_reach_the_source_alone(node: &Node, secondary: &str) {
+fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str) {
     let source = Network::DEFAULT.gateway_router();
     let from_v6 = format!("{GATEWAY_IPV6}/{GATEWAY_MAC}");
-    for in_port in [node.lab.uplink(), secondary.to_owned()] {
-        let (code, reply) = node.arp_reply(&["--in-port", &in_port]);
+    for in_port in [rig.lab.uplink(), secondary.to_owned()] {
+        let (reply, code) = arp_reply(rig, &["--in-port", &in_port]);
         let arguments = ["trace", "--na", "--from", &from_v6, "--in-port", &in_port];
-        let (na_code, advertisement) = node.json(&arguments);
+        let (advertisement, na_code) = rig.json_and_code(&arguments);
         assert_eq!(
             (code, na_code),
             (Some(0), Some(0)),
@@ -290,13 +242,13 @@ fn steered_frames_reach_the_source_alone(node: &Node, secondary: &str) {
                 .as_str()
                 .unwrap();
             assert!(actions.ends_with(BRIDGE), "{actions}");
-            assert!(!actions.contains(&node.lab.uplink()), "{actions}");
+            assert!(!actions.contains(&rig.lab.uplink()), "{actions}");
             assert_eq!(trace["translation"]["over_limit"], false);
         }
     }
     let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
     let gratuitous = GATEWAY_IPV4.to_string();
-    let (code, announced) = node.json(&[
+    let (announced, code) = rig.json_and_code(&[
         "trace",
         "--arp-request",
         "--from",
@@ -308,7 +260,7 @@ fn steered_frames_reach_the_source_alone(node: &Node, secondary: &str) {
     assert_eq!(announced["classifier"]["decision"], "flood");
     assert_eq!(routers(&announced), [source.as_str()]);
 
-    let output = node.run(&["trace", "--arp-reply", "--from", &from]);
+    let output = rig.run(&["trace", "--arp-reply", "--from", &from]);
     let text = String::from_utf8(output.stdout).unwrap();
     for wanted in [
         "arp-reply: steer-arp",
@@ -320,46 +272,50 @@ fn steered_frames_reach_the_source_alone(node: &Node, secondary: &str) {
     }
 }
 
-fn tampering_is_found(node: &Node) {
-    let flows = node.lab.flows(BRIDGE).unwrap();
+fn tampering_is_found(rig: &Rig) {
+    let flows = rig.lab.flows(BRIDGE).unwrap();
     let arp = flows.iter().find(|flow| flow.contains(FIND_ARP)).unwrap();
     let (matched, _) = arp.split_once(" actions=").unwrap();
     let (_, matched) = matched.split_once(", ").unwrap();
-    node.ofctl("del-flows", matched);
-    let finding = node.finding();
+    ofctl(rig, "del-flows", matched);
+    let finding = only_finding(rig);
     assert_eq!(finding["finding"], "missing-flow", "{finding}");
     assert!(finding["flow"]["match"].as_str().unwrap().contains("arp"));
-    node.ofctl("add-flow", arp);
+    ofctl(rig, "add-flow", arp);
 
-    node.ofctl("add-flow", &arp.replace(",output:", ",output:1,output:"));
-    assert_eq!(node.finding()["finding"], "wrong-source");
-    node.ofctl("add-flow", arp);
+    ofctl(
+        rig,
+        "add-flow",
+        &arp.replace(",output:", ",output:1,output:"),
+    );
+    assert_eq!(only_finding(rig)["finding"], "wrong-source");
+    ofctl(rig, "add-flow", arp);
 
-    node.lab.set_no_flood(Network(3), false).unwrap();
-    let finding = node.finding();
+    rig.lab.set_no_flood(Network(3), false).unwrap();
+    let finding = only_finding(rig);
     assert_eq!(finding["finding"], "follower-floods", "{finding}");
     assert_eq!(finding["router"], Network(3).gateway_router());
-    node.lab.set_no_flood(Network(3), true).unwrap();
+    rig.lab.set_no_flood(Network(3), true).unwrap();
 
-    node.lab.set_no_flood(Network::DEFAULT, true).unwrap();
-    assert_eq!(node.finding()["finding"], "source-no-flood");
-    node.lab.set_no_flood(Network::DEFAULT, false).unwrap();
+    rig.lab.set_no_flood(Network::DEFAULT, true).unwrap();
+    assert_eq!(only_finding(rig)["finding"], "source-no-flood");
+    rig.lab.set_no_flood(Network::DEFAULT, false).unwrap();
 
-    node.lab.remove_static_fdb_entry().unwrap();
-    assert_eq!(node.finding()["finding"], "fdb-missing");
-    node.lab.add_static_fdb_entry().unwrap();
+    rig.lab.remove_static_fdb_entry().unwrap();
+    assert_eq!(only_finding(rig)["finding"], "fdb-missing");
+    rig.lab.add_static_fdb_entry().unwrap();
 
-    let ports = node.lab.openflow_ports().unwrap();
-    let outputs: Vec<String> = node
+    let ports = rig.lab.openflow_ports().unwrap();
+    let outputs: Vec<String> = rig
         .lab
         .networks()
         .map(|network| format!("output:{}", ports[&network.patch_port()]))
         .collect();
-    let uplink = ports[&node.lab.uplink()];
+    let uplink = ports[&rig.lab.uplink()];
     let bypass = format!("cookie=0xabc,priority=110,in_port={uplink},arp,arp_op=1,arp_tpa=5.5.5.5");
     let actions = format!("actions=LOCAL,{}", outputs.join(","));
-    node.ofctl("add-flow", &format!("{bypass},{actions}"));
-    let finding = node.finding();
+    ofctl(rig, "add-flow", &format!("{bypass},{actions}"));
+    let finding = only_finding(rig);
     assert_eq!(finding["finding"], "fan-out", "{finding}");
     assert_eq!(
         (finding["outputs"].as_u64(), finding["routers"].as_u64()),
@@ -367,11 +323,11 @@ fn tampering_is_found(node: &Node) {
     );
     assert_eq!(finding["flow"]["priority"], 110);
     let matched = bypass.replacen("cookie=0xabc,", "", 1);
-    node.ofctl("del-flows", &matched);
-    assert_eq!(node.findings(), [Value::Null; 0]);
+    ofctl(rig, "del-flows", &matched);
+    assert_eq!(findings(rig), [Value::Null; 0]);
 }
 
-fn garbage_is_no_frame(node: &Node) {
+fn garbage_is_no_frame(rig: &Rig) {
     for (arguments, wanted) in [
         (&["trace", "--hex", "zz"][..], "--hex is not a frame in hex"),
         (&["trace", "--hex", "0242ac12000g"], "column 12"),
@@ -407,7 +363,7 @@ fn garbage_is_no_frame(node: &Node) {
             "br-none",
         ),
     ] {
-        let output = node.run(arguments);
+        let output = rig.run(arguments);
         let message = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {message}");
         assert!(message.contains(wanted), "{arguments:?}: {message}");

@@ -1,15 +1,17 @@
 //! What `neighsteer doctor` says of OVN, and of the tables that can fill.
 
 use neighsteer_tests::lab::{Daemon, Network};
-use serde_json::Value;
 
-use crate::rig::Rig;
+use crate::rig::{Rig, now_ms};
 
 /// The verdict on ovn-northd, and what was found.
 fn northd(rig: &Rig) -> [String; 2] {
-    let output = rig.run(&["doctor", "--output", "json"]);
-    let checks: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-    let check = checks.iter().find(|it| it["check"] == "ovn-northd");
+    let checks = rig.json(&["doctor"]);
+    let check = checks
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["check"] == "ovn-northd");
     let check = check.unwrap_or_else(|| panic!("{checks:?}"));
     ["verdict", "found"].map(|key| check[key].as_str().unwrap().to_owned())
 }
@@ -31,11 +33,9 @@ fn a_dead_northd_is_an_error_and_one_that_cannot_be_seen_is_judged_by_what_it_co
     let [verdict, found] = northd(&rig);
     assert_eq!(verdict, "warning", "{found}");
     assert!(found.contains("is not known"), "{found}");
-    let now = rig::now_ms() / 1000;
-    let mut command = rig.lab.tool("ovn-nbctl");
+    let now = now_ms() / 1000;
     let heartbeat = format!("options:e2e_timestamp={now}");
-    let set = command.args(["set", "NB_Global", ".", &heartbeat]).status();
-    assert!(set.unwrap().success());
+    rig.nbctl(&["set", "NB_Global", ".", &heartbeat]);
     let [verdict, found] = northd(&rig);
     assert_eq!(verdict, "error", "{found}");
     assert!(found.contains("e2e_timestamp"), "{found}");
@@ -52,18 +52,13 @@ fn a_dead_northd_is_an_error_and_one_that_cannot_be_seen_is_judged_by_what_it_co
 
 /// The verdict of a check, and what was found with the advice; `None` if there is no such check.
 fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
-    let output = rig.run(&[&["doctor", "--output", "json"], flags].concat());
-    let checks: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-    let check = checks.iter().find(|check| check["check"] == name)?;
+    let checks = rig.json(&[&["doctor"], flags].concat());
+    let mut checks = checks.as_array().unwrap().iter();
+    let check = checks.find(|check| check["check"] == name)?;
     let [verdict, found, advice] =
         ["verdict", "found", "advice"].map(|key| check[key].as_str().unwrap_or_default());
     println!("{verdict} {name}: {found}; {advice}");
     Some((verdict.to_owned(), format!("{found}; {advice}")))
-}
-
-fn nbctl(rig: &Rig, arguments: &[&str]) {
-    let status = rig.lab.tool("ovn-nbctl").args(arguments).status();
-    assert!(status.unwrap().success(), "{arguments:?}");
 }
 
 #[test]
@@ -73,7 +68,7 @@ fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_quiet_mode() 
     // northd would write its own version back.
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
     let version = "options:northd_internal_version=27.03.0-22.0.0-90.1";
-    nbctl(&rig, &["set", "NB_Global", ".", version]);
+    rig.nbctl(&["set", "NB_Global", ".", version]);
     let (verdict, found) = check(&rig, &[], "OVN").unwrap();
     assert_eq!(verdict, "warning");
     assert!(found.contains("OVN 27.03.0 is untested"), "{found}");
@@ -136,16 +131,13 @@ fn the_tables_of_a_bridge_have_their_figures_and_an_option_that_lets_rows_grow_i
     );
 
     let router = Network(1).gateway_router();
-    nbctl(
-        &rig,
-        &[
-            "remove",
-            "Logical_Router",
-            &router,
-            "options",
-            "mac_binding_age_threshold",
-        ],
-    );
+    rig.nbctl(&[
+        "remove",
+        "Logical_Router",
+        &router,
+        "options",
+        "mac_binding_age_threshold",
+    ]);
     let (verdict, found) = check(&rig, &[], "MAC bindings on br-ex").unwrap();
     assert_eq!(verdict, "warning");
     let words = format!("1 gateway router with no mac_binding_age_threshold in effect: {router}");

@@ -6,7 +6,7 @@ use std::{
     fs::{self, File},
     net::{IpAddr, Ipv4Addr},
     path::Path,
-    process::{Command, Output},
+    process::Command,
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ use neighsteer_tests::{
         BRIDGE, BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,
         GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion, wait_until,
     },
+    tools::stdout,
 };
 use serde_json::Value;
 
@@ -48,23 +49,12 @@ fn rig(version: OvnVersion) -> Rig {
     rig
 }
 
-fn text(mut command: Command) -> String {
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = command.output().unwrap();
-    let message = String::from_utf8_lossy(&stderr);
-    assert!(status.success(), "{command:?}: {message}");
-    String::from_utf8(stdout).unwrap()
-}
-
 /// The rows of a database, without the counters of interfaces.
 fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
     let mut command = lab.tool("ovsdb-client");
     command.args(["--format=json", "dump", remote, database]);
     let mut rows = Vec::new();
-    for table in text(command).lines() {
+    for table in stdout(&mut command).lines() {
         let table: Value = serde_json::from_str(table).unwrap();
         let columns = table["headings"].as_array().unwrap();
         for row in table["data"].as_array().unwrap() {
@@ -106,7 +96,7 @@ fn state(rig: &Rig) -> BTreeSet<String> {
         add(bridge, timeless(appctl(&["fdb/show", bridge])));
         let mut ports = lab.tool("ovs-ofctl");
         ports.args(["dump-ports-desc", &lab.management_remote(bridge)]);
-        add(bridge, all(text(ports)));
+        add(bridge, all(stdout(&mut ports)));
     }
     add("multicast", timeless(appctl(&["mdb/show", BRIDGE])));
     add("tunnels", all(appctl(&["tnl/neigh/show"])));
@@ -119,9 +109,9 @@ fn state(rig: &Rig) -> BTreeSet<String> {
     ] {
         let mut command = lab.node_netns().command(arguments[0]);
         command.args(&arguments[1..]);
-        add(arguments[0], all(text(command)));
+        add(arguments[0], all(stdout(&mut command)));
     }
-    add("pins", pins(&rig.bpffs));
+    add("pins", pins(rig.bpffs()));
     let kept = fs::read_to_string(lab.state_directory().join("state.json"));
     add("state", kept.into_iter().collect());
     lines
@@ -252,7 +242,7 @@ fn nothing_is_written_beside_an_agent(version: OvnVersion) {
         look_at_everything(&rig);
         look(&rig, rig.status_command());
         let mut stats = rig.lab.neighsteer(&["stats", "--bpffs"]).unwrap();
-        stats.arg(&rig.bpffs);
+        stats.arg(rig.bpffs());
         look(&rig, stats);
         trace(&rig);
     });

@@ -17,7 +17,7 @@ use neighsteer_tests::{
 use serde_json::{Value, json};
 
 use crate::{
-    HTTP, NOBODY, ONE, OTHER, SHARED, ask, get,
+    HTTP, NOBODY, ONE, OTHER, SHARED, get,
     ordinary::run,
     rig::{PING, Rig, STEER, TIMEOUT},
 };
@@ -50,7 +50,7 @@ pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
             rig,
             &[arp_announcement(Mac([2, 0, 0, 0, 9, number]), marker)],
         );
-        let (listed, _) = ask(rig, &["neighbors", &marker.to_string()]);
+        let (listed, _) = rig.query_json(&["neighbors", &marker.to_string()]);
         listed[0]["claims"][0]
             .is_object()
             .then_some(())
@@ -93,7 +93,7 @@ pub(crate) fn add_host_address(rig: &Rig, address: Ipv4Addr) {
 
 /// The incidents that are open or over.
 pub(crate) fn all(rig: &Rig) -> Vec<Value> {
-    let (report, _) = ask(rig, &["incidents", "--all"]);
+    let (report, _) = rig.query_json(&["incidents", "--all"]);
     let lists = ["open", "over"].map(|key| report[key].as_array().cloned().unwrap_or_default());
     lists.concat()
 }
@@ -240,7 +240,7 @@ fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac(
     );
     rig.wait_for_bindings(address.into(), &[0, 1, 2]);
     wait_until(TIMEOUT, "three routers with the MAC", || {
-        let (listed, _) = ask(&rig, &["neighbors", &address.to_string()]);
+        let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let found = ["source", "routers", "others", "routers_not_read"].map(|it| &listed[0][it]);
         (json!(found) == json!([old.to_string(), 3, 0, 0]))
             .then_some(())

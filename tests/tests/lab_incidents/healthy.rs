@@ -10,14 +10,11 @@ use neighsteer_tests::{
     frames::{Mac, arp_reply, who_has},
     lab::{BRIDGE_MAC, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Network, OvnVersion},
 };
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::{
-    ONE, OTHER, ask,
+    ONE, OTHER,
     faults::{Mode, add_host_address, node, send, send_from_pod, wait_for_reading},
 };
 
@@ -77,13 +74,12 @@ fn healthy(mode: Mode) {
         .unwrap();
     // The switch may have dropped the first one.
     send(&rig, &[arp_reply(OTHER, moved, BRIDGE_MAC, NODE_IPV4)]);
-    let pid = Pid::from_raw(agent.pid().try_into().unwrap());
-    kill(pid, Signal::SIGSTOP).unwrap();
+    agent.signal(Signal::SIGSTOP).unwrap();
     // The length of the agent's stall, which spans several readings of the counters.
     thread::sleep(STALL);
-    kill(pid, Signal::SIGCONT).unwrap();
+    agent.signal(Signal::SIGCONT).unwrap();
     (4..8).for_each(|number| wait_for_reading(&rig, number));
-    let (report, _) = ask(&rig, &["incidents", "--all"]);
+    let (report, _) = rig.query_json(&["incidents", "--all"]);
     let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(report, none);
 }

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 use serde_json::Value;
 
 use crate::{
-    SHARED, ask,
+    SHARED,
     faults::{Mode, all, provoke, send, wait_for_reading},
     rig::{Rig, STEER, TIMEOUT},
 };
@@ -90,7 +90,7 @@ fn a_new_mac_and_link_local_address_of_the_bridge_are_this_nodes_own() {
             wait_for_reading(&rig, number);
         }
         wait_until(TIMEOUT, "the link-local address as this node's", || {
-            let (listed, _) = ask(&rig, &["neighbors", LINK_LOCAL]);
+            let (listed, _) = rig.query_json(&["neighbors", LINK_LOCAL]);
             (listed[0]["role"] == "this-node")
                 .then_some(())
                 .ok_or(listed)

@@ -9,7 +9,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    Ended, ONE, OTHER, SHARED, add_port, arping, arping_at, ask,
+    Ended, ONE, OTHER, SHARED, add_port, arping, arping_at,
     ordinary::run,
     rig::{Holder, PING, Rig, STEER},
     wait_for, wrong,
@@ -106,13 +106,13 @@ fn a_mac_that_goes_back_and_forth_between_ports_is_named_with_both() {
         "{part:?}"
     );
     assert_eq!(wrong(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]), None);
-    let (report, _) = ask(&rig, &["incidents"]);
+    let (report, _) = rig.query_json(&["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();
     assert!(
         what.contains("vm0") && what.contains(&rig.lab.uplink()),
         "{what}"
     );
-    let (listed, _) = ask(&rig, &["neighbors", &SHARED.to_string()]);
+    let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
     let claims = listed[0]["claims"].as_array().unwrap();
     let mut ports: Vec<_> = claims.iter().filter_map(|it| it["port"].as_str()).collect();
     ports.sort_unstable();

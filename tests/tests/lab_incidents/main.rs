@@ -39,23 +39,9 @@ const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const HTTP: &str = "127.0.0.1:9477";
 const PROMETHEUS: &str = "127.0.0.1:9490";
 
-/// What a command that asks the agent prints as JSON, and its exit code.
-fn ask(rig: &Rig, command: &[&str]) -> (Value, Option<i32>) {
-    let directory = rig.lab.state_directory().display().to_string();
-    let flags = ["--output", "json", "--state-dir", &directory];
-    let output = rig
-        .lab
-        .neighsteer(&[command, &flags].concat())
-        .unwrap()
-        .output()
-        .unwrap();
-    let value = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-    (value, output.status.code())
-}
-
 /// The causes and subjects of the open incidents.
 fn open(rig: &Rig) -> Vec<String> {
-    let (report, code) = ask(rig, &["incidents"]);
+    let (report, code) = rig.query_json(&["incidents"]);
     let open = report["open"].as_array().cloned().unwrap_or_default();
     assert_eq!(code, Some(i32::from(!open.is_empty())), "{report}");
     let text = |it: &Value, key: &str| it[key].as_str().unwrap_or_default().to_owned();
@@ -79,8 +65,7 @@ fn wait_for(rig: &Rig, expected: &[String], cause: impl Fn()) {
 
 /// The part of the way that `why` finds wrong.
 fn wrong(rig: &Rig, arguments: &[&str]) -> Option<String> {
-    let output = rig.run(&[&["why"], arguments, &["--output", "json"]].concat());
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let report = rig.json(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
     let wrong = steps.iter().find(|step| step["is_right"] == false);
     assert_eq!(
@@ -189,7 +174,7 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
             .ping(Network(1), NOBODY.into(), Duration::from_secs(1))
             .unwrap();
     });
-    let (listed, _) = ask(&rig, &["neighbors", &SHARED.to_string()]);
+    let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
     assert_eq!(listed[0]["claims"].as_array().unwrap().len(), 2, "{listed}");
     let gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
     assert_eq!(wrong(&rig, &gateway).as_deref(), Some("incident"));
@@ -327,7 +312,7 @@ fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_rou
     assert_eq!(open(&rig), [""; 0]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for(&rig, &["lookup-limit uplink".to_owned()], || {});
-    let (report, _) = ask(&rig, &["incidents"]);
+    let (report, _) = rig.query_json(&["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();
     assert!(what.contains(" of 101") && what.contains("more"), "{what}");
     let gateway = GATEWAY_IPV4.to_string();
@@ -394,19 +379,13 @@ fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_ever
         let patience = Duration::from_secs(1);
         rig.lab.ping(Network(1), NOBODY.into(), patience).unwrap();
     });
-    let (report, _) = ask(&rig, &["incidents"]);
+    let (report, _) = rig.query_json(&["incidents"]);
     assert!(
         report["open"][0]["what"].as_str().unwrap().contains(NAME),
         "{report}"
     );
-    let directory = rig.lab.state_directory().display().to_string();
-    let of_agent = ["incidents", "neighbors", "status"].map(|command| {
-        let mut command = rig
-            .lab
-            .neighsteer(&[command, "--state-dir", &directory])
-            .unwrap();
-        command.output().unwrap().stdout
-    });
+    let of_agent = ["incidents", "neighbors", "status"]
+        .map(|command| rig.query(&[command]).output().unwrap().stdout);
     let network = [&["why", NAME, "172.18.0.1"][..], &["topology"]];
     let others = network.map(|arguments| rig.run(arguments).stdout);
     let printed = of_agent

@@ -22,8 +22,8 @@ use nix::{
 use serde_json::json;
 
 use crate::{
-    Ended, ONE, SHARED, add_port, ask,
-    rig::{PING, Rig, TIMEOUT},
+    Ended, ONE, SHARED, add_port,
+    rig::{Rig, TIMEOUT},
     wrong,
 };
 
@@ -69,7 +69,7 @@ fn keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> Ended {
 /// Waits until a host says that it has the address, and has a pod reach it.
 fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
     wait_until(TIMEOUT, format!("{address} at {mac}"), || {
-        let (listed, _) = ask(rig, &["neighbors", &address.to_string()]);
+        let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let is_there = listed[0]["claims"][0]["mac"] == mac.to_string();
         is_there.then_some(()).ok_or(listed)
     })
@@ -82,7 +82,7 @@ fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
     })
     .unwrap();
     rig.lab.sync().unwrap();
-    assert!(rig.lab.ping(Network(1), address, PING).unwrap().is_some());
+    rig.ping(Network(1), address);
 }
 
 #[test]
@@ -150,11 +150,11 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
     let frame = arp_reply(ONE, last, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
     wait_until(TIMEOUT, "all frames to be read", || {
-        let (listed, _) = ask(&rig, &["neighbors", &last.to_string()]);
+        let (listed, _) = rig.query_json(&["neighbors", &last.to_string()]);
         listed[0].is_object().then_some(()).ok_or(listed)
     })
     .unwrap();
-    let (report, _) = ask(&rig, &["incidents", "--all"]);
+    let (report, _) = rig.query_json(&["incidents", "--all"]);
     let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(report, none);
 }
@@ -173,7 +173,7 @@ fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
     wait_until(TIMEOUT * 2, "probes for longer than the threshold", || {
         for network in [Network::DEFAULT, Network(1)] {
             for gateway in [IpAddr::from(GATEWAY_IPV4), GATEWAY_IPV6.into()] {
-                assert!(rig.lab.ping(network, gateway, PING).unwrap().is_some());
+                rig.ping(network, gateway);
             }
         }
         let requests = capture.count(is_request);
@@ -181,7 +181,7 @@ fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
         is_enough.then_some(()).ok_or(requests)
     })
     .unwrap();
-    let (report, _) = ask(&rig, &["incidents", "--all"]);
+    let (report, _) = rig.query_json(&["incidents", "--all"]);
     let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(report, none);
     // The masquerade next hop, which never answers, is not on the way.

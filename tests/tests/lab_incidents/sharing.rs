@@ -3,7 +3,6 @@
 use std::{
     net::{IpAddr, Ipv6Addr},
     sync::atomic::{AtomicBool, Ordering},
-    thread,
     time::{Duration, Instant},
 };
 
@@ -19,11 +18,12 @@ use neighsteer_tests::{
         wait_until,
     },
     southbound::now,
+    stream::beside,
 };
 use serde_json::{Value, json};
 
 use crate::{
-    SHARED, ask,
+    SHARED,
     faults::{Mode, all, node, provoke, send, send_from_pod, wait_for_reading},
     ordinary::run,
     rig::{PING, Rig, TIMEOUT},
@@ -52,51 +52,41 @@ fn hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
 
 /// Runs `test` while each request for an address gets so many replies, with these MACs in turn.
 fn with_replies_in_turn(rig: &Rig, (replies, macs): (usize, [Mac; 2]), test: impl FnOnce()) {
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     let open = || {
         let index = nix::net::if_::if_nametoindex(EXTERNAL_INTERFACE).unwrap();
         let socket = PacketSocket::open(EXTERNAL_INTERFACE).unwrap();
         (index as usize, socket, NeighborSocket::open().unwrap())
     };
     let (index, socket, listener) = rig.lab.external_netns().enter(open).unwrap();
-    let is_done = AtomicBool::new(false);
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            let [mut ipv4, mut ipv6] = [(); 2].map(|()| macs.into_iter().cycle());
-            while !is_done.load(Ordering::Relaxed) {
-                let next = listener.next_until(Instant::now() + Duration::from_millis(100));
-                let Some((_, frame)) = next.unwrap().filter(|(port, _)| *port == index) else {
-                    continue;
+    let respond = |is_done: &AtomicBool| {
+        let [mut ipv4, mut ipv6] = [(); 2].map(|()| macs.into_iter().cycle());
+        while !is_done.load(Ordering::Relaxed) {
+            let next = listener.next_until(Instant::now() + Duration::from_millis(100));
+            let Some((_, frame)) = next.unwrap().filter(|(port, _)| *port == index) else {
+                continue;
+            };
+            let bytes = Bytes::from(&*frame);
+            let target = Recognised::in_frame(&bytes).target(&bytes);
+            for _ in 0..replies {
+                let reply = match target {
+                    Some(IpAddr::V4(SHARED)) => {
+                        arp_reply(ipv4.next().unwrap(), SHARED, BRIDGE_MAC, NODE_IPV4)
+                    }
+                    Some(IpAddr::V6(SHARED_IPV6)) => {
+                        let mac = ipv6.next().unwrap();
+                        neighbor_advertisement(mac, SHARED_IPV6, BRIDGE_MAC, NODE_IPV6)
+                    }
+                    _ => continue,
                 };
-                let bytes = Bytes::from(&*frame);
-                let target = Recognised::in_frame(&bytes).target(&bytes);
-                for _ in 0..replies {
-                    let reply = match target {
-                        Some(IpAddr::V4(SHARED)) => {
-                            arp_reply(ipv4.next().unwrap(), SHARED, BRIDGE_MAC, NODE_IPV4)
-                        }
-                        Some(IpAddr::V6(SHARED_IPV6)) => {
-                            let mac = ipv6.next().unwrap();
-                            neighbor_advertisement(mac, SHARED_IPV6, BRIDGE_MAC, NODE_IPV6)
-                        }
-                        _ => continue,
-                    };
-                    socket.send(&reply).unwrap();
-                }
+                socket.send(&reply).unwrap();
             }
-        });
-        let _stop = Stop(&is_done);
-        test();
-    });
+        }
+    };
+    beside(respond, test);
 }
 
 fn record(rig: &Rig, address: IpAddr) -> Value {
-    ask(rig, &["neighbors", &address.to_string()]).0[0]["record"].clone()
+    rig.query_json(&["neighbors", &address.to_string()]).0[0]["record"].clone()
 }
 
 fn ping_all(rig: &Rig) {

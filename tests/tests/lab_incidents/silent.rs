@@ -13,7 +13,7 @@ use neighsteer_tests::lab::{
 use serde_json::json;
 
 use crate::{
-    NOBODY, ONE, OTHER, ask,
+    NOBODY, ONE, OTHER,
     faults::{Mode, addresses, node, provoke, wait_for_reading},
     open,
     rig::{PING, Rig, TIMEOUT},
@@ -199,7 +199,7 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
     let key = format!("no-carrier {}", rig.lab.uplink());
     wait_until(TIMEOUT * 2, "an incident of 10 s", || {
         ping_each(&rig, &pinged);
-        let (report, _) = ask(&rig, &["incidents"]);
+        let (report, _) = rig.query_json(&["incidents"]);
         let [since, last] = ["since_ms", "last_ms"].map(|key| report["open"][0][key].as_i64());
         (last > since.map(|since| since + 9_000))
             .then_some(())
@@ -232,7 +232,7 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
         .vsctl(["--no-wait"].into_iter().chain(offload))
         .unwrap();
     wait_until(TIMEOUT, "the note", || {
-        let (report, _) = ask(&rig, &["incidents"]);
+        let (report, _) = rig.query_json(&["incidents"]);
         let note = report["not_seen"]["br-ex"].as_str().unwrap_or_default();
         note.contains("hardware offload")
             .then_some(())

@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    ONE, OTHER, SHARED, arping, ask,
+    ONE, OTHER, SHARED, arping,
     faults::{provoke, send, wait_for_reading},
     rig::{Holder, Rig},
 };
@@ -32,9 +32,9 @@ fn stale_rows_that_a_redirect_covers_raise_no_incident() {
     for number in 1..=6 {
         wait_for_reading(&rig, number);
     }
-    let (listed, _) = ask(&rig, &["neighbors", &SHARED.to_string()]);
+    let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
     assert_eq!(listed[0]["others"], 2, "{listed}");
-    let (report, code) = ask(&rig, &["incidents"]);
+    let (report, code) = rig.query_json(&["incidents"]);
     assert_eq!(code, Some(0), "{report}");
 }
 
@@ -45,9 +45,7 @@ fn routers_that_learn_every_host_that_announces_itself_are_named_with_their_rows
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     for network in rig.lab.udns() {
         let option = "options:always_learn_from_arp_request=true";
-        let arguments = ["set", "Logical_Router", &network.gateway_router(), option];
-        let status = rig.lab.tool("ovn-nbctl").args(arguments).status();
-        assert!(status.unwrap().success());
+        rig.nbctl(&["set", "Logical_Router", &network.gateway_router(), option]);
     }
     rig.lab.sync().unwrap();
     let _agent = rig.agent(&[]);

@@ -100,12 +100,7 @@ fn status_and_doctor_say_which_mode_is_in_use_and_warn_of_probes() {
     ] {
         let flags = [STEER[0], STEER[1], "--mirror", setting];
         let _agent = rig.steering_agent_with(&flags);
-        let state = rig.lab.state_directory().display().to_string();
-        let mut status = rig
-            .lab
-            .neighsteer(&["status", "--state-dir", &state])
-            .unwrap();
-        let status = status.output().unwrap().stdout;
+        let status = rig.query(&["status"]).output().unwrap().stdout;
         let doctor = rig.run(&[&["doctor"], &flags[..]].concat()).stdout;
         for (text, line) in [
             (status, "mirror br-ex: mode"),

@@ -180,14 +180,7 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
     let before = at(&[GATEWAYS[0], OTHER], GATEWAY_MAC);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let router = POD.gateway_router();
-    let nbctl = |arguments: String| {
-        let status = rig
-            .lab
-            .tool("ovn-nbctl")
-            .args(arguments.split(' '))
-            .status();
-        assert!(status.unwrap().success(), "{arguments}");
-    };
+    let nbctl = |arguments: String| rig.nbctl(&Vec::from_iter(arguments.split(' ')));
     nbctl(format!(
         "--wait=hv lr-route-add {router} {} {OTHER}",
         REMOTE[0]

@@ -16,8 +16,8 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT, now_ms},
-    scenarios::{ASKED, HOSTS, ping},
+    rig::{Rig, STEER, TIMEOUT, is_request, now_ms},
+    scenarios::{ASKED, HOSTS},
 };
 
 const UDNS: [u16; 5] = [1, 2, 3, 4, 5];
@@ -29,19 +29,6 @@ pub fn ipv4(host: u8) -> Ipv4Addr {
 
 pub fn ipv6(host: u16) -> Ipv6Addr {
     Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host)
-}
-
-/// Whether a frame is an ARP request or NS of the node for an address.
-pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
-    let tag = if frame[12..14] == [0x81, 0] { 4 } else { 0 };
-    let (kind, body) = frame[12 + tag..].split_at(2);
-    frame[6..12] == BRIDGE_MAC.0
-        && match ip {
-            IpAddr::V4(ip) => kind == [8, 6] && body[7] == 1 && body[24..28] == ip.octets(),
-            IpAddr::V6(ip) => {
-                kind == [0x86, 0xdd] && body[40] == 135 && body[48..64] == ip.octets()
-            }
-        }
 }
 
 /// Five networks send one packet each to an address, and one reply comes. OVN makes all their rows, and no more requests
@@ -158,7 +145,7 @@ pub fn a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port(version: Ov
 fn ping_together(rig: &Rig, host: IpAddr) {
     thread::scope(|scope| {
         for udn in UDNS {
-            scope.spawn(move || ping(rig, udn, host));
+            scope.spawn(move || rig.ping(Network(udn), host));
         }
     });
 }
@@ -172,7 +159,7 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
         rig.lab.add_external_host(host).unwrap();
     }
     HOSTS.into_iter().for_each(|host| ping_together(&rig, host));
-    ping(&rig, 0, known);
+    rig.ping(Network(0), known);
 
     // Of a neighbour that the source knows: OVN's own meter is not what is tested.
     rig.source_learns(&ipv4(9).to_string());
@@ -214,7 +201,7 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
     rig.wait_for_lease(false);
     for (udn, host) in [1, 2].into_iter().zip(HOSTS) {
         rig.lab.add_external_host(host).unwrap();
-        ping(&rig, udn, host);
+        rig.ping(Network(udn), host);
     }
     let ofctl = |command, arguments: &[&str]| {
         rig.lab
@@ -269,7 +256,7 @@ pub fn with_default_settings_known_neighbours_stay_reachable_beside_a_scan(versi
     let _agent = rig.steering_agent_with(&STEER);
     let host = HOSTS[0];
     rig.lab.add_external_host(host).unwrap();
-    ping(&rig, 0, host);
+    rig.ping(Network(0), host);
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let lab = &rig.lab;
     thread::scope(|scope| {
@@ -277,6 +264,6 @@ pub fn with_default_settings_known_neighbours_stay_reachable_beside_a_scan(versi
         let _ends_the_scan = stop;
         rig.wait_for_bindings(host, &[0, 1, 2]);
         lab.sync_datapath().unwrap();
-        ping(&rig, 2, host);
+        rig.ping(Network(2), host);
     });
 }

@@ -13,15 +13,12 @@ use neighsteer_tests::{
         BRIDGE_MAC, Daemon, FlowSet, Lab, NODE_IPV4, Network, OvnVersion, TCP_RETRY, wait_until,
     },
 };
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::{sys::signal::Signal, unistd::Pid};
 
 use crate::{
-    relay::{ipv4, ipv6, is_request},
-    rig::{Holder, PING, Rig, STEER, TIMEOUT, now_ms},
-    scenarios::{ASKED, ping},
+    relay::{ipv4, ipv6},
+    rig::{Holder, PING, Rig, STEER, TIMEOUT, is_request, now_ms},
+    scenarios::ASKED,
 };
 
 /// Waits until OVN's meters have their whole burst again: they allow 25 packets a second.
@@ -109,7 +106,7 @@ fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
         number += 1;
         for host in [IpAddr::from(ipv4(number)), ipv6(number.into()).into()] {
             rig.lab.add_external_host(host).unwrap();
-            ping(rig, 1 + u16::from(number % 2), host);
+            rig.ping(Network(1 + u16::from(number % 2)), host);
         }
     };
     let start = || {
@@ -129,11 +126,10 @@ fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
     drop(holder);
     rig.wait_for_lease(true);
 
-    let pid = Pid::from_raw(agent.pid().cast_signed());
-    kill(pid, Signal::SIGSTOP).unwrap();
+    agent.signal(Signal::SIGSTOP).unwrap();
     rig.wait_for_lease(false);
     resolves();
-    kill(pid, Signal::SIGCONT).unwrap();
+    agent.signal(Signal::SIGCONT).unwrap();
     rig.wait_for_lease(true);
 
     agent.kill().unwrap();
@@ -269,8 +265,8 @@ pub fn a_row_ages_out_if_its_probes_get_no_reply(version: OvnVersion) {
     let _agent = rig.steering_agent_with(&ASKED);
     let host = ipv4(1);
     rig.lab.add_external_host(host.into()).unwrap();
-    ping(&rig, 1, host.into());
-    ping(&rig, 2, host.into());
+    rig.ping(Network(1), host.into());
+    rig.ping(Network(2), host.into());
     let mut ip = rig.lab.external_netns().command("ip");
     let removed = ip.args(["address", "flush", "to", &format!("{host}/32")]);
     assert!(removed.status().unwrap().success());

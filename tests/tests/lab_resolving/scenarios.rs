@@ -10,12 +10,9 @@ use neighsteer_tests::{
     frames::arp_announcement,
     lab::{GATEWAY_IPV4, Lab, Network, OvnVersion, wait_until},
 };
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 
-use crate::rig::{PING, Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, TIMEOUT};
 pub use crate::{corrections::*, redirects::*, relay::*, resolver::*, scans::*, versions::*};
 
 pub const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
@@ -25,11 +22,6 @@ pub const HOSTS: [IpAddr; 2] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7)),
 ];
 
-pub fn ping(rig: &Rig, network: u16, address: IpAddr) {
-    let answer = rig.lab.ping(Network(network), address, PING).unwrap();
-    assert!(answer.is_some(), "no answer of {address}: {}", rig.status());
-}
-
 pub fn a_router_has_one_row_for_each_conversation(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 4, &[2, 4]);
     let _agent = rig.steering_agent_with(&ASKED);
@@ -37,12 +29,12 @@ pub fn a_router_has_one_row_for_each_conversation(version: OvnVersion) {
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
     }
-    ping(&rig, 4, first);
+    rig.ping(Network(4), first);
     rig.wait_for_bindings(first, &[0, 4]);
     // The source knows it by now.
-    ping(&rig, 2, first);
+    rig.ping(Network(2), first);
     rig.wait_for_bindings(first, &[0, 2, 4]);
-    ping(&rig, 4, second);
+    rig.ping(Network(4), second);
     rig.wait_for_bindings(second, &[0, 4]);
     let mirror = rig.wait_for_status("three answers", |status| {
         let mirror = &status["mirror"]["br-ex"];
@@ -61,7 +53,7 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
     let _agent = rig.steering_agent_with(&ASKED);
     let gateway = GATEWAY_IPV4.into();
-    ping(&rig, 2, gateway);
+    rig.ping(Network(2), gateway);
     // A next hop is for all.
     rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
     rig.lab
@@ -80,7 +72,7 @@ pub fn a_router_resolves_again_once_the_learn_flows_are_back(version: OvnVersion
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
     let agent = rig.steering_agent_with(&ASKED);
     rig.lab.sync().unwrap();
-    let signal = |signal| kill(Pid::from_raw(agent.pid().cast_signed()), signal).unwrap();
+    let signal = |signal| agent.signal(signal).unwrap();
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
         signal(Signal::SIGSTOP);

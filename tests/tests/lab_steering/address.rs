@@ -1,12 +1,9 @@
 //! A bridge that gets another address while its gateway routers keep theirs, as by a bond's failover.
 
-use neighsteer_tests::{
-    frames::arp_reply,
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4},
-};
+use neighsteer_tests::lab::BRIDGE_MAC;
 
 use crate::{
-    rig::STEER,
+    rig::{STEER, gateway_reply},
     seen::{bare_rig, wait_complete, watching_agent},
 };
 
@@ -34,7 +31,7 @@ fn frames_for_the_routers_are_steered_on_and_status_doctor_and_audit_say_what_is
         (trouble.contains(OTHER) && status["settled"] == true).then_some(())
     });
     wait_complete(&rig, 1, &[1, 2]);
-    let reply = arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
+    let reply = gateway_reply();
     let trace = rig.lab.trace(&rig.lab.uplink(), &reply).unwrap();
     assert_eq!((trace.entered, trace.learned), (1, 1), "{}", trace.raw);
     assert_eq!(

@@ -8,8 +8,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{PING, Rig, STEER, TIMEOUT},
-    seen::{bare_rig, bridge, wait_bare, wait_complete, watching_agent},
+    rig::{PING, Rig, STEER, TIMEOUT, bridge},
+    seen::{bare_rig, wait_bare, wait_complete, watching_agent},
 };
 
 const HTTP: &str = "127.0.0.1:9477";
@@ -68,8 +68,7 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
         answer.contains(" 503 ") && answer.contains(WAITING),
         "{answer}"
     );
-    let status = rig.lab.neighsteer(&["status", "--state-dir"]);
-    let status = status.unwrap().arg(rig.lab.state_directory()).output();
+    let status = rig.query(&["status"]).output();
     let status = String::from_utf8(status.unwrap().stdout).unwrap();
     assert!(status.contains(WAITING), "{status}");
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    frames::{arp_reply, who_has},
-    lab::{AgentProcess, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, wait_until},
+    frames::who_has,
+    lab::{AgentProcess, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, wait_until},
 };
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT},
-    seen::{bare_rig, bridge},
+    rig::{Rig, STEER, TIMEOUT, bridge, gateway_reply},
+    seen::bare_rig,
 };
 
 /// A bridge without a flow, and an agent that brings the whole of them.
@@ -27,10 +27,6 @@ fn wait_for_all(rig: &Rig) {
         (bridge["converged"] == true && bridge["watched"] == true && bridge["flows"] != 0)
             .then_some(())
     });
-}
-
-fn reply() -> Vec<u8> {
-    arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4)
 }
 
 /// How many gateway routers a frame from the uplink goes to.
@@ -52,13 +48,13 @@ fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_g
     };
     let all: Vec<_> = all.into_iter().filter(|flow| !is_learnt(flow)).collect();
     assert_eq!(all.len(), rig.our_flows().len(), "all are ours: {all:?}");
-    assert_eq!(receivers(&rig, &reply()), 1);
+    assert_eq!(receivers(&rig, &gateway_reply()), 1);
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     assert_eq!(receivers(&rig, &request), 1);
     agent.terminate(Duration::from_secs(10)).unwrap();
 
     let _agent = agent_of_all(&rig, &STEER[..1]);
-    assert_eq!(receivers(&rig, &reply()), 4);
+    assert_eq!(receivers(&rig, &gateway_reply()), 4);
 }
 
 #[test]
@@ -86,5 +82,5 @@ fn a_manager_that_comes_to_a_bridge_with_the_complete_set_finds_it_left_to_him()
     // The manager goes, and its flows with it.
     rig.lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
     wait_for_all(&rig);
-    assert_eq!(receivers(&rig, &reply()), 1);
+    assert_eq!(receivers(&rig, &gateway_reply()), 1);
 }

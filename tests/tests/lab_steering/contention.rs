@@ -9,8 +9,8 @@ use neighsteer::openflow::{Cookie, Switch};
 use neighsteer_tests::lab::wait_until;
 
 use crate::{
-    rig::{COOKIE, TIMEOUT},
-    seen::{bare_rig, bridge, number, wait_complete, watching_agent},
+    rig::{COOKIE, TIMEOUT, bridge},
+    seen::{bare_rig, number, wait_complete, watching_agent},
 };
 
 /// Between two deletions.

@@ -3,14 +3,13 @@
 use serde_json::{Value, json};
 
 use crate::{
-    rig::{FLOWS, Rig, STEER, TIMEOUT},
-    seen::{bare_rig, bridge, wait_bare, wait_complete, watching_agent},
+    rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
+    seen::{bare_rig, wait_bare, wait_complete, watching_agent},
 };
 
 /// What a dry run says of br-ex.
 fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
-    let output = rig.run(&[&["agent", "--dry-run", "--output", "json"], gates].concat());
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let report = rig.json(&[&["agent", "--dry-run"], gates].concat());
     let mut bridges = report["bridges"].as_array().unwrap().iter();
     bridges.find(|it| it["bridge"] == "br-ex").unwrap().clone()
 }

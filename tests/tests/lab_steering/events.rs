@@ -8,8 +8,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{STEER, TIMEOUT, packets},
-    seen::{bare_rig, bridge, complete, number, wait_complete, watching_agent},
+    rig::{STEER, TIMEOUT, bridge, packets},
+    seen::{bare_rig, complete, number, wait_complete, watching_agent},
 };
 
 #[test]
@@ -157,10 +157,8 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
     rig.lab.vsctl(["set", "bridge", "br-ex", &address]).unwrap();
     // The bridge's own is not enough (`address.rs`): as ovnkube-node does at its next start.
     for network in rig.lab.networks() {
-        let mut command = rig.lab.tool("ovn-nbctl");
-        command.args(["set", "Logical_Router_Port", &network.external_port()]);
-        let set = command.arg(format!("mac=\"{mac}\"")).status();
-        assert!(set.unwrap().success());
+        let (port, mac) = (network.external_port(), format!("mac=\"{mac}\""));
+        rig.nbctl(&["set", "Logical_Router_Port", &port, &mac]);
     }
     wait_until(TIMEOUT, "flows and entry for the new address", || {
         let ours = rig.our_flows();

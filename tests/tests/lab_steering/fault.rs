@@ -3,8 +3,8 @@
 use std::fs;
 
 use crate::{
-    rig::STEER,
-    seen::{bare_rig, bridge, wait_complete, watching_agent},
+    rig::{STEER, bridge},
+    seen::{bare_rig, wait_complete, watching_agent},
 };
 
 #[test]

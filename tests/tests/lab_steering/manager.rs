@@ -1,5 +1,6 @@
 //! Beside a manager that replaces all flows, as ovnkube-node does.
 
+use crate::rig::bridge;
 use std::time::Duration;
 
 use neighsteer_tests::{
@@ -7,7 +8,7 @@ use neighsteer_tests::{
     lab::{Daemon, FlowSet, Lab},
 };
 
-use crate::seen::{bare_rig, bridge, number, wait_complete, watching_agent};
+use crate::seen::{bare_rig, number, wait_complete, watching_agent};
 
 const ROUNDS: u32 = 12;
 /// Of our flows, and of those that they learn for some seconds if a router sends a request.

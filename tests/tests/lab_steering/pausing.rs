@@ -1,26 +1,17 @@
 //! `neighsteer pause` and `neighsteer resume`.
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT, packets},
-    seen::{bare_rig, bridge, wait_bare, wait_complete, watching_agent},
+    rig::{Rig, STEER, TIMEOUT, bridge, gateway_reply, packets},
+    seen::{bare_rig, wait_bare, wait_complete, watching_agent},
 };
-use neighsteer_tests::{
-    frames::arp_reply,
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, UPLINK_BRIDGE},
-};
+use neighsteer_tests::lab::UPLINK_BRIDGE;
 use serde_json::Value;
 use std::time::Duration;
 
-fn command(rig: &Rig, name: &str) -> std::process::Output {
-    let directory = rig.lab.state_directory().display().to_string();
-    let arguments = [name, "--output", "json", "--state-dir", &directory];
-    rig.lab.neighsteer(&arguments).unwrap().output().unwrap()
-}
-
 fn run_to_completion(rig: &Rig, name: &str) -> Value {
-    let output = command(rig, name);
-    assert_eq!(output.status.code(), Some(0), "{output:?}");
-    serde_json::from_slice(&output.stdout).unwrap()
+    let (report, code) = rig.query_json(&[name]);
+    assert!(code == Some(0) && !report.is_null(), "{code:?}: {report}");
+    report
 }
 
 #[test]
@@ -41,7 +32,7 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
 
     // Counted, and not mirrored.
     let counted = packets(&rig, "arp-reply", "steer-arp");
-    let reply = arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
+    let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
     neighsteer_tests::lab::wait_until(TIMEOUT, "one more frame", || {
         let now = packets(&rig, "arp-reply", "steer-arp");
@@ -52,8 +43,7 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
 
     agent.terminate(TIMEOUT).unwrap();
-    let dry = rig.run(&[&["agent", "--dry-run", "--output", "json"], &STEER[..]].concat());
-    let dry: Value = serde_json::from_slice(&dry.stdout).unwrap();
+    let dry = rig.json(&[&["agent", "--dry-run"], &STEER[..]].concat());
     assert_eq!(dry["paused"], true);
     assert_eq!(dry["bindings"], serde_json::json!([]));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
@@ -128,7 +118,7 @@ fn flags_on_the_bridge_of_an_uplink_go_with_a_pause() {
 #[test]
 fn without_an_agent_pause_says_so() {
     let rig = Rig::unmanaged(1, &[]);
-    let output = command(&rig, "pause");
+    let output = rig.query(&["pause", "--output", "json"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(stderr.contains("no agent answers"), "{stderr}");

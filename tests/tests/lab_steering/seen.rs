@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use neighsteer_tests::lab::{AgentProcess, Network, wait_until};
 
-use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT};
+use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, bridge};
 
 /// An agent that finds out by events alone: its periodic check comes after the test.
 pub fn watching_agent(rig: &Rig) -> AgentProcess {
@@ -15,12 +15,6 @@ pub fn watching_agent(rig: &Rig) -> AgentProcess {
             .then_some(())
     });
     agent
-}
-
-/// A bridge's part of the status.
-pub fn bridge<'a>(status: &'a serde_json::Value, name: &str) -> Option<&'a serde_json::Value> {
-    let bridges = status["steering"].as_array()?;
-    bridges.iter().find(|bridge| bridge["bridge"] == name)
 }
 
 /// A number of br-ex in the status.

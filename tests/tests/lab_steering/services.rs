@@ -12,12 +12,13 @@ use neighsteer_tests::{
         BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
         Trace, UPLINK_PATCH, wait_until,
     },
+    tools::stdout,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    rig::{COOKIE, Rig, STEER, TIMEOUT, now_ms, packets},
-    seen::{bare_rig, bridge, number, watching_agent},
+    rig::{COOKIE, Rig, STEER, TIMEOUT, bridge, now_ms, packets},
+    seen::{bare_rig, number, watching_agent},
 };
 
 const IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
@@ -107,11 +108,6 @@ fn host_answers(lab: &Lab, requests: &[Vec<u8>]) {
     .unwrap();
 }
 
-fn json_of(rig: &Rig, arguments: &[&str]) -> Value {
-    let output = rig.run(&[arguments, &["--output", "json"]].concat());
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
-}
-
 /// 100 UDNs are past the resubmit limit. `NEIGHSTEER_LAB_MANY=500` takes minutes, and starves the tests beside it.
 #[test]
 fn many_networks_take_as_many_flows_and_resubmits_as_5_and_the_host_answers() {
@@ -146,7 +142,7 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
     let lab = &rig.lab;
     let flows = service(lab, Network::DEFAULT, None);
     replace_flows(lab, &flows);
-    let dry_run = json_of(&rig, &[&["agent", "--dry-run"], &STEER[..]].concat());
+    let dry_run = rig.json(&[&["agent", "--dry-run"], &STEER[..]].concat());
     assert_eq!(
         dry_run.to_string().matches("priority=111").count(),
         2,
@@ -181,12 +177,8 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
     let differences = rig.run(&["flows", "--diff"]);
     assert!(differences.status.success(), "{differences:?}");
 
-    let directory = lab.state_directory().display().to_string();
     for (command, addresses, flows) in [("pause", 0, 0), ("resume", 2, 3)] {
-        let mut command = lab
-            .neighsteer(&[command, "--state-dir", &directory])
-            .unwrap();
-        assert!(command.output().unwrap().status.success());
+        stdout(&mut rig.query(&[command]));
         wait_for(&rig, addresses, flows);
     }
     agent.terminate(TIMEOUT).unwrap();
@@ -204,7 +196,7 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
     let _agent = watching_agent(&rig);
     wait_for(&rig, 2, 3);
     for request in requests() {
-        let report = json_of(&rig, &["trace", "--hex", &hex(&request)]);
+        let report = rig.json(&["trace", "--hex", &hex(&request)]);
         assert_eq!(report["disagreements"], json!([]), "{report}");
         let [kind, decision] =
             ["kind", "decision"].map(|it| report["classifier"][it].as_str().unwrap());
@@ -218,7 +210,7 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
         })
         .unwrap();
     }
-    assert_eq!(json_of(&rig, &["audit"])[0]["findings"], json!([]));
+    assert_eq!(rig.json(&["audit"])[0]["findings"], json!([]));
 
     let flow = lab
         .service_flow(Network::DEFAULT, IPV4.into(), None)
@@ -229,7 +221,7 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
         &flow.replace("actions=", "actions=set_queue:1,"),
     );
     wait_for(&rig, 1, 1);
-    let findings = json_of(&rig, &["audit"])[0]["findings"].clone();
+    let findings = rig.json(&["audit"])[0]["findings"].clone();
     assert_eq!(findings.as_array().unwrap().len(), 1, "{findings}");
     assert_eq!(findings[0]["finding"], "fan-out");
     assert!(
@@ -238,7 +230,7 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
             .unwrap()
             .contains("172.18.0.50")
     );
-    let report = json_of(&rig, &["trace", "--hex", &hex(&requests()[2])]);
+    let report = rig.json(&["trace", "--hex", &hex(&requests()[2])]);
     assert_eq!(
         report["disagreements"][0]["disagreement"],
         "seen-by-followers"

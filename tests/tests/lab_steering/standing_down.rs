@@ -1,8 +1,8 @@
 //! Another program steers the bridge.
 
 use crate::{
-    rig::COOKIE,
-    seen::{bare_rig, bridge, number, wait_complete, watching_agent},
+    rig::{COOKIE, bridge},
+    seen::{bare_rig, number, wait_complete, watching_agent},
 };
 
 #[test]

@@ -10,10 +10,11 @@ use neighsteer::{
     topology::{BridgeGroup, Incumbents, Topology, build},
 };
 use neighsteer_tests::{
-    frames::{arp_reply, who_has},
+    frames::who_has,
     lab::{
         BRIDGE, BRIDGE_MAC, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network,
     },
+    rig::gateway_reply,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,7 +141,7 @@ async fn a_plan_on_a_real_bridge_steers_replies_to_the_source_alone() {
     );
     lab.add_static_fdb_entry().unwrap();
 
-    let reply = arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
+    let reply = gateway_reply();
     let trace = lab.trace(&lab.uplink(), &reply).unwrap();
     assert_eq!(
         (trace.priority(), trace.entered),

@@ -8,8 +8,8 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{COOKIE, Rig, STEER, TIMEOUT},
-    seen::{bare_rig, bridge},
+    rig::{COOKIE, Rig, STEER, TIMEOUT, bridge},
+    seen::bare_rig,
 };
 
 fn source(rig: &Rig) -> String {

@@ -7,21 +7,16 @@ use std::sync::mpsc;
 use std::time::Duration;
 use std::{fs, thread};
 
-use neighsteer_tests::frames::{arp_reply, who_has};
 use neighsteer_tests::lab::{
-    BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, Network,
-    OvnVersion, labs, wait_until,
+    Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion,
+    labs, wait_until,
 };
+use neighsteer_tests::{frames::who_has, rig::gateway_reply};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 const TOOL: &str = env!("CARGO_BIN_EXE_neighsteer-lab");
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A unicast ARP reply that resolves the external host's first address.
-fn reply() -> Vec<u8> {
-    arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4)
-}
 
 /// What a lab left on the machine: processes, namespaces, its directory.
 fn remains(lab_id: &str, directory: &Path, processes: &[u32]) -> Vec<String> {
@@ -111,7 +106,7 @@ fn the_manager_removes_the_flows_of_others() {
 #[test]
 fn a_unicast_reply_fans_out_to_all_routers_with_the_legacy_flows_only() {
     let lab = Lab::builder().udns(3).start().unwrap();
-    let legacy = lab.trace(&lab.uplink(), &reply()).unwrap();
+    let legacy = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
     assert_eq!(
         (legacy.priority(), legacy.entered),
         (Some(10), 4),
@@ -122,7 +117,7 @@ fn a_unicast_reply_fans_out_to_all_routers_with_the_legacy_flows_only() {
     assert!(lab.has_static_fdb_entry().unwrap());
 
     lab.set_flows(FlowSet::Base).unwrap();
-    let base = lab.trace(&lab.uplink(), &reply()).unwrap();
+    let base = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
     assert_eq!(
         (base.priority(), base.entered),
         (Some(0), 0),
@@ -233,7 +228,7 @@ fn a_udn_comes_and_goes_while_the_lab_runs() {
     );
     lab.remove_udn(7).unwrap();
     lab.set_flows(FlowSet::Legacy).unwrap();
-    let trace = lab.trace(&lab.uplink(), &reply()).unwrap();
+    let trace = lab.trace(&lab.uplink(), &gateway_reply()).unwrap();
     assert_eq!(trace.entered, 2, "{}", trace.raw);
 }
 

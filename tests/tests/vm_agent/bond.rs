@@ -2,10 +2,13 @@
 
 use std::{net::Ipv4Addr, process::Command, time::Duration};
 
-use neighsteer_tests::lab::{GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until};
+use neighsteer_tests::{
+    lab::{GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
+    rig::TIMEOUT,
+};
 use serde_json::json;
 
-use super::{TIMEOUT, agent_with, query, start};
+use super::{agent, query, start};
 
 const PING: Duration = Duration::from_secs(5);
 /// How often a bond sends an ARP request for this node.
@@ -61,8 +64,9 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
 
 #[test]
 fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
-    let Some(lab) = start() else { return };
-    let _agent = agent_with(&lab, &["--mirror=all"]);
+    let Some(rig) = start() else { return };
+    let lab = &rig.lab;
+    let _agent = agent(&rig, &["--mirror=all"]);
     let outside = lab.external_netns().name();
     // Not by `-n`, whose mounts end with it.
     let made = Command::new("ip").args(["netns", "add", "bond"]).status();
@@ -95,18 +99,18 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
                  addr add {bond}/16 dev bond0"
             ),
         );
-        wait_for_bond(&lab, bond, &[FIRST, SECOND]);
+        wait_for_bond(lab, bond, &[FIRST, SECOND]);
         for (port, macs) in ["one", "two"].into_iter().zip(macs) {
             ip(outside, &format!("link set {port} down"));
-            wait_for_bond(&lab, bond, macs);
+            wait_for_bond(lab, bond, macs);
             ip(outside, &format!("link set {port} up"));
         }
         for _ in 0..REQUESTS {
             ip("bond", "neigh flush all");
-            wait_for_bond(&lab, bond, &[FIRST, SECOND]);
+            wait_for_bond(lab, bond, &[FIRST, SECOND]);
         }
         wait_until(TIMEOUT, "its last request to be read", || {
-            let listed = query(&lab, &["neighbors", &bond.to_string()]);
+            let listed = query(&rig, &["neighbors", &bond.to_string()]);
             let claims = listed[0]["claims"].as_array().into_iter().flatten();
             let asked: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
             (asked >= REQUESTS).then_some(()).ok_or(listed)
@@ -114,7 +118,7 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
         .unwrap();
         ip("bond", "link del bond0");
     }
-    let incidents = query(&lab, &["incidents", "--all"]);
+    let incidents = query(&rig, &["incidents", "--all"]);
     let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(incidents, none);
 }

@@ -7,67 +7,40 @@ mod ovs_bond;
 mod redirect;
 mod twins;
 
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
-use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use neighsteer_tests::{
     frames::Ndp,
     lab::{
         AgentProcess, BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
         Lab, NODE_IPV6, binary, wait_until,
     },
+    rig::{COOKIE, Rig, STEER, TIMEOUT, packets_on},
     stream::in_a_stream,
     vm,
 };
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// With both, the agent steers.
-const GATES: [&str; 2] = [
-    "--enable-network-segmentation",
-    "--disable-udn-arp-ndp-flood",
-];
-const COOKIE: &str = "cookie=0x6e65696768737472";
-
-fn start() -> Option<Lab> {
+fn start() -> Option<Rig> {
     if vm::is_elsewhere() {
         return None;
     }
     // These tests count the frames that take our flows, with and without an agent.
-    let builder = Lab::builder()
-        .manager(false)
-        .udns(3)
-        .pods([1])
-        .flows(FlowSet::Base);
-    let lab = builder.kernel_datapath().start().unwrap();
-    bpffs::ensure(Path::new(DEFAULT_BPFFS)).unwrap();
-    fs::create_dir(pins(&lab)[1].as_str()).unwrap();
-    Some(lab)
-}
-
-/// The flag for pins of the lab's own.
-fn pins(lab: &Lab) -> [String; 2] {
-    let folder = format!("{DEFAULT_BPFFS}/neighsteer-test-{}", lab.state().id);
-    ["--bpffs".to_owned(), folder]
-}
-
-fn agent(lab: &Lab) -> AgentProcess {
-    agent_with(lab, &[])
+    let builder = Lab::builder().manager(false).kernel_datapath();
+    Some(Rig::build(builder, 3, &[1]))
 }
 
 /// An agent with further flags, once it steers.
-fn agent_with(lab: &Lab, further: &[&str]) -> AgentProcess {
-    let flags = GATES.iter().chain(further).map(|flag| (*flag).to_owned());
-    let agent = lab.agent(flags.chain(pins(lab))).unwrap();
+fn agent(rig: &Rig, further: &[&str]) -> AgentProcess {
+    let agent = rig.agent(&[&STEER, further].concat());
     wait_until(TIMEOUT, "steering flows and a program", || {
-        let status = lab.status().unwrap_or_default();
+        let status = rig.status();
         let bridge = &status["steering"][0];
         let converged = bridge["converged"] == true && bridge["flows"].as_u64() > Some(0);
         let attached = status["datapath"][0]["mode"].is_string();
-        match converged && attached {
-            true => Ok(()),
-            false => Err(format!("{status}, {}", agent.log())),
-        }
+        (converged && attached)
+            .then_some(())
+            .ok_or_else(|| format!("{status}, {}", agent.log()))
     })
     .unwrap();
     agent
@@ -79,10 +52,8 @@ fn status(lab: &Lab) -> Value {
 }
 
 /// What a command that queries the agent prints, once it has an answer.
-fn query(lab: &Lab, command: &[&str]) -> Value {
-    let directory = lab.state_directory().display().to_string();
-    let flags = ["--output", "json", "--state-dir", &directory];
-    let mut command = lab.neighsteer(&[command, &flags].concat()).unwrap();
+fn query(rig: &Rig, command: &[&str]) -> Value {
+    let mut command = rig.query(&[command, &["--output", "json"]].concat());
     wait_until(TIMEOUT, "the agent's answer", || {
         let output = command.output().unwrap();
         serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))
@@ -99,21 +70,9 @@ fn advertisement() -> Vec<u8> {
 }
 
 /// Frames that the program counted as steered Router Advertisements.
-fn counted(lab: &Lab) -> u64 {
-    let mut stats = lab.neighsteer(&["stats", "--output", "json"]).unwrap();
-    let output = stats.args(pins(lab)).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let stats: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let interfaces = stats.as_array().cloned().unwrap_or_default();
-    interfaces
-        .iter()
-        .filter_map(|interface| interface["counters"].as_array())
-        .flatten()
-        .filter(|counter| {
-            counter["kind"] == "router-advertisement" && counter["decision"] == "steer-ra"
-        })
-        .filter_map(|counter| counter["packets"].as_u64())
-        .sum()
+fn counted(rig: &Rig) -> u64 {
+    let (stats, uplink) = (rig.stats().unwrap(), rig.lab.uplink());
+    packets_on(&stats, &uplink, "router-advertisement", "steer-ra")
 }
 
 /// Waits until our one flow of Router Advertisements has taken as many frames, and no more.
@@ -138,52 +97,55 @@ fn accept_no_routes(lab: &Lab) {
 
 #[test]
 fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
-    let Some(lab) = start() else { return };
-    accept_no_routes(&lab);
-    let mut first = agent(&lab);
-    let (mut sent, ()) = in_a_stream(&lab, &advertisement(), || first.kill().unwrap());
-    wait_until_steered(&lab, sent);
-    assert_eq!(counted(&lab), sent);
+    let Some(rig) = start() else { return };
+    let lab = &rig.lab;
+    accept_no_routes(lab);
+    let mut first = agent(&rig, &[]);
+    let (mut sent, ()) = in_a_stream(lab, &advertisement(), || first.kill().unwrap());
+    wait_until_steered(lab, sent);
+    assert_eq!(counted(&rig), sent);
 
     // The next one finds all as it should be, and takes it over.
-    let (more, mut second) = in_a_stream(&lab, &advertisement(), || agent(&lab));
+    let (more, mut second) = in_a_stream(lab, &advertisement(), || agent(&rig, &[]));
     sent += more;
-    wait_until_steered(&lab, sent);
-    assert_eq!(counted(&lab), sent);
-    let status = status(&lab);
+    wait_until_steered(lab, sent);
+    assert_eq!(counted(&rig), sent);
+    let status = status(lab);
     assert_eq!(status["steering"][0]["flows_added"], 0, "{status}");
 
     // Without the program frames are not counted, and steered all the same.
     second.terminate(vm::patience(TIMEOUT)).unwrap();
-    let mut detach = lab.neighsteer(&["detach", &lab.uplink()]).unwrap();
-    detach.args(pins(&lab));
-    let (more, output) = in_a_stream(&lab, &advertisement(), || detach.output().unwrap());
+    let detach = || rig.datapath(&["detach", &lab.uplink()]);
+    let (more, output) = in_a_stream(lab, &advertisement(), detach);
     assert!(output.status.success(), "{output:?}");
-    wait_until_steered(&lab, sent + more);
+    wait_until_steered(lab, sent + more);
 }
 
 /// An ovs-vswitchd that starts takes off the ingress qdisc of a former one, and the filter in it.
 #[test]
 fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
-    let Some(mut lab) = start() else { return };
-    accept_no_routes(&lab);
+    let Some(mut rig) = start() else { return };
+    accept_no_routes(&rig.lab);
     let offload = "other_config:hw-offload=true";
-    lab.vsctl(["set", "Open_vSwitch", ".", offload]).unwrap();
-    lab.restart_daemon(Daemon::Vswitchd).unwrap();
+    rig.lab
+        .vsctl(["set", "Open_vSwitch", ".", offload])
+        .unwrap();
+    rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     // The agent's flows wait for the manager's.
-    lab.set_flows(FlowSet::Base).unwrap();
-    let mut agent = agent_with(&lab, &["--check-interval", "1"]);
-    lab.restart_daemon(Daemon::Vswitchd).unwrap();
+    rig.lab.set_flows(FlowSet::Base).unwrap();
+    let mut agent = agent(&rig, &["--check-interval", "1"]);
+    rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     if vm::kernel().as_deref() == Some("6.1") {
         agent
             .wait_for_log("the eBPF program is not attached any more", TIMEOUT)
             .unwrap();
     }
-    let before = counted(&lab);
+    let before = counted(&rig);
     wait_until(TIMEOUT, "a frame to be counted", || {
-        lab.send_from_outside(&[advertisement()], Duration::ZERO)
+        rig.lab
+            .send_from_outside(&[advertisement()], Duration::ZERO)
             .unwrap();
-        match counted(&lab) {
+        match counted(&rig) {
             now if now > before => Ok(()),
             now => Err(now),
         }
@@ -195,7 +157,8 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
 /// real node.
 #[test]
 fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
-    let Some(lab) = start() else { return };
+    let Some(rig) = start() else { return };
+    let lab = &rig.lab;
     // The kernel's limit does not apply to permanent entries, and it evicts no reachable ones.
     let mut fill = "link add full type veth peer name other\n\
                     ntable change name arp_cache dev full base_reachable 3600000\n"
@@ -211,7 +174,7 @@ fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "50").unwrap();
     let agent = Command::new(binary().unwrap())
         .args(["agent", "--datapath=none"])
-        .args(GATES)
+        .args(STEER)
         .args(lab.agent_flags())
         .spawn();
     let mut agent = agent.unwrap();

@@ -2,19 +2,23 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use neighsteer_tests::lab::{BondOn, FlowSet, MEMBERS, Network, UPLINK_PATCH, wait_until};
+use neighsteer_tests::{
+    lab::{BondOn, FlowSet, MEMBERS, Network, UPLINK_PATCH, wait_until},
+    rig::{COOKIE, TIMEOUT},
+};
 use serde_json::json;
 
-use super::{COOKIE, TIMEOUT, agent_with, query, start, status};
+use super::{agent, query, start, status};
 
 #[test]
 fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left() {
-    let Some(lab) = start() else { return };
+    let Some(rig) = start() else { return };
+    let lab = &rig.lab;
     let place = BondOn::PhysicalBridge(Some(100));
     lab.bond_uplink(place, FlowSet::Base).unwrap();
-    let _agent = agent_with(&lab, &["--mirror=all"]);
+    let _agent = agent(&rig, &["--mirror=all"]);
     wait_until(TIMEOUT, "a program on each member", || {
-        let datapath = status(&lab)["datapath"].clone();
+        let datapath = status(lab)["datapath"].clone();
         let is_attached = [0, 1].map(|nth| datapath[nth]["mode"].is_string());
         (is_attached == [true; 2]).then_some(()).ok_or(datapath)
     })
@@ -22,7 +26,7 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
     for (member, host) in MEMBERS.into_iter().zip(1..) {
         lab.set_carrier(member, false).unwrap();
         wait_until(TIMEOUT, "the agent to see that a member has failed", || {
-            let path = status(&lab)["groups"][0]["uplink_path"].to_string();
+            let path = status(lab)["groups"][0]["uplink_path"].to_string();
             let is_alone = path.matches("(no carrier)").count() == 1;
             (is_alone && path.contains(&format!("{member} (no carrier)")))
                 .then_some(())
@@ -40,7 +44,7 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
         })
         .unwrap();
         wait_until(TIMEOUT, "its reply to be counted", || {
-            let listed = query(&lab, &["neighbors", &neighbour.to_string()]);
+            let listed = query(&rig, &["neighbors", &neighbour.to_string()]);
             let claim = &listed[0]["claims"][0];
             (claim["port"] == UPLINK_PATCH && claim["answered"].as_u64() > Some(0))
                 .then_some(())
@@ -58,7 +62,7 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
     })
     .unwrap();
     wait_until(TIMEOUT, "no open incident", || {
-        let open = query(&lab, &["incidents"])["open"].clone();
+        let open = query(&rig, &["incidents"])["open"].clone();
         (open == json!([])).then_some(()).ok_or(open)
     })
     .unwrap();

@@ -13,7 +13,8 @@ use crate::{agent, start};
 #[test]
 fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
-    let Some(lab) = start() else { return };
+    let Some(rig) = start() else { return };
+    let lab = &rig.lab;
     let gateways: [IpAddr; 2] = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     // The external host would announce the first MAC again.
     for gateway in gateways {
@@ -22,8 +23,8 @@ fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
     lab.clear_mac_bindings().unwrap();
     let stays = (IpAddr::from([172, 18, 7, 7]), GATEWAY_MAC);
     let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[stays]].concat();
-    let wire = Failovers::start(&lab, None, &before).unwrap();
-    let _agent = agent(&lab);
+    let wire = Failovers::start(lab, None, &before).unwrap();
+    let _agent = agent(&rig, &[]);
     // This leaves flows for the old MAC in the datapath.
     wire.expect(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
         .unwrap();

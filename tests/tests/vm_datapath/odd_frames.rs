@@ -11,7 +11,7 @@ use neighsteer_tests::{
     },
 };
 
-use crate::rig::*;
+use crate::bridge::*;
 
 fn is_steered(decision: Decision) -> bool {
     matches!(
@@ -30,7 +30,7 @@ fn arrives(frame: &[u8]) -> bool {
     }
 }
 
-/// The rig's policies in turn, each with its part of the corpus.
+/// The bridge's policies in turn, each with its part of the corpus.
 fn by_policy() -> Vec<(Shape, Vec<Entry>)> {
     let mut parts: BTreeMap<_, Vec<Entry>> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
@@ -52,23 +52,23 @@ fn by_policy() -> Vec<(Shape, Vec<Entry>)> {
         .collect()
 }
 
-fn counted(rig: &Rig) -> BTreeMap<(Kind, Decision), u64> {
-    let counters = rig.counters().into_iter();
+fn counted(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
+    let counters = bridge.counters().into_iter();
     counters.map(|(key, (packets, _))| (key, packets)).collect()
 }
 
 #[tokio::test]
 async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it() {
     let parts = by_policy();
-    let Some(mut rig) = Rig::start(parts[0].0, &[]).await else {
+    let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {
         return;
     };
     let mut wrong = Vec::new();
     let mut steered = 0;
     for (shape, entries) in parts {
-        rig.steer(shape).await;
-        rig.attach(Hook::Tc);
-        let mut before = (rig.steered().await, counted(&rig));
+        bridge.steer(shape).await;
+        bridge.attach(Hook::Tc);
+        let mut before = (bridge.steered().await, counted(&bridge));
         for entry in entries {
             let frame = entry.case.on_the_wire();
             let verdict = entry.verdict;
@@ -79,8 +79,8 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
                 let key = (verdict.kind, verdict.decision);
                 counts.extend(Some(key).filter(|it| it.0 != Kind::NotNeighbour));
             }
-            rig.receive(&[frame]).await;
-            let now = (rig.steered().await, counted(&rig));
+            bridge.receive(&[frame]).await;
+            let now = (bridge.steered().await, counted(&bridge));
             let seen = (
                 growth(&before.0, &now.0).into_keys().collect::<Vec<_>>(),
                 growth(&before.1, &now.1).into_keys().collect::<Vec<_>>(),
@@ -104,11 +104,11 @@ async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_r
         entries.retain(|it| it.userspace.is_some() && is_steered(it.verdict.decision));
     }
     parts.retain(|(_, entries)| !entries.is_empty());
-    let Some(mut rig) = Rig::start(parts[0].0, &[]).await else {
+    let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {
         return;
     };
     for (shape, entries) in parts {
-        rig.steer(shape).await;
+        bridge.steer(shape).await;
         for entry in entries {
             let decision = entry.verdict.decision;
             let well_formed = match decision {
@@ -118,13 +118,18 @@ async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_r
                 }
                 other => panic!("{}: no frame to be steered by {other}", entry.name),
             };
-            rig.fill_the_cache(well_formed, kind(decision)).await;
-            let before = (rig.steered().await, Rig::delivered(SINK));
+            bridge.fill_the_cache(well_formed, kind(decision)).await;
+            let before = (bridge.steered().await, KernelBridge::delivered(SINK));
             let frames = vec![entry.case.on_the_wire(); 3];
-            rig.receive(&frames).await;
-            let steered = growth(&before.0, &rig.steered().await);
+            bridge.receive(&frames).await;
+            let steered = growth(&before.0, &bridge.steered().await);
             assert_eq!(steered, [(decision, 3)].into(), "{}", entry.name);
-            assert_eq!(Rig::delivered(SINK) - before.1, 3, "{}", entry.name);
+            assert_eq!(
+                KernelBridge::delivered(SINK) - before.1,
+                3,
+                "{}",
+                entry.name
+            );
         }
     }
 }

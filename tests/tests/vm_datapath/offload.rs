@@ -10,7 +10,7 @@ use neighsteer_tests::{
     lab::wait_until,
 };
 
-use crate::rig::*;
+use crate::bridge::*;
 
 const SHAPE: Shape = Shape {
     followers: 2,
@@ -24,8 +24,8 @@ fn reply() -> Vec<u8> {
     arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP)
 }
 
-fn counted(rig: &Rig) -> u64 {
-    let counters = rig.counters();
+fn counted(bridge: &KernelBridge) -> u64 {
+    let counters = bridge.counters();
     let key = (Kind::ArpReply, Decision::SteerArp);
     counters.get(&key).map_or(0, |it| it.0)
 }
@@ -36,36 +36,36 @@ fn qdisc() -> String {
 
 #[tokio::test]
 async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_starts_anew() {
-    let Some(mut rig) = Rig::start(SHAPE, &OFFLOAD).await else {
+    let Some(mut bridge) = KernelBridge::start(SHAPE, &OFFLOAD).await else {
         return;
     };
     assert!(qdisc().contains("qdisc ingress"), "{}", qdisc());
-    let attached = rig.attach(Hook::Tc);
+    let attached = bridge.attach(Hook::Tc);
     let mode = if has_tcx() { Mode::Tcx } else { Mode::Clsact };
     assert_eq!(attached.mode, mode);
-    rig.receive(&vec![reply(); 5]).await;
-    assert_eq!(counted(&rig), 5);
-    assert_eq!(rig.steered().await, [(Decision::SteerArp, 5)].into());
+    bridge.receive(&vec![reply(); 5]).await;
+    assert_eq!(counted(&bridge), 5);
+    assert_eq!(bridge.steered().await, [(Decision::SteerArp, 5)].into());
 
     // It takes the qdisc off and puts it on again, and with it go the filters of others.
-    rig.switch.daemons_mut().kill_vswitchd();
-    rig.switch.daemons_mut().start_vswitchd().unwrap();
+    bridge.switch.daemons_mut().kill_vswitchd();
+    bridge.switch.daemons_mut().start_vswitchd().unwrap();
     // This waits until it has done so.
     let seen = ["set", "Open_vSwitch", ".", "external_ids:seen=again"];
-    rig.switch.daemons().vsctl(&seen).unwrap();
+    bridge.switch.daemons().vsctl(&seen).unwrap();
     assert!(qdisc().contains("qdisc ingress"), "{}", qdisc());
     let state = if has_tcx() {
         State::Attached
     } else {
         State::Stale
     };
-    assert_eq!(rig.attached(), Some(state));
+    assert_eq!(bridge.attached(), Some(state));
 
     // Attached anew, it goes on counting where it was.
-    let again = rig.attach(Hook::Tc);
+    let again = bridge.attach(Hook::Tc);
     assert!(again.counters_kept, "{again:?}");
-    rig.send(&reply());
-    wait_until(TIMEOUT, "the sixth frame", || match counted(&rig) {
+    bridge.send(&reply());
+    wait_until(TIMEOUT, "the sixth frame", || match counted(&bridge) {
         6 => Ok(()),
         counted => Err(counted),
     })

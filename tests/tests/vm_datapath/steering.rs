@@ -8,7 +8,7 @@ use neighsteer_tests::frames::{
     Arp, BRIDGE_MAC, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, Ndp, arp_announcement,
 };
 
-use crate::rig::*;
+use crate::bridge::*;
 
 const FOLLOWERS: u16 = 70;
 const TIMES: usize = 10;
@@ -51,39 +51,43 @@ pub fn unicast() -> [(Decision, Vec<u8>); 5] {
 
 #[tokio::test]
 async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_follower() {
-    let Some(mut rig) = Rig::start(SHAPE, &[]).await else {
+    let Some(mut bridge) = KernelBridge::start(SHAPE, &[]).await else {
         return;
     };
-    rig.attach(Hook::Tc);
-    rig.receive(&[]).await;
+    bridge.attach(Hook::Tc);
+    bridge.receive(&[]).await;
     let times = TIMES as u64;
     let announcement = arp_announcement(HOST_MAC, HOST_IP);
     let frames = unicast()
         .into_iter()
         .chain([(Decision::Flood, announcement)]);
     for (decision, frame) in frames {
-        let before = (rig.steered().await, rig.received().await, counted(&rig));
-        let delivered = [BRIDGE, SINK].map(Rig::delivered);
-        rig.receive_and_keep_flows(&vec![frame; TIMES]).await;
+        let before = (
+            bridge.steered().await,
+            bridge.received().await,
+            counted(&bridge),
+        );
+        let delivered = [BRIDGE, SINK].map(KernelBridge::delivered);
+        bridge.receive_and_keep_flows(&vec![frame; TIMES]).await;
         if decision != Decision::Flood {
             assert_eq!(
-                outputs(&mut rig, decision).await,
+                outputs(&mut bridge, decision).await,
                 [BRIDGE, SINK],
                 "{decision}"
             );
         }
-        rig.receive(&[]).await;
-        let steered = growth(&before.0, &rig.steered().await);
+        bridge.receive(&[]).await;
+        let steered = growth(&before.0, &bridge.steered().await);
         match decision {
             Decision::Flood => assert_eq!(steered, BTreeMap::new()),
             _ => assert_eq!(steered, [(decision, times)].into()),
         }
         assert_eq!(
-            growth(&before.1, &rig.received().await),
+            growth(&before.1, &bridge.received().await),
             [(SOURCE.to_owned(), times)].into(),
             "routers, {decision}"
         );
-        let now = [BRIDGE, SINK].map(Rig::delivered);
+        let now = [BRIDGE, SINK].map(KernelBridge::delivered);
         assert_eq!(
             now,
             delivered.map(|before| before + times),
@@ -91,16 +95,16 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
         );
         // The program beside it saw the same.
         assert_eq!(
-            growth(&before.2, &counted(&rig)),
+            growth(&before.2, &counted(&bridge)),
             [(decision, times)].into()
         );
     }
 }
 
 /// The ports that the kernel's own flow of such frames leads to.
-async fn outputs(rig: &mut Rig, decision: Decision) -> Vec<String> {
+async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
     let kind = kind(decision);
-    let flows = rig.kernel_flows().await;
+    let flows = bridge.kernel_flows().await;
     let of_kind: Vec<_> = flows
         .lines()
         .filter(|line| line.contains(kind) && line.contains(UPLINK))
@@ -117,9 +121,9 @@ async fn outputs(rig: &mut Rig, decision: Decision) -> Vec<String> {
 }
 
 /// What the program has counted, by decision.
-fn counted(rig: &Rig) -> BTreeMap<Decision, u64> {
+fn counted(bridge: &KernelBridge) -> BTreeMap<Decision, u64> {
     let mut counted = BTreeMap::new();
-    for ((_, decision), (packets, _)) in rig.counters() {
+    for ((_, decision), (packets, _)) in bridge.counters() {
         *counted.entry(decision).or_default() += packets;
     }
     counted

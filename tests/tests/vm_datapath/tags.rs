@@ -7,7 +7,7 @@ use neighsteer::datapath::Hook;
 use neighsteer_common::Decision;
 use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP, HOST_MAC, NODE_IP, arp_reply};
 
-use crate::rig::*;
+use crate::bridge::*;
 
 /// `(TPID, VID)` as `ip link` takes them.
 const TAGS: [(&str, &str); 3] = [("802.1Q", "5"), ("802.1Q", "7"), ("802.1ad", "5")];
@@ -37,23 +37,23 @@ async fn a_tag_beside_the_frame_is_steered_and_counted_as_one_in_it() {
         mac: BRIDGE_MAC,
         gateway_vlan,
     };
-    let Some(mut rig) = Rig::start(shape(None), &[]).await else {
+    let Some(mut bridge) = KernelBridge::start(shape(None), &[]).await else {
         return;
     };
     let sockets = tagging_interfaces();
     // How many of the three tagged frames and an untagged one are steered.
     for (gateway_vlan, expected) in [(None, 4), (Some(5), 2)] {
-        rig.steer(shape(gateway_vlan)).await;
-        rig.attach(Hook::Tc);
-        let before = rig.counters();
+        bridge.steer(shape(gateway_vlan)).await;
+        bridge.attach(Hook::Tc);
+        let before = bridge.counters();
         for socket in &sockets {
             socket.send(&reply()).unwrap();
         }
-        rig.receive(&[reply()]).await;
+        bridge.receive(&[reply()]).await;
         let steered = [(Decision::SteerArp, expected)].into();
-        assert_eq!(rig.steered().await, steered, "{gateway_vlan:?}");
+        assert_eq!(bridge.steered().await, steered, "{gateway_vlan:?}");
         let (mut packets, mut bytes) = (BTreeMap::new(), 0);
-        for (key, (frames, length)) in rig.counters() {
+        for (key, (frames, length)) in bridge.counters() {
             let before = before.get(&key).copied().unwrap_or_default();
             packets.insert(key.1, frames - before.0);
             bytes += length - before.1;

@@ -6,7 +6,7 @@ use neighsteer::datapath::{self, AttachOptions, Hook};
 use neighsteer_common::{Decision, Validate};
 use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP6, HOST_MAC, Ipv6, NODE_IP6, Ndp};
 
-use crate::rig::*;
+use crate::bridge::*;
 
 const SHAPE: Shape = Shape {
     followers: 2,
@@ -26,7 +26,7 @@ fn solicitation(hop_limit: u8) -> Vec<u8> {
 
 #[tokio::test]
 async fn the_switch_steers_an_invalid_solicitation_and_gets_none_where_it_is_dropped() {
-    let Some(mut rig) = Rig::start(SHAPE, &[]).await else {
+    let Some(mut bridge) = KernelBridge::start(SHAPE, &[]).await else {
         return;
     };
     for hook in [Hook::Tc, Hook::Xdp] {
@@ -36,15 +36,15 @@ async fn the_switch_steers_an_invalid_solicitation_and_gets_none_where_it_is_dro
             (Validate::Drop, 255, true),
             (Validate::Off, 64, true),
         ] {
-            let options = rig.options(hook);
+            let options = bridge.options(hook);
             datapath::attach(&AttachOptions {
                 validate,
                 ..options
             })
             .unwrap();
             let what = format!("{hook} {validate} {hop_limit}");
-            let (steered, received) = (rig.steered().await, rig.received().await);
-            rig.receive(&[solicitation(hop_limit)]).await;
+            let (steered, received) = (bridge.steered().await, bridge.received().await);
+            bridge.receive(&[solicitation(hop_limit)]).await;
             let (expected, at_routers) = if arrives {
                 (
                     BTreeMap::from([(Decision::SteerNs, 1)]),
@@ -53,8 +53,12 @@ async fn the_switch_steers_an_invalid_solicitation_and_gets_none_where_it_is_dro
             } else {
                 Default::default()
             };
-            assert_eq!(growth(&steered, &rig.steered().await), expected, "{what}");
-            let routers = growth(&received, &rig.received().await);
+            assert_eq!(
+                growth(&steered, &bridge.steered().await),
+                expected,
+                "{what}"
+            );
+            let routers = growth(&received, &bridge.received().await);
             assert_eq!(routers, at_routers, "{what}");
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use neighsteer_tests::lab::{AgentProcess, Lab, wait_until};
 use serde_json::Value;
 
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{Rig, TIMEOUT, bridge};
 
 /// How many flows of ours steer a DPU, which has IPv4 alone and a port for the host.
 pub const DPU_FLOWS: usize = 14;
@@ -36,8 +36,7 @@ pub fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
 pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
     rig.wait_for_status("the bridge to be steered", |status| {
         let group = status["groups"].as_array()?.first()?;
-        let steering = status["steering"].as_array()?;
-        let bridge = steering.iter().find(|it| it["bridge"] == "br-ex")?;
+        let bridge = bridge(status, "br-ex")?;
         let is_steered = bridge["converged"] == true && bridge["flows"] == DPU_FLOWS;
         (group["host"] == host && is_steered).then(|| status.clone())
     })
@@ -46,10 +45,10 @@ pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
 /// Waits until the bridge is no group's any more, and returns why.
 pub fn wait_until_left_out(rig: &Rig) -> String {
     rig.wait_for_status("the bridge to be left out", |status| {
+        let steered = bridge(status, "br-ex")?;
         let skipped = status["skipped"].as_array()?;
         let bridge = skipped.iter().find(|it| it["object"] == "br-ex")?;
-        let steering = status["steering"].as_array()?;
-        let steered = steering.iter().find(|it| it["bridge"] == "br-ex")?;
+
         let gone = status["groups"].as_array()?.is_empty() && steered["flows"] == 0;
         gone.then(|| bridge["reason"].as_str().map(str::to_owned))?
     })
@@ -92,21 +91,15 @@ pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
 
 /// The interfaces with a program that is attached.
 pub fn attached(rig: &Rig) -> BTreeSet<String> {
-    let stats = stats(rig);
+    let stats = rig.stats().unwrap_or_default();
     let attached = stats.iter().filter(|it| it["state"] == "attached");
     let names = attached.filter_map(|it| it["interface"].as_str());
     names.map(str::to_owned).collect()
 }
 
-fn stats(rig: &Rig) -> Vec<Value> {
-    let output = rig.datapath(&["stats", "--output", "json"]);
-    let stats: Value = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-    stats.as_array().cloned().unwrap_or_default()
-}
-
 /// Packets of a kind that were counted on an interface, by direction.
 pub fn counted(rig: &Rig, interface: &str, kind: &str) -> Vec<(String, u64)> {
-    let stats = stats(rig);
+    let stats = rig.stats().unwrap_or_default();
     let of = stats.iter().filter(|it| it["interface"] == interface);
     let counters = of.filter_map(|it| it["counters"].as_array()).flatten();
     let counters = counters.filter(|it| it["kind"] == kind);

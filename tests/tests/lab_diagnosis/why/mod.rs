@@ -10,7 +10,6 @@ use std::{
     net::Ipv4Addr,
     process::{Command, Output},
     sync::atomic::{AtomicBool, Ordering},
-    thread,
     time::{Duration, Instant},
 };
 
@@ -19,7 +18,11 @@ use neighsteer::{
     gateway::{Form, Received},
     ids::Mac,
 };
-use neighsteer_tests::lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, wait_until};
+use neighsteer_tests::{
+    lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, wait_until},
+    stream::beside,
+    tools::stdout,
+};
 
 use crate::rig::Rig;
 
@@ -79,8 +82,7 @@ fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
 }
 
 fn succeed(mut command: Command, arguments: &str) {
-    let output = command.args(arguments.split(' ')).output().unwrap();
-    assert!(output.status.success(), "{arguments}: {output:?}");
+    stdout(command.args(arguments.split(' ')));
 }
 
 fn nbctl(rig: &Rig, arguments: &str) {
@@ -99,31 +101,21 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
 
 /// Runs `test` while a host outside responds to each ARP request for an address on a VLAN with these frames.
 fn with_host(rig: &Rig, (address, vlan): (Ipv4Addr, u16), frames: &[Vec<u8>], test: impl FnOnce()) {
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     let outside = rig.lab.external_netns();
     let socket = outside
         .enter(|| PacketSocket::open(EXTERNAL_INTERFACE).unwrap())
         .unwrap();
     let listener = outside.enter(|| NeighborSocket::open().unwrap()).unwrap();
-    let is_done = AtomicBool::new(false);
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_done.load(Ordering::Relaxed) {
-                let frame = listener.next_until(Instant::now() + Duration::from_millis(100));
-                let request = frame
-                    .unwrap()
-                    .and_then(|(_, frame)| Received::parse(&frame));
-                if request.is_some_and(|it| it.form == Form::Request(address) && it.vlan == vlan) {
-                    frames.iter().for_each(|frame| socket.send(frame).unwrap());
-                }
+    let respond = |is_done: &AtomicBool| {
+        while !is_done.load(Ordering::Relaxed) {
+            let frame = listener.next_until(Instant::now() + Duration::from_millis(100));
+            let request = frame
+                .unwrap()
+                .and_then(|(_, frame)| Received::parse(&frame));
+            if request.is_some_and(|it| it.form == Form::Request(address) && it.vlan == vlan) {
+                frames.iter().for_each(|frame| socket.send(frame).unwrap());
             }
-        });
-        let _stop = Stop(&is_done);
-        test();
-    });
+        }
+    };
+    beside(respond, test);
 }

@@ -76,9 +76,7 @@ fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
 }
 
 fn of_agent(rig: &Rig, arguments: &[&str]) -> Output {
-    let mut command = rig.lab.neighsteer(arguments).unwrap();
-    command.arg("--state-dir").arg(rig.lab.state_directory());
-    command.output().unwrap()
+    rig.query(arguments).output().unwrap()
 }
 
 #[test]

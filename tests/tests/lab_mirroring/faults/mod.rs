@@ -3,5 +3,5 @@
 //! nothing doubled, nothing touched that is not ours.
 
 mod mirror;
-mod rig;
+mod on_server;
 mod statics;

@@ -1,8 +1,11 @@
 //! What stays of node IPs when the gate is off, the agent is paused, or has ended.
 
-use std::{process::Command, time::Duration};
+use std::time::Duration;
 
-use neighsteer_tests::lab::{Lab, OvnVersion, wait_until};
+use neighsteer_tests::{
+    lab::{Lab, OvnVersion, wait_until},
+    tools::stdout,
+};
 
 use super::support::{Nodes, PAST_THE_BOUND};
 use crate::rig::{Rig, TIMEOUT};
@@ -26,12 +29,6 @@ fn wait_until_none_is_left(nodes: &Nodes) {
     nodes.masquerade_rows_are_untouched();
 }
 
-fn succeed(mut command: Command) -> String {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
 #[test]
 fn rows_outlive_the_agent_and_cleanup_takes_ours_away() {
     let nodes = start();
@@ -41,9 +38,9 @@ fn rows_outlive_the_agent_and_cleanup_takes_ours_away() {
     let rows = nodes.written();
     assert_eq!(rows, nodes.wanted());
 
-    succeed(nodes.rig.command(&["cleanup", "--keep-rows"]));
+    stdout(&mut nodes.rig.command(&["cleanup", "--keep-rows"]));
     assert_eq!(nodes.written(), rows);
-    let said = succeed(nodes.rig.command(&["cleanup"]));
+    let said = stdout(&mut nodes.rig.command(&["cleanup"]));
     assert!(said.contains("12 static bindings"), "{said}");
     assert!(nodes.written().is_empty());
     nodes.masquerade_rows_are_untouched();
@@ -75,14 +72,14 @@ fn an_agent_with_the_gate_off_leaves_rows_that_it_is_to_keep() {
             (known && rows["rows"].as_u64()? > 0).then_some(())
         });
         assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}");
-        succeed(control(&nodes, "pause"));
-        succeed(control(&nodes, "resume"));
+        stdout(&mut nodes.rig.query(&["pause"]));
+        stdout(&mut nodes.rig.query(&["resume"]));
         assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}, paused");
         keeper.terminate(DEADLINE).unwrap();
     }
     let mut dry_run = nodes.rig.command(&["agent"]);
     dry_run.args(["--dry-run", "--keep-rows", "--nodes", directory]);
-    let said = succeed(dry_run);
+    let said = stdout(&mut dry_run);
     assert!(!said.contains("delete"), "{said}");
     // Without the flag they go: the agent still knows that the rows are its own.
     let _agent = nodes.rig.agent(&[]);
@@ -94,17 +91,10 @@ fn a_paused_agent_has_no_rows_and_a_resumed_one_has_them_again() {
     let nodes = start();
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    succeed(control(&nodes, "pause"));
+    stdout(&mut nodes.rig.query(&["pause"]));
     wait_until_none_is_left(&nodes);
-    succeed(control(&nodes, "resume"));
+    stdout(&mut nodes.rig.query(&["resume"]));
     nodes.wait_for_static_rows();
-}
-
-fn control(nodes: &Nodes, command: &str) -> Command {
-    let directory = nodes.rig.lab.state_directory();
-    let mut control = nodes.rig.lab.neighsteer(&[command]).unwrap();
-    control.arg("--state-dir").arg(directory);
-    control
 }
 
 #[test]
@@ -115,7 +105,7 @@ fn a_dry_run_says_which_rows_would_be_written_and_writes_none() {
         let flags = nodes.flags(&[&["--dry-run", "--output", "json"], further].concat());
         let mut command = nodes.rig.command(&["agent"]);
         command.args(flags);
-        let text = succeed(command);
+        let text = stdout(&mut command);
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };
     let rows =

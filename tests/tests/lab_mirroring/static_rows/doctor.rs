@@ -3,10 +3,7 @@
 use std::path::Path;
 
 use neighsteer_tests::lab::Lab;
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::support::Nodes;
@@ -14,16 +11,13 @@ use crate::rig::{Rig, STEER};
 
 /// Its exit code, and of each check by its name the verdict and what was found.
 fn doctor(rig: &Rig, flags: &[&str]) -> (Option<i32>, Vec<[String; 3]>) {
-    let mut command = rig.command(&["doctor", "--output", "json"]);
-    let output = command.args(flags).output().unwrap();
-    let checks: Vec<Value> = serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    let (checks, code) = rig.json_and_code(&[&["doctor"], flags].concat());
     let text = |check: &Value, field: &str| check[field].as_str().unwrap().to_owned();
-    let checks = checks.iter().map(|it| {
+    let checks = checks.as_array().unwrap().iter().map(|it| {
         let [check, verdict, found] = ["check", "verdict", "found"].map(|field| text(it, field));
         [check, verdict, found]
     });
-    (output.status.code(), checks.collect())
+    (code, checks.collect())
 }
 
 /// The checks that have a verdict.
@@ -83,15 +77,11 @@ fn doctor_names_the_agents_flags_that_have_no_effect() {
         "nodes",
         "no node is known from manifests in",
     );
-    kill(pid(agent.pid()), Signal::SIGSTOP).unwrap();
+    agent.signal(Signal::SIGSTOP).unwrap();
     is_named(&[], "agent", "no answer in 5 s");
-    kill(pid(agent.pid()), Signal::SIGCONT).unwrap();
+    agent.signal(Signal::SIGCONT).unwrap();
 }
 
 fn path(path: &Path) -> &str {
     path.to_str().unwrap()
-}
-
-fn pid(pid: u32) -> Pid {
-    Pid::from_raw(pid.try_into().unwrap())
 }

@@ -9,7 +9,7 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{FlowSet, Lab, Network, node_manifest};
 
 use super::support::Nodes;
-use crate::rig::{PING, Rig, TIMEOUT};
+use crate::rig::{Rig, TIMEOUT};
 
 /// Waits until the agent steers, knows so many nodes, and has no static row left to write.
 fn wait_until_idle(nodes: &Nodes, known: usize) {
@@ -111,7 +111,7 @@ fn all_nodes_get_static_rows_once_a_router_has_resolved_one_to_its_own_mac() {
     assert!(why.contains("their Node object: 4"), "{why}");
 
     for ip in nodes.peers[0].addresses() {
-        assert!(nodes.rig.lab.ping(Network(2), ip, PING).unwrap().is_some());
+        nodes.rig.ping(Network(2), ip);
     }
     nodes.wait_for_static_rows();
 }

@@ -7,7 +7,7 @@ use neighsteer_tests::lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Networ
 use serde_json::json;
 
 use super::support::Nodes;
-use crate::rig::{PING, Rig};
+use crate::rig::Rig;
 
 #[test]
 fn a_node_that_lists_the_gateway_and_thousands_of_hosts_takes_none_of_them_away() {
@@ -27,8 +27,7 @@ fn a_node_that_lists_the_gateway_and_thousands_of_hosts_takes_none_of_them_away(
     let host = IpAddr::V4(listed[7]);
     nodes.rig.lab.add_external_host(host).unwrap();
     for address in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into(), host] {
-        let answer = nodes.rig.lab.ping(Network(3), address, PING).unwrap();
-        assert!(answer.is_some(), "{address}: {}", nodes.rig.status());
+        nodes.rig.ping(Network(3), address);
         let macs = nodes.rig.wait_for_bindings(address, &[0, 1, 2, 3]);
         assert_eq!(macs, vec![GATEWAY_MAC.to_string(); 4], "{address}");
     }

@@ -13,16 +13,14 @@ use neighsteer_tests::{
 use serde_json::Value;
 
 use super::support::Nodes;
-use crate::rig::{PING, Rig, TIMEOUT, now_ms};
+use crate::rig::{Rig, TIMEOUT, now_ms};
 
 const GATEWAY: IpAddr = IpAddr::V4(GATEWAY_IPV4);
 const MAC: &str = "02:aa:00:00:00:09";
 
 fn wait_for_standing_down(rig: &Rig, wanted: bool) {
-    rig.wait_for_status("who steers", |status| {
-        let mut bridges = status["steering"].as_array()?.iter();
-        let bridge = bridges.find(|it| it["bridge"] == "br-ex")?;
-        (bridge["standing_down"] == wanted && bridge["converged"] == true).then_some(())
+    rig.wait_for_bridge("who steers", |bridge| {
+        bridge["standing_down"] == wanted && bridge["converged"] == true
     });
 }
 
@@ -59,7 +57,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    assert!(rig.lab.ping(Network(1), GATEWAY, PING).unwrap().is_some());
+    rig.ping(Network(1), GATEWAY);
     rig.wait_for_bindings(GATEWAY, &[0, 1, 2]);
     let pings = |stop: &AtomicBool| {
         let (mut answered, mut lost) = (0, 0);

@@ -1,12 +1,12 @@
 //! The agent and `cleanup` delete or change only static rows that neighsteer wrote.
 
-use std::{collections::BTreeSet, fs, process::Command};
+use std::{collections::BTreeSet, fs};
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{
     AgentProcess, Daemon, FlowSet, Lab, Network, StaticBinding, wait_until,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::support::Nodes;
 use crate::rig::{Rig, TIMEOUT};
@@ -21,23 +21,11 @@ fn rows(nodes: &Nodes) -> Vec<StaticBinding> {
     nodes.rig.lab.static_bindings().unwrap()
 }
 
-fn nbctl(nodes: &Nodes, arguments: &[&str]) {
-    let mut command = Command::new("ovn-nbctl");
-    command.arg(format!("--db={}", nodes.rig.lab.northbound_remote()));
-    let output = command.args(arguments).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-}
-
 /// Runs the `ovn-nbctl` command that a message names.
 fn follow_advice(nodes: &Nodes, message: &str) {
     let (_, command) = message.split_once("ovn-nbctl ").unwrap();
     let command = command.split('`').next().unwrap();
-    nbctl(nodes, &Vec::from_iter(command.split(' ')));
-}
-
-fn json_of(nodes: &Nodes, arguments: &[&str]) -> Value {
-    let output = nodes.rig.run(&[arguments, &["--output", "json"]].concat());
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+    nodes.rig.nbctl(&Vec::from_iter(command.split(' ')));
 }
 
 /// The chart's default flags.
@@ -76,11 +64,9 @@ fn wait_until_idle(nodes: &Nodes) {
 }
 
 fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
-    nodes.rig.wait_for_status("who steers", |status| {
-        let mut bridges = status["steering"].as_array()?.iter();
-        let bridge = bridges.find(|it| it["bridge"] == "br-ex")?;
-        (bridge["standing_down"] == is_on).then_some(())
-    });
+    nodes
+        .rig
+        .wait_for_bridge("who steers", |bridge| bridge["standing_down"] == is_on);
 }
 
 /// Rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write them.
@@ -102,7 +88,7 @@ fn add_masquerade_subnet(nodes: &Nodes) {
             "100.254.0.4",
             &port,
         ];
-        nbctl(nodes, &route);
+        nodes.rig.nbctl(&route);
         let row = (nodes.rig.lab).insert_static_binding(&port, "100.254.0.4", "0a:58:64:fe:00:04");
         row.unwrap();
     }
@@ -123,10 +109,9 @@ fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction
     let nodes = start();
     add_masquerade_subnet(&nodes);
     let before = rows(&nodes);
-    let dry_run = json_of(
-        &nodes,
-        &[&["agent", "--dry-run"][..], &observing(&nodes)].concat(),
-    );
+    let dry_run = nodes
+        .rig
+        .json(&[&["agent", "--dry-run"][..], &observing(&nodes)].concat());
     assert_eq!(dry_run["nodes"]["static_rows"], json!([]));
 
     let lab = &nodes.rig.lab;
@@ -147,7 +132,7 @@ fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction
     assert_eq!(sent.collect::<Vec<_>>(), [""; 0]);
 
     // The routes name the subnet: its rows are not reported either.
-    let cleanup = json_of(&nodes, &["cleanup", "--dry-run"]);
+    let cleanup = nodes.rig.json(&["cleanup", "--dry-run"]);
     assert_eq!(cleanup["static_bindings_deleted"], 0);
     assert_eq!(cleanup["static_bindings_not_ours"], json!([]));
 }
@@ -187,7 +172,9 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
     agent.terminate(TIMEOUT).unwrap();
     for row in rows(&nodes) {
         let mac = format!("mac=\"{}\"", row.mac.to_lowercase());
-        nbctl(&nodes, &["set", "Static_MAC_Binding", &row.uuid, &mac]);
+        nodes
+            .rig
+            .nbctl(&["set", "Static_MAC_Binding", &row.uuid, &mac]);
     }
     let theirs = rows(&nodes);
     // As after a restart of ovs-vswitchd.
@@ -203,7 +190,7 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
     assert_eq!(nodes.rig.status()["groups"], json!([]));
     wait_for_their_gate(&nodes, true);
     agent.terminate(TIMEOUT).unwrap();
-    assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 0);
+    assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 0);
     assert_eq!(rows(&nodes), theirs);
 }
 
@@ -224,11 +211,11 @@ fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
         nodes.forget_state();
         let _observer = (!by_cleanup).then(|| nodes.rig.agent(&[]));
         if by_cleanup {
-            assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 12);
+            assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 12);
         }
         nodes.wait_for_rows(&theirs);
     }
-    let left = &json_of(&nodes, &["cleanup"])["static_bindings_not_ours"];
+    let left = &nodes.rig.json(&["cleanup"])["static_bindings_not_ours"];
     follow_advice(&nodes, left[0]["command"].as_str().unwrap());
     assert_eq!(nodes.written(), BTreeSet::new());
     nodes.masquerade_rows_are_untouched();
@@ -243,10 +230,9 @@ fn a_foreign_row_that_is_in_the_way_is_reported_and_stays() {
     let mut expected = nodes.wanted();
     expected.remove(&(port.clone(), ip.into(), nodes.peers[0].mac()));
     expected.insert((port, ip.into(), OTHER_MAC.parse::<Mac>().unwrap()));
-    let dry_run = json_of(
-        &nodes,
-        &[&["agent", "--dry-run"][..], &nodes.flags(&[])].concat(),
-    );
+    let dry_run = nodes
+        .rig
+        .json(&[&["agent", "--dry-run"][..], &nodes.flags(&[])].concat());
 
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_rows(&expected);
@@ -274,7 +260,7 @@ fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
     assert_eq!(nodes.written(), nodes.wanted());
     nodes.rig.lab.sync().unwrap();
     agent.terminate(TIMEOUT).unwrap();
-    assert_eq!(json_of(&nodes, &["cleanup"])["static_bindings_deleted"], 12);
+    assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 12);
     nodes.masquerade_rows_are_untouched();
 }
 
@@ -304,11 +290,11 @@ fn unmarked_rows_go_only_as_far_as_the_record_of_an_earlier_release_shows_them()
     add_masquerade_subnet(&nodes);
     let theirs = rows(&nodes);
     write_unmarked_rows(&nodes);
-    let deleted = || json_of(&nodes, &["cleanup"])["static_bindings_deleted"].clone();
+    let deleted = || nodes.rig.json(&["cleanup"])["static_bindings_deleted"].clone();
 
     // A reboot has removed the record.
     assert_eq!(deleted(), 0);
-    let checks = json_of(&nodes, &["doctor"]);
+    let checks = nodes.rig.json(&["doctor"]);
     let mut checks = checks.as_array().unwrap().iter();
     let check = checks.find(|it| it["check"] == "static bindings").unwrap();
     assert!(

@@ -6,10 +6,10 @@ use std::{
 };
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{BRIDGE, BRIDGE_MAC, Lab, Network, OvnVersion, wait_until};
+use neighsteer_tests::lab::{BRIDGE, Lab, Network, OvnVersion, wait_until};
 
 use super::support::{Nodes, PAST_THE_BOUND, claiming};
-use crate::rig::{PING, Rig, TIMEOUT};
+use crate::rig::{PING, Rig, TIMEOUT, is_request};
 
 const UDNS: u16 = 70;
 const POD: Network = Network(UDNS);
@@ -20,29 +20,10 @@ fn reach(nodes: &Nodes, addresses: &[IpAddr]) {
     nodes.rig.lab.sync().unwrap();
     for address in addresses {
         let capture = nodes.rig.lab.capture_outside().unwrap();
-        let answer = nodes.rig.lab.ping(POD, *address, PING).unwrap();
-        assert!(answer.is_some(), "{address}: {}", nodes.rig.status());
-        let requests = capture.count(|frame| is_request_for(frame, *address));
+        nodes.rig.ping(POD, *address);
+        let requests = capture.count(|frame| is_request(frame, *address));
         assert_eq!(requests, 0, "the router resolved {address} by itself");
     }
-}
-
-/// Whether a frame is the node's own who-has or Neighbor Solicitation for an address.
-fn is_request_for(frame: &[u8], address: IpAddr) -> bool {
-    let from_node = frame.get(6..12) == Some(&BRIDGE_MAC.0);
-    let request = match address {
-        IpAddr::V4(ip) => {
-            frame.get(12..14) == Some(&[0x08, 0x06])
-                && frame.get(20..22) == Some(&[0, 1])
-                && frame.get(38..42) == Some(&ip.octets())
-        }
-        IpAddr::V6(ip) => {
-            frame.get(12..14) == Some(&[0x86, 0xdd])
-                && frame.get(54) == Some(&135)
-                && frame.get(62..78) == Some(&ip.octets())
-        }
-    };
-    from_node && request
 }
 
 fn start() -> Nodes {
@@ -99,8 +80,7 @@ fn past_the_bound_a_router_resolves_nodes_itself_and_status_says_so() {
     assert!(nodes.written().is_empty(), "{:?}", nodes.written());
     nodes.rig.lab.sync().unwrap();
     for address in all(&nodes) {
-        let answer = nodes.rig.lab.ping(POD, address, PING).unwrap();
-        assert!(answer.is_some(), "{address}: {}", nodes.rig.status());
+        nodes.rig.ping(POD, address);
     }
     for address in all(&nodes) {
         nodes.rig.wait_for_bindings(address, &[0, UDNS]);

@@ -4,7 +4,7 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{Daemon, Lab, Network};
 
 use super::support::Nodes;
-use crate::rig::{PING, Rig};
+use crate::rig::Rig;
 
 #[test]
 fn nodes_that_change_around_a_restart_of_the_northbound_server_are_written_when_it_is_back() {
@@ -45,8 +45,7 @@ fn a_node_that_joins_while_the_northbound_server_is_away_is_reached_by_the_mirro
         (away && status["nodes"]["source"]["nodes"]["known"] == 3).then_some(())
     });
     for address in new.addresses() {
-        let answer = nodes.rig.lab.ping(Network(3), address, PING).unwrap();
-        assert!(answer.is_some(), "{address}: {}", nodes.rig.status());
+        nodes.rig.ping(Network(3), address);
         nodes.rig.wait_for_bindings(address, &[0, 1, 2, 3]);
     }
     nodes.rig.lab.start_daemon(Daemon::Northbound).unwrap();

@@ -7,7 +7,6 @@ use neighsteer_tests::lab::{
     BRIDGE_MAC, Lab, NODE, NODE_IPV4, NODE_IPV6, Network, PeerNode, UPLINK_BRIDGE, uplink_manifest,
     wait_until,
 };
-use serde_json::Value;
 
 use super::support::{Nodes, Said};
 use crate::rig::{Rig, TIMEOUT};
@@ -50,8 +49,7 @@ fn publish(nodes: &Nodes, node: &PeerNode, mac: Mac) {
 
 /// What `neighsteer topology` says that this node's addresses at the uplink are.
 fn node_addresses(nodes: &Nodes) -> Vec<String> {
-    let output = nodes.rig.run(&["topology", "--output", "json"]);
-    let topology: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let topology = nodes.rig.json(&["topology"]);
     let groups = topology["groups"].as_array().unwrap();
     let group = groups.iter().find(|it| it["bridge"] == UPLINK_BRIDGE);
     serde_json::from_value(group.unwrap()["node_addresses"].clone()).unwrap()

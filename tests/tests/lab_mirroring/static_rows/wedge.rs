@@ -2,10 +2,7 @@
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion, wait_until};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 
 use super::support::{Nodes, Said};
 use crate::rig::{Rig, TIMEOUT};
@@ -94,17 +91,13 @@ enum Meanwhile {
 /// follow, and the new router gets its rows.
 fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
     let (mut nodes, mut agent) = started(OvnVersion::V23_03, 4);
-    let signal = |agent: &AgentProcess, signal| {
-        let pid = Pid::from_raw(agent.pid().try_into().unwrap());
-        kill(pid, signal).unwrap();
-    };
     for (id, last) in [(2, 1), (3, 2)] {
         let lab = &nodes.rig.lab;
         let former = rows_at(&nodes, id);
         lab.signal_daemon(Daemon::Northd, Signal::SIGSTOP).unwrap();
         match meanwhile {
             Meanwhile::Runs => {}
-            Meanwhile::Hangs => signal(&agent, Signal::SIGSTOP),
+            Meanwhile::Hangs => agent.signal(Signal::SIGSTOP).unwrap(),
             Meanwhile::IsKilled => agent.kill().unwrap(),
         }
         lab.recreate_udn(id).unwrap();
@@ -130,7 +123,7 @@ fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
         lab.signal_daemon(Daemon::Northd, Signal::SIGCONT).unwrap();
         match meanwhile {
             Meanwhile::Runs => {}
-            Meanwhile::Hangs => signal(&agent, Signal::SIGCONT),
+            Meanwhile::Hangs => agent.signal(Signal::SIGCONT).unwrap(),
             Meanwhile::IsKilled => agent = nodes.agent(&[]),
         }
         nodes.rig.lab.sync().unwrap();

@@ -1,15 +1,12 @@
 //! Start, steering, status, clean-up.
 
 use neighsteer_tests::{
-    frames::{arp_reply, neighbor_advertisement},
-    lab::{
-        BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV4, NODE_IPV6, Network,
-        OvnVersion,
-    },
+    frames::neighbor_advertisement,
+    lab::{BRIDGE_MAC, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV6, Network, OvnVersion},
 };
 
 use super::rig;
-use crate::rig::TIMEOUT;
+use crate::rig::{FLOWS, TIMEOUT, gateway_reply};
 
 pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     let rig = rig(version, 3);
@@ -21,13 +18,13 @@ pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     let flows = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
 
-    assert_eq!(rig.our_flows().len(), rig.flows());
+    assert_eq!(rig.our_flows().len(), FLOWS);
     let mut no_flood = rig.lab.no_flood_ports().unwrap();
     no_flood.sort();
     assert_eq!(no_flood, [1, 2, 3].map(|udn| Network(udn).patch_port()));
     assert!(rig.lab.has_static_fdb_entry().unwrap());
     for frame in [
-        arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4),
+        gateway_reply(),
         neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6),
     ] {
         let trace = rig.lab.trace(&rig.lab.uplink(), &frame).unwrap();

@@ -5,16 +5,13 @@ use std::time::Duration;
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
-    frames::{arp_announcement, arp_reply, unsolicited_advertisement},
-    lab::{
-        BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV4, Network,
-        OvnVersion, wait_until,
-    },
+    frames::{arp_announcement, unsolicited_advertisement},
+    lab::{Daemon, GATEWAY_IPV4, GATEWAY_IPV6, Network, OvnVersion, wait_until},
 };
 use serde_json::{Value, json};
 
 use super::rig;
-use crate::rig::{PING, Rig, TIMEOUT};
+use crate::rig::{Rig, TIMEOUT, gateway_reply};
 
 const HOSTS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7)),
@@ -22,11 +19,6 @@ const HOSTS: [IpAddr; 2] = [
 ];
 const OTHER: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
-
-fn resolve(rig: &Rig, network: Network, address: IpAddr) {
-    let answer = rig.lab.ping(network, address, PING).unwrap();
-    assert!(answer.is_some(), "no answer of {address}: {}", rig.status());
-}
 
 /// Deletes the rows of all followers in one transaction, as ovn-northd does when they have aged.
 fn delete_followers_rows(rig: &Rig, address: IpAddr) {
@@ -75,7 +67,7 @@ pub fn the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(version: OvnV
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
         assert!(rig.lab.mac_bindings(host).unwrap().is_empty());
-        resolve(&rig, Network(3), host);
+        rig.ping(Network(3), host);
         rig.wait_for_bindings(host, &[0, 1, 2, 3]);
     }
 }
@@ -84,7 +76,7 @@ pub fn a_gateway_with_another_mac_reaches_every_follower(version: OvnVersion) {
     let rig = rig(version, 3);
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
-        resolve(&rig, Network(3), gateway);
+        rig.ping(Network(3), gateway);
         rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
     }
     let announcements = [
@@ -103,13 +95,13 @@ pub fn a_followers_row_that_vanishes_under_a_live_source_is_put_back(version: Ov
     let rig = rig(version, 2);
     let _agent = rig.steering_agent();
     for gateway in GATEWAYS {
-        resolve(&rig, Network(2), gateway);
+        rig.ping(Network(2), gateway);
         rig.wait_for_bindings(gateway, &[0, 1, 2]);
         rig.lab
             .delete_mac_binding(Network(2), &gateway.to_string())
             .unwrap();
         rig.wait_for_bindings(gateway, &[0, 1, 2]);
-        resolve(&rig, Network(2), gateway);
+        rig.ping(Network(2), gateway);
     }
 }
 
@@ -119,7 +111,7 @@ pub fn one_sign_of_the_source_restores_the_rows_of_all_followers(version: OvnVer
     let gateway = IpAddr::V4(GATEWAY_IPV4);
     let all = [0, 1, 2, 3, 4, 5, 6];
     // No follower asks: OVN would make a row of each late answer, and there would be less to put back.
-    let reply = arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
+    let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
     rig.wait_for_bindings(gateway, &all);
     delete_followers_rows(&rig, gateway);

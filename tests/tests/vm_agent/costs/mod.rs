@@ -5,22 +5,20 @@ mod counters;
 use std::{
     fs,
     net::{Ipv4Addr, UdpSocket},
-    path::Path,
     sync::LazyLock,
     thread,
     time::Duration,
 };
 
 use anyhow::ensure;
-use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use neighsteer_tests::{
     frames::{Mac, who_has},
     lab::{AgentProcess, BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
     redirects::{self, Failovers},
+    rig::{Rig, TIMEOUT},
     vm,
 };
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The addresses of a scan, and of the host's tunnels.
 const ADDRESSES: u8 = 200;
 /// Broadcast requests, and the hosts that send them.
@@ -38,14 +36,15 @@ struct Costs {
 
 /// Without the agent and with it. All tests share one lab, which takes half a minute to start.
 static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
-    let lab = Lab::builder().pods([1]).kernel_datapath().start().unwrap();
-    counters::keep_flows(&lab);
+    let rig = Rig::on(Lab::builder().pods([1]).kernel_datapath().start().unwrap());
+    let lab = &rig.lab;
+    counters::keep_flows(lab);
     // Only the whole set has the flow that takes the host's Geneve packets past conntrack. It is installed once: each
     // replacement would add revalidations by the clock, and delete the datapath flows whose counters are read.
     let manager = lab.manager(lab.manager_flows(0).unwrap(), TIMEOUT);
     manager.unwrap().stop().unwrap();
-    add_tunnel_peers(&lab);
-    [false, true].map(|has_agent| measure(&lab, has_agent))
+    add_tunnel_peers(lab);
+    [false, true].map(|has_agent| measure(&rig, has_agent))
 });
 
 /// The other ends of the host's tunnels: nodes on the link, each with its own MAC, and some beyond the gateway.
@@ -70,36 +69,23 @@ fn add_tunnel_peers(lab: &Lab) {
     assert!(status.unwrap().success());
 }
 
-fn start_agent(lab: &Lab) -> AgentProcess {
-    bpffs::ensure(Path::new(DEFAULT_BPFFS)).unwrap();
-    let pins = format!("--bpffs={}", lab.pins().display());
-    let gates = [
-        "--enable-network-segmentation",
-        "--disable-udn-arp-ndp-flood",
-    ];
-    let agent = lab.agent(gates.into_iter().chain([pins.as_str()])).unwrap();
-    wait_until(TIMEOUT, "steering flows and a program", || {
-        let status = lab.status()?;
-        let is_attached = status["datapath"][0]["mode"].is_string();
-        let is_synced = status["mirror"][BRIDGE]["synced"] == true;
-        ensure!(
-            status["steering"][0]["converged"] == true && is_attached && is_synced,
-            "{status}"
-        );
-        Ok(())
-    })
-    .unwrap();
+fn start_agent(rig: &Rig) -> AgentProcess {
+    let agent = crate::agent(rig, &[]);
+    rig.wait_for_status("the mirror to know its rows", |status| {
+        (status["mirror"][BRIDGE]["synced"] == true).then_some(())
+    });
     agent
 }
 
-fn measure(lab: &Lab, has_agent: bool) -> Costs {
+fn measure(rig: &Rig, has_agent: bool) -> Costs {
+    let lab = &rig.lab;
     // A router that learns the gateway meanwhile fails an insert.
     let failovers = wait_until(TIMEOUT, "the gateway's row on every router", || {
         lab.clear_mac_bindings()?;
         Failovers::start(lab, None, &[(GATEWAY_IPV4.into(), GATEWAY_MAC)])
     });
     let failovers = failovers.unwrap();
-    let _agent = has_agent.then(|| start_agent(lab));
+    let _agent = has_agent.then(|| start_agent(rig));
     Costs {
         revalidations_of_scan: scan(lab, 50 + u8::from(has_agent)),
         upcalls_of_requests: broadcast_requests(lab),

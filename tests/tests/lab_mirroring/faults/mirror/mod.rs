@@ -34,7 +34,7 @@ use neighsteer_tests::{
     southbound::{self, now},
 };
 
-use crate::faults::rig::{self, Part, Subject};
+use crate::faults::on_server::{self, Part, Subject};
 
 /// After how many seconds rows expire.
 pub const AGE: &str = "300";
@@ -64,14 +64,14 @@ pub struct Mirror {
     shift: Arc<AtomicI64>,
 }
 
-pub type Rig<S = DatabaseServer> = rig::Rig<Mirror, S>;
+pub type MirrorOnServer<S = DatabaseServer> = on_server::OnServer<Mirror, S>;
 
-impl Rig {
+impl MirrorOnServer {
     /// A mirror of so many followers on a server of its own.
     pub async fn start(followers: usize) -> Self {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
         let remotes = vec![server.remote()];
-        Rig::on(server, remotes, followers).await
+        MirrorOnServer::on(server, remotes, followers).await
     }
 
     /// Ends the mirror, as an agent that is killed.
@@ -80,7 +80,7 @@ impl Rig {
     }
 }
 
-impl<S> Rig<S> {
+impl<S> MirrorOnServer<S> {
     pub async fn on(server: S, remotes: Vec<Remote>, followers: usize) -> Self {
         let writer = Mirror::writer(remotes[0].clone()).await;
         let datapaths = southbound::datapaths(&writer, followers + 1).await.unwrap();
@@ -93,9 +93,9 @@ impl<S> Rig<S> {
             settings,
             shift,
         };
-        let mut rig = Self::new(server, remotes, writer, mirror);
-        rig.converge().await;
-        rig
+        let mut mirror = Self::new(server, remotes, writer, mirror);
+        mirror.converge().await;
+        mirror
     }
 
     /// A second agent for the same routers.

@@ -11,56 +11,60 @@ use neighsteer_tests::{
     southbound::{self, NEIGHBOUR_MAC, now},
 };
 
-use super::{Rig, delete, of_followers, relearn};
+use super::{MirrorOnServer, delete, of_followers, relearn};
 
 #[tokio::test]
 async fn followers_rows_that_are_deleted_under_a_live_source_come_back() {
     const FOLLOWERS: usize = 20;
-    let mut rig = Rig::start(FOLLOWERS).await;
-    rig.learn(&["10.0.0.1"]).await;
-    rig.converge().await;
+    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
+    mirror.learn(&["10.0.0.1"]).await;
+    mirror.converge().await;
     let all: Vec<_> = (1..=FOLLOWERS)
         .map(|number| delete(&follower_port(number), "10.0.0.1"))
         .collect();
-    rig.write(&all).await;
-    let rows = rig.converge().await;
+    mirror.write(&all).await;
+    let rows = mirror.converge().await;
     assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.0.1").len(), FOLLOWERS);
 }
 
 #[tokio::test]
 async fn a_datapath_that_goes_between_plan_and_commit_costs_its_own_row_alone() {
     const FOLLOWERS: usize = 30;
-    let mut rig = Rig::start(FOLLOWERS).await;
+    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     // northd deletes a router's datapath with its port; the agent has not received the update yet.
-    let gone = rig.datapaths[7];
+    let gone = mirror.datapaths[7];
     let datapath = Operation::delete("Datapath_Binding").by_uuid(gone).into();
-    rig.write(&[datapath]).await;
-    rig.learn(&["10.0.0.1", "10.0.0.2"]).await;
-    let held_back = |rig: &Rig| rig.status().counters.errors.missing_reference >= 2;
-    rig.run_until("refusal of the bad rows", held_back).await;
+    mirror.write(&[datapath]).await;
+    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    let held_back =
+        |mirror: &MirrorOnServer| mirror.status().counters.errors.missing_reference >= 2;
+    mirror.run_until("refusal of the bad rows", held_back).await;
     let others = |ip: &'static str| {
         move |rows: &[neighsteer::mirror::BindingRow]| of_followers(rows, FOLLOWERS, ip).len()
     };
-    let mut rows = rig.rows().await;
+    let mut rows = mirror.rows().await;
     for ip in ["10.0.0.1", "10.0.0.2"] {
         while others(ip)(&rows) < FOLLOWERS - 1 {
-            rig.run_for(Duration::from_millis(50)).await;
-            rows = rig.rows().await;
+            mirror.run_for(Duration::from_millis(50)).await;
+            rows = mirror.rows().await;
         }
     }
     // Then the update arrives, and nothing is left to do.
     let port = follower_port(7);
-    rig.group.followers.retain(|it| *it.external_port != *port);
-    rig.regroup();
-    rig.converge().await;
+    mirror
+        .group
+        .followers
+        .retain(|it| *it.external_port != *port);
+    mirror.regroup();
+    mirror.converge().await;
 }
 
 #[tokio::test]
 async fn a_row_that_another_client_writes_first_is_no_harm() {
     const FOLLOWERS: usize = 10;
-    let mut rig = Rig::start(FOLLOWERS).await;
+    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     // Others fill the same rows at the same time: right ones, and wrong ones.
-    let (writer, datapaths) = (rig.writer.clone(), rig.datapaths.clone());
+    let (writer, datapaths) = (mirror.writer.clone(), mirror.datapaths.clone());
     let race = tokio::spawn(async move {
         for (number, datapath) in datapaths.iter().enumerate().skip(1) {
             for ip in ["10.0.0.1", "10.0.0.2"] {
@@ -76,10 +80,10 @@ async fn a_row_that_another_client_writes_first_is_no_harm() {
             }
         }
     });
-    rig.learn(&["10.0.0.1", "10.0.0.2"]).await;
-    rig.converge().await;
+    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror.converge().await;
     race.await.unwrap();
-    rig.converge().await;
+    mirror.converge().await;
 }
 
 fn row(port: &str, datapath: Uuid, ip: &str, mac: &str, timestamp: i64) -> Operation {
@@ -134,24 +138,24 @@ async fn many(client: Client, datapaths: Vec<Uuid>, operations: usize, seed: u64
 #[tokio::test]
 async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from_the_rows() {
     const OPERATIONS: usize = 10_000;
-    let mut rig = Rig::start(20).await;
+    let mut mirror = MirrorOnServer::start(20).await;
     let seed = neighsteer_tests::seed::seed();
     let stranger = row(
         "rtoe-GR_away",
-        rig.datapaths[0],
+        mirror.datapaths[0],
         "10.9.9.9",
         NEIGHBOUR_MAC,
         1,
     );
-    rig.write(&[stranger]).await;
-    let client = southbound::writer(rig.server.remote()).await.unwrap();
-    let others = tokio::spawn(many(client, rig.datapaths.clone(), OPERATIONS, seed));
+    mirror.write(&[stranger]).await;
+    let client = southbound::writer(mirror.server.remote()).await.unwrap();
+    let others = tokio::spawn(many(client, mirror.datapaths.clone(), OPERATIONS, seed));
     while !others.is_finished() {
-        rig.run_for(Duration::from_millis(20)).await;
+        mirror.run_for(Duration::from_millis(20)).await;
     }
     println!("{} of {OPERATIONS} refused", others.await.unwrap());
     // Unreadable rows of the source are not mirrored, so they do not count.
-    let sources = rig.rows().await;
+    let sources = mirror.rows().await;
     let unreadable = sources
         .iter()
         .filter(|row| &*row.port == SOURCE && row.mac.is_none());
@@ -159,20 +163,22 @@ async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from
         .map(|row| Operation::delete(MAC_BINDING).by_uuid(row.uuid).into())
         .collect();
     if !unreadable.is_empty() {
-        rig.write(&unreadable).await;
+        mirror.write(&unreadable).await;
     }
     // Two spellings of one address are two rows of the source; the newer one counts.
-    rig.write(&[delete(SOURCE, "FD00:0:0::1")]).await;
+    mirror.write(&[delete(SOURCE, "FD00:0:0::1")]).await;
     let doubles: Vec<_> = (1..=20)
         .map(|number| delete(&follower_port(number), "FD00:0:0::1"))
         .collect();
-    rig.write(&doubles).await;
-    rig.write(&[relearn("10.0.0.1", "02:00:00:00:00:77")]).await;
-    let rows = rig.converge().await;
+    mirror.write(&doubles).await;
+    mirror
+        .write(&[relearn("10.0.0.1", "02:00:00:00:00:77")])
+        .await;
+    let rows = mirror.converge().await;
     let stranger = rows
         .iter()
         .find(|row| &*row.port == "rtoe-GR_away")
         .unwrap();
     assert_eq!(stranger.timestamp, 1);
-    println!("{:?}", rig.status().counters);
+    println!("{:?}", mirror.status().counters);
 }

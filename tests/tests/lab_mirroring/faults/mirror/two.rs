@@ -3,8 +3,8 @@
 use neighsteer::ovsdb::LockState;
 use neighsteer_tests::mirroring::{BRIDGE, Mirroring};
 
-use super::{Rig, of_followers, relearn};
-use crate::faults::rig::background;
+use super::{MirrorOnServer, of_followers, relearn};
+use crate::faults::on_server::background;
 
 const FOLLOWERS: usize = 30;
 const LOCK: &str = "neighsteer_mirror_test";
@@ -15,30 +15,34 @@ fn written(mirroring: &Mirroring) -> u64 {
 
 #[tokio::test]
 async fn of_two_agents_one_writes_and_the_other_takes_over_when_it_is_gone() {
-    let mut rig = Rig::start(FOLLOWERS).await;
-    rig.mirroring = rig.another_mirror(Some(LOCK)).await;
-    rig.run_until("lock", |rig| {
-        rig.mirroring.mirrors.lock_state() == Some(LockState::Held)
-    })
-    .await;
-    let (stop, second) = background(rig.another_mirror(Some(LOCK)).await);
-    rig.learn(&["10.0.0.1", "10.0.0.2"]).await;
-    rig.converge().await;
+    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
+    mirror.mirroring = mirror.another_mirror(Some(LOCK)).await;
+    mirror
+        .run_until("lock", |mirror| {
+            mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
+        })
+        .await;
+    let (stop, second) = background(mirror.another_mirror(Some(LOCK)).await);
+    mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
+    mirror.converge().await;
     stop.send(()).unwrap();
     let second = second.await.unwrap();
     assert_eq!(second.mirrors.lock_state(), Some(LockState::Waiting));
     assert_eq!(written(&second), 0);
-    assert_eq!(written(&rig.mirroring), 2 * FOLLOWERS as u64);
+    assert_eq!(written(&mirror.mirroring), 2 * FOLLOWERS as u64);
 
     // The first one is killed with work to do.
-    rig.write(&[relearn("10.0.0.1", "02:00:00:00:00:11")]).await;
-    rig.mirroring = second;
-    rig.learn(&["10.0.0.3"]).await;
-    rig.run_until("lock", |rig| {
-        rig.mirroring.mirrors.lock_state() == Some(LockState::Held)
-    })
-    .await;
-    let rows = rig.converge().await;
+    mirror
+        .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
+        .await;
+    mirror.mirroring = second;
+    mirror.learn(&["10.0.0.3"]).await;
+    mirror
+        .run_until("lock", |mirror| {
+            mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
+        })
+        .await;
+    let rows = mirror.converge().await;
     for row in of_followers(&rows, FOLLOWERS, "10.0.0.1") {
         assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:11");
     }
@@ -47,25 +51,25 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_when_it_is_gone() {
 
 #[tokio::test]
 async fn two_agents_that_know_nothing_of_each_other_end_with_the_same_rows() {
-    let mut rig = Rig::start(FOLLOWERS).await;
-    let (stop, second) = background(rig.another_mirror(None).await);
+    let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
+    let (stop, second) = background(mirror.another_mirror(None).await);
     for round in 0..10 {
         let ips = [format!("10.0.1.{round}"), format!("10.0.2.{round}")];
-        rig.learn(&[&ips[0], &ips[1]]).await;
+        mirror.learn(&[&ips[0], &ips[1]]).await;
         let mac = format!("02:00:00:00:02:{round:02x}");
-        rig.write(&[relearn(&ips[0], &mac)]).await;
+        mirror.write(&[relearn(&ips[0], &mac)]).await;
     }
-    let rows = rig.converge().await;
+    let rows = mirror.converge().await;
     stop.send(()).unwrap();
     second.await.unwrap();
     assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.1.9").len(), FOLLOWERS);
     // And then leave each other alone.
-    let written = rig.status().counters.writes.total();
-    let (stop, second) = background(rig.another_mirror(None).await);
-    let comparisons = std::time::Duration::from_millis(2 * rig.settings.compare_ms + 100);
-    rig.run_for(comparisons).await;
+    let written = mirror.status().counters.writes.total();
+    let (stop, second) = background(mirror.another_mirror(None).await);
+    let comparisons = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
+    mirror.run_for(comparisons).await;
     stop.send(()).unwrap();
     let second = second.await.unwrap();
-    assert_eq!(rig.status().counters.writes.total(), written);
+    assert_eq!(mirror.status().counters.writes.total(), written);
     assert_eq!(self::written(&second), 0);
 }

@@ -9,76 +9,80 @@ use neighsteer::{
 };
 use neighsteer_tests::northbound::{self, Gateway};
 
-use super::{Rig, mac, node_ip};
+use super::{StaticsOnServer, mac, node_ip};
 
 const FOLLOWERS: usize = 12;
 const NODES: u16 = 40;
 
 #[tokio::test]
 async fn a_router_that_goes_between_plan_and_commit_gets_no_row_and_the_others_all_of_theirs() {
-    let mut rig = Rig::start(FOLLOWERS, NODES).await;
-    rig.plan();
-    rig.lose(3).await;
-    rig.lose(7).await;
+    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    agent.plan();
+    agent.lose(3).await;
+    agent.lose(7).await;
     let expected = (FOLLOWERS - 2) * usize::from(NODES);
-    rig.run_until("rows of the others", |rig| {
-        rig.status().counters.writes.inserted == expected as u64
-    })
-    .await;
-    let status = rig.status();
+    agent
+        .run_until("rows of the others", |agent| {
+            agent.status().counters.writes.inserted == expected as u64
+        })
+        .await;
+    let status = agent.status();
     assert!(status.counters.errors.guard_failed >= 2, "{status:?}");
     for gateway in [3, 7] {
-        rig.report_router_loss(gateway);
+        agent.report_router_loss(gateway);
     }
-    rig.finish().await;
+    agent.finish().await;
     for gateway in [3, 7] {
-        let port = Arc::clone(&rig.gateways[gateway].port);
+        let port = Arc::clone(&agent.gateways[gateway].port);
         // What OVN-Kubernetes wrote is all that there ever was.
-        assert_eq!(rig.history().inserted_for(&port), 4);
-        assert!(!rig.statics.rows.remembered().contains(&port));
+        assert_eq!(agent.history().inserted_for(&port), 4);
+        assert!(!agent.statics.rows.remembered().contains(&port));
     }
 }
 
 #[tokio::test]
 async fn a_router_that_goes_amid_writes_loses_the_rows_that_it_had_at_once() {
-    let mut rig = Rig::start(FOLLOWERS, NODES).await;
-    rig.plan();
+    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    agent.plan();
     // Each transaction has rows of all routers.
-    rig.run_until_committed(2).await;
-    rig.lose(5).await;
-    let barred = |rig: &Rig| rig.status().counters.errors.guard_failed > 0;
-    rig.run_until("refusal", barred).await;
-    rig.report_router_loss(5);
-    let rows = rig.converge().await;
-    let port = Arc::clone(&rig.gateways[5].port);
-    assert_eq!(rig.of_port(&rows, &port), Vec::<&_>::new());
-    assert!(rig.history().inserted_for(&port) > 4, "it had rows of ours");
-    assert!(rig.status().counters.urgent_transactions > 0);
-    rig.finish().await;
+    agent.run_until_committed(2).await;
+    agent.lose(5).await;
+    let barred = |agent: &StaticsOnServer| agent.status().counters.errors.guard_failed > 0;
+    agent.run_until("refusal", barred).await;
+    agent.report_router_loss(5);
+    let rows = agent.converge().await;
+    let port = Arc::clone(&agent.gateways[5].port);
+    assert_eq!(agent.of_port(&rows, &port), Vec::<&_>::new());
+    assert!(
+        agent.history().inserted_for(&port) > 4,
+        "it had rows of ours"
+    );
+    assert!(agent.status().counters.urgent_transactions > 0);
+    agent.finish().await;
 }
 
 #[tokio::test]
 async fn a_router_that_is_recreated_under_its_name_gets_its_rows_once_that_is_known() {
-    let mut rig = Rig::start(FOLLOWERS, NODES).await;
-    rig.plan();
-    rig.lose(2).await;
+    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
+    agent.plan();
+    agent.lose(2).await;
     let again = Gateway {
         router: Uuid::random(),
         port_row: Uuid::random(),
-        port: Arc::clone(&rig.gateways[2].port),
+        port: Arc::clone(&agent.gateways[2].port),
     };
-    rig.write(&northbound::add(&again)).await;
-    let barred = |rig: &Rig| rig.status().barred_ports == 1;
-    rig.run_until("refusal", barred).await;
-    rig.targets[2].port_row = Some(again.port_row);
-    rig.gateways[2] = again;
-    rig.plan();
-    rig.finish().await;
+    agent.write(&northbound::add(&again)).await;
+    let barred = |agent: &StaticsOnServer| agent.status().barred_ports == 1;
+    agent.run_until("refusal", barred).await;
+    agent.targets[2].port_row = Some(again.port_row);
+    agent.gateways[2] = again;
+    agent.plan();
+    agent.finish().await;
 }
 
 #[tokio::test]
 async fn a_guard_for_a_port_that_is_gone_or_another_one_inserts_nothing() {
-    let rig = Rig::start(2, 1).await;
+    let agent = StaticsOnServer::start(2, 1).await;
     let batch = |gateways: &[&Gateway], port_row: Option<Uuid>| Batch {
         id: BatchId(0),
         guards: gateways
@@ -98,7 +102,7 @@ async fn a_guard_for_a_port_that_is_gone_or_another_one_inserts_nothing() {
             })
             .collect(),
     };
-    let refused_at = async |batch: Batch| match rig.writer.transact(&batch.transaction()).await {
+    let refused_at = async |batch: Batch| match agent.writer.transact(&batch.transaction()).await {
         Err(TransactError::Aborted(aborted)) => {
             let Aborted { operations, commit } = &aborted;
             assert_eq!(
@@ -111,9 +115,9 @@ async fn a_guard_for_a_port_that_is_gone_or_another_one_inserts_nothing() {
         }
         other => panic!("{other:?}"),
     };
-    let before = rig.rows().await;
-    let [first, second] = [&rig.gateways[0], &rig.gateways[1]];
-    rig.lose(1).await;
+    let before = agent.rows().await;
+    let [first, second] = [&agent.gateways[0], &agent.gateways[1]];
+    agent.lose(1).await;
     assert_eq!(refused_at(batch(&[first, second], None)).await, 1);
     // The row of another port of that name.
     let again = Gateway {
@@ -121,15 +125,16 @@ async fn a_guard_for_a_port_that_is_gone_or_another_one_inserts_nothing() {
         port_row: Uuid::random(),
         port: Arc::clone(&second.port),
     };
-    rig.write(&northbound::add(&again)).await;
+    agent.write(&northbound::add(&again)).await;
     assert_eq!(refused_at(batch(&[first, second], None)).await, 1);
     // The port under another name.
     let rename = Operation::update("Logical_Router_Port").by_uuid(first.port_row);
-    rig.write(&[rename.set("name", "rtoe-GR_renamed").into()])
+    agent
+        .write(&[rename.set("name", "rtoe-GR_renamed").into()])
         .await;
     assert_eq!(refused_at(batch(&[first, &again], None)).await, 0);
-    assert_eq!(rig.rows().await.len(), before.len());
+    assert_eq!(agent.rows().await.len(), before.len());
     // All is as it was said.
-    rig.write(&batch(&[&again], None).transaction()).await;
-    assert_eq!(rig.rows().await.len(), before.len() + 1);
+    agent.write(&batch(&[&again], None).transaction()).await;
+    assert_eq!(agent.rows().await.len(), before.len() + 1);
 }

@@ -34,7 +34,7 @@ use neighsteer_tests::{
 use tempfile::TempDir;
 
 use self::history::{History, changes, history};
-use crate::faults::rig::{self, Part, Subject};
+use crate::faults::on_server::{self, Part, Subject};
 
 pub const LOCK: &str = "neighsteer_static_test";
 /// A gateway router's port on another chassis, and one of hybrid overlay.
@@ -91,9 +91,9 @@ pub struct Statics {
     foreign: BTreeMap<Uuid, StaticRow>,
 }
 
-pub type Rig<S = DatabaseServer> = rig::Rig<Statics, S>;
+pub type StaticsOnServer<S = DatabaseServer> = on_server::OnServer<Statics, S>;
 
-impl Rig {
+impl StaticsOnServer {
     /// Followers on a server of its own, and nodes. Nothing is planned yet.
     pub async fn start(followers: usize, nodes: u16) -> Self {
         Self::start_with(followers, nodes, settings()).await
@@ -102,7 +102,7 @@ impl Rig {
     pub async fn start_with(followers: usize, nodes: u16, settings: Settings) -> Self {
         let server = DatabaseServer::start(DatabaseServer::NORTHBOUND).unwrap();
         let remotes = vec![server.remote()];
-        Rig::on(server, remotes, followers, nodes, settings).await
+        StaticsOnServer::on(server, remotes, followers, nodes, settings).await
     }
 
     /// All that was ever committed.
@@ -117,7 +117,7 @@ impl Rig {
     }
 }
 
-impl<S> Rig<S> {
+impl<S> StaticsOnServer<S> {
     pub async fn on(
         server: S,
         remotes: Vec<Remote>,
@@ -147,9 +147,9 @@ impl<S> Rig<S> {
             state,
             foreign: BTreeMap::new(),
         };
-        let mut rig = Self::new(server, remotes, writer, statics);
-        rig.write_foreign_rows().await;
-        rig
+        let mut agent = Self::new(server, remotes, writer, statics);
+        agent.write_foreign_rows().await;
+        agent
     }
 
     /// The rows that OVN-Kubernetes writes for masquerade addresses, and rows on other ports. Some of both do
@@ -202,15 +202,16 @@ impl<S> Rig<S> {
 
     /// Waits until a transaction is due, and lets the rows know nothing of what happens meanwhile.
     pub async fn until_due(&mut self) {
-        let due = |rig: &Self| rig.statics.rows.next_deadline();
-        self.run_until("deadline", |rig| due(rig).is_some()).await;
+        let due = |agent: &Self| agent.statics.rows.next_deadline();
+        self.run_until("deadline", |agent| due(agent).is_some())
+            .await;
         tokio::time::sleep_until(due(self).unwrap().into()).await;
     }
 
     /// The agent's loop, until so many transactions are committed.
     pub async fn run_until_committed(&mut self, transactions: u64) {
-        self.run_until("transactions", |rig| {
-            rig.status().counters.transactions >= transactions
+        self.run_until("transactions", |agent| {
+            agent.status().counters.transactions >= transactions
         })
         .await;
     }

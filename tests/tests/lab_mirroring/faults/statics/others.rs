@@ -9,7 +9,7 @@ use neighsteer::{
 };
 use neighsteer_tests::{mirroring::follower_port, northbound};
 
-use super::{Rig, long_windows, mac, node_ip};
+use super::{StaticsOnServer, long_windows, mac, node_ip};
 
 const STRANGE_MAC: &str = "02:66:66:66:66:66";
 
@@ -17,27 +17,28 @@ const STRANGE_MAC: &str = "02:66:66:66:66:66";
 async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone() {
     const FOLLOWERS: usize = 5;
     const NODES: u16 = 40;
-    let mut rig = Rig::start_with(FOLLOWERS, NODES, long_windows()).await;
-    rig.plan();
+    let mut agent = StaticsOnServer::start_with(FOLLOWERS, NODES, long_windows()).await;
+    agent.plan();
     // The static rows get no update before the transaction is built.
-    rig.until_due().await;
-    let (port, ip) = (&rig.gateways[2].port, node_ip(2).to_string());
+    agent.until_due().await;
+    let (port, ip) = (&agent.gateways[2].port, node_ip(2).to_string());
     let theirs = northbound::insert(port, &ip, STRANGE_MAC, false);
-    let results = rig.write(&[theirs]).await;
+    let results = agent.write(&[theirs]).await;
     let [OperationResult::Inserted(uuid)] = results[..] else {
         panic!("{results:?}");
     };
-    rig.statics.rows.pump();
-    assert_eq!(rig.status().in_flight, 1);
-    rig.run_until("refusal", |rig| {
-        rig.status().counters.errors.duplicate_index > 0
-    })
-    .await;
-    let rows = rig.converge().await;
+    agent.statics.rows.pump();
+    assert_eq!(agent.status().in_flight, 1);
+    agent
+        .run_until("refusal", |agent| {
+            agent.status().counters.errors.duplicate_index > 0
+        })
+        .await;
+    let rows = agent.converge().await;
     let theirs = rows.iter().find(|row| row.uuid == uuid).unwrap();
     assert_eq!(theirs.mac, STRANGE_MAC.parse().ok());
-    assert_eq!(rig.status().in_the_way, 1);
-    let counters = rig.status().counters;
+    assert_eq!(agent.status().in_the_way, 1);
+    let counters = agent.status().counters;
     assert_eq!(counters.errors.duplicate_index, 1);
     assert_eq!(counters.errors.rows_at_fault, 1);
     assert_eq!(counters.writes.updated, 0);
@@ -45,27 +46,27 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
         counters.writes.inserted,
         (FOLLOWERS * usize::from(NODES)) as u64 - 1
     );
-    rig.finish().await;
+    agent.finish().await;
 }
 
 #[tokio::test]
 async fn a_row_that_another_client_takes_over_right_before_its_deletion_stays() {
-    let mut rig = Rig::start(2, 10).await;
-    rig.plan();
-    rig.finish().await;
+    let mut agent = StaticsOnServer::start(2, 10).await;
+    agent.plan();
+    agent.finish().await;
     // As OVN-Kubernetes does it: in place, with the same MAC in lower case.
     let taken = Operation::update(STATIC_MAC_BINDING)
         .filter(Clause::equal("ip", &*node_ip(10).to_string()))
         .set("mac", mac(10, 0).to_string());
-    rig.write(&[taken.into()]).await;
-    rig.mode = Mode::Withdraw;
-    rig.plan();
-    rig.statics.rows.pump();
-    assert_eq!(rig.status().in_flight, 1);
-    let rows = rig.converge().await;
+    agent.write(&[taken.into()]).await;
+    agent.mode = Mode::Withdraw;
+    agent.plan();
+    agent.statics.rows.pump();
+    assert_eq!(agent.status().in_flight, 1);
+    let rows = agent.converge().await;
     let left = rows.iter().filter(|row| row.ip == Some(node_ip(10)));
     assert_eq!(left.count(), 2);
-    assert_eq!(rig.status().counters.errors.rows_missed, 2);
+    assert_eq!(agent.status().counters.errors.rows_missed, 2);
 }
 
 /// One operation on a row of one of our ports for a node's address, a former node's, or none.
@@ -114,31 +115,31 @@ async fn after_ten_thousand_operations_of_another_client_and_every_mode_all_is_a
     const OPERATIONS: usize = 10_000;
     const FOLLOWERS: usize = 10;
     const NODES: u16 = 20;
-    let mut rig = Rig::start(FOLLOWERS, NODES).await;
+    let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     let seed = neighsteer_tests::seed::seed();
-    let client = northbound::writer(rig.server.remote()).await.unwrap();
+    let client = northbound::writer(agent.server.remote()).await.unwrap();
     let others = tokio::spawn(many(client, OPERATIONS, FOLLOWERS, NODES, seed));
     let modes = [Mode::Write, Mode::Retain, Mode::Withdraw];
     for mode in modes.iter().cycle() {
-        rig.mode = *mode;
-        rig.plan();
-        rig.run_for(Duration::from_millis(300)).await;
+        agent.mode = *mode;
+        agent.plan();
+        agent.run_for(Duration::from_millis(300)).await;
         if others.is_finished() {
             break;
         }
     }
     println!("{} of {OPERATIONS} refused", others.await.unwrap());
     for mode in [Mode::Withdraw, Mode::Write] {
-        rig.mode = mode;
-        rig.plan();
-        rig.finish().await;
+        agent.mode = mode;
+        agent.plan();
+        agent.finish().await;
     }
-    println!("{:?}", rig.status().counters);
+    println!("{:?}", agent.status().counters);
 }
 
 #[tokio::test]
 async fn modes_that_change_amid_writes_end_with_the_rows_of_the_last_one() {
-    let mut rig = Rig::start(10, 60).await;
+    let mut agent = StaticsOnServer::start(10, 60).await;
     for mode in [
         Mode::Write,
         Mode::Retain,
@@ -146,30 +147,31 @@ async fn modes_that_change_amid_writes_end_with_the_rows_of_the_last_one() {
         Mode::Withdraw,
         Mode::Write,
     ] {
-        rig.mode = mode;
-        rig.plan();
-        let committed = rig.status().counters.transactions;
+        agent.mode = mode;
+        agent.plan();
+        let committed = agent.status().counters.transactions;
         if mode != Mode::Retain {
-            rig.run_until_committed(committed + 2).await;
+            agent.run_until_committed(committed + 2).await;
         }
     }
-    rig.finish().await;
-    rig.mode = Mode::Retain;
-    rig.plan();
+    agent.finish().await;
+    agent.mode = Mode::Retain;
+    agent.plan();
     // Those that are there are corrected, and none is inserted.
     let gone = Operation::delete(STATIC_MAC_BINDING)
         .filter(Clause::equal("logical_port", &*follower_port(1)))
         .filter(Clause::equal("ip", &*node_ip(1).to_string()));
-    rig.write(&[gone.into()]).await;
-    rig.nodes.insert(node_ip(2), mac(2, 1));
-    rig.plan();
-    let inserted = rig.status().counters.writes.inserted;
-    rig.run_until("correction", |rig| {
-        rig.status().counters.writes.updated == 10
-    })
-    .await;
-    assert_eq!(rig.status().counters.writes.inserted, inserted);
-    rig.mode = Mode::Withdraw;
-    rig.plan();
-    rig.finish().await;
+    agent.write(&[gone.into()]).await;
+    agent.nodes.insert(node_ip(2), mac(2, 1));
+    agent.plan();
+    let inserted = agent.status().counters.writes.inserted;
+    agent
+        .run_until("correction", |agent| {
+            agent.status().counters.writes.updated == 10
+        })
+        .await;
+    assert_eq!(agent.status().counters.writes.inserted, inserted);
+    agent.mode = Mode::Withdraw;
+    agent.plan();
+    agent.finish().await;
 }

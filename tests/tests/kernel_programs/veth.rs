@@ -38,12 +38,12 @@ pub const POLICY: Policy = Policy {
 
 pub const DEADLINE: Duration = Duration::from_secs(10);
 
-pub struct Rig {
+pub struct VethPair {
     /// Holds the mount point of this test's bpffs.
     directory: tempfile::TempDir,
 }
 
-impl Rig {
+impl VethPair {
     /// A fresh pair of interfaces, or `None` if this machine cannot have one.
     pub fn new() -> Option<Self> {
         if let Some(reason) = kernel::missing() {
@@ -60,15 +60,15 @@ impl Rig {
             None::<&str>,
         )
         .unwrap();
-        let rig = Self {
+        let pair = Self {
             // Without the dot of its default prefix, which libbpf would change.
             directory: tempfile::Builder::new()
                 .prefix("neighsteer-")
                 .tempdir()
                 .unwrap(),
         };
-        rig.make_pair();
-        Some(rig)
+        pair.make_pair();
+        Some(pair)
     }
 
     pub fn make_pair(&self) {
@@ -161,7 +161,7 @@ impl Rig {
     }
 }
 
-impl Drop for Rig {
+impl Drop for VethPair {
     fn drop(&mut self) {
         // A directory that is mounted on cannot be removed; it may never have been mounted on.
         for mount in [self.bpffs(), self.second_bpffs()] {

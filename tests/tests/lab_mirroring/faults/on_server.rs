@@ -50,8 +50,8 @@ pub trait Subject {
     fn describe(&self) -> String;
 }
 
-/// On one server, or on a cluster of them.
-pub struct Rig<T, S = DatabaseServer> {
+/// A part of the agent on one ovsdb-server, or on a cluster of them.
+pub struct OnServer<T, S = DatabaseServer> {
     pub server: S,
     /// The remotes that the test reads the database from.
     pub readers: Vec<Remote>,
@@ -62,7 +62,7 @@ pub struct Rig<T, S = DatabaseServer> {
     subject: T,
 }
 
-impl<T, S> Deref for Rig<T, S> {
+impl<T, S> Deref for OnServer<T, S> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -70,13 +70,13 @@ impl<T, S> Deref for Rig<T, S> {
     }
 }
 
-impl<T, S> DerefMut for Rig<T, S> {
+impl<T, S> DerefMut for OnServer<T, S> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.subject
     }
 }
 
-impl<T: Subject> Rig<T> {
+impl<T: Subject> OnServer<T> {
     /// Starts a killed server again, and the other client with it.
     pub async fn resurrect(&mut self) {
         self.server.resurrect().unwrap();
@@ -92,7 +92,7 @@ pub fn cluster<T: Subject>(schema: Schema) -> (Cluster, Vec<Remote>) {
     (cluster, remotes)
 }
 
-impl<T: Subject> Rig<T, Cluster> {
+impl<T: Subject> OnServer<T, Cluster> {
     /// Reads from and writes to the server that leads now.
     pub async fn follow_the_leader(&mut self) {
         let leader = self.server.leader().unwrap();
@@ -102,7 +102,7 @@ impl<T: Subject> Rig<T, Cluster> {
     }
 }
 
-impl<T: Subject, S> Rig<T, S> {
+impl<T: Subject, S> OnServer<T, S> {
     pub fn new(server: S, readers: Vec<Remote>, writer: Client, subject: T) -> Self {
         Self {
             server,

@@ -50,7 +50,7 @@ pub struct Shape {
     pub gateway_vlan: Option<u16>,
 }
 
-pub struct Rig {
+pub struct KernelBridge {
     pub switch: KernelSwitch,
     pub shape: Shape,
     native: Switch,
@@ -63,7 +63,7 @@ pub struct Rig {
     directory: tempfile::TempDir,
 }
 
-impl Rig {
+impl KernelBridge {
     /// `None` outside of a virtual machine. `settings` are those of the Open_vSwitch table.
     pub async fn start(shape: Shape, settings: &[&str]) -> Option<Self> {
         if vm::is_elsewhere() {
@@ -107,7 +107,7 @@ impl Rig {
         }
         let control = UnixCtl::of_vswitchd(daemons.run_directory()).unwrap();
         let control = control.with_timeout(vm::patience(TIMEOUT));
-        let mut rig = Self {
+        let mut bridge = Self {
             control: control.connect().await.unwrap(),
             outside: PacketSocket::open(OUTSIDE).unwrap(),
             directory: tempfile::Builder::new()
@@ -120,9 +120,9 @@ impl Rig {
             ports,
             last: 0,
         };
-        rig.lead_routers_to_the_sink();
-        rig.steer(shape).await;
-        Some(rig)
+        bridge.lead_routers_to_the_sink();
+        bridge.steer(shape).await;
+        Some(bridge)
     }
 
     fn lead_routers_to_the_sink(&self) {
@@ -239,8 +239,8 @@ impl Rig {
         }
     }
 
-    /// As [`Rig::receive`], but leaves the kernel its flows. The bridge's flows count the frames
-    /// that these take only after the next [`Rig::receive`].
+    /// As [`KernelBridge::receive`], but leaves the kernel its flows. The bridge's flows count the frames
+    /// that these take only after the next [`KernelBridge::receive`].
     ///
     /// One processor sends, and so one of the switch's threads takes what the kernel does not know:
     /// the order of frames is kept.
