@@ -75,7 +75,10 @@ fn an_object_of_another_abi_version_is_refused() {
     let mut object = load::OBJECT.to_vec();
     let name = abi::SETTINGS.as_bytes();
     let mut at = 0;
-    while let Some(start) = object[at..].windows(name.len()).position(|it| it == name) {
+    while let Some(start) = object[at..]
+        .windows(name.len())
+        .position(|window| window == name)
+    {
         at += start + name.len();
         object[at - 1] = b'9';
     }

@@ -76,12 +76,16 @@ fn what_leaves_is_counted_apart_from_what_comes_in() {
         let outward = PacketSocket::open(UPLINK).unwrap();
         outward.send(&arp_reply(BRIDGE_MAC)).unwrap();
         pair.expect(Kind::ArpReply, Decision::Undecided, 1);
-        let directions: Vec<_> = pair.counters().iter().map(|it| it.direction).collect();
+        let directions: Vec<_> = pair
+            .counters()
+            .iter()
+            .map(|counter| counter.direction)
+            .collect();
         assert_eq!(directions, [Direction::Ingress, Direction::Egress]);
         let senders = datapath::senders(UPLINK, &pair.bpffs()).unwrap();
         assert_eq!(senders.len(), 2, "{senders:?}");
         let events = datapath::events(UPLINK, &pair.bpffs()).unwrap();
-        let directions: Vec<_> = events.iter().map(|it| it.direction).collect();
+        let directions: Vec<_> = events.iter().map(|event| event.direction).collect();
         assert_eq!(directions, [Direction::Ingress, Direction::Egress]);
         pair.detach();
     }

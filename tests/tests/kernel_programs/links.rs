@@ -45,7 +45,7 @@ fn links_are_listed_again_after_the_socket_has_overflowed() {
 
 fn many(watch: &mut LinkWatch) -> usize {
     let table = watch.table();
-    let many = table.values().filter(|it| it.name.starts_with("many-"));
+    let many = table.values().filter(|link| link.name.starts_with("many-"));
     many.count()
 }
 

@@ -40,7 +40,7 @@ fn tagged(frame: &[u8], vlan: u8) -> Vec<u8> {
 fn deliver(pair: &VethPair, (outside, interface): (&str, &str), frames: &[Vec<u8>]) {
     let counted = || {
         let counters = datapath::counters(interface, &pair.bpffs()).unwrap();
-        counters.iter().map(|it| it.packets).sum::<u64>()
+        counters.iter().map(|counter| counter.packets).sum::<u64>()
     };
     let socket = PacketSocket::open(outside).unwrap();
     // Fewer than the kernel's backlog holds.
@@ -72,7 +72,9 @@ fn take(pair: &VethPair, count: usize) -> Vec<MacChange> {
 
 #[track_caller]
 fn expect_reports(pair: &VethPair, expected: &[Vec<u8>]) {
-    let frames = take(pair, expected.len()).into_iter().map(|it| it.frame);
+    let frames = take(pair, expected.len())
+        .into_iter()
+        .map(|event| event.frame);
     assert_eq!(Vec::from_iter(frames), expected);
 }
 
@@ -129,14 +131,14 @@ fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_f
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let address = |number| Ipv4Addr::from(0x0a00_0001 + number);
-    let moves = (0..ADDRESSES).map(|it| frames::who_has(A, address(it), OTHER_IPV4));
+    let moves = (0..ADDRESSES).map(|number| frames::who_has(A, address(number), OTHER_IPV4));
     let moves = Vec::from_iter(moves);
     receive(&pair, &moves);
     let changes = take(&pair, 6_000);
     let lost = &moves[changes.len()..];
     assert!(!lost.is_empty());
     assert_eq!(changes[0].lost as usize, lost.len());
-    assert!(changes[1..].iter().all(|it| it.lost == 0));
+    assert!(changes[1..].iter().all(|change| change.lost == 0));
     assert!(
         changes
             .iter()

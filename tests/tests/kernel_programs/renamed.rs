@@ -181,7 +181,7 @@ fn a_name_that_moved_on_is_free_for_the_next() {
         let attachments = datapath::attachments(&bpffs).unwrap();
         let states = attachments
             .iter()
-            .map(|it| (it.interface.as_str(), it.state));
+            .map(|attachment| (attachment.interface.as_str(), attachment.state));
         let expected = [("p1", State::Attached), ("pz", State::Attached)];
         assert_eq!(states.collect::<Vec<_>>(), expected);
         for name in ["p1", "pz"] {

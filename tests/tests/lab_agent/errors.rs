@@ -100,7 +100,7 @@ fn an_uplink_that_is_not_in_this_namespace_is_named() {
         .unwrap();
     let error = rig.wait_for_status("a steered bridge", |status| {
         let bridges = status["steering"].as_array()?;
-        let steered = bridges.iter().any(|it| it["flows"] == FLOWS);
+        let steered = bridges.iter().any(|bridge| bridge["flows"] == FLOWS);
         let error = status["datapath"][0]["error"].as_str()?;
         steered.then(|| error.to_owned())
     });

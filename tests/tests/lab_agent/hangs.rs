@@ -119,7 +119,9 @@ fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
         let length = socket.recv(&mut text).unwrap();
         String::from_utf8_lossy(&text[..length]).trim().to_owned()
     };
-    let mut first = (0..10).map(|_| next()).filter(|it| it != "WATCHDOG=1");
+    let mut first = (0..10)
+        .map(|_| next())
+        .filter(|message| message != "WATCHDOG=1");
     assert_eq!(first.next().unwrap(), "READY=1");
     wait_until(TIMEOUT, "a steered bridge", || {
         assert_eq!(next(), "WATCHDOG=1");

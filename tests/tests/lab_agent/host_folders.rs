@@ -80,7 +80,11 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
     let rig = Rig::unmanaged(1, &[]);
     fs::create_dir(rig.lab.state_directory()).unwrap();
     let pod = Pod::of_the_chart();
-    let folders: BTreeSet<&str> = pod.host_folders().into_iter().map(|it| it.0).collect();
+    let folders: BTreeSet<&str> = pod
+        .host_folders()
+        .into_iter()
+        .map(|folder| folder.0)
+        .collect();
     for folder in folders {
         if folder == "/sys/fs/bpf" {
             let mut agent = agent_without(&rig, folder, &[]);

@@ -46,7 +46,9 @@ fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
     rig.wait_for_status("steering, mirroring and programs", |status| {
         let steering = rig::bridge(status, bridge)?;
         let attached = status["datapath"].as_array()?.iter();
-        let attached = attached.filter(|it| it["mode"].is_string()).count();
+        let attached = attached
+            .filter(|program| program["mode"].is_string())
+            .count();
         (steering["converged"] == true
             && steering["flows"] != 0
             && status["mirror"][bridge]["synced"] == true
@@ -59,10 +61,16 @@ fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
 fn counted(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
     let stats = rig.stats().unwrap();
     MEMBERS.map(|member| {
-        let stats = stats.iter().find(|it| it["interface"] == member).unwrap();
+        let stats = stats
+            .iter()
+            .find(|stats| stats["interface"] == member)
+            .unwrap();
         let counters = stats["counters"].as_array().unwrap().iter();
-        let found = counters.filter(|it| it["kind"] == kind && it["decision"] == decision);
-        found.filter_map(|it| it["packets"].as_u64()).sum()
+        let found =
+            counters.filter(|counter| counter["kind"] == kind && counter["decision"] == decision);
+        found
+            .filter_map(|counter| counter["packets"].as_u64())
+            .sum()
     })
 }
 
@@ -94,7 +102,7 @@ fn follows_failing_members(rig: &Rig) {
         let doctor = String::from_utf8_lossy(&doctor.stdout);
         let mut lines = doctor.lines();
         assert!(
-            lines.any(|it| it.starts_with("warning") && it.contains(&no_carrier)),
+            lines.any(|line| line.starts_with("warning") && line.contains(&no_carrier)),
             "{doctor}"
         );
         rig.lab.set_carrier(MEMBERS[failed], true).unwrap();
@@ -162,7 +170,9 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
         let listed = rig.query_json(&["neighbors"]).0;
         let listed = listed.as_array().cloned().unwrap_or_default();
-        let host = listed.iter().find(|it| it["address"] == here.to_string());
+        let host = listed
+            .iter()
+            .find(|neighbor| neighbor["address"] == here.to_string());
         match host.map(claims).as_deref() {
             Some([only]) if only["port"] == UPLINK_PATCH => Ok(listed),
             _ => Err(json!(listed)),
@@ -172,7 +182,7 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
     for neighbour in &listed {
         assert_ne!(neighbour["address"], elsewhere.to_string());
         let is_reflected =
-            |it: &Value| it["mac"] == BRIDGE_MAC.to_string() && it["port"].is_string();
+            |claim: &Value| claim["mac"] == BRIDGE_MAC.to_string() && claim["port"].is_string();
         assert!(!claims(neighbour).iter().any(is_reflected), "{neighbour}");
     }
     prints(&rig, &["status"], 0, "bridge br-phy, VLAN 100, bond bond0");
@@ -230,7 +240,7 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     let mut ports = Vec::from_iter(
         rig.lab
             .networks()
-            .map(|it| format!("exgw-{}", it.external_port())),
+            .map(|network| format!("exgw-{}", network.external_port())),
     );
     ports.sort();
     for gateway in [
@@ -276,5 +286,5 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     assert!(rig.run(&["cleanup"]).status.success());
     assert!(!has_static_entry(), "ovnkube-node writes none here");
     let flows = rig.lab.flows(EGRESS_BRIDGE).unwrap();
-    assert!(!flows.iter().any(|it| it.contains(COOKIE)), "{flows:?}");
+    assert!(!flows.iter().any(|flow| flow.contains(COOKIE)), "{flows:?}");
 }

@@ -81,9 +81,9 @@ fn a_probe_does_not_wait_for_idle_connections() {
         stream.set_nonblocking(true).unwrap();
         stream
     };
-    let is_open = |it: &TcpStream| {
-        let peeked = it.peek(&mut [0]);
-        peeked.is_err_and(|it| it.kind() == ErrorKind::WouldBlock)
+    let is_open = |stream: &TcpStream| {
+        let peeked = stream.peek(&mut [0]);
+        peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     };
     // The agent keeps 128, the probe's among them. A machine that stalls may end more by their time.
     wait_until(TIMEOUT, "an answer, and the end of the oldest only", || {
@@ -94,8 +94,8 @@ fn a_probe_does_not_wait_for_idle_connections() {
         let idle: Vec<TcpStream> = idle.unwrap();
         let answer = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
         assert!(answer.contains("200 OK"), "{answer}");
-        let ended = idle.iter().take_while(|it| !is_open(it)).count();
-        let open = idle.iter().filter(|it| is_open(it)).count();
+        let ended = idle.iter().take_while(|stream| !is_open(stream)).count();
+        let open = idle.iter().filter(|stream| is_open(stream)).count();
         ((ended, open) == (23, 127))
             .then_some(())
             .ok_or(format!("{ended} ended, {open} open"))

@@ -80,8 +80,11 @@ fn config_show_says_where_each_setting_comes_from() {
     let shown: Value = serde_json::from_slice(&output.stdout).unwrap();
     let setting = |name: &str| {
         let shown = shown.as_array().unwrap();
-        let found = shown.iter().find(|it| it["name"] == name).unwrap();
-        [&found["value"], &found["from"]].map(|it| it.as_str().unwrap().to_owned())
+        let found = shown
+            .iter()
+            .find(|setting| setting["name"] == name)
+            .unwrap();
+        [&found["value"], &found["from"]].map(|field| field.as_str().unwrap().to_owned())
     };
     assert_eq!(setting("check-interval"), ["9", "command line"]);
     assert_eq!(setting("mirror"), ["all", "environment: NEIGHSTEER_MIRROR"]);
@@ -119,7 +122,7 @@ fn show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>
         .envs(
             variables
                 .split_whitespace()
-                .map(|it| it.split_once('=').unwrap()),
+                .map(|pair| pair.split_once('=').unwrap()),
         )
         .current_dir(directory.path())
         .output()

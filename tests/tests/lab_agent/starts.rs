@@ -42,13 +42,14 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
     for (other, neighbour) in [("v2", "172.18.7.2"), ("v9", "172.18.7.9")] {
         let other = versions.join(other);
         fs::rename(&ours, &other).unwrap();
-        match other.ends_with("v2") {
-            true => fs::remove_file(other.join(&uplink).join("checks")).unwrap(),
-            false => fs::rename(
+        if other.ends_with("v2") {
+            fs::remove_file(other.join(&uplink).join("checks")).unwrap()
+        } else {
+            fs::rename(
                 other.join(&uplink).join("checks"),
                 other.join(&uplink).join("later"),
             )
-            .unwrap(),
+            .unwrap()
         }
         let mut agent = rig.agent(&STEER);
         steers_and_mirrors(&rig, neighbour);
@@ -122,8 +123,16 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     let pins = rig.bpffs().display().to_string();
     let flags = [&STEER[..], &["--mirror=all", "--bpffs", &pins]].concat();
     // Only the probe of `why` needs NET_RAW.
-    for (nth, missing) in all.iter().filter(|it| *it != "net_raw").enumerate() {
-        let others: Vec<String> = all.iter().filter(|it| *it != missing).cloned().collect();
+    for (nth, missing) in all
+        .iter()
+        .filter(|capability| *capability != "net_raw")
+        .enumerate()
+    {
+        let others: Vec<String> = all
+            .iter()
+            .filter(|capability| *capability != missing)
+            .cloned()
+            .collect();
         let mut agent = rig.lab.agent_with_capabilities(&others, &flags).unwrap();
         goes_on_without(&rig, &format!("172.18.7.{nth}"), "CAP_BPF");
         assert!(agent.terminate(TIMEOUT).unwrap().success());
@@ -204,8 +213,12 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("word of it", |status| {
         let bridges = status["steering"].as_array()?;
-        let mut errors = bridges.iter().filter_map(|it| it["last_error"].as_str());
-        errors.any(|it| it.contains("No space left")).then_some(())
+        let mut errors = bridges
+            .iter()
+            .filter_map(|bridge| bridge["last_error"].as_str());
+        errors
+            .any(|error| error.contains("No space left"))
+            .then_some(())
     });
     rig.source_learns("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);

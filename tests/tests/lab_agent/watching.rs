@@ -97,7 +97,7 @@ fn ended(child: &mut Child) -> Option<i32> {
 }
 
 fn about<'a>(records: &'a [Value], ip: &str) -> Vec<&'a Value> {
-    records.iter().filter(|it| it["ip"] == ip).collect()
+    records.iter().filter(|record| record["ip"] == ip).collect()
 }
 
 /// Whether the last word about a neighbour is that so many followers, which are all, have it.
@@ -116,7 +116,7 @@ fn whoever_watches_sees_bindings_come_and_go_through_new_groups_and_lost_connect
     let mut watching = Watching::start(&rig);
     watching.wait("the bridge as it is", |records| {
         let first = records.first();
-        first.is_some_and(|it| it["event"] == "group" && it["follower_count"] == 2)
+        first.is_some_and(|record| record["event"] == "group" && record["follower_count"] == 2)
     });
 
     rig.source_learns(HOST);
@@ -136,7 +136,7 @@ fn whoever_watches_sees_bindings_come_and_go_through_new_groups_and_lost_connect
 
     rig.lab.add_udn(3).unwrap();
     watching.wait("a third follower", |records| {
-        records.iter().any(|it| it["follower_count"] == 3)
+        records.iter().any(|record| record["follower_count"] == 3)
     });
     rig.source_learns("172.18.7.8");
     watching.wait("all three right", |records| {
@@ -205,12 +205,15 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_l
     .unwrap();
     let of_bridge = |bridge: &str| {
         let mut bridges = report.as_array().unwrap().iter();
-        bridges.find(|it| it["bridge"] == bridge).unwrap()
+        bridges.find(|group| group["bridge"] == bridge).unwrap()
     };
     let moved = of_bridge(UPLINK_BRIDGE);
     assert_eq!(moved["source"], Network(2).external_port(), "{moved}");
     let binding = moved["bindings"].as_array().unwrap().iter();
-    let binding = binding.clone().find(|it| it["ip"] == HOST).unwrap();
+    let binding = binding
+        .clone()
+        .find(|binding| binding["ip"] == HOST)
+        .unwrap();
     assert_eq!(binding["learned_on"], "br-ex", "{report:#}");
     let followers = moved["followers"].as_array().unwrap();
     assert_eq!(followers.len(), 1, "{moved}");
@@ -219,7 +222,7 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_l
     assert!(
         learned
             .iter()
-            .any(|it| it["ip"] == HOST && it["bridge"] == "br-ex"),
+            .any(|record| record["ip"] == HOST && record["bridge"] == "br-ex"),
         "{report:#}"
     );
     assert_eq!(of_bridge("br-ex")["learned_elsewhere"], 0, "{report:#}");

@@ -66,13 +66,17 @@ fn arp_reply(rig: &Rig, more: &[&str]) -> (Value, Option<i32>) {
 }
 
 fn kinds(findings: &[Value]) -> Vec<&str> {
-    let kinds = findings.iter().map(|it| it["finding"].as_str().unwrap());
+    let kinds = findings
+        .iter()
+        .map(|finding| finding["finding"].as_str().unwrap());
     kinds.collect()
 }
 
 fn routers(trace: &Value) -> Vec<&str> {
     let sights = trace["seen_by"].as_array().unwrap().iter();
-    sights.filter_map(|it| it["router"].as_str()).collect()
+    sights
+        .filter_map(|sight| sight["router"].as_str())
+        .collect()
 }
 
 #[test]
@@ -180,9 +184,9 @@ fn todays_flows_fan_out(rig: &Rig) {
     );
     let fan_outs: Vec<_> = findings[1..]
         .iter()
-        .map(|it| {
-            let number = |key: &str| it[key].as_u64().unwrap();
-            let flow = |key: &str| it["flow"][key].as_u64().unwrap();
+        .map(|finding| {
+            let number = |key: &str| finding[key].as_u64().unwrap();
+            let flow = |key: &str| finding["flow"][key].as_u64().unwrap();
             (
                 flow("table"),
                 flow("priority"),
@@ -207,7 +211,11 @@ fn todays_flows_fan_out(rig: &Rig) {
     assert_eq!(trace["classifier"]["decision"], "steer-arp");
     assert_eq!(trace["disagreements"][0]["disagreement"], "not-steered");
     assert_eq!(trace["disagreements"][0]["priority"], 10);
-    let mut expected: Vec<String> = rig.lab.networks().map(|it| it.gateway_router()).collect();
+    let mut expected: Vec<String> = rig
+        .lab
+        .networks()
+        .map(|network| network.gateway_router())
+        .collect();
     expected.sort();
     let mut seen = routers(&trace);
     seen.sort_unstable();

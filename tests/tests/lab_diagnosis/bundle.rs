@@ -49,7 +49,7 @@ fn answer(mut command: Command) -> Answer {
         match value {
             Value::Object(fields) => {
                 fields.remove("age_ms");
-                if fields.get("part").is_some_and(|it| it == "wire") {
+                if fields.get("part").is_some_and(|part| part == "wire") {
                     fields.remove("advice");
                 }
                 fields.values_mut().for_each(clean);
@@ -89,9 +89,10 @@ impl Laptop {
         let output = command(rig, &format!("bundle - {flags}")).output().unwrap();
         fs::write(self.file(), &output.stdout).unwrap();
         fs::set_permissions(self.file(), fs::Permissions::from_mode(0o644)).unwrap();
-        match output.status.success() {
-            true => Ok(stderr(&output)),
-            false => Err(stderr(&output)),
+        if output.status.success() {
+            Ok(stderr(&output))
+        } else {
+            Err(stderr(&output))
         }
     }
 
@@ -111,7 +112,7 @@ impl Laptop {
             let warnings = self.record(rig, flags)?;
             // A daemon that stalls costs a part.
             let is_stall =
-                |it: &str| it.contains("bundle lacks") && !it.contains("no agent answers");
+                |line: &str| line.contains("bundle lacks") && !line.contains("no agent answers");
             if warnings.lines().any(is_stall) {
                 return Err(warnings);
             }
@@ -142,7 +143,8 @@ impl Laptop {
 /// Has two hosts claim one address until that is an incident, and a pod reach the gateway.
 fn cause_traffic(rig: &Rig) {
     let (address, other) = (Ipv4Addr::new(172, 18, 0, 9), Ipv4Addr::new(172, 18, 0, 77));
-    let claims = [0xa, 0xb].map(|it| frames::who_has(Mac([0x52, 0, 0, 0, 0, it]), address, other));
+    let claims =
+        [0xa, 0xb].map(|last| frames::who_has(Mac([0x52, 0, 0, 0, 0, last]), address, other));
     wait_until(TIMEOUT, "a reply of the gateway", || {
         let reply = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
         reply.unwrap().ok_or("no reply")
@@ -283,12 +285,14 @@ fn a_bundle_of_a_dpu_knows_its_representor() {
 /// Whether there are documents, and each object at the top of them has the name in this field.
 fn names_the_node(text: &str, field: &str) -> Result<(), String> {
     let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
-    let objects = documents.map_while(Result::ok).flat_map(|it| match it {
-        Value::Array(objects) => objects,
-        object => vec![object],
-    });
+    let objects = documents
+        .map_while(Result::ok)
+        .flat_map(|document| match document {
+            Value::Array(objects) => objects,
+            object => vec![object],
+        });
     let objects = Vec::from_iter(objects);
-    let is_named = !objects.is_empty() && objects.iter().all(|it| it[field] == NODE);
+    let is_named = !objects.is_empty() && objects.iter().all(|object| object[field] == NODE);
     is_named.then_some(()).ok_or_else(|| text.to_owned())
 }
 
@@ -296,10 +300,13 @@ fn names_the_node(text: &str, field: &str) -> Result<(), String> {
 fn all_commands(binary: &Path) -> BTreeSet<String> {
     let help = Command::new(binary).arg("--help").output().unwrap().stdout;
     let help = String::from_utf8(help).unwrap();
-    let lines = help.lines().skip_while(|it| *it != "Commands:").skip(1);
-    let lines = lines.take_while(|it| !it.is_empty());
-    let names = lines.filter_map(|it| it.strip_prefix("  ")?.split(' ').next());
-    names.filter(|it| !it.is_empty()).map(Into::into).collect()
+    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let lines = lines.take_while(|line| !line.is_empty());
+    let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    names
+        .filter(|name| !name.is_empty())
+        .map(Into::into)
+        .collect()
 }
 
 #[test]
@@ -314,7 +321,7 @@ fn every_command_and_route_with_json_names_the_node() {
         walked.extend(line.split(' ').next().map(String::from));
         wait_until(TIMEOUT, line, || {
             let mut command = command(&rig, line);
-            command.envs(variable.map(|it| ("NEIGHSTEER_NODE_NAME", it)));
+            command.envs(variable.map(|node| ("NEIGHSTEER_NODE_NAME", node)));
             let output = command.current_dir(lab.directory()).output().unwrap();
             names_the_node(&String::from_utf8_lossy(&output.stdout), field)
                 .map_err(|text| text + &stderr(&output))
@@ -362,7 +369,7 @@ fn every_command_and_route_with_json_names_the_node() {
     let mut json_routes = 0;
     for path in routes
         .split([' ', ',', '\n'])
-        .filter(|it| it.starts_with('/'))
+        .filter(|word| word.starts_with('/'))
     {
         json_routes += wait_until(TIMEOUT, path, || {
             let answer = get(&path.replace("/why", "/why?from=default&address=172.18.0.1"));

@@ -11,7 +11,7 @@ fn northd(rig: &Rig) -> [String; 2] {
         .as_array()
         .unwrap()
         .iter()
-        .find(|it| it["check"] == "ovn-northd");
+        .find(|check| check["check"] == "ovn-northd");
     let check = check.unwrap_or_else(|| panic!("{checks:?}"));
     ["verdict", "found"].map(|key| check[key].as_str().unwrap().to_owned())
 }

@@ -30,7 +30,7 @@ fn plugin(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
         // The lab's pods have no names of Kubernetes.
         let words = words[1..]
             .iter()
-            .map(|&it| if it == "shop/web" { "default" } else { it });
+            .map(|&word| if word == "shop/web" { "default" } else { word });
         let mut command = rig.lab.neighsteer(&Vec::from_iter(words)).unwrap();
         command.envs(rig.lab.shell_environment());
         command.env("NEIGHSTEER_BPFFS", rig.bpffs());
@@ -129,7 +129,8 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     view("why shop/web 172.18.0.1 --passive", 0, &passive);
 
     let dispute = || {
-        let claims = (0..30).map(|it| arp_announcement(Mac([0x52, 0, 0, 0, 0, it % 2]), SHARED));
+        let claims =
+            (0..30).map(|number| arp_announcement(Mac([0x52, 0, 0, 0, 0, number % 2]), SHARED));
         let pace = Duration::from_millis(100);
         rig.lab
             .send_from_outside(&Vec::from_iter(claims), pace)
@@ -161,7 +162,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     assert!(plugin.folder.path().join("case/node-1.tar.gz").is_file());
     let version = status["nodes"]["node-1"]["ovn_version"].as_str();
     assert!(
-        version.is_some_and(|it| it.contains(".03.") || it.contains(".09.")),
+        version.is_some_and(|version| version.contains(".03.") || version.contains(".09.")),
         "{status}"
     );
 }

@@ -23,7 +23,9 @@ fn name_network(lab: &Lab, network: u16, name: &str) {
         "where": [["name", "==", Network(network).gateway_router()]],
         "mutations": [["external_ids", "delete", ["set", [key]]], ["external_ids", "insert", ["map", [[key, name]]]]],
     });
-    let renamed = lab.with_database(Daemon::Northbound, |it| it.transact(vec![rename]));
+    let renamed = lab.with_database(Daemon::Northbound, |northbound| {
+        northbound.transact(vec![rename])
+    });
     renamed.unwrap();
 }
 
@@ -42,7 +44,7 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     let mut browser = Browser::open(lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
 
-    let macs = [1, 2, 3].map(|it| Mac([2, 0, 0, 0, 9, it]));
+    let macs = [1, 2, 3].map(|last| Mac([2, 0, 0, 0, 9, last]));
     let longest = "fd00:18::aaaa:bbbb:cccc:dddd".parse().unwrap();
     let frames = [
         arp_announcement(macs[0], SHARED),
@@ -56,7 +58,7 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
         lab.ping(Network(1), NOBODY.into(), Duration::from_secs(1))
             .unwrap();
         let marked = [".hosts .marked", "tbody .marked", ".networks .marked"];
-        let marked = json!(marked.map(|it| texts(&mut browser, it)));
+        let marked = json!(marked.map(|selector| texts(&mut browser, selector)));
         (marked == expected).then_some(()).ok_or(marked)
     })
     .unwrap();

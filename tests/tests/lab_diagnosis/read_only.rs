@@ -193,7 +193,7 @@ fn written(rig: &Rig, look: impl FnOnce()) -> Vec<String> {
     speak(rig, GATEWAY_MAC, GATEWAY_IPV4);
     wait_until(TIMEOUT, "the four bindings to be flows", || {
         let is_binding =
-            |it: &&String| it.contains("table=66") && it.contains(&GATEWAY_MAC.to_string());
+            |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
         let flows = rig.lab.flows("br-int").unwrap();
         let bindings = flows.iter().filter(is_binding).count();
         (bindings == 4).then_some(()).ok_or(bindings)

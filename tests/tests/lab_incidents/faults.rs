@@ -99,7 +99,7 @@ pub(crate) fn all(rig: &Rig) -> Vec<Value> {
 }
 
 fn key(incident: &Value) -> String {
-    let [cause, subject] = ["cause", "subject"].map(|it| incident[it].as_str().unwrap());
+    let [cause, subject] = ["cause", "subject"].map(|field| incident[field].as_str().unwrap());
     format!("{cause} {subject}")
 }
 
@@ -113,19 +113,23 @@ pub(crate) fn provoke<const N: usize>(
         fault();
         let all = all(rig);
         let found = expected.iter().filter_map(|(wanted, words)| {
-            let has_words = |it: &Value| {
+            let has_words = |incident: &Value| {
                 ["what", "effect", "advice"]
-                    .map(|key| it[key].as_str().unwrap())
+                    .map(|key| incident[key].as_str().unwrap())
                     .join("; ")
                     .contains(words)
             };
             all.iter()
-                .find(|it| key(it) == *wanted && has_words(it))
+                .find(|incident| key(incident) == *wanted && has_words(incident))
                 .cloned()
         });
         let found = <[Value; N]>::try_from(found.collect::<Vec<_>>());
         found.map_err(|_| {
-            Vec::from_iter(all.iter().map(|it| format!("{}: {}", key(it), it["what"]))).join("\n")
+            Vec::from_iter(
+                all.iter()
+                    .map(|incident| format!("{}: {}", key(incident), incident["what"])),
+            )
+            .join("\n")
         })
     })
     .unwrap()
@@ -145,7 +149,7 @@ pub(crate) fn provoke<const N: usize>(
 pub(crate) fn addresses(rig: &Rig) -> BTreeSet<IpAddr> {
     all(rig)
         .iter()
-        .filter_map(|it| it["subject"].as_str()?.parse().ok())
+        .filter_map(|incident| incident["subject"].as_str()?.parse().ok())
         .collect()
 }
 
@@ -174,7 +178,7 @@ fn unanswered_requests(mode: Mode) {
         rig.lab.remove_external_host(hop).unwrap();
     }
     rig.lab.clear_mac_bindings().unwrap();
-    let remote = ["192.0.2.1", "2001:db8::1"].map(|it| it.parse().unwrap());
+    let remote = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
     let expected = hops.map(|hop| (format!("no-answer {hop}"), "whole networks are cut off"));
     for incident in provoke(&rig, expected, || {
         send_from_pod(&rig, Network::DEFAULT, &remote)
@@ -241,7 +245,8 @@ fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac(
     rig.wait_for_bindings(address.into(), &[0, 1, 2]);
     wait_until(TIMEOUT, "three routers with the MAC", || {
         let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
-        let found = ["source", "routers", "others", "routers_not_read"].map(|it| &listed[0][it]);
+        let found =
+            ["source", "routers", "others", "routers_not_read"].map(|field| &listed[0][field]);
         (json!(found) == json!([old.to_string(), 3, 0, 0]))
             .then_some(())
             .ok_or(listed)
@@ -266,7 +271,7 @@ fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac(
     );
     assert_eq!(
         incident["figures"]["macs"],
-        json!([OTHER, old].map(|it| it.to_string()))
+        json!([OTHER, old].map(|mac| mac.to_string()))
     );
 }
 

@@ -114,7 +114,10 @@ fn a_mac_that_goes_back_and_forth_between_ports_is_named_with_both() {
     );
     let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
     let claims = listed[0]["claims"].as_array().unwrap();
-    let mut ports: Vec<_> = claims.iter().filter_map(|it| it["port"].as_str()).collect();
+    let mut ports: Vec<_> = claims
+        .iter()
+        .filter_map(|claim| claim["port"].as_str())
+        .collect();
     ports.sort_unstable();
     assert_eq!(ports, [&*rig.lab.uplink(), "vm0"], "{listed}");
     wait_for(&rig, &[], || arping(&rig, ONE, SHARED, 1).wait());

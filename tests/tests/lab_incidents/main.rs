@@ -44,9 +44,9 @@ fn open(rig: &Rig) -> Vec<String> {
     let (report, code) = rig.query_json(&["incidents"]);
     let open = report["open"].as_array().cloned().unwrap_or_default();
     assert_eq!(code, Some(i32::from(!open.is_empty())), "{report}");
-    let text = |it: &Value, key: &str| it[key].as_str().unwrap_or_default().to_owned();
+    let text = |incident: &Value, key: &str| incident[key].as_str().unwrap_or_default().to_owned();
     open.iter()
-        .map(|it| format!("{} {}", text(it, "cause"), text(it, "subject")))
+        .map(|incident| format!("{} {}", text(incident, "cause"), text(incident, "subject")))
         .collect()
 }
 
@@ -77,8 +77,8 @@ fn wrong(rig: &Rig, arguments: &[&str]) -> Option<String> {
     wrong.map(|step| step["part"].as_str().unwrap().to_owned())
 }
 
-/// A host outside tells this node by `arping` that an address is at its MAC address, so many times in a row. This node's
-/// address it announces to all.
+/// A host outside sends this node `times` frames by `arping` that bind an address to a MAC. A claim of the node's own
+/// address is broadcast.
 fn arping(rig: &Rig, mac: Mac, address: Ipv4Addr, times: u32) -> Ended {
     arping_at(
         rig.lab.external_netns(),
@@ -107,9 +107,10 @@ fn arping_at(
         "-S",
         &address.to_string(),
     ]);
-    match address == NODE_IPV4 {
-        true => arping.args(["-U", &address.to_string()]),
-        false => arping.args(["-t", &BRIDGE_MAC.to_string(), &NODE_IPV4.to_string()]),
+    if address == NODE_IPV4 {
+        arping.args(["-U", &address.to_string()])
+    } else {
+        arping.args(["-t", &BRIDGE_MAC.to_string(), &NODE_IPV4.to_string()])
     };
     Ended(arping.spawn().unwrap())
 }
@@ -391,7 +392,7 @@ fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_ever
     let printed = of_agent
         .into_iter()
         .chain(others)
-        .map(|it| String::from_utf8(it).unwrap());
+        .map(|bytes| String::from_utf8(bytes).unwrap());
     for text in printed.chain([agent.log()]) {
         let is_harmless = |c: char| !c.is_control() && c != '\u{202e}' || c == '\n';
         assert!(
@@ -435,10 +436,14 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
         .output()
         .unwrap();
     let dumped: Value = serde_json::from_slice(&dumped.stdout).unwrap();
-    let entries = dumped.as_array().unwrap().iter().map(|it| &it["formatted"]);
-    let replies = entries.filter(|it| it["key"]["decision"] == "SteerArp");
-    let values = replies.flat_map(|it| it["values"].as_array().unwrap());
-    let counted = values.map(|it| it["value"]["packets"].as_u64().unwrap());
+    let entries = dumped
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|entry| &entry["formatted"]);
+    let replies = entries.filter(|entry| entry["key"]["decision"] == "SteerArp");
+    let values = replies.flat_map(|entry| entry["values"].as_array().unwrap());
+    let counted = values.map(|value| value["value"]["packets"].as_u64().unwrap());
     assert_eq!(counted.sum::<u64>(), expected, "{dumped}");
 
     let line = format!(

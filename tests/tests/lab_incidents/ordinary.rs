@@ -61,7 +61,7 @@ fn keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> Ended {
          virtual_ipaddress {{\n {VIRTUAL}/16\n }}\n}}\n"
     );
     let config = file(rig, &format!("keepalived{priority}"), &config);
-    let [pid, vrrp] = ["pid", "vrrp"].map(|it| format!("{config}.{it}"));
+    let [pid, vrrp] = ["pid", "vrrp"].map(|suffix| format!("{config}.{suffix}"));
     let files = ["-f", &config, "-p", &pid, "-r", &vrrp];
     start(host, &[&["keepalived", "-n", "-P"][..], &files].concat())
 }

@@ -94,7 +94,7 @@ fn silent_hosts(mode: Mode) {
     let firewall = rig.lab.add_peer_node(2).unwrap();
     let ignore = "net/ipv4/icmp_echo_ignore_all";
     firewall.namespace().sysctl(ignore, "1").unwrap();
-    let [remote, blocked] = ["192.0.2.1", "198.51.100.1"].map(|it| it.parse().unwrap());
+    let [remote, blocked] = ["192.0.2.1", "198.51.100.1"].map(|ip| ip.parse().unwrap());
     rig.lab.add_external_host(remote).unwrap();
     let [ipv4, ipv6] = peer.addresses();
     answered_pings(&rig, &[ipv4, ipv6, remote]);
@@ -102,7 +102,7 @@ fn silent_hosts(mode: Mode) {
 
     let old = peer.mac();
     peer.set_mac(OTHER).unwrap();
-    let expected = [ipv4, ipv6].map(|it| (format!("silent-host {it}"), "nothing comes from"));
+    let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "nothing comes from"));
     let pinged = [firewall.ipv4().into(), blocked, ipv4, ipv6];
     for incident in provoke(&rig, expected, || ping_each(&rig, &pinged)) {
         let figures = &incident["figures"];

@@ -22,7 +22,7 @@ async fn fifteen_thousand_forged_neighbours_cost_no_memory_and_keep_no_honest_on
     // Transactions under way when it was seen, and half of its own.
     assert!(flood.before_honest <= 4_000, "{flood:?}");
     assert!(
-        flood.resident.iter().all(|it| *it < 150_000_000),
+        flood.resident.iter().all(|bytes| *bytes < 150_000_000),
         "{flood:?}"
     );
 }

@@ -342,7 +342,7 @@ async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages()
     );
 }
 
-/// As those of a tenant that scans the network: ovn-controller sends them as packets of a controller, for which Open
+/// Requests like those of a tenant that scans the network: ovn-controller sends them as packets of a controller, for which Open
 /// vSwitch knows no `limit`.
 #[tokio::test]
 async fn requests_for_endless_addresses_leave_a_bounded_number_of_flows() {
@@ -364,7 +364,9 @@ async fn requests_for_endless_addresses_leave_a_bounded_number_of_flows() {
     });
     let requests: Vec<String> = requests.collect();
     let arguments = ["1", "resubmit(,0)"].into_iter();
-    let arguments: Vec<&str> = arguments.chain(requests.iter().map(|it| &**it)).collect();
+    let arguments: Vec<&str> = arguments
+        .chain(requests.iter().map(|request| &**request))
+        .collect();
     ovs.ofctl(&["packet-out"], &arguments);
     let learnt = ovs.flows().into_iter().filter(|flow| flow.table == 52);
     assert_eq!(learnt.count(), 1_024);

@@ -78,7 +78,10 @@ impl Ovs {
     /// The flows as ovs-ofctl lists them.
     pub fn flows(&self) -> Vec<Flow> {
         let installed = parse_dump(&self.ofctl(&["--no-names", "dump-flows"], &[])).unwrap();
-        installed.into_iter().map(|it| it.flow).collect()
+        installed
+            .into_iter()
+            .map(|installed| installed.flow)
+            .collect()
     }
 
     /// The ports as ovs-ofctl describes them: a line ` 5(p5): addr:…` a port, its flags on the next

@@ -165,7 +165,7 @@ async fn flows_of_others_stay_whatever_is_written_and_deleted() {
     let after = switch.dump_flows(BRIDGE, None).await.unwrap();
     let flows = |dump: &[neighsteer::openflow::InstalledFlow]| {
         dump.iter()
-            .map(|it| it.flow.to_string())
+            .map(|installed| installed.flow.to_string())
             .collect::<Vec<_>>()
     };
     assert_eq!(flows(&after), flows(&before));

@@ -246,7 +246,7 @@ async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_f
         .await
         .unwrap()
         .into_iter()
-        .map(|it| it.flow)
+        .map(|installed| installed.flow)
         .collect();
     assert_eq!(ovs.flows(), listed, "as ovs-ofctl reads them");
     assert!(
@@ -302,7 +302,7 @@ async fn a_frame_leaves_by_the_port_that_it_is_for_and_by_no_other() {
     .concat();
     let port = OfPort::from_column(Some(2)).unwrap();
     watch.output(port, &frame).unwrap();
-    let has_left = |file: &[u8]| file.windows(frame.len()).any(|it| it == frame);
+    let has_left = |file: &[u8]| file.windows(frame.len()).any(|window| window == frame);
     let leaves = async {
         while !has_left(&sent[1]()) {
             // It goes out while the next copy is awaited.

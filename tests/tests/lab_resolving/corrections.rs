@@ -91,7 +91,7 @@ pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(versi
     .unwrap();
 }
 
-/// The same holds for an announcement whose packet-in a broadcast storm has displaced.
+/// This also covers an announcement whose packet-in a broadcast storm has displaced.
 pub fn a_failover_while_no_agent_runs_reaches_followers_at_the_next_start(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
     insert(&rig, &[1], IP.into());

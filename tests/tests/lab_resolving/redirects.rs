@@ -149,10 +149,11 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
     };
     let datapath_flow = |trace: &str| {
         let lines = trace.lines().map(str::to_owned);
-        let is_result = |it: &String| it.starts_with("Megaflow:") || it.starts_with("Datapath ");
+        let is_result =
+            |line: &String| line.starts_with("Megaflow:") || line.starts_with("Datapath ");
         Vec::from_iter(lines.filter(is_result))
     };
-    let before = Vec::from_iter(geneve.map(|it| (datapath_flow(&trace(&it)), it)));
+    let before = Vec::from_iter(geneve.map(|frame| (datapath_flow(&trace(&frame)), frame)));
 
     let moved = at(&GATEWAYS, A);
     wire.expect(&moved, POD, &at(&REMOTE, A)).unwrap();
@@ -235,9 +236,9 @@ pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vla
         })
     });
     let updates = updates.collect();
-    let tagged = rig
-        .lab
-        .with_database(Daemon::Northbound, |it| it.transact(updates));
+    let tagged = rig.lab.with_database(Daemon::Northbound, |northbound| {
+        northbound.transact(updates)
+    });
     tagged.unwrap();
     // An address has three redirects a minute, and a stall may take one: so each of these moves only twice.
     let [first, second, third] = [HOSTS[0], OTHER, HOSTS[1]];

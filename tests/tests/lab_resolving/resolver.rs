@@ -59,7 +59,7 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
                 // For a moment after `replace-flows`, the node works as without the agent.
                 continue;
             }
-            let is_in_time = |time: &Option<Duration>| time.is_some_and(|it| it < TCP_RETRY);
+            let is_in_time = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
             assert!(times.iter().all(is_in_time), "{host}: {times:?}");
             let requests = capture.count(|frame| is_request(frame, host));
             // A request goes out again if its reply takes 100 ms, as on a busy machine. The trial is repeated then.
@@ -92,7 +92,7 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
     // IPv6, for which OVN has no meter. One at a time, so that no two could share a revalidation.
     for host in (1..=ADDRESSES).map(|host| ipv6(host.into())) {
         socket.send_to(b"scan", (host, 9)).unwrap();
-        let is_sent = || (capture.count(|it| is_request(it, host.into())) > 0).then_some(());
+        let is_sent = || (capture.count(|frame| is_request(frame, host.into())) > 0).then_some(());
         wait_until(TIMEOUT, "a request", || is_sent().ok_or(host)).unwrap();
     }
     let caused = revalidations() - before;
@@ -151,7 +151,7 @@ pub fn followers_resolve_without_a_working_agent_and_without_a_manager(version: 
     let flows = rig.lab.manager_flows(0).unwrap();
     let for_pods = flows
         .lines()
-        .filter(|it| it.contains("ct(") || it.contains("ct_state"));
+        .filter(|flow| flow.contains("ct(") || flow.contains("ct_state"));
     let for_pods = for_pods.map(|flow| flow.replace("0xdeff105", "0x1") + "\n");
     let file = rig.lab.directory().join("pods.flows");
     fs::write(&file, String::from_iter(for_pods)).unwrap();
@@ -183,7 +183,7 @@ pub fn a_first_packet_does_not_wait_for_the_agents_main_thread(version: OvnVersi
     let times = (rig.lab).connect_together(&[Network(1), Network(2)], 1, host, PING);
     nix::sys::ptrace::detach(main_thread, None).unwrap();
     let times = times.unwrap();
-    let is_in_time = |time: &Option<Duration>| time.is_some_and(|it| it < TCP_RETRY);
+    let is_in_time = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
     assert!(times.iter().all(is_in_time), "{times:?}");
     assert_eq!(bypassed(), before, "the resolver has sent the request");
 }

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 use crate::rig::{PING, Rig, STEER, TIMEOUT};
 
 fn transact(lab: &Lab, operation: Value) -> Value {
-    let results = lab.with_database(Daemon::Northbound, |it| it.transact(vec![operation]));
+    let results = lab.with_database(Daemon::Northbound, |northbound| {
+        northbound.transact(vec![operation])
+    });
     results.unwrap()[0]["rows"].take()
 }
 
@@ -51,7 +53,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
             let asked =
                 |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
             let so_far = asked(&rig.status());
-            rig.wait_for_status("a request", |it| (asked(it) > so_far).then_some(()));
+            rig.wait_for_status("a request", |status| (asked(status) > so_far).then_some(()));
             let host = Ipv4Addr::new(172, 18, 7, host).into();
             lab.add_external_host(host).unwrap();
             let answer = lab.ping(Network(2), host, PING).unwrap();
@@ -77,7 +79,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         });
         limited = made_anew.unwrap();
         assert_ne!(limited[0], before[0]);
-        let learns_as_before = |it: &Value| it["meters"][1][0] == json!(["arp", "arp"]);
+        let learns_as_before = |policy: &Value| policy["meters"][1][0] == json!(["arp", "arp"]);
         assert!(limited[1].iter().all(learns_as_before), "{limited:?}");
     }
 
@@ -114,7 +116,8 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
             lab.clear_mac_bindings().unwrap();
             wait_until(TIMEOUT, "the limited router's row of its gateway", || {
                 let rows = lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
-                let has_it = (rows.iter()).any(|it| it.logical_port == Network(1).external_port());
+                let has_it =
+                    (rows.iter()).any(|row| row.logical_port == Network(1).external_port());
                 has_it.then_some(()).ok_or(format!("{rows:?}"))
             })
             .unwrap();

@@ -26,7 +26,11 @@ fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();
     let installed = runtime.block_on(switch.dump_flows("br-ex", Some(cookie)));
-    let flows: Vec<_> = installed.unwrap().into_iter().map(|it| it.flow).collect();
+    let flows: Vec<_> = installed
+        .unwrap()
+        .into_iter()
+        .map(|installed| installed.flow)
+        .collect();
     assert!(!flows.is_empty());
     while stopped.recv_timeout(DELETE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         runtime
@@ -47,9 +51,10 @@ fn under_contention_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {
         let _ends_with_the_scope = stop;
         wait_until(CONTENTION_TIMEOUT, "contention", || {
             let status = rig.status();
-            match bridge(&status, "br-ex").is_some_and(|it| it["contended"] == true) {
-                true => Ok(()),
-                false => Err(status),
+            if bridge(&status, "br-ex").is_some_and(|bridge| bridge["contended"] == true) {
+                Ok(())
+            } else {
+                Err(status)
             }
         })
         .unwrap();

@@ -11,7 +11,10 @@ use crate::{
 fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
     let report = rig.json(&[&["agent", "--dry-run"], gates].concat());
     let mut bridges = report["bridges"].as_array().unwrap().iter();
-    bridges.find(|it| it["bridge"] == "br-ex").unwrap().clone()
+    bridges
+        .find(|bridge| bridge["bridge"] == "br-ex")
+        .unwrap()
+        .clone()
 }
 
 /// How many flows, flags and entries it would write.
@@ -45,7 +48,7 @@ fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
         "flags_changed",
         "fdb_changed",
     ]
-    .map(|it| &done[it]);
+    .map(|field| &done[field]);
     assert_eq!(json!(done), json!([0, FLOWS, 2, 1]));
 }
 

@@ -127,7 +127,11 @@ fn a_node_at_rest_is_sent_no_flow_and_no_port_change() {
     );
     let changes = ["OFPT_FLOW_MOD", "OFPT_PORT_MOD", "OFPT_BUNDLE"];
     // ovn-controller speaks OpenFlow 1.5.
-    let ours = |line: &&str| ["(OF1.3)", "(OF1.0)"].iter().any(|it| line.contains(it));
+    let ours = |line: &&str| {
+        ["(OF1.3)", "(OF1.0)"]
+            .iter()
+            .any(|version| line.contains(version))
+    };
     let sent: Vec<&str> = new
         .lines()
         .filter(ours)

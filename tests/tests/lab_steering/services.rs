@@ -48,7 +48,7 @@ fn ofctl(lab: &Lab, command: &str, flows: &str) {
 /// Ours for service addresses.
 fn our_flows(rig: &Rig) -> Vec<String> {
     let mut flows = rig.our_flows();
-    flows.retain(|it| it.contains("priority=111") || it.contains("priority=112"));
+    flows.retain(|flow| flow.contains("priority=111") || flow.contains("priority=112"));
     flows
 }
 
@@ -57,7 +57,7 @@ fn wait_for(rig: &Rig, addresses: usize, flows: usize) {
     // For the largest lab on a busy machine.
     wait_until(10 * TIMEOUT, "our flows for service addresses", || {
         let status = rig.status();
-        let counted = bridge(&status, "br-ex").map(|it| it["service_addresses"].clone());
+        let counted = bridge(&status, "br-ex").map(|bridge| bridge["service_addresses"].clone());
         let found = (counted, our_flows(rig).len());
         (found == (Some(addresses.into()), flows))
             .then_some(())
@@ -93,10 +93,11 @@ fn host_answers(lab: &Lab, requests: &[Vec<u8>]) {
     }
     let capture = lab.capture_outside().unwrap();
     // The offsets are those of a frame without a tag.
-    let is_reply =
-        |it: &[u8]| it.get(20..22) == Some(&[0, 2]) && it.get(28..32) == Some(&IPV4.octets());
+    let is_reply = |frame: &[u8]| {
+        frame.get(20..22) == Some(&[0, 2]) && frame.get(28..32) == Some(&IPV4.octets())
+    };
     let is_advertisement =
-        |it: &[u8]| it.get(54) == Some(&136) && it.get(62..78) == Some(&IPV6.octets());
+        |frame: &[u8]| frame.get(54) == Some(&136) && frame.get(62..78) == Some(&IPV6.octets());
     wait_until(4 * TIMEOUT, "the host's ARP reply and NA", || {
         let counts = [capture.count(is_reply), capture.count(is_advertisement)];
         if !counts.contains(&0) {
@@ -111,7 +112,7 @@ fn host_answers(lab: &Lab, requests: &[Vec<u8>]) {
 /// 100 UDNs are past the resubmit limit. `NEIGHSTEER_LAB_MANY=500` takes minutes, and starves the tests beside it.
 #[test]
 fn many_networks_take_as_many_flows_and_resubmits_as_5_and_the_host_answers() {
-    let many = std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |it| it.parse().unwrap());
+    let many = std::env::var("NEIGHSTEER_LAB_MANY").map_or(100, |number| number.parse().unwrap());
     let costs = [5, many].map(|udns| {
         let rig = Rig::unmanaged(udns, &[]);
         // A UDN's service, so that the source gets the requests.
@@ -199,7 +200,7 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
         let report = rig.json(&["trace", "--hex", &hex(&request)]);
         assert_eq!(report["disagreements"], json!([]), "{report}");
         let [kind, decision] =
-            ["kind", "decision"].map(|it| report["classifier"][it].as_str().unwrap());
+            ["kind", "decision"].map(|field| report["classifier"][field].as_str().unwrap());
         let before = packets(&rig, kind, decision);
         wait_until(TIMEOUT, "stats to count what trace says", || {
             lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
@@ -249,8 +250,10 @@ fn on_a_gateway_vlan_the_host_gets_the_request_without_its_tag() {
         })
     });
     let updates = updates.collect();
-    lab.with_database(Daemon::Northbound, |it| it.transact(updates))
-        .unwrap();
+    lab.with_database(Daemon::Northbound, |northbound| {
+        northbound.transact(updates)
+    })
+    .unwrap();
     lab.sync().unwrap();
     ofctl(
         lab,

@@ -59,7 +59,7 @@ fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
         };
         if ours.len() == flows
             && steering.clone().count() == 4
-            && steering.clone().all(|it| right(&it))
+            && steering.clone().all(|flow| right(&flow))
         {
             return Ok(());
         }

@@ -30,7 +30,8 @@ async fn rows(lab: &Lab) -> Rows {
         let remotes = Remote::parse_list(&remote).unwrap();
         let snapshot = Snapshot::fetch(&remotes, database.name(), request, TIMEOUT);
         let snapshot = snapshot.await.unwrap();
-        let is_there = |it: &Table| it.database() == database && *it != Table::DatapathBinding;
+        let is_there =
+            |table: &Table| table.database() == database && *table != Table::DatapathBinding;
         for table in Table::ALL.into_iter().filter(is_there) {
             for (uuid, row) in snapshot.rows(table.name()) {
                 rows.apply(table, uuid, Some(row));
@@ -48,7 +49,7 @@ fn names(group: &BridgeGroup) -> (String, Vec<String>) {
     let mut followers: Vec<String> = group
         .followers
         .iter()
-        .map(|it| it.name.to_string())
+        .map(|router| router.name.to_string())
         .collect();
     followers.sort();
     (group.source.name.to_string(), followers)
@@ -61,7 +62,7 @@ async fn the_groups_of_a_real_node_are_found_as_networks_join() {
     assert_eq!(found.skipped, []);
     let group = found.group(BRIDGE).unwrap();
     let routers = |networks: &[u16]| {
-        let routers = networks.iter().map(|it| Network(*it).gateway_router());
+        let routers = networks.iter().map(|id| Network(*id).gateway_router());
         (
             Network::DEFAULT.gateway_router(),
             routers.collect::<Vec<_>>(),
@@ -106,7 +107,11 @@ async fn the_conditions_keep_pods_and_other_switch_ports_out() {
     assert!(kinds.count() > 0);
     // The external and the join side of three routers, and the switch ports that lead to them.
     let bindings = rows.port_bindings.values();
-    assert!(bindings.clone().all(|it| &*it.kind == "l3gateway"));
+    assert!(
+        bindings
+            .clone()
+            .all(|binding| &*binding.kind == "l3gateway")
+    );
     assert!(bindings.count() >= 3);
     assert_eq!(rows.routers.len(), 3);
     assert!(rows.unreadable.is_empty(), "{:?}", rows.unreadable);

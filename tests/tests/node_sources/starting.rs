@@ -37,7 +37,7 @@ impl Warnings {
         }
     }
 
-    /// Those about nodes.
+    /// The warnings about nodes.
     fn logged(&self) -> Vec<String> {
         let text = fs::read_to_string(path(self.directory.path())).unwrap();
         let lines = text.lines().filter(|line| line.contains("Node"));

@@ -41,7 +41,9 @@ fn a_bundle_of_format_1_answers_every_command() {
 
     let bindings = read("bindings");
     let mut bindings = bindings[0]["bindings"].as_array().unwrap().iter();
-    let gateway = bindings.find(|it| it["ip"] == "172.18.0.1").unwrap();
+    let gateway = bindings
+        .find(|binding| binding["ip"] == "172.18.0.1")
+        .unwrap();
     assert_eq!(gateway["followers"]["right"], 2);
     assert!((0..60_000).contains(&gateway["age_ms"].as_i64().unwrap()));
 
@@ -105,7 +107,7 @@ fn changed(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
     fs::create_dir(&unpacked).unwrap();
     let unpack = ["--no-same-owner", "--strip-components=1", "-xzf"];
     assert!(tar(&unpack, &fixture()).status().unwrap().success());
-    for part in parts.iter().map(|it| unpacked.join(it)) {
+    for part in parts.iter().map(|part| unpacked.join(part)) {
         let text = fs::read_to_string(&part).unwrap();
         assert!(text.contains(from), "{part:?}");
         fs::write(part, text.replace(from, to)).unwrap();

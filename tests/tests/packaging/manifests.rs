@@ -89,7 +89,10 @@ fn the_agent_takes_the_settings_of_every_profile() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{name}: {said}");
         let shown: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-        let mode = shown.iter().find(|it| it["name"] == "mode").unwrap();
+        let mode = shown
+            .iter()
+            .find(|setting| setting["name"] == "mode")
+            .unwrap();
         modes.insert(mode["value"].to_string());
     }
     assert_eq!(modes.len(), 3, "{modes:?}");
@@ -119,13 +122,13 @@ async fn kubectl_applies_every_profile_finds_nothing_to_change_and_deletes_it() 
         let apply = ["apply", "--validate=false"];
         let created = kubectl(&server, &apply, &file).await;
         assert!(
-            created.iter().all(|it| it.ends_with(" created")),
+            created.iter().all(|line| line.ends_with(" created")),
             "{created:?}"
         );
         assert_eq!(server.created().len(), created.len());
         let again = kubectl(&server, &apply, &file).await;
         assert!(
-            again.iter().all(|it| it.ends_with(" unchanged")),
+            again.iter().all(|line| line.ends_with(" unchanged")),
             "{again:?}"
         );
         kubectl(&server, &["delete", "--wait=false"], &file).await;

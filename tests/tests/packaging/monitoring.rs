@@ -29,9 +29,12 @@ fn alerts_come_and_go_as_their_tests_say() {
 fn rules_and_dashboard_ask_only_for_metrics_that_exist() {
     let known: Vec<String> = metrics::ALL
         .iter()
-        .map(|metric| match metric.is_counter {
-            true => format!("{}_total", metric.name),
-            false => metric.name.to_owned(),
+        .map(|metric| {
+            if metric.is_counter {
+                format!("{}_total", metric.name)
+            } else {
+                metric.name.to_owned()
+            }
         })
         .collect();
     let mut asked = 0;

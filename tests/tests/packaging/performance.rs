@@ -73,7 +73,7 @@ fn json_output_has_ratios_to_the_baseline_and_is_read_back_the_same() {
     assert_eq!(output.status.code(), Some(1), "the run has a failure");
     let run: Run = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(run, Run::parse(SMALL).unwrap());
-    let ratios = Vec::from_iter(run.figures.iter().filter_map(|it| it.ratio));
+    let ratios = Vec::from_iter(run.figures.iter().filter_map(|figure| figure.ratio));
     assert_eq!(ratios, [0.208, 0.01269, 0.009868, 1.105]);
 }
 

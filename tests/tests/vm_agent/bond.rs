@@ -47,16 +47,20 @@ fn ip(namespace: &str, lines: &str) {
 
 /// Waits until a pod reaches the bond, and every router has the MAC that the source learnt: one of these.
 fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
-    let mut routers: Vec<String> = lab.networks().map(|it| it.external_port()).collect();
+    let mut routers: Vec<String> = lab
+        .networks()
+        .map(|network| network.external_port())
+        .collect();
     routers.sort();
     wait_until(TIMEOUT, "a binding on every router", || {
         let time = lab.ping(Network(1), bond.into(), PING).unwrap();
         let rows = lab.mac_bindings(bond.into()).unwrap();
         let known: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
         let has_all = |mac: &&str| rows.iter().all(|row| row.mac == *mac);
-        match known == routers && macs.iter().any(has_all) && time.is_some() {
-            true => Ok(()),
-            false => Err(format!("{time:?} {rows:?}")),
+        if known == routers && macs.iter().any(has_all) && time.is_some() {
+            Ok(())
+        } else {
+            Err(format!("{time:?} {rows:?}"))
         }
     })
     .unwrap();

@@ -88,7 +88,7 @@ impl KernelBridge {
         daemons.vsctl(&[&add[..], &sink].concat()).unwrap();
         let routers = [SOURCE.to_owned()].into_iter();
         let pairs: Vec<_> = routers
-            .chain((1..=shape.followers).map(|it| format!("udn{it}")))
+            .chain((1..=shape.followers).map(|number| format!("udn{number}")))
             .map(|router| (format!("patch-{router}"), format!("peer-{router}")))
             .collect();
         switch.add_patches([BRIDGE, INTEGRATION], &pairs).unwrap();
@@ -211,7 +211,7 @@ impl KernelBridge {
             is_egress_gateway: false,
             source: router(SOURCE),
             followers: (1..=self.shape.followers)
-                .map(|it| router(&format!("udn{it}")))
+                .map(|number| router(&format!("udn{number}")))
                 .collect(),
             gateway_vlan: self.shape.gateway_vlan,
             ipv4: true,
@@ -278,7 +278,8 @@ impl KernelBridge {
     pub async fn marked(&self) -> BTreeMap<u32, u64> {
         let flows = self.native.dump_flows(BRIDGE, None).await.unwrap();
         let flows = flows.iter();
-        let marked = flows.filter_map(|it| Some((it.flow.matches.pkt_mark?, it.packets)));
+        let marked = flows
+            .filter_map(|installed| Some((installed.flow.matches.pkt_mark?, installed.packets)));
         marked.collect()
     }
 
@@ -313,10 +314,10 @@ impl KernelBridge {
         };
         flows
             .into_iter()
-            .filter(|it| it.packets > 0)
-            .filter_map(|it| {
-                let port = it.flow.matches.in_port?.to_string();
-                Some((name(&port)?, it.packets))
+            .filter(|installed| installed.packets > 0)
+            .filter_map(|installed| {
+                let port = installed.flow.matches.in_port?.to_string();
+                Some((name(&port)?, installed.packets))
             })
             .collect()
     }
@@ -370,7 +371,7 @@ impl KernelBridge {
     /// Whether the program is attached, as it is read back.
     pub fn attached(&self) -> Option<datapath::State> {
         let attachments = datapath::attachments(&self.bpffs()).unwrap();
-        attachments.first().map(|it| it.state)
+        attachments.first().map(|attachment| attachment.state)
     }
 
     /// What the program has counted.

@@ -72,12 +72,15 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
         for entry in entries {
             let frame = entry.case.on_the_wire();
             let verdict = entry.verdict;
-            let read = entry.userspace.as_ref().map_or(verdict.decision, |it| it.0);
+            let read = entry
+                .userspace
+                .as_ref()
+                .map_or(verdict.decision, |userspace| userspace.0);
             let (mut took, mut counts) = (vec![], vec![]);
             if arrives(&frame) {
-                took.extend(Some(read).filter(|it| is_steered(*it)));
+                took.extend(Some(read).filter(|decision| is_steered(*decision)));
                 let key = (verdict.kind, verdict.decision);
-                counts.extend(Some(key).filter(|it| it.0 != Kind::NotNeighbour));
+                counts.extend(Some(key).filter(|key| key.0 != Kind::NotNeighbour));
             }
             bridge.receive(&[frame]).await;
             let now = (bridge.steered().await, counted(&bridge));
@@ -101,7 +104,7 @@ async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_r
     let mut parts = by_policy();
     for (_, entries) in &mut parts {
         // Where the two agree the other test has said it.
-        entries.retain(|it| it.userspace.is_some() && is_steered(it.verdict.decision));
+        entries.retain(|entry| entry.userspace.is_some() && is_steered(entry.verdict.decision));
     }
     parts.retain(|(_, entries)| !entries.is_empty());
     let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {

@@ -27,7 +27,7 @@ fn reply() -> Vec<u8> {
 fn counted(bridge: &KernelBridge) -> u64 {
     let counters = bridge.counters();
     let key = (Kind::ArpReply, Decision::SteerArp);
-    counters.get(&key).map_or(0, |it| it.0)
+    counters.get(&key).map_or(0, |counter| counter.0)
 }
 
 fn qdisc() -> String {

@@ -31,7 +31,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// What the test that runs something on arm64 is called: what it needs is built if it is selected.
+/// The name of the test that runs the classifier on arm64. The arm64 build is made only if this test is selected.
 const ARM64: &str = "the_classifier_says_on_arm64_of_the_corpus_what_it_says_here";
 
 /// How many tests run at once on a machine of two cores. Labs mostly wait, for OVN to follow.
@@ -72,7 +72,7 @@ impl Row {
     }
 }
 
-/// Runs the verb.
+/// Runs `cargo xtask test`.
 ///
 /// # Errors
 /// If the set-up or a build fails; failed tests are in the exit code.
@@ -120,7 +120,9 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
                 arm64::build_for_tests(workspace)?;
             }
             let plain = args.plain.then_some(Release::Bookworm);
-            plain.map(|it| fresh::plain(workspace, it)).transpose()
+            plain
+                .map(|release| fresh::plain(workspace, release))
+                .transpose()
         };
         // The virtual machines go on, and this ends after them.
         let plain = set_up().inspect_err(|error| eprintln!("{error:#}"))?;
@@ -150,7 +152,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(sum_up(&rows))
 }
 
-/// Runs one tier's tests and shows what they say.
+/// Runs one tier's tests and prints their results.
 fn run_tier(
     workspace: &Workspace,
     run: &Run,
@@ -213,7 +215,7 @@ fn sum_up(rows: &[Row]) -> ExitCode {
     verdict(sum)
 }
 
-/// Prints the sum, as the last line, and says whether all is well.
+/// Prints the sum of all counts as the last line, and returns the exit code for it.
 pub(crate) fn verdict(sum: Counts) -> ExitCode {
     let skipped_in_ci = sum.skipped > 0 && env::var_os("CI").is_some_and(|value| value == "true");
     if skipped_in_ci {

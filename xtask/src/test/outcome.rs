@@ -8,7 +8,7 @@ const SKIPPED: &str = "SKIPPED: ";
 /// How the rows of a table begin.
 const TABLE: &str = "| ";
 
-/// How many tests ended how.
+/// The numbers of passed, failed and skipped tests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) passed: usize,
@@ -38,13 +38,13 @@ pub(crate) struct Reader {
     pub(crate) counts: Counts,
     /// Tests of the program under way that passed by skipping themselves.
     skipped: usize,
-    /// The test whose output is being read, if it has already been counted as skipped.
+    /// Whether the test whose output is being read has been counted as skipped.
     counted: bool,
     in_successes: bool,
 }
 
 impl Reader {
-    /// Takes a line; gives back what of it to show. The output of tests that passed is not shown,
+    /// Reads a line, and returns it if it is to be shown. The output of tests that passed is not shown,
     /// but for the reason of a skip and tables of what was measured.
     pub(crate) fn read<'a>(&mut self, line: &'a str) -> Option<&'a str> {
         match line {
@@ -74,7 +74,7 @@ impl Reader {
         (skipped || line.starts_with(TABLE)).then_some(line)
     }
 
-    /// `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s`.
+    /// Adds a summary such as `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s`.
     fn take_result(&mut self, result: &str) {
         let number = |of: &str| {
             result

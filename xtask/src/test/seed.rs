@@ -7,13 +7,13 @@ use std::{
 
 use anyhow::Context as _;
 
-/// proptest reads it, and so does `neighsteer_tests::seed`.
+/// The environment variable with the seed, for proptest and `neighsteer_tests::seed`.
 pub(crate) const VARIABLE: &str = "PROPTEST_RNG_SEED";
 
 /// The seed that cargo has passed on: the user's, or the fixed one of `.cargo/config.toml`.
 pub(crate) fn inherited() -> anyhow::Result<u64> {
     // proptest would only warn of a wrong value, and draw seeds that nobody can repeat.
-    let seed = env::var(VARIABLE).ok().and_then(|it| it.parse().ok());
+    let seed = env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
     seed.with_context(|| format!("{VARIABLE} must be a number; `cargo xtask` sets it"))
 }
 

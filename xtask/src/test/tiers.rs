@@ -60,9 +60,9 @@ impl fmt::Display for Tier {
 /// One call of `cargo test`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Run {
-    /// The tier that it runs.
+    /// The tier that the call runs.
     pub(crate) tier: Tier,
-    /// The arguments that select its tests.
+    /// cargo's arguments that select the tier's tests.
     pub(crate) selection: Vec<String>,
 }
 
@@ -77,7 +77,7 @@ impl Run {
     }
 }
 
-/// The calls for these tiers, those without a test left out.
+/// The calls of `cargo test` for these tiers. A tier without a test gets none.
 pub(crate) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Run> {
     tiers
         .iter()
@@ -100,7 +100,7 @@ pub(crate) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Run> {
         .collect()
 }
 
-/// Not `--bins`, which would build those again that have no tests.
+/// cargo's arguments for the unit tests. Not `--bins`, which would build the programs without tests again.
 fn unit_tests(targets: &[Target]) -> Vec<String> {
     let programs = targets
         .iter()

@@ -11,11 +11,11 @@ use anyhow::{Context as _, ensure};
 
 use crate::{exec, files, setup::kernels::Unpacked};
 
-/// The first program.
+/// The machine's first program.
 const INIT: &str = include_str!("init.sh");
-/// What it hands over to.
+/// The script that [`INIT`] runs on the host's files.
 const GUEST: &str = include_str!("guest.sh");
-/// Without these there is no root file system.
+/// The kernel modules that mount the root file system.
 const MODULES: [&str; 4] = ["virtio_pci", "9pnet_virtio", "9p", "overlay"];
 /// Folders that the first program mounts to, or looks into.
 const FOLDERS: [&str; 9] = [
@@ -71,7 +71,7 @@ fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
     Ok(files)
 }
 
-/// Of lines `insmod FILE OPTIONS`, others being what the kernel has built in.
+/// The files in modprobe's lines `insmod FILE OPTIONS`. Other lines name built-in modules.
 fn needed(output: &str) -> impl Iterator<Item = &str> {
     output
         .lines()

@@ -19,20 +19,20 @@ use crate::{
 const WITH_AGENT: &str = "vm_agent";
 /// Processors, and tests at a time in most machines.
 const PROCESSORS: &str = "2";
-/// What QEMU emulates them with: one thread, in turn. A thread for each would run code that the other
+/// QEMU's emulation of the processors: one thread, in turn. A thread for each would run code that the other
 /// is patching (jump labels, ftrace) half old and half new, which no hardware does: 6.12 died of a
 /// breakpoint that was gone already.
 const ACCELERATOR: &str = "tcg,thread=single";
-/// With `erms` and `fsrm` the kernel copies by `rep movsb`, which is emulated byte by byte. `la57` adds a page table.
+/// The emulated processor. With `erms` and `fsrm` the kernel copies by `rep movsb`, which is emulated byte by byte. `la57` adds a page table.
 const PROCESSOR: &str = "max,-erms,-fsrm,-la57";
-/// MiB.
+/// A machine's memory, in MiB.
 pub(super) const MEMORY: usize = 2048;
-/// How long all of its tests may take, seconds. It gives way to the labs, so on two cores it may wait for all of them.
+/// How long a machine may run, in seconds. A machine gives way to the labs, so on two cores it may wait for all labs.
 const TOTAL: &str = "3000";
-/// How much of the log is shown when it failed.
+/// The lines of the kernel's log that are shown after a machine has failed.
 const TAIL_LINES: usize = 40;
-/// A kernel that has found a fault of its own ends at once. On a busy machine the first ticks of the
-/// timer come too late for the kernel's check of it, which would end it as well. The rest of them spares what is
+/// The kernel's command line. A kernel that has found a fault of its own ends at once. On a busy machine the first ticks of the
+/// timer come too late for the kernel's check of it, which would end it as well. The other options spare what is
 /// slow to emulate: another clock than the processor's, memory that is zeroed twice, `rep`, programs at new
 /// addresses, which QEMU translates again, self-tests of ciphers, and all messages but warnings on the serial port.
 const KERNEL: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr no_timer_check \
@@ -51,12 +51,12 @@ pub(super) struct Job {
     /// Relative to the folder that the programs were laid out in.
     program: String,
     arguments: Vec<String>,
-    /// An agent judges delays by the clock, so other work would make it find incidents that are the machine's own.
+    /// Whether the job runs an agent. An agent judges delays by the clock, so other work would make it find incidents that are the machine's own.
     has_agent: bool,
 }
 
 impl Job {
-    /// The tests of a file whose names contain the filter.
+    /// The tests of a binary whose names contain the filter.
     pub(super) fn test(name: &str, filter: Option<&str>) -> Self {
         let has_agent = name == WITH_AGENT;
         let threads = if has_agent { "1" } else { PROCESSORS };
@@ -85,9 +85,9 @@ impl Job {
         let is_given = |flag: &str| {
             arguments
                 .iter()
-                .any(|it| it.split('=').next() == flag.split('=').next())
+                .any(|argument| argument.split('=').next() == flag.split('=').next())
         };
-        let own = own.into_iter().filter(|it| !is_given(it));
+        let own = own.into_iter().filter(|argument| !is_given(argument));
         Self {
             name: "twins".to_owned(),
             program: lab::LAB.to_owned(),
@@ -96,7 +96,7 @@ impl Job {
         }
     }
 
-    /// As a shell reads it.
+    /// The job's command line, quoted for a shell.
     fn command(&self, share: &Path) -> String {
         let program = share.join(&self.program).display().to_string();
         let words = [&program].into_iter().chain(&self.arguments);
@@ -118,9 +118,10 @@ impl Machine {
         let path = |path: &Path| path.display().to_string();
         let share = folder.join("share");
         // The trees of the tools and of the labs' OVN, and how far the machine lets other labs go first.
-        let (trees, nice) = match job.has_agent {
-            true => (["bookworm", "sid"].as_slice(), "0"),
-            false => (["bookworm"].as_slice(), "10"),
+        let (trees, nice) = if job.has_agent {
+            (["bookworm", "sid"].as_slice(), "0")
+        } else {
+            (["bookworm"].as_slice(), "10")
         };
         let settings = [
             ("KERNEL", kernel.to_string()),
@@ -138,7 +139,7 @@ impl Machine {
         let settings = settings.map(|(name, value)| format!("{name}={}\n", quoted(&value)));
         let copies = trees
             .iter()
-            .map(|it| (*it, workspace.target.join("trees").join(it)));
+            .map(|tree| (*tree, workspace.target.join("trees").join(tree)));
         let copies = Vec::from_iter(copies.chain([("share", share)]));
         let folder = folder.join(&name);
         let (archive, log) = (folder.join("initramfs.cpio"), folder.join("log"));
@@ -177,9 +178,10 @@ impl Machine {
         }
         let counts = results.reader.counts;
         let seconds = started.elapsed().as_secs_f64();
-        match counts == Counts::default() {
-            true => println!("{name}: done in {seconds:.0} s"),
-            false => println!("{name}: {counts} in {seconds:.0} s"),
+        if counts == Counts::default() {
+            println!("{name}: done in {seconds:.0} s")
+        } else {
+            println!("{name}: {counts} in {seconds:.0} s")
         }
         Ok(counts)
     }
@@ -208,7 +210,7 @@ fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
     command
 }
 
-/// As a shell reads it back.
+/// Quotes a word for a shell.
 fn quoted(value: &str) -> String {
     format!("'{}'", value.replace('\'', r"'\''"))
 }
@@ -221,7 +223,7 @@ struct Results {
 }
 
 impl Results {
-    /// Takes a line; gives back what of it to show.
+    /// Reads a line, and returns the text to show for it.
     fn read(&mut self, line: &str) -> Option<String> {
         if let Some(status) = line.strip_prefix("[end] ") {
             if status == "0" || self.reader.counts.failed > 0 {

@@ -36,7 +36,7 @@ pub(crate) enum Verb {
         /// Run only these kernels
         #[arg(long, value_enum, value_delimiter = ',')]
         kernel: Vec<Kernel>,
-        /// Run only these test files
+        /// Run only these test binaries
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
         test: Vec<String>,
         /// Run only tests whose name contains this text
@@ -54,7 +54,7 @@ pub(crate) enum Verb {
     },
 }
 
-/// Runs the verb.
+/// Runs `cargo xtask vm`.
 ///
 /// # Errors
 /// If the set-up or a build fails, or QEMU cannot be run; failed tests are in the exit code.
@@ -68,9 +68,10 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
             test,
             filter,
         } => {
-            let kernels = match kernel.is_empty() {
-                true => Kernel::value_variants(),
-                false => kernel.as_slice(),
+            let kernels = if kernel.is_empty() {
+                Kernel::value_variants()
+            } else {
+                kernel.as_slice()
             };
             let machines =
                 Machines::prepare(workspace, kernels, test, filter.as_deref(), seed, |_, _| {
@@ -101,12 +102,12 @@ fn take_folder(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
 /// Machines that are ready to be turned on.
 pub(crate) struct Machines {
     machines: Vec<Machine>,
-    /// Another xtask would write what these read: it waits.
+    /// Keeps another xtask from overwriting the files that the machines read.
     _lock: File,
 }
 
 impl Machines {
-    /// Builds the tests of the tier, or those in the files that are named, and makes machines for what each
+    /// Builds the tests of the tier, or those of the named binaries, and makes machines for what each
     /// kernel is to run.
     pub(crate) fn prepare(
         workspace: &Workspace,
@@ -135,7 +136,7 @@ impl Machines {
         })
     }
 
-    /// Runs them to their end, as many side by side as there is room for.
+    /// Runs the machines to their end, as many side by side as there is room for.
     pub(crate) fn run(self) -> anyhow::Result<Counts> {
         let waiting = Mutex::new(self.machines.into_iter());
         let next = || {

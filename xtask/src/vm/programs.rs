@@ -25,8 +25,8 @@ struct Built {
     executable: Option<PathBuf>,
 }
 
-/// Builds all of them, or the tests that are named, and lays them out for the machines. They have no
-/// symbols: an emulated machine would take a second to read these. Returns the tests' names.
+/// Builds the machines' test binaries, or only the named ones, and copies them and the agent to `share`. The copies have no
+/// symbols, which an emulated machine would take a second to read. Returns the binaries' names.
 pub(super) fn lay_out(
     workspace: &Workspace,
     only: &[String],
@@ -35,7 +35,9 @@ pub(super) fn lay_out(
     let step = progress::step("building the tests of the virtual machines");
     let tests = workspace.targets.iter().filter(|target| is_ours(target));
     let tests = tests.filter(|target| only.is_empty() || only.contains(&target.name));
-    let tests: Vec<_> = tests.map(|it| format!("--test={}", it.name)).collect();
+    let tests: Vec<_> = tests
+        .map(|target| format!("--test={}", target.name))
+        .collect();
     // Without any, cargo would take all there are.
     ensure!(
         !tests.is_empty(),
@@ -56,7 +58,9 @@ pub(super) fn lay_out(
     for line in output.lines() {
         let built = serde_json::from_str::<Built>(line).ok();
         let built = built.filter(|built| is_ours(&built.target));
-        if let Some((program, name)) = built.and_then(|it| Some((it.executable?, it.target.name))) {
+        if let Some((program, name)) =
+            built.and_then(|built| Some((built.executable?, built.target.name)))
+        {
             files::copy_stripped("strip", &program, &share.join("deps").join(&name))?;
             names.push(name);
         }
@@ -66,7 +70,7 @@ pub(super) fn lay_out(
     Ok(names)
 }
 
-/// The same for the lab's own program and the agent.
+/// Builds the lab's program and the agent, and copies them to `share` without symbols.
 pub(super) fn lay_out_lab(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--workspace", "--locked"]);
@@ -77,14 +81,14 @@ pub(super) fn lay_out_lab(workspace: &Workspace, share: &Path) -> anyhow::Result
     copy_agent(workspace, share)
 }
 
-/// The agent that was built, or the one that `NEIGHSTEER_BIN` names, as for labs on this machine.
+/// Copies the agent that was built, or the one that `NEIGHSTEER_BIN` names, as for labs on this machine.
 fn copy_agent(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
     let built = workspace.target.join("debug").join(AGENT);
     let agent = env::var_os("NEIGHSTEER_BIN").map_or(built, PathBuf::from);
     files::copy_stripped("strip", &agent, &share.join(AGENT))
 }
 
-/// Whether a program that was laid out there has a test whose name contains this text.
+/// Whether a test binary in `share` has a test whose name contains `filter`.
 pub(super) fn has_test(share: &Path, name: &str, filter: &str) -> bool {
     let mut list = Command::new(share.join("deps").join(name));
     let listed = exec::stdout(list.args(["--list", "--format=terse", filter]));

@@ -106,7 +106,7 @@ fn check(cell: Cell) {
     let datapath: Vec<&str> = cell
         .datapath
         .iter()
-        .map(|it| if *it == UPLINK { &*uplink } else { *it })
+        .map(|name| if *name == UPLINK { &*uplink } else { *name })
         .collect();
     wait_for_attachments(&rig, &datapath);
     wait_until(TIMEOUT, format_args!("{} flows", cell.flows), || {

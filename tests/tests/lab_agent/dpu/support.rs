@@ -47,7 +47,7 @@ pub fn wait_until_left_out(rig: &Rig) -> String {
     rig.wait_for_status("the bridge to be left out", |status| {
         let steered = bridge(status, "br-ex")?;
         let skipped = status["skipped"].as_array()?;
-        let bridge = skipped.iter().find(|it| it["object"] == "br-ex")?;
+        let bridge = skipped.iter().find(|skip| skip["object"] == "br-ex")?;
 
         let gone = status["groups"].as_array()?.is_empty() && steered["flows"] == 0;
         gone.then(|| bridge["reason"].as_str().map(str::to_owned))?
@@ -77,7 +77,7 @@ pub fn wait_for_entry(rig: &Rig, interface: &str) {
 
 /// Waits until exactly these interfaces have a program that is attached.
 pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
-    let wanted: BTreeSet<String> = wanted.iter().map(|it| (*it).to_owned()).collect();
+    let wanted: BTreeSet<String> = wanted.iter().map(|name| (*name).to_owned()).collect();
     wait_until(TIMEOUT, format_args!("programs on {wanted:?}"), || {
         let attached = attached(rig);
         if attached == wanted {
@@ -92,20 +92,22 @@ pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
 /// The interfaces with a program that is attached.
 pub fn attached(rig: &Rig) -> BTreeSet<String> {
     let stats = rig.stats().unwrap_or_default();
-    let attached = stats.iter().filter(|it| it["state"] == "attached");
-    let names = attached.filter_map(|it| it["interface"].as_str());
+    let attached = stats.iter().filter(|stats| stats["state"] == "attached");
+    let names = attached.filter_map(|stats| stats["interface"].as_str());
     names.map(str::to_owned).collect()
 }
 
 /// Packets of a kind that were counted on an interface, by direction.
 pub fn counted(rig: &Rig, interface: &str, kind: &str) -> Vec<(String, u64)> {
     let stats = rig.stats().unwrap_or_default();
-    let of = stats.iter().filter(|it| it["interface"] == interface);
-    let counters = of.filter_map(|it| it["counters"].as_array()).flatten();
-    let counters = counters.filter(|it| it["kind"] == kind);
-    let counts = counters.filter_map(|it| {
-        let direction = it["direction"].as_str()?.to_owned();
-        Some((direction, it["packets"].as_u64()?))
+    let of = stats.iter().filter(|stats| stats["interface"] == interface);
+    let counters = of
+        .filter_map(|stats| stats["counters"].as_array())
+        .flatten();
+    let counters = counters.filter(|counter| counter["kind"] == kind);
+    let counts = counters.filter_map(|counter| {
+        let direction = counter["direction"].as_str()?.to_owned();
+        Some((direction, counter["packets"].as_u64()?))
     });
     counts.collect()
 }

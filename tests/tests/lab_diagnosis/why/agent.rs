@@ -107,7 +107,7 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
             .flows("br-ex")
             .unwrap()
             .iter()
-            .any(|it| it.contains("table=52,") && !it.contains("learn("))
+            .any(|flow| flow.contains("table=52,") && !flow.contains("learn("))
         {
             output.stdout = b"the learnt flow has expired".to_vec();
         }

@@ -43,7 +43,8 @@ fn expect(code: i32, texts: &[&str], mut run: impl FnMut() -> Output) {
     wait_until(TIMEOUT, format!("exit code {code} with {texts:?}"), || {
         let output = run();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        let fits = output.status.code() == Some(code) && texts.iter().all(|it| text.contains(it));
+        let fits =
+            output.status.code() == Some(code) && texts.iter().all(|wanted| text.contains(wanted));
         fits.then(|| println!("{text}"))
             .ok_or(format!("{}: {text}", output.status))
     })
@@ -112,7 +113,9 @@ fn with_host(rig: &Rig, (address, vlan): (Ipv4Addr, u16), frames: &[Vec<u8>], te
             let request = frame
                 .unwrap()
                 .and_then(|(_, frame)| Received::parse(&frame));
-            if request.is_some_and(|it| it.form == Form::Request(address) && it.vlan == vlan) {
+            if request.is_some_and(|request| {
+                request.form == Form::Request(address) && request.vlan == vlan
+            }) {
                 frames.iter().for_each(|frame| socket.send(frame).unwrap());
             }
         }

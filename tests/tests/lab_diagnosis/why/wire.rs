@@ -85,7 +85,10 @@ fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
 fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unknown() {
     let mut rig = node();
     let with_capabilities = |capabilities: &[String]| {
-        let granted: String = capabilities.iter().map(|it| format!(",+{it}")).collect();
+        let granted: String = capabilities
+            .iter()
+            .map(|capability| format!(",+{capability}"))
+            .collect();
         let mut command = rig.lab.node_netns().command("setpriv");
         command.args([
             &format!("--bounding-set=-all{granted}"),
@@ -101,7 +104,7 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
     expect(0, &["172.18.0.1 answers from"], || {
         with_capabilities(&capabilities)
     });
-    capabilities.retain(|it| it != "net_raw");
+    capabilities.retain(|capability| capability != "net_raw");
     expect(
         2,
         &["unknown  wire", "lacks the capability NET_RAW"],

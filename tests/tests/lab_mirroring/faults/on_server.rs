@@ -34,7 +34,7 @@ pub trait Subject {
     const DATABASE: &'static str;
     const TABLE: &'static str;
 
-    /// Its table, with all rows.
+    /// The request for all rows of the table that the part writes.
     fn table() -> TableRequest;
     fn read(uuid: Uuid, row: &Row) -> Self::Row;
     /// A client that only writes.

@@ -9,12 +9,12 @@ use serde_json::Value;
 use super::support::Nodes;
 use crate::rig::{Rig, STEER};
 
-/// Its exit code, and of each check by its name the verdict and what was found.
+/// The exit code of `doctor`, and each check's name, verdict and finding.
 fn doctor(rig: &Rig, flags: &[&str]) -> (Option<i32>, Vec<[String; 3]>) {
     let (checks, code) = rig.json_and_code(&[&["doctor"], flags].concat());
     let text = |check: &Value, field: &str| check[field].as_str().unwrap().to_owned();
-    let checks = checks.as_array().unwrap().iter().map(|it| {
-        let [check, verdict, found] = ["check", "verdict", "found"].map(|field| text(it, field));
+    let checks = checks.as_array().unwrap().iter().map(|check| {
+        let [check, verdict, found] = ["check", "verdict", "found"].map(|field| text(check, field));
         [check, verdict, found]
     });
     (code, checks.collect())
@@ -22,7 +22,7 @@ fn doctor(rig: &Rig, flags: &[&str]) -> (Option<i32>, Vec<[String; 3]>) {
 
 /// The checks that have a verdict.
 fn with(verdict: &str, checks: &[[String; 3]]) -> Vec<[String; 2]> {
-    let found = checks.iter().filter(|it| it[1] == verdict);
+    let found = checks.iter().filter(|check| check[1] == verdict);
     found
         .map(|[check, _, found]| [check.clone(), found.clone()])
         .collect()

@@ -64,7 +64,11 @@ fn wait_for_pings(nodes: &Nodes) {
 /// The open incidents that say that static rows have followed.
 fn failovers(status: &Value) -> usize {
     let incidents = status["incidents"].as_array().into_iter().flatten();
-    let has_followed = |it: &&Value| it["effect"].to_string().contains("its static rows have");
+    let has_followed = |incident: &&Value| {
+        incident["effect"]
+            .to_string()
+            .contains("its static rows have")
+    };
     incidents.filter(has_followed).count()
 }
 

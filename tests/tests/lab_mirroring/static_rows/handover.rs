@@ -41,10 +41,12 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
             kinds.map(move |(kind, _)| (router.clone(), kind.clone()))
         });
         let found: Vec<_> = found.collect();
-        let is_all = findings.is_some_and(|all| all.iter().all(|it| it["finding"] == "rows"));
-        match is_all && found == wanted {
-            true => Ok(()),
-            false => Err(format!("{output:?}")),
+        let is_all =
+            findings.is_some_and(|all| all.iter().all(|finding| finding["finding"] == "rows"));
+        if is_all && found == wanted {
+            Ok(())
+        } else {
+            Err(format!("{output:?}"))
         }
     })
     .unwrap();

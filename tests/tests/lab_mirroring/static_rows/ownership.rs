@@ -126,9 +126,9 @@ fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction
     let is_request = |line: &&str| {
         ["transact", "lock"]
             .iter()
-            .any(|it| line.contains(&format!("method=\"{it}\"")))
+            .any(|method| line.contains(&format!("method=\"{method}\"")))
     };
-    let sent = log.lines().filter(is_request).filter(|it| !is_labs(it));
+    let sent = log.lines().filter(is_request).filter(|line| !is_labs(line));
     assert_eq!(sent.collect::<Vec<_>>(), [""; 0]);
 
     // The routes name the subnet: its rows are not reported either.
@@ -296,7 +296,9 @@ fn unmarked_rows_go_only_as_far_as_the_record_of_an_earlier_release_shows_them()
     assert_eq!(deleted(), 0);
     let checks = nodes.rig.json(&["doctor"]);
     let mut checks = checks.as_array().unwrap().iter();
-    let check = checks.find(|it| it["check"] == "static bindings").unwrap();
+    let check = checks
+        .find(|check| check["check"] == "static bindings")
+        .unwrap();
     assert!(
         check["found"].as_str().unwrap().contains(" 12 rows "),
         "{check}"

@@ -154,7 +154,9 @@ fn a_node_with_a_malformed_annotation_keeps_its_rows_and_the_others_go_on() {
     nodes.wait_for_static_rows();
     let named = nodes.rig.wait_for_status("a warning", |status| {
         let warnings = status["nodes"]["warnings"].as_array()?;
-        warnings.iter().find_map(|it| Some(it.as_str()?.to_owned()))
+        warnings
+            .iter()
+            .find_map(|warning| Some(warning.as_str()?.to_owned()))
     });
     assert!(named.contains(&nodes.peers[0].name()), "{named}");
     nodes.masquerade_rows_are_untouched();
@@ -213,7 +215,9 @@ fn a_node_that_claims_our_chassis_or_addresses_of_others_takes_nobodys_rows_away
     nodes.rig.wait_for_status("warnings of both", |status| {
         let warnings = status["nodes"]["warnings"].to_string();
         let both = ["the chassis of this node", "172.18.255.255"];
-        both.iter().all(|it| warnings.contains(it)).then_some(())
+        both.iter()
+            .all(|part| warnings.contains(part))
+            .then_some(())
     });
     nodes.wait_for_static_rows();
     nodes.masquerade_rows_are_untouched();

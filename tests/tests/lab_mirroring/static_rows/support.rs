@@ -32,7 +32,7 @@ impl Nodes {
         }
     }
 
-    /// The same if OVN-Kubernetes has written nothing.
+    /// As [`Nodes::on`], but without OVN-Kubernetes' static rows of the masquerade addresses.
     pub fn on_bare(rig: Rig, peers: u8) -> Self {
         let manifests = rig.lab.manifests().unwrap();
         let peers = (1..=peers)

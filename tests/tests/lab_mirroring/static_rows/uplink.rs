@@ -51,7 +51,7 @@ fn publish(nodes: &Nodes, node: &PeerNode, mac: Mac) {
 fn node_addresses(nodes: &Nodes) -> Vec<String> {
     let topology = nodes.rig.json(&["topology"]);
     let groups = topology["groups"].as_array().unwrap();
-    let group = groups.iter().find(|it| it["bridge"] == UPLINK_BRIDGE);
+    let group = groups.iter().find(|group| group["bridge"] == UPLINK_BRIDGE);
     serde_json::from_value(group.unwrap()["node_addresses"].clone()).unwrap()
 }
 

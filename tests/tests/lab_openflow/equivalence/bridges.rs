@@ -32,7 +32,7 @@ pub enum Flows {
     Overlay,
     /// OVN-Kubernetes' flows of today alone.
     Today,
-    /// The same by our plan: complete, with the gate off.
+    /// Our plan's complete flows, with the gate off.
     GateOff,
 }
 
@@ -108,10 +108,10 @@ impl Bridge {
     fn ports(&self) -> Vec<(Arc<str>, OfPort)> {
         let group = &self.group;
         let routers = std::iter::once(&group.source).chain(&group.followers);
-        let patches = routers.map(|it| (Arc::clone(&it.patch_port), it.ofport));
+        let patches = routers.map(|router| (Arc::clone(&router.patch_port), router.ofport));
         let ingress = group.ingress_ports();
         ingress
-            .map(|it| (Arc::clone(&it.name), it.ofport))
+            .map(|port| (Arc::clone(&port.name), port.ofport))
             .chain(patches)
             .collect()
     }
@@ -120,13 +120,18 @@ impl Bridge {
     pub fn copies_to_followers(&self, receivers: &Receivers) -> usize {
         let followers = self.group.followers.iter();
         followers
-            .filter_map(|it| receivers.get(&it.patch_port))
+            .filter_map(|router| receivers.get(&router.patch_port))
             .sum()
     }
 
     /// Source, host, uplink and secondary ports once each, but for the port that a frame came in by.
     pub fn everybody_but_followers(&self, came_in_by: OfPort) -> Receivers {
-        let followers: Vec<OfPort> = self.group.followers.iter().map(|it| it.ofport).collect();
+        let followers: Vec<OfPort> = self
+            .group
+            .followers
+            .iter()
+            .map(|router| router.ofport)
+            .collect();
         let others = self
             .ports()
             .into_iter()
@@ -209,7 +214,7 @@ impl Lab {
             .add_bridge(name, &BRIDGE_MAC.to_string())
             .unwrap();
         let ports = bridge.ports();
-        let ports: Vec<(&str, u16)> = ports.iter().map(|it| (&*it.0, it.1.get())).collect();
+        let ports: Vec<(&str, u16)> = ports.iter().map(|port| (&*port.0, port.1.get())).collect();
         self.switch.add_ports(name, &ports).unwrap();
         if let Some(vlan) = bridge.group.gateway_vlan {
             let tag = format!("tag={vlan}");
@@ -278,7 +283,7 @@ impl Lab {
         );
         let foreign = installed
             .iter()
-            .any(|it| it.flow.cookie == Cookie(0xdef_f105));
+            .any(|ours| ours.flow.cookie == Cookie(0xdef_f105));
         assert_eq!(plan::manager_flows(&installed).is_some(), foreign);
     }
 

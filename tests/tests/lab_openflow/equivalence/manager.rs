@@ -76,14 +76,14 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     flows
 }
 
-/// It sets the flag on the default network's bridge alone.
+/// ovnkube-node sets no-flood on the default network's bridge alone.
 pub fn no_flood_ports(group: &BridgeGroup) -> Vec<OfPort> {
     let is_default = group.source.network.is_none();
     let followers = group.followers.iter().filter(|_| is_default);
-    followers.map(|it| it.ofport).collect()
+    followers.map(|router| router.ofport).collect()
 }
 
 fn patches(group: &BridgeGroup) -> Vec<OfPort> {
     let routers = std::iter::once(&group.source).chain(&group.followers);
-    routers.map(|it| it.ofport).collect()
+    routers.map(|router| router.ofport).collect()
 }

@@ -102,7 +102,9 @@ fn unicast(from: Mac) -> Vec<EthernetFrame> {
 
 fn ingress(bridge: &Bridge) -> Vec<(String, OfPort)> {
     let ports = bridge.group.ingress_ports();
-    ports.map(|it| (it.name.to_string(), it.ofport)).collect()
+    ports
+        .map(|port| (port.name.to_string(), port.ofport))
+        .collect()
 }
 
 #[tokio::test]
@@ -182,7 +184,9 @@ async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
         let port = bridge.group.uplink.ofport;
         let source = bridge.group.source.patch_port.clone();
         let followers = bridge.group.followers.iter();
-        let followers: Vec<_> = followers.map(|it| (it.patch_port.clone(), 1)).collect();
+        let followers: Vec<_> = followers
+            .map(|router| (router.patch_port.clone(), 1))
+            .collect();
         // The switch sees the shared address come from a router.
         let question = Arp::request(BRIDGE_MAC, NODE_IP, HOST_IP).frame(BROADCAST);
         let asking = bridge.group.followers[0].ofport;
@@ -290,7 +294,7 @@ async fn the_sender_of_a_steered_frame_is_learned_at_the_port_that_it_came_in_by
                 let deadline = Instant::now() + TIMEOUT;
                 loop {
                     let entries = lab.fdb(&bridge).await;
-                    let learned = entries.iter().find(|it| it.mac == sender);
+                    let learned = entries.iter().find(|entry| entry.mac == sender);
                     if let Some(entry) = learned {
                         let at = (entry.port, entry.vlan, entry.is_static);
                         assert_eq!(at, (Some(Port::Number(port)), vlan, false));
@@ -302,7 +306,10 @@ async fn the_sender_of_a_steered_frame_is_learned_at_the_port_that_it_came_in_by
             }
         }
         let entries = lab.fdb(&bridge).await;
-        let shared = entries.iter().find(|it| it.mac == BRIDGE_MAC).unwrap();
+        let shared = entries
+            .iter()
+            .find(|entry| entry.mac == BRIDGE_MAC)
+            .unwrap();
         let at = (shared.port, shared.vlan, shared.is_static);
         assert_eq!(at, (Some(Port::Local), vlan, true));
     }

@@ -52,9 +52,10 @@ fn wait_for_mac(rig: &Rig, address: IpAddr, mac: Mac) {
         || {
             let rows = rig.lab.mac_bindings(address).unwrap();
             let right = rows.iter().filter(|row| row.mac == mac.to_string()).count();
-            match right == routers {
-                true => Ok(()),
-                false => Err(format!("{rows:?}")),
+            if right == routers {
+                Ok(())
+            } else {
+                Err(format!("{rows:?}"))
             }
         },
     )

@@ -11,7 +11,7 @@ fn number_after(text: &str, label: &str) -> u64 {
     let (_, rest) = text
         .split_once(label)
         .unwrap_or_else(|| panic!("no {label} in {text}"));
-    let mut words = rest.split(|it: char| !it.is_ascii_digit());
+    let mut words = rest.split(|letter: char| !letter.is_ascii_digit());
     words.next().unwrap().parse().unwrap()
 }
 
@@ -35,14 +35,17 @@ pub(crate) fn datapath_flows(lab: &Lab, part: &str) -> Vec<String> {
     let flows = appctl(lab, &["dpctl/dump-flows"]);
     flows
         .lines()
-        .filter(|it| it.contains(part))
+        .filter(|flow| flow.contains(part))
         .map(str::to_owned)
         .collect()
 }
 
 /// The packets that these flows have taken.
 pub(crate) fn packets(flows: &[String]) -> u64 {
-    flows.iter().map(|it| number_after(it, "packets:")).sum()
+    flows
+        .iter()
+        .map(|flow| number_after(flow, "packets:"))
+        .sum()
 }
 
 /// Packets that have passed the datapath.

@@ -54,7 +54,7 @@ async fn a_datapath_that_goes_between_plan_and_commit_costs_its_own_row_alone() 
     mirror
         .group
         .followers
-        .retain(|it| *it.external_port != *port);
+        .retain(|follower| *follower.external_port != *port);
     mirror.regroup();
     mirror.converge().await;
 }

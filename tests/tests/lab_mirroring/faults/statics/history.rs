@@ -27,14 +27,14 @@ impl History {
     /// The transactions that changed static rows.
     pub fn of_static_rows(&self) -> Vec<&Value> {
         let all = self.0.iter();
-        all.filter(|it| it.get(STATIC_MAC_BINDING).is_some())
+        all.filter(|transaction| transaction.get(STATIC_MAC_BINDING).is_some())
             .collect()
     }
 
     /// The static rows that were ever inserted for a port.
     pub fn inserted_for(&self, port: &str) -> usize {
         let all = self.0.iter();
-        let rows = all.flat_map(|it| changes(it, STATIC_MAC_BINDING));
+        let rows = all.flat_map(|transaction| changes(transaction, STATIC_MAC_BINDING));
         rows.filter(|(_, row)| row["logical_port"] == port).count()
     }
 

@@ -237,7 +237,9 @@ impl Statics {
     pub fn plan(&mut self) {
         let remembered = self.statics.rows.remembered();
         let mut targets = self.targets.clone();
-        targets.retain(|it| it.treatment != Treatment::Gone || remembered.contains(&it.port));
+        targets.retain(|target| {
+            target.treatment != Treatment::Gone || remembered.contains(&target.port)
+        });
         let wanted = self.wanted();
         self.statics.rows.plan(targets, Some(&wanted), self.mode);
     }
@@ -327,7 +329,7 @@ impl Subject for Statics {
             for target in self
                 .targets
                 .iter()
-                .filter(|it| it.treatment == Treatment::Follower)
+                .filter(|target| target.treatment == Treatment::Follower)
             {
                 let of_port = self.nodes.iter();
                 expected.extend(of_port.map(|(ip, mac)| (Arc::clone(&target.port), *ip, *mac)));
