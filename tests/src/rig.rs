@@ -1,6 +1,7 @@
 //! The rig of all tests that run an agent on a lab. It panics on any error, which fails the test.
 
 use std::{
+    fmt::Display,
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
@@ -168,11 +169,10 @@ impl Rig {
 
     /// Waits until `wanted` finds something in the status, and returns that.
     pub fn wait_for_status<T>(&self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
-        wait_until(TIMEOUT, what, || {
+        eventually(what, || {
             let status = self.status();
             wanted(&status).ok_or_else(|| status.to_string())
         })
-        .unwrap()
     }
 
     /// Waits until br-ex's part of the status meets a condition.
@@ -211,20 +211,15 @@ impl Rig {
             .map(|id| Network(*id).external_port())
             .collect();
         wanted.sort();
-        wait_until(
-            TIMEOUT,
-            format_args!("bindings of {address} on {wanted:?}"),
-            || {
-                let rows = self.lab.mac_bindings(address).unwrap();
-                let ports: Vec<String> = rows.iter().map(|row| row.logical_port.clone()).collect();
-                if ports == wanted {
-                    Ok(rows.into_iter().map(|row| row.mac).collect())
-                } else {
-                    Err(format!("{rows:?}"))
-                }
-            },
-        )
-        .unwrap()
+        eventually(format_args!("bindings of {address} on {wanted:?}"), || {
+            let rows = self.lab.mac_bindings(address).unwrap();
+            let ports: Vec<String> = rows.iter().map(|row| row.logical_port.clone()).collect();
+            if ports == wanted {
+                Ok(rows.into_iter().map(|row| row.mac).collect())
+            } else {
+                Err(format!("{rows:?}"))
+            }
+        })
     }
 
     /// `neighsteer` with a subcommand and the lab's connection flags.
@@ -294,7 +289,7 @@ impl Rig {
     pub fn wait_for_lease(&self, is_held: bool) -> Duration {
         let start = Instant::now();
         let is_so = || (self.has_lease() == is_held).then_some(()).ok_or(!is_held);
-        wait_until(TIMEOUT, "the lease to come or go", is_so).unwrap();
+        eventually("the lease to come or go", is_so);
         let waited = start.elapsed();
         self.lab.sync_datapath().unwrap();
         waited
@@ -351,6 +346,12 @@ pub fn packets_on(stats: &[Value], interface: &str, kind: &str, decision: &str) 
         .filter(|counter| counter["kind"] == kind && counter["decision"] == decision)
         .filter_map(|counter| counter["packets"].as_u64())
         .sum()
+}
+
+/// Calls `probe` until it returns `Ok`, and returns that value. After [`TIMEOUT`], panics with `what` and the last error.
+#[track_caller]
+pub fn eventually<T, E: Display>(what: impl Display, probe: impl FnMut() -> Result<T, E>) -> T {
+    wait_until(TIMEOUT, what, probe).unwrap()
 }
 
 /// A bridge's part of the agent's status.

@@ -3,13 +3,13 @@
 use std::{sync::mpsc, thread};
 
 use neighsteer_tests::{
-    lab::{AgentProcess, Network, wait_until},
+    lab::{AgentProcess, Network},
     new_neighbours::NewNeighbours,
 };
 
 use crate::{
     probes::wait_for_answer_at,
-    rig::{Rig, TIMEOUT, steers_and_mirrors},
+    rig::{Rig, TIMEOUT, eventually, steers_and_mirrors},
 };
 
 const HTTP: &str = "127.0.0.1:9477";
@@ -37,7 +37,7 @@ fn has_lock(rig: &Rig, agent: &AgentProcess) -> bool {
 
 fn wait_for_lock(rig: &Rig, agent: &AgentProcess) {
     let holds = || has_lock(rig, agent).then_some(()).ok_or("another holder");
-    wait_until(TIMEOUT, "the node's lock", holds).unwrap();
+    eventually("the node's lock", holds);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
                 .then_some(())
                 .ok_or("too few")
         };
-        wait_until(TIMEOUT, "connections", have_ended).unwrap();
+        eventually("connections", have_ended);
     };
 
     let late = thread::scope(|scope| {

@@ -18,7 +18,7 @@ use std::{
 use neighsteer_tests::lab::{Daemon, wait_until};
 use nix::sys::signal::Signal;
 
-use crate::rig::{Rig, STEER, TIMEOUT, steers_and_mirrors};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually, steers_and_mirrors};
 
 fn wait_until_steered(rig: &Rig) {
     rig.wait_for_status("a steered bridge", |status| {
@@ -123,12 +123,11 @@ fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
         .map(|_| next())
         .filter(|message| message != "WATCHDOG=1");
     assert_eq!(first.next().unwrap(), "READY=1");
-    wait_until(TIMEOUT, "a steered bridge", || {
+    eventually("a steered bridge", || {
         assert_eq!(next(), "WATCHDOG=1");
         let converged = rig.status()["steering"][0]["converged"].clone();
         (converged == true).then_some(()).ok_or(converged)
-    })
-    .unwrap();
+    });
     let others = [Daemon::Vswitchd, Daemon::Southbound, Daemon::Northbound];
     for daemon in others {
         rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();

@@ -7,18 +7,18 @@ use neighsteer_tests::{
     lab::{
         BRIDGE, BRIDGE_MAC, BondOn, Daemon, EGRESS_BRIDGE, EGRESS_GATEWAY_IPV4,
         EGRESS_GATEWAY_IPV6, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, MEMBERS, NODE_IPV4, Network,
-        UPLINK_PATCH, wait_until,
+        UPLINK_PATCH,
     },
 };
 use serde_json::{Value, json};
 
-use crate::rig::{self, COOKIE, Rig, STEER, TIMEOUT};
+use crate::rig::{self, COOKIE, Rig, STEER, TIMEOUT, eventually};
 
 const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
 
 /// Waits until a command ends with this code and prints this text.
 fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
-    wait_until(TIMEOUT, format_args!("{command:?} to print {text}"), || {
+    eventually(format_args!("{command:?} to print {text}"), || {
         let output = match command[0] {
             "status" => rig.query(command).output().unwrap(),
             _ => rig.run(command),
@@ -27,18 +27,16 @@ fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
         (has_text && output.status.code() == Some(code))
             .then_some(())
             .ok_or(format!("{output:?}"))
-    })
-    .unwrap();
+    });
 }
 
 fn reaches(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
-    wait_until(TIMEOUT, "an echo reply", || {
+    eventually("an echo reply", || {
         let time = rig
             .lab
             .ping(Network(network), address.into(), Duration::from_secs(2));
         time.unwrap().ok_or("none")
-    })
-    .unwrap();
+    });
 }
 
 /// Waits until a bridge has our flows, and these interfaces have programs.
@@ -159,13 +157,12 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
             .send(node, interface, &[frame], Duration::ZERO)
             .unwrap();
     }
-    wait_until(TIMEOUT, "the node's own probe to come back", || {
+    eventually("the node's own probe to come back", || {
         let probes = counted(&rig, "arp-probe", "flood");
         (probes != [0, 0]).then_some(()).ok_or("none")
-    })
-    .unwrap();
+    });
     let claims = |listed: &Value| listed["claims"].as_array().cloned().unwrap_or_default();
-    let listed = wait_until(TIMEOUT, "a host that announces itself", || {
+    let listed = eventually("a host that announces itself", || {
         let frame = arp_announcement(HOST, here);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
         let listed = rig.query_json(&["neighbors"]).0;
@@ -177,8 +174,7 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
             Some([only]) if only["port"] == UPLINK_PATCH => Ok(listed),
             _ => Err(json!(listed)),
         }
-    })
-    .unwrap();
+    });
     for neighbour in &listed {
         assert_ne!(neighbour["address"], elsewhere.to_string());
         let is_reflected =
@@ -248,16 +244,11 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
         IpAddr::from(EGRESS_GATEWAY_IPV6),
     ] {
         reaches(&rig, 1, gateway);
-        wait_until(
-            TIMEOUT,
-            "a row on each second port, and on no other",
-            || {
-                let rows = rig.lab.mac_bindings(gateway).unwrap();
-                let found = rows.iter().map(|row| &row.logical_port);
-                found.eq(&ports).then_some(()).ok_or(format!("{rows:?}"))
-            },
-        )
-        .unwrap();
+        eventually("a row on each second port, and on no other", || {
+            let rows = rig.lab.mac_bindings(gateway).unwrap();
+            let found = rows.iter().map(|row| &row.logical_port);
+            found.eq(&ports).then_some(()).ok_or(format!("{rows:?}"))
+        });
         let why = ["why", "tenant-1", &gateway.to_string()];
         prints(&rig, &why, 0, "leave br-ex1 by egress0");
     }

@@ -8,10 +8,10 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames::{arp_announcement, arp_reply},
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, NODE_IPV4, Network, wait_until},
+    lab::{BRIDGE_MAC, GATEWAY_IPV4, NODE_IPV4, Network},
 };
 
-use crate::rig::{PING, Rig, TIMEOUT, now_ms};
+use crate::rig::{PING, Rig, eventually, now_ms};
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));
 const HOST6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7));
@@ -74,15 +74,14 @@ fn a_neighbour_that_announces_another_mac_is_corrected_on_every_follower() {
     rig.lab
         .send_from_outside(&[arp_announcement(OTHER, GATEWAY_IPV4)], Duration::ZERO)
         .unwrap();
-    wait_until(TIMEOUT, "the new MAC on every router", || {
+    eventually("the new MAC on every router", || {
         let rows = rig.lab.mac_bindings(IpAddr::V4(GATEWAY_IPV4)).unwrap();
         if rows.len() == 3 && rows.iter().all(|row| row.mac == OTHER.to_string()) {
             Ok(())
         } else {
             Err(format!("{rows:?}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 #[test]

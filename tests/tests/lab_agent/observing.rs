@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     frames::{neighbor_advertisement, who_has},
-    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV4, NODE_IPV6, wait_until},
+    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, NODE_IPV4, NODE_IPV6},
     monitoring::http_get,
 };
 
-use crate::rig::{Rig, TIMEOUT, gateway_reply, packets};
+use crate::rig::{Rig, TIMEOUT, eventually, gateway_reply, packets};
 
 fn frames() -> [Vec<u8>; 3] {
     [
@@ -30,7 +30,7 @@ fn send_and_wait(rig: &Rig, times: usize) {
     let before = counted(rig);
     let sent: Vec<_> = std::iter::repeat_n(frames(), times).flatten().collect();
     rig.lab.send_from_outside(&sent, Duration::ZERO).unwrap();
-    wait_until(TIMEOUT, format_args!("{times} more of each kind"), || {
+    eventually(format_args!("{times} more of each kind"), || {
         let now = counted(rig);
         let more: Vec<u64> = now
             .iter()
@@ -42,8 +42,7 @@ fn send_and_wait(rig: &Rig, times: usize) {
         } else {
             Err(format!("{more:?}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -99,7 +98,7 @@ fn a_datapath_that_somebody_detached_is_attached_again() {
     });
     let detached = rig.datapath(&["detach", &rig.lab.uplink()]);
     assert!(detached.status.success(), "{detached:?}");
-    wait_until(TIMEOUT, "frames to be counted again", || {
+    eventually("frames to be counted again", || {
         rig.lab
             .send_from_outside(&frames(), Duration::ZERO)
             .unwrap();
@@ -109,8 +108,7 @@ fn a_datapath_that_somebody_detached_is_attached_again() {
         } else {
             Err(format!("{counted:?}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -119,13 +117,12 @@ fn only_the_networks_that_were_named_get_the_metrics() {
     let from = GATEWAY_IPV4.to_string();
     let mut agent = rig.agent(&["--metrics", "0.0.0.0:9478", "--metrics-from", &from]);
     let port = format!("{NODE_IPV4}:9478");
-    wait_until(TIMEOUT, "metrics for the host outside", || {
+    eventually("metrics for the host outside", || {
         match http_get(rig.lab.external_netns(), &port, "/metrics") {
             Ok(metrics) if metrics.contains("200 OK") => Ok(()),
             other => Err(format!("{other:?}")),
         }
-    })
-    .unwrap();
+    });
     let other = http_get(rig.lab.node_netns(), &port, "/metrics");
     assert_eq!(other.unwrap_or_default(), "");
     let log = format!("refused a metrics client that is not in --metrics-from client={NODE_IPV4}");

@@ -9,12 +9,12 @@ use std::{
 
 use neighsteer_tests::{
     chart::Pod,
-    lab::{Lab, binary, wait_until},
+    lab::{Lab, binary},
 };
 
 use crate::{
     host_folders::POD,
-    rig::{Rig, STEER, TIMEOUT, steers_and_mirrors},
+    rig::{Rig, STEER, TIMEOUT, eventually, steers_and_mirrors},
 };
 
 const SWITCH_USER: u32 = 800;
@@ -96,12 +96,11 @@ impl Host {
         assert!(!agent.log().contains("waiting up to"), "{}", agent.log());
         let doctor = [&["doctor"], &STEER[..]].concat();
         for arguments in [&doctor[..], &["audit"], &["why", "tenant-1", "172.18.0.1"]] {
-            wait_until(TIMEOUT, format_args!("{arguments:?} to pass"), || {
+            eventually(format_args!("{arguments:?} to pass"), || {
                 let mut command = self.neighsteer(mounts, capabilities);
                 let output = command.args(arguments).output().unwrap();
                 (output.status.success().then_some(())).ok_or(format!("{output:?}"))
-            })
-            .unwrap();
+            });
         }
     }
 }

@@ -5,12 +5,9 @@ use std::{
     net::TcpStream,
 };
 
-use neighsteer_tests::{
-    lab::{Daemon, wait_until},
-    monitoring::http_get,
-};
+use neighsteer_tests::{lab::Daemon, monitoring::http_get};
 
-use crate::rig::{Rig, STEER, TIMEOUT, steers_and_mirrors};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually, steers_and_mirrors};
 
 const HTTP: &str = "127.0.0.1:9477";
 
@@ -19,13 +16,12 @@ fn wait_for_answer(rig: &Rig, path: &str, code: &str) {
 }
 
 pub fn wait_for_answer_at(rig: &Rig, address: &str, path: &str, code: &str) {
-    wait_until(TIMEOUT, format_args!("{code} of {path}"), || {
+    eventually(format_args!("{code} of {path}"), || {
         let answer = http_get(rig.lab.node_netns(), address, path).unwrap_or_default();
         (answer.split(' ').nth(1) == Some(code))
             .then_some(())
             .ok_or(answer)
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -86,7 +82,7 @@ fn a_probe_does_not_wait_for_idle_connections() {
         peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     };
     // The agent keeps 128, the probe's among them. A machine that stalls may end more by their time.
-    wait_until(TIMEOUT, "an answer, and the end of the oldest only", || {
+    eventually("an answer, and the end of the oldest only", || {
         let idle = rig
             .lab
             .node_netns()
@@ -99,6 +95,5 @@ fn a_probe_does_not_wait_for_idle_connections() {
         ((ended, open) == (23, 127))
             .then_some(())
             .ok_or(format!("{ended} ended, {open} open"))
-    })
-    .unwrap();
+    });
 }

@@ -5,11 +5,11 @@ use std::{fs, net::Ipv4Addr, time::Duration};
 use neighsteer_common::abi;
 use neighsteer_tests::{
     frames::{Mac, arp_reply},
-    lab::{BRIDGE, BRIDGE_MAC, FlowSet, NODE_IPV4, wait_until},
+    lab::{BRIDGE, BRIDGE_MAC, FlowSet, NODE_IPV4},
     stream::in_a_stream,
 };
 
-use crate::rig::{COOKIE, Rig, TIMEOUT, packets};
+use crate::rig::{COOKIE, Rig, TIMEOUT, eventually, packets};
 
 /// A neighbour that only the stream knows.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
@@ -47,14 +47,13 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
         hand_to(&rig, "v99", &[]);
         rig.steering_agent()
     });
-    wait_until(TIMEOUT, "every frame to be steered and counted", || {
+    eventually("every frame to be steered and counted", || {
         let steered = lab.steered(&[COOKIE, "priority=52,arp"]).unwrap();
         match (steered, packets(&rig, "arp-reply", "steer-arp")) {
             seen if seen == ((sent, 1), sent) => Ok(()),
             seen => Err(format!("{seen:?} of {sent}")),
         }
-    })
-    .unwrap();
+    });
 
     let (more, removed) = in_a_stream(lab, &reply, || {
         last.terminate(TIMEOUT).unwrap();

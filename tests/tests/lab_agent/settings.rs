@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use neighsteer_tests::lab::{binary, wait_until};
+use neighsteer_tests::lab::binary;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::rig::{FLOWS, Rig, TIMEOUT};
+use crate::rig::{FLOWS, Rig, TIMEOUT, eventually};
 
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
@@ -97,7 +97,7 @@ fn config_show_says_where_each_setting_comes_from() {
 fn signals_during_a_reload_are_neither_lost_nor_deadly() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
-    wait_until(TIMEOUT, "three reloads", || {
+    eventually("three reloads", || {
         agent.signal(Signal::SIGHUP).unwrap();
         assert_eq!(agent.try_wait().unwrap(), None);
         let reloads = agent
@@ -105,8 +105,7 @@ fn signals_during_a_reload_are_neither_lost_nor_deadly() {
             .matches("restarting with the current settings")
             .count();
         (reloads >= 3).then_some(()).ok_or(reloads)
-    })
-    .unwrap();
+    });
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 

@@ -16,7 +16,9 @@ use neighsteer_tests::{
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, gateway_reply, packets, steers_and_mirrors};
+use crate::rig::{
+    COOKIE, FLOWS, Rig, STEER, TIMEOUT, eventually, gateway_reply, packets, steers_and_mirrors,
+};
 
 fn steered_by_mac(rig: &Rig, sent: usize) -> u64 {
     let frames = vec![gateway_reply(); sent];
@@ -35,7 +37,7 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
         0 => Err("none".to_owned()),
         counted => Ok(counted),
     };
-    let mut before = wait_until(TIMEOUT, "frames to be counted", counted).unwrap();
+    let mut before = eventually("frames to be counted", counted);
     let versions = rig.bpffs().join("neighsteer");
     let ours = versions.join(format!("v{}", abi::VERSION));
     // Version 2 had the same counters and no checks; a later one may have more than this one knows.

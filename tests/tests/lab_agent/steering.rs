@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     frames::neighbor_advertisement,
-    lab::{
-        BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV6, Network, wait_until,
-    },
+    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV6, Network},
 };
 
-use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, gateway_reply};
+use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, eventually, gateway_reply};
 
 fn advertisement() -> Vec<u8> {
     neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6)
@@ -72,11 +70,10 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
         (status["steering"][0]["flows_added"] == FLOWS).then_some(())
     });
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
-    wait_until(TIMEOUT, "the flows of ovnkube-node", || {
+    eventually("the flows of ovnkube-node", || {
         rig.lab.set_flows(FlowSet::Base)
-    })
-    .unwrap();
-    wait_until(TIMEOUT, "flows, flags and entry", || {
+    });
+    eventually("flows, flags and entry", || {
         // The bridge is not there at first.
         let Ok(flows) = rig.lab.flows("br-ex") else {
             return Err("no bridge".to_owned());
@@ -94,8 +91,7 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
         } else {
             Err(format!("{flows:?} {flags:?} {entry}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -118,7 +114,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
     };
     let checks = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
     // What the routers announce at their start is new, and is mirrored; after that nothing is.
-    wait_until(TIMEOUT, "two checks that write nothing", || {
+    eventually("two checks that write nothing", || {
         let (before, first) = (written(), checks());
         rig.wait_for_status("two more checks", |status| {
             (status["steering"][0]["checks"].as_u64()? >= first + 2).then_some(())
@@ -129,8 +125,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
         } else {
             Err(format!("{before:?} {after:?}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 #[test]

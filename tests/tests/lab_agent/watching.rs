@@ -15,7 +15,7 @@ use nix::{
 };
 use serde_json::Value;
 
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{Rig, TIMEOUT, eventually};
 
 const HOST: &str = "172.18.7.7";
 const WATCH: [&str; 4] = ["bindings", "--watch", "--output", "json"];
@@ -57,23 +57,21 @@ impl Watching {
     }
 
     fn wait(&self, what: &str, wanted: impl Fn(&[Value]) -> bool) {
-        wait_until(TIMEOUT, what, || {
+        eventually(what, || {
             let records = self.records();
             if wanted(&records) {
                 Ok(())
             } else {
                 Err(format!("{records:#?}\n{}", self.said()))
             }
-        })
-        .unwrap();
+        });
     }
 
     fn wait_for_line(&self, what: &str) {
-        wait_until(TIMEOUT, what, || {
+        eventually(what, || {
             let said = self.said();
             said.contains(what).then_some(()).ok_or(said)
-        })
-        .unwrap();
+        });
     }
 
     fn ended(&mut self) -> Option<i32> {

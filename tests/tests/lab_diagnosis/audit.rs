@@ -4,13 +4,12 @@
 use neighsteer_tests::{
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
-        wait_until,
     },
     tools::stdout,
 };
 use serde_json::Value;
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 const UDNS: u16 = 5;
 /// The table, priority and match of the steering flow for ARP by the uplink.
@@ -49,14 +48,13 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
 /// Lets an agent steer the bridge, and ends it: what it has set stays.
 fn steer(rig: &Rig) {
     let mut agent = rig.agent(&STEER);
-    wait_until(TIMEOUT, "an audit without a finding", || {
+    eventually("an audit without a finding", || {
         let output = rig.run(&["audit"]);
         match output.status.code() {
             Some(0) => Ok(()),
             _ => Err(format!("{output:?}\n{}", agent.log())),
         }
-    })
-    .unwrap();
+    });
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 

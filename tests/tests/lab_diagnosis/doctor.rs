@@ -2,7 +2,7 @@
 
 use neighsteer_tests::lab::{Daemon, Network};
 
-use crate::rig::{Rig, now_ms};
+use crate::rig::{Rig, STEER, now_ms};
 
 /// The verdict on ovn-northd, and what was found.
 fn northd(rig: &Rig) -> [String; 2] {
@@ -72,7 +72,7 @@ fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_quiet_mode() 
     let (verdict, found) = check(&rig, &[], "OVN").unwrap();
     assert_eq!(verdict, "warning");
     assert!(found.contains("OVN 27.03.0 is untested"), "{found}");
-    let (_, found) = check(&rig, &rig::STEER, "mirror on br-ex").unwrap();
+    let (_, found) = check(&rig, &STEER, "mirror on br-ex").unwrap();
     assert!(found.starts_with("mode asked"), "{found}");
 }
 

@@ -16,13 +16,13 @@ use neighsteer_tests::{
     frames::{arp_reply, hex},
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6,
-        GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion, wait_until,
+        GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion,
     },
     tools::stdout,
 };
 use serde_json::Value;
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 3;
 /// What traces say that the gateway's address is at.
@@ -191,14 +191,13 @@ fn speak(rig: &Rig, mac: Mac, ip: Ipv4Addr) {
 /// What is other than before `look`.
 fn written(rig: &Rig, look: impl FnOnce()) -> Vec<String> {
     speak(rig, GATEWAY_MAC, GATEWAY_IPV4);
-    wait_until(TIMEOUT, "the four bindings to be flows", || {
+    eventually("the four bindings to be flows", || {
         let is_binding =
             |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
         let flows = rig.lab.flows("br-int").unwrap();
         let bindings = flows.iter().filter(is_binding).count();
         (bindings == 4).then_some(()).ok_or(bindings)
-    })
-    .unwrap();
+    });
     let before = state(rig);
     look();
     // OVN takes frames in order: it has learned what there was to learn.

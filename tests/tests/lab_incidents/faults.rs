@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::{
     HTTP, NOBODY, ONE, OTHER, SHARED, get,
     ordinary::run,
-    rig::{PING, Rig, STEER, TIMEOUT},
+    rig::{PING, Rig, STEER, TIMEOUT, eventually},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(crate) fn node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
 /// Waits until the agent has read all frames so far. Each call needs another `number`.
 pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
     let marker = Ipv4Addr::new(172, 18, 9, number);
-    wait_until(TIMEOUT, "a reading of the counters", || {
+    eventually("a reading of the counters", || {
         send(
             rig,
             &[arp_announcement(Mac([2, 0, 0, 0, 9, number]), marker)],
@@ -55,8 +55,7 @@ pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
             .is_object()
             .then_some(())
             .ok_or(listed)
-    })
-    .unwrap();
+    });
 }
 
 pub(crate) fn send(rig: &Rig, frames: &[Vec<u8>]) {
@@ -193,13 +192,12 @@ fn unanswered_requests(mode: Mode) {
             "{incident}"
         );
     }
-    wait_until(TIMEOUT, "both next hops in the metrics", || {
+    eventually("both next hops in the metrics", || {
         send_from_pod(&rig, Network::DEFAULT, &remote);
         let metrics = get(&rig, "/metrics");
         let line = "\nneighsteer_next_hop_incidents{cause=\"no-answer\"} 2";
         metrics.contains(line).then_some(()).ok_or(metrics)
-    })
-    .unwrap();
+    });
     assert_eq!(
         addresses(&rig),
         [NOBODY.into(), lost.into(), hops[0], hops[1]].into()
@@ -243,15 +241,14 @@ fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac(
             .is_some()
     );
     rig.wait_for_bindings(address.into(), &[0, 1, 2]);
-    wait_until(TIMEOUT, "three routers with the MAC", || {
+    eventually("three routers with the MAC", || {
         let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let found =
             ["source", "routers", "others", "routers_not_read"].map(|field| &listed[0][field]);
         (json!(found) == json!([old.to_string(), 3, 0, 0]))
             .then_some(())
             .ok_or(listed)
-    })
-    .unwrap();
+    });
 
     // The host has another MAC and announces nothing. Its reply to a probe of the node's kernel reaches no router.
     rig.lab.pause_manager().unwrap();

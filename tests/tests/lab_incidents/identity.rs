@@ -6,7 +6,7 @@ use neighsteer_tests::{
     frames::{neighbor_solicitation, who_has},
     lab::{
         AgentProcess, BRIDGE_MAC, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, Lab, Manifests,
-        node_manifest, wait_until,
+        node_manifest,
     },
 };
 use serde_json::Value;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::{
     SHARED,
     faults::{Mode, all, provoke, send, wait_for_reading},
-    rig::{Rig, STEER, TIMEOUT},
+    rig::{Rig, STEER, eventually},
 };
 
 /// A node whose agent reads Node objects.
@@ -89,13 +89,12 @@ fn a_new_mac_and_link_local_address_of_the_bridge_are_this_nodes_own() {
             resolve();
             wait_for_reading(&rig, number);
         }
-        wait_until(TIMEOUT, "the link-local address as this node's", || {
+        eventually("the link-local address as this node's", || {
             let (listed, _) = rig.query_json(&["neighbors", LINK_LOCAL]);
             (listed[0]["role"] == "this-node")
                 .then_some(())
                 .ok_or(listed)
-        })
-        .unwrap();
+        });
         assert_eq!(causes(&rig), ["old-mac"]);
     }
 }

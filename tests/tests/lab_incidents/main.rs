@@ -23,14 +23,14 @@ use neighsteer_tests::{
     frames::arp_reply,
     lab::{
         BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, Lab, NODE_IPV4, Namespace,
-        Network, wait_until,
+        Network,
     },
     monitoring::{http_get, queries},
     rig,
 };
 use serde_json::{Value, json};
 
-use crate::rig::{PING, Rig, STEER, TIMEOUT};
+use crate::rig::{PING, Rig, STEER, eventually};
 
 const ONE: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
@@ -54,25 +54,20 @@ fn open(rig: &Rig) -> Vec<String> {
 /// Says how long it took.
 fn wait_for(rig: &Rig, expected: &[String], cause: impl Fn()) {
     let start = Instant::now();
-    wait_until(TIMEOUT, format!("{expected:?}"), || {
+    eventually(format!("{expected:?}"), || {
         cause();
         let open = open(rig);
         (open == expected).then_some(()).ok_or(format!("{open:?}"))
-    })
-    .unwrap();
+    });
     println!("{expected:?} after {:.1} s", start.elapsed().as_secs_f32());
 }
 
 /// The part of the way that `why` finds wrong.
 fn wrong(rig: &Rig, arguments: &[&str]) -> Option<String> {
-    let report = rig.json(&[&["why"], arguments].concat());
+    let (report, code) = rig.json_and_code(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
     let wrong = steps.iter().find(|step| step["is_right"] == false);
-    assert_eq!(
-        output.status.code(),
-        Some(i32::from(wrong.is_some())),
-        "{report}"
-    );
+    assert_eq!(code, Some(i32::from(wrong.is_some())), "{report}");
     println!("{wrong:?}");
     wrong.map(|step| step["part"].as_str().unwrap().to_owned())
 }
@@ -261,13 +256,10 @@ fn a_real_prometheus_scrapes_the_agent_and_answers_every_query_of_the_dashboard_
         let body = body.trim_start_matches(|c| c != '{');
         Ok::<Value, std::io::Error>(serde_json::from_str(body).unwrap_or_else(|_| body.into()))
     };
-    wait_until(TIMEOUT, "a first scrape", || {
-        match query("neighsteer_build_info") {
-            Ok(answer) if answer["data"]["result"][0]["value"][1] == "1" => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })
-    .unwrap();
+    eventually("a first scrape", || match query("neighsteer_build_info") {
+        Ok(answer) if answer["data"]["result"][0]["value"][1] == "1" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
     for text in queries().unwrap() {
         let answer = query(&text.replace("$instance", ".*")).unwrap();
         assert_eq!(answer["status"], "success", "{text}: {answer}");
@@ -449,10 +441,9 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
     let line = format!(
         "interface=\"{uplink}\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"}} {expected}.0\n"
     );
-    wait_until(TIMEOUT, "the same in the metrics", || {
+    eventually("the same in the metrics", || {
         let metrics = get(&rig, "/metrics");
         metrics.contains(&line).then_some(()).ok_or(metrics)
-    })
-    .unwrap();
+    });
     drop(agent);
 }

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::{
     Ended, ONE, SHARED, add_port,
-    rig::{Rig, TIMEOUT},
+    rig::{Rig, TIMEOUT, eventually},
     wrong,
 };
 
@@ -68,19 +68,17 @@ fn keepalived(rig: &Rig, host: &PeerNode, priority: u8) -> Ended {
 
 /// Waits until a host says that it has the address, and has a pod reach it.
 fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
-    wait_until(TIMEOUT, format!("{address} at {mac}"), || {
+    eventually(format!("{address} at {mac}"), || {
         let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let is_there = listed[0]["claims"][0]["mac"] == mac.to_string();
         is_there.then_some(()).ok_or(listed)
-    })
-    .unwrap();
+    });
     // OVN hears of it by another way than the book.
-    wait_until(TIMEOUT, "no router with another MAC", || {
+    eventually("no router with another MAC", || {
         let rows = rig.lab.mac_bindings(address).unwrap();
         let is_current = rows.iter().all(|row| row.mac == mac.to_string());
         is_current.then_some(()).ok_or(format!("{rows:?}"))
-    })
-    .unwrap();
+    });
     rig.lab.sync().unwrap();
     rig.ping(Network(1), address);
 }
@@ -149,11 +147,10 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
     let last = Ipv4Addr::new(172, 18, 7, 200);
     let frame = arp_reply(ONE, last, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-    wait_until(TIMEOUT, "all frames to be read", || {
+    eventually("all frames to be read", || {
         let (listed, _) = rig.query_json(&["neighbors", &last.to_string()]);
         listed[0].is_object().then_some(()).ok_or(listed)
-    })
-    .unwrap();
+    });
     let (report, _) = rig.query_json(&["incidents", "--all"]);
     let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(report, none);

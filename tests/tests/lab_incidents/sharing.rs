@@ -13,10 +13,7 @@ use neighsteer::{
 use neighsteer_common::{Bytes, Recognised};
 use neighsteer_tests::{
     frames::{arp_reply, neighbor_advertisement},
-    lab::{
-        BRIDGE_MAC, EXTERNAL_INTERFACE, FlowSet, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode,
-        wait_until,
-    },
+    lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, FlowSet, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode},
     southbound::now,
     stream::beside,
 };
@@ -26,7 +23,7 @@ use crate::{
     SHARED,
     faults::{Mode, all, node, provoke, send, send_from_pod, wait_for_reading},
     ordinary::run,
-    rig::{PING, Rig, TIMEOUT},
+    rig::{PING, Rig, eventually},
     wrong,
 };
 
@@ -107,12 +104,11 @@ fn load_sharing(mode: Mode) {
             }
         }
         for address in ADDRESSES {
-            wait_until(TIMEOUT, "both MACs as shared", || {
+            eventually("both MACs as shared", || {
                 let record = record(&rig, address);
                 let is_shared = record["shared_by"] == json!(macs);
                 is_shared.then_some(()).ok_or(record)
-            })
-            .unwrap();
+            });
             let passive = ["tenant-1", &address.to_string(), "--passive"];
             assert_eq!(wrong(&rig, &passive), None);
         }

@@ -16,7 +16,7 @@ use crate::{
     NOBODY, ONE, OTHER,
     faults::{Mode, addresses, node, provoke, wait_for_reading},
     open,
-    rig::{PING, Rig, TIMEOUT},
+    rig::{PING, Rig, TIMEOUT, eventually},
 };
 
 fn ping_each(rig: &Rig, addresses: &[IpAddr]) {
@@ -30,11 +30,10 @@ fn ping_each(rig: &Rig, addresses: &[IpAddr]) {
 
 fn answered_pings(rig: &Rig, addresses: &[IpAddr]) {
     for &address in addresses {
-        wait_until(TIMEOUT, "an answered ping", || {
+        eventually("an answered ping", || {
             let answer = rig.lab.ping(Network(1), address, PING).unwrap();
             answer.ok_or(address)
-        })
-        .unwrap();
+        });
     }
 }
 
@@ -152,10 +151,9 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
     answered_pings(&rig, &filtering);
     answered_pings(&rig, &[ipv4]);
     for &address in filtering.iter().chain([&ipv6]) {
-        wait_until(TIMEOUT, "a reset", || {
+        eventually("a reset", || {
             is_answered(&rig, address, 80).then_some(()).ok_or(address)
-        })
-        .unwrap();
+        });
     }
 
     ignore_pings(stopped.namespace());
@@ -212,11 +210,10 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
     answered_pings(&rig, &[known[0]]);
     let why = rig.run(&["why", "tenant-1", &known[0].to_string()]);
     assert!(why.status.success(), "{why:?}");
-    wait_until(TIMEOUT, "its end", || {
+    eventually("its end", || {
         let open = open(&rig);
         open.is_empty().then_some(()).ok_or(format!("{open:?}"))
-    })
-    .unwrap();
+    });
     assert_eq!(addresses(&rig), [].into());
     let expected = [(format!("no-answer {NOBODY}"), "no host answers")];
     provoke(&rig, expected, || ping_each(&rig, &[NOBODY.into()]));
@@ -231,14 +228,13 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
     rig.lab
         .vsctl(["--no-wait"].into_iter().chain(offload))
         .unwrap();
-    wait_until(TIMEOUT, "the note", || {
+    eventually("the note", || {
         let (report, _) = rig.query_json(&["incidents"]);
         let note = report["not_seen"]["br-ex"].as_str().unwrap_or_default();
         note.contains("hardware offload")
             .then_some(())
             .ok_or(report)
-    })
-    .unwrap();
+    });
 
     // To the program, an offloaded answer is none.
     ignore_pings(peer.namespace());

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT, now_ms},
+    rig::{Rig, STEER, TIMEOUT, eventually, now_ms},
     scenarios::{ASKED, HOSTS},
 };
 
@@ -75,12 +75,11 @@ pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(versi
     insert(&rig, &[0, 1], IP.into());
     let _agent = rig.steering_agent_with(&ASKED);
     let mut macs = [MACS[1], MACS[0]].into_iter().cycle();
-    wait_until(TIMEOUT, "a neighbour that moves", || {
+    eventually("a neighbour that moves", || {
         send(&rig, arp_announcement(macs.next().unwrap(), IP));
         let moving = rig.status()["mirror"]["br-ex"]["moving"].clone();
         moving.get(0).map(drop).ok_or(moving)
-    })
-    .unwrap();
+    });
     // The shortest pause is 10 s. OVN's meter may drop one announcement.
     wait_until(Duration::from_secs(7), "the last MAC in both rows", || {
         send(&rig, arp_announcement(MACS[2], IP));

@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, eventually};
 
 const AGE: u32 = 16;
 /// Rows live for one threshold of probes, and one or two more.
@@ -65,15 +65,10 @@ fn with_default_settings_the_node_sends_no_more_requests_than_without_the_agent(
     })
     .unwrap();
     let sent = requests(&captures[0]);
-    wait_until(
-        TIMEOUT,
-        format_args!("{sent} requests without the agent"),
-        || {
-            let legacy = requests(&captures[1]);
-            (legacy >= sent).then_some(()).ok_or(legacy)
-        },
-    )
-    .unwrap();
+    eventually(format_args!("{sent} requests without the agent"), || {
+        let legacy = requests(&captures[1]);
+        (legacy >= sent).then_some(()).ok_or(legacy)
+    });
     let state = with.lab.state_directory().display().to_string();
     let incidents = [
         "incidents",

@@ -6,14 +6,14 @@ use neighsteer::{agent::api::metrics::Samples, ids::Mac, redirect::COOKIE};
 use neighsteer_tests::{
     lab::{
         BRIDGE, BRIDGE_MAC, BondOn, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab,
-        MEMBERS, NODE_IPV4, NODE_IPV6, Network, OvnVersion, wait_until,
+        MEMBERS, NODE_IPV4, NODE_IPV6, Network, OvnVersion,
     },
     redirects::{Failovers, REMOTE, flows},
 };
 use serde_json::{Value, json};
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT},
+    rig::{Rig, STEER, eventually},
     scenarios::HOSTS,
 };
 
@@ -49,24 +49,22 @@ fn query(rig: &Rig, arguments: &[&str]) -> String {
 fn run(rig: &Rig, verb: &str) {
     let mut command = rig.lab.neighsteer(&[verb]).unwrap();
     command.envs(rig.lab.shell_environment());
-    wait_until(TIMEOUT, verb, || {
+    eventually(verb, || {
         let output = command.output().unwrap();
         output
             .status
             .success()
             .then_some(())
             .ok_or(format!("{output:?}"))
-    })
-    .unwrap();
+    });
 }
 
 fn wait_for_text(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn()) {
-    wait_until(TIMEOUT, format_args!("{text:?} from {arguments:?}"), || {
+    eventually(format_args!("{text:?} from {arguments:?}"), || {
         before();
         let said = query(rig, arguments);
         said.contains(text).then_some(()).ok_or(said)
-    })
-    .unwrap();
+    });
 }
 
 pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac_is_not(
@@ -97,18 +95,13 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
             .unwrap()
             .success()
     );
-    let [pod, host] = wait_until(
-        TIMEOUT,
-        "a pod's redirected frame and one of the host",
-        || {
-            wire.announce(&moved)?;
-            let host = wire.frame(node, GATEWAYS[0])?;
-            let pod = wire.frame(&rig.lab.pod_netns(POD), REMOTE[0])?;
-            anyhow::ensure!(pod[..6] == A.0);
-            Ok([pod, host])
-        },
-    )
-    .unwrap();
+    let [pod, host] = eventually("a pod's redirected frame and one of the host", || {
+        wire.announce(&moved)?;
+        let host = wire.frame(node, GATEWAYS[0])?;
+        let pod = wire.frame(&rig.lab.pod_netns(POD), REMOTE[0])?;
+        anyhow::ensure!(pod[..6] == A.0);
+        Ok([pod, host])
+    });
     assert_eq!(host[..6], GATEWAY_MAC.0, "the host has a table of its own");
     // The manager's flow has translated the network's masquerade address.
     assert_eq!(
@@ -158,13 +151,12 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
     let moved = at(&GATEWAYS, A);
     wire.expect(&moved, POD, &at(&REMOTE, A)).unwrap();
     for (before, packet) in before {
-        let during = wait_until(TIMEOUT, "a trace through a redirect's flow", || {
+        let during = eventually("a trace through a redirect's flow", || {
             wire.announce(&moved)?;
             let trace = trace(&packet);
             anyhow::ensure!(trace.contains(&COOKIE.to_string()), "{trace}");
             Ok(trace)
-        })
-        .unwrap();
+        });
         let has_destination =
             |flow: &[String]| (["nw_dst", "ipv6_dst"].iter()).any(|field| flow[0].contains(field));
         let flow = datapath_flow(&during);
@@ -280,7 +272,7 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
     wait_for_text(&rig, &why, &text, announce);
     let stale = format!("still has {A} for {address} (MAC_Binding), and a redirect takes");
     wait_for_text(&rig, &why, &stale, announce);
-    wait_until(TIMEOUT, "two redirects in the metrics", || {
+    eventually("two redirects in the metrics", || {
         announce();
         let metrics = Samples::of_agent(&serde_json::from_value(rig.status())?).text()?;
         anyhow::ensure!(
@@ -288,15 +280,13 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
             "{metrics}"
         );
         Ok(())
-    })
-    .unwrap();
-    wait_until(TIMEOUT, "an audit without findings", || {
+    });
+    eventually("an audit without findings", || {
         announce();
         let audit = rig.run(&["audit"]);
         let is_clean = audit.status.success() && !flows(&rig.lab).unwrap().is_empty();
         is_clean.then_some(()).ok_or(format!("{audit:?}"))
-    })
-    .unwrap();
+    });
 
     rig.lab.set_flows(FlowSet::Base).unwrap();
     wire.expect(&moved, POD, &moved).unwrap();

@@ -11,12 +11,12 @@ use neighsteer::{ids::Mac, plan::METERS};
 use neighsteer_tests::{
     control_plane,
     frames::{Arp, BROADCAST, arp_reply, hex, neighbor_advertisement, unsolicited_advertisement},
-    lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, wait_until},
+    lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
 };
 use serde_json::json;
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT, is_request, now_ms},
+    rig::{Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
     scenarios::{ASKED, HOSTS},
 };
 
@@ -56,7 +56,7 @@ fn all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
                 .then_some(())
                 .ok_or(requests())
         };
-        wait_until(TIMEOUT, "five requests", all_sent).unwrap();
+        eventually("five requests", all_sent);
     });
     assert_eq!(
         rig.lab.mac_bindings(ip).unwrap().len(),
@@ -174,7 +174,7 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
                     .unwrap();
             }
         });
-        wait_until(TIMEOUT, "packet-ins that the meter drops", || {
+        eventually("packet-ins that the meter drops", || {
             let meter = format!("meter={}", METERS[0]);
             let stats = rig
                 .lab
@@ -182,8 +182,7 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
             let stats = stats.unwrap();
             let drops = stats.contains("0: packet_count:") && !stats.contains("0: packet_count:0 ");
             drops.then_some(()).ok_or(stats)
-        })
-        .unwrap();
+        });
         ping_together(&rig, new);
         ping_together(&rig, known);
         is_over.store(true, Ordering::Relaxed);
@@ -241,13 +240,12 @@ pub fn meters_that_are_deleted_come_back(version: OvnVersion) {
             .unwrap()
     };
     ofctl("del-meters");
-    wait_until(TIMEOUT, "both meters", || {
+    eventually("both meters", || {
         let meters = ofctl("dump-meters");
         (meters.matches("meter=").count() == 2)
             .then_some(())
             .ok_or(meters)
-    })
-    .unwrap();
+    });
 }
 
 /// The scan uses up the meter that all routers share, so no other router's request goes out.

@@ -17,14 +17,14 @@ use nix::{sys::signal::Signal, unistd::Pid};
 
 use crate::{
     relay::{ipv4, ipv6},
-    rig::{Holder, PING, Rig, STEER, TIMEOUT, is_request, now_ms},
+    rig::{Holder, PING, Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
     scenarios::ASKED,
 };
 
 /// Waits until OVN's meters have their whole burst again: they allow 25 packets a second.
 fn wait_for_meters(last_use: Instant) {
     let is_full = || (last_use.elapsed() > Duration::from_millis(1_100)).then_some(());
-    wait_until(TIMEOUT, "full meters", || is_full().ok_or("not yet")).unwrap();
+    eventually("full meters", || is_full().ok_or("not yet"));
 }
 
 pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
@@ -93,7 +93,7 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
     for host in (1..=ADDRESSES).map(|host| ipv6(host.into())) {
         socket.send_to(b"scan", (host, 9)).unwrap();
         let is_sent = || (capture.count(|frame| is_request(frame, host.into())) > 0).then_some(());
-        wait_until(TIMEOUT, "a request", || is_sent().ok_or(host)).unwrap();
+        eventually("a request", || is_sent().ok_or(host));
     }
     let caused = revalidations() - before;
     assert!(caused < u32::from(ADDRESSES) / 8, "{caused}");
@@ -219,9 +219,9 @@ pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
     written.unwrap();
     rig.lab.sync_datapath().unwrap();
     send(&[arp_announcement(new, marker)]);
-    wait_until(TIMEOUT, "a later frame's MAC", || has_moved(marker)).unwrap();
+    eventually("a later frame's MAC", || has_moved(marker));
     rig.lab.sync().unwrap();
-    wait_until(TIMEOUT, "the new MAC again", || has_moved(moved)).unwrap();
+    eventually("the new MAC again", || has_moved(moved));
 }
 
 pub fn a_thousand_addresses_that_move_at_once_leave_no_old_mac(version: OvnVersion) {
@@ -250,12 +250,11 @@ pub fn a_thousand_addresses_that_move_at_once_leave_no_old_mac(version: OvnVersi
     (rig.lab)
         .send_from_outside(&announcements, Duration::ZERO)
         .unwrap();
-    wait_until(TIMEOUT, "the new MAC in all rows", || {
+    eventually("the new MAC in all rows", || {
         let rows = rig.lab.all_mac_bindings().unwrap();
         let new = rows.iter().filter(|row| row.mac == NEW.to_string()).count();
         (new == 334 * 3 + 333 * 2 + 333).then_some(()).ok_or(new)
-    })
-    .unwrap();
+    });
 }
 
 /// The pods go on sending, so OVN probes their routers' rows.
@@ -270,15 +269,14 @@ pub fn a_row_ages_out_if_its_probes_get_no_reply(version: OvnVersion) {
     let mut ip = rig.lab.external_netns().command("ip");
     let removed = ip.args(["address", "flush", "to", &format!("{host}/32")]);
     assert!(removed.status().unwrap().success());
-    wait_until(TIMEOUT, "no row", || {
+    eventually("no row", || {
         for udn in [1, 2] {
             let timeout = Duration::from_millis(200);
             rig.lab.ping(Network(udn), host.into(), timeout).unwrap();
         }
         let rows = rig.lab.mac_bindings(host.into()).unwrap();
         rows.is_empty().then_some(()).ok_or(format!("{rows:?}"))
-    })
-    .unwrap();
+    });
 }
 
 pub fn the_hosts_reply_reaches_the_follower_that_waits_for_it(version: OvnVersion) {

@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{PING, Rig, STEER, TIMEOUT};
+use crate::rig::{PING, Rig, STEER, TIMEOUT, eventually};
 
 fn transact(lab: &Lab, operation: Value) -> Value {
     let results = lab.with_database(Daemon::Northbound, |northbound| {
@@ -114,13 +114,12 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         for _ in 0..2 {
             // As when they have aged: the source's rows go too.
             lab.clear_mac_bindings().unwrap();
-            wait_until(TIMEOUT, "the limited router's row of its gateway", || {
+            eventually("the limited router's row of its gateway", || {
                 let rows = lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
                 let has_it =
                     (rows.iter()).any(|row| row.logical_port == Network(1).external_port());
                 has_it.then_some(()).ok_or(format!("{rows:?}"))
-            })
-            .unwrap();
+            });
             lab.sync_datapath().unwrap();
             for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
                 let answer = lab.ping(Network(1), gateway, PING).unwrap();
@@ -141,11 +140,10 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     // An observer removes the limit that was left; the next one finds none, and opens no transaction.
     drop(agent);
     let observer = rig.agent(&[]);
-    wait_until(TIMEOUT, "the former policies", || {
+    eventually("the former policies", || {
         let now = policies(lab);
         (now == before).then_some(()).ok_or(format!("{now:?}"))
-    })
-    .unwrap();
+    });
     drop(observer);
     lab.sync().unwrap();
     lab.appctl(Daemon::Northbound, &["vlog/set", "jsonrpc:file:dbg"])

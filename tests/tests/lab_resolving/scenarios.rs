@@ -8,11 +8,11 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames::arp_announcement,
-    lab::{GATEWAY_IPV4, Lab, Network, OvnVersion, wait_until},
+    lab::{GATEWAY_IPV4, Lab, Network, OvnVersion},
 };
 use nix::sys::signal::Signal;
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, eventually};
 pub use crate::{corrections::*, redirects::*, relay::*, resolver::*, scans::*, versions::*};
 
 pub const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
@@ -59,12 +59,11 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
     rig.lab
         .send_from_outside(&[arp_announcement(OTHER, GATEWAY_IPV4)], Duration::ZERO)
         .unwrap();
-    wait_until(TIMEOUT, "the new MAC on all routers", || {
+    eventually("the new MAC on all routers", || {
         let macs = rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
         let is_new = macs.iter().all(|mac| *mac == OTHER.to_string());
         is_new.then_some(()).ok_or(macs.join(", "))
-    })
-    .unwrap();
+    });
 }
 
 /// As in the moment in which a manager has replaced all flows.
@@ -87,10 +86,9 @@ pub fn a_router_resolves_again_once_the_learn_flows_are_back(version: OvnVersion
         assert_eq!(first.unwrap(), None, "nothing hands the reply on");
         signal(Signal::SIGCONT);
         // Each packet causes another request.
-        wait_until(TIMEOUT, "an answer", || {
+        eventually("an answer", || {
             let answer = rig.lab.ping(Network(2), host, Duration::from_secs(1));
             answer.unwrap().map(drop).ok_or("none")
-        })
-        .unwrap();
+        });
     }
 }

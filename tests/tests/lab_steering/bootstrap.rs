@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, Network, wait_until},
+    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, Network},
     monitoring::http_get,
 };
 
 use crate::{
-    rig::{PING, Rig, STEER, TIMEOUT, bridge},
+    rig::{PING, Rig, STEER, bridge, eventually},
     seen::{bare_rig, wait_bare, wait_complete, watching_agent},
 };
 
@@ -76,11 +76,10 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     wait_complete(&rig, 1, &[1, 2]);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     wait_complete(&rig, 1, &[1, 2]);
-    wait_until(TIMEOUT, "readiness", || {
+    eventually("readiness", || {
         let answer = ready();
         answer.contains(" 200 ").then_some(()).ok_or(answer)
-    })
-    .unwrap();
+    });
     let answer = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
     assert!(answer.unwrap().is_some());
     let status = rig.status();

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     frames::who_has,
-    lab::{AgentProcess, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, wait_until},
+    lab::{AgentProcess, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4},
 };
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT, bridge, gateway_reply},
+    rig::{Rig, STEER, bridge, eventually, gateway_reply},
     seen::bare_rig,
 };
 
@@ -67,11 +67,10 @@ fn a_manager_that_comes_to_a_bridge_with_the_complete_set_finds_it_left_to_him()
         let error = bridge(status, "br-ex")?["last_error"].as_str()?.to_owned();
         error.contains("managed by OVN-Kubernetes").then_some(())
     });
-    wait_until(TIMEOUT, "a bridge without flows of ours", || {
+    eventually("a bridge without flows of ours", || {
         let ours = rig.our_flows();
         ours.is_empty().then_some(()).ok_or(format!("{ours:?}"))
-    })
-    .unwrap();
+    });
     let has_entry = rig.lab.has_static_fdb_entry().unwrap();
     assert!(has_entry, "the manager writes it too");
     let log = agent.log();

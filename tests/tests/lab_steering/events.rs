@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     frames::arp_reply,
-    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, Network, wait_until},
+    lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, NODE_IPV4, Network},
 };
 
 use crate::{
-    rig::{STEER, TIMEOUT, bridge, packets},
+    rig::{STEER, bridge, eventually, packets},
     seen::{bare_rig, complete, number, wait_complete, watching_agent},
 };
 
@@ -19,10 +19,9 @@ fn what_a_killed_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent()
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab.kill_daemon(Daemon::Vswitchd).unwrap();
     rig.lab.start_daemon(Daemon::Vswitchd).unwrap();
-    wait_until(TIMEOUT, "the flows of ovnkube-node", || {
+    eventually("the flows of ovnkube-node", || {
         rig.lab.set_flows(FlowSet::Base)
-    })
-    .unwrap();
+    });
     wait_complete(&rig, 1, &[1, 2, 3]);
 }
 
@@ -53,15 +52,14 @@ fn ports_that_come_back_with_another_number_are_followed() {
         );
     }
     wait_complete(&rig, 1, &[1, 2]);
-    wait_until(TIMEOUT, "flows to the source's new number", || {
+    eventually("flows to the source's new number", || {
         let ours = rig.our_flows();
         let to_source = ours.iter().filter(|flow| flow.contains("output:72"));
         if to_source.count() >= 4 && ours.len() == flows {
             return Ok(());
         }
         Err(format!("{ours:?}"))
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -95,11 +93,10 @@ fn a_secondary_localnet_is_an_ingress_port_while_it_is_there() {
             })])
         })
         .unwrap();
-    wait_until(TIMEOUT, "flows for the uplink alone", || {
+    eventually("flows for the uplink alone", || {
         rig.lab.sync().map_err(|error| error.to_string())?;
         complete(&rig, 1, &[1])
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -151,11 +148,10 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         .send_from_outside(&[reply(&BRIDGE_MAC.to_string())], Duration::ZERO)
         .unwrap();
     let steered = || packets(&rig, "arp-reply", "steer-arp");
-    let before = wait_until(TIMEOUT, "a frame that counts", || match steered() {
+    let before = eventually("a frame that counts", || match steered() {
         0 => Err(0),
         counted => Ok(counted),
-    })
-    .unwrap();
+    });
 
     let address = format!("other_config:hwaddr=\"{mac}\"");
     rig.lab.vsctl(["set", "bridge", "br-ex", &address]).unwrap();
@@ -164,7 +160,7 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         let (port, mac) = (network.external_port(), format!("mac=\"{mac}\""));
         rig.nbctl(&["set", "Logical_Router_Port", &port, &mac]);
     }
-    wait_until(TIMEOUT, "flows and entry for the new address", || {
+    eventually("flows and entry for the new address", || {
         let ours = rig.our_flows();
         let to_new = ours.iter().filter(|flow| flow.contains(mac)).count();
         let to_old = ours
@@ -181,9 +177,8 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
             return Ok(());
         }
         Err(format!("{ours:?} {entries}"))
-    })
-    .unwrap();
-    wait_until(TIMEOUT, "a program in the former one's place", || {
+    });
+    eventually("a program in the former one's place", || {
         let log = agent.log();
         let attached = log.matches("datapath attached").count();
         if attached == 2 && !log.contains("not attached") {
@@ -191,18 +186,16 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         } else {
             Err(log)
         }
-    })
-    .unwrap();
+    });
     rig.lab
         .send_from_outside(&[reply(mac)], Duration::ZERO)
         .unwrap();
-    wait_until(TIMEOUT, "a frame to the new address that counts on", || {
+    eventually("a frame to the new address that counts on", || {
         let counted = steered();
         if counted > before {
             Ok(())
         } else {
             Err(counted)
         }
-    })
-    .unwrap();
+    });
 }

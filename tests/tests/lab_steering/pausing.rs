@@ -1,7 +1,7 @@
 //! `neighsteer pause` and `neighsteer resume`.
 
 use crate::{
-    rig::{Rig, STEER, TIMEOUT, bridge, gateway_reply, packets},
+    rig::{Rig, STEER, TIMEOUT, bridge, eventually, gateway_reply, packets},
     seen::{bare_rig, wait_bare, wait_complete, watching_agent},
 };
 use neighsteer_tests::lab::UPLINK_BRIDGE;
@@ -34,11 +34,10 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
     let counted = packets(&rig, "arp-reply", "steer-arp");
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
-    neighsteer_tests::lab::wait_until(TIMEOUT, "one more frame", || {
+    eventually("one more frame", || {
         let now = packets(&rig, "arp-reply", "steer-arp");
         if now > counted { Ok(()) } else { Err(now) }
-    })
-    .unwrap();
+    });
     rig.source_learns("172.18.7.7");
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use neighsteer_tests::lab::{AgentProcess, Network, wait_until};
+use neighsteer_tests::lab::{AgentProcess, Network};
 
-use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, bridge};
+use crate::rig::{COOKIE, FLOWS, Rig, STEER, bridge, eventually};
 
 /// An agent that finds out by events alone: its periodic check comes after the test.
 pub fn watching_agent(rig: &Rig) -> AgentProcess {
@@ -47,15 +47,14 @@ pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), Stri
 }
 
 pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
-    wait_until(TIMEOUT, "flows, flags and entry", || {
+    eventually("flows, flags and entry", || {
         complete(rig, ingress, followers)
-    })
-    .unwrap();
+    });
 }
 
 /// Nothing of ours on br-ex.
 pub fn wait_bare(rig: &Rig) {
-    wait_until(TIMEOUT, "a bridge without anything of ours", || {
+    eventually("a bridge without anything of ours", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
         let ours = all.iter().filter(|flow| flow.contains(COOKIE)).count();
         let no_flood = rig
@@ -70,8 +69,7 @@ pub fn wait_bare(rig: &Rig) {
             return Ok(());
         }
         Err(format!("{ours} {no_flood:?} {entry}"))
-    })
-    .unwrap();
+    });
 }
 
 /// A lab whose followers' flags are clear, so that all that is set is ours.

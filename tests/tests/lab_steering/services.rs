@@ -17,7 +17,7 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    rig::{COOKIE, Rig, STEER, TIMEOUT, bridge, now_ms, packets},
+    rig::{COOKIE, Rig, STEER, TIMEOUT, bridge, eventually, now_ms, packets},
     seen::{bare_rig, number, watching_agent},
 };
 
@@ -164,17 +164,12 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
     wait_for(&rig, 1, 1);
     ofctl(lab, "add-flow", &service(lab, Network(2), None));
     wait_for(&rig, 2, 3);
-    wait_until(
-        TIMEOUT,
-        "the source to get requests for a UDN's service",
-        || {
-            let entered = requests().map(|request| trace(lab, &request).entered);
-            (entered == [1; 4])
-                .then_some(())
-                .ok_or(format!("{entered:?}"))
-        },
-    )
-    .unwrap();
+    eventually("the source to get requests for a UDN's service", || {
+        let entered = requests().map(|request| trace(lab, &request).entered);
+        (entered == [1; 4])
+            .then_some(())
+            .ok_or(format!("{entered:?}"))
+    });
     let differences = rig.run(&["flows", "--diff"]);
     assert!(differences.status.success(), "{differences:?}");
 
@@ -202,14 +197,13 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
         let [kind, decision] =
             ["kind", "decision"].map(|field| report["classifier"][field].as_str().unwrap());
         let before = packets(&rig, kind, decision);
-        wait_until(TIMEOUT, "stats to count what trace says", || {
+        eventually("stats to count what trace says", || {
             lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
                 .unwrap();
             (packets(&rig, kind, decision) > before)
                 .then_some(())
                 .ok_or(decision)
-        })
-        .unwrap();
+        });
     }
     assert_eq!(rig.json(&["audit"])[0]["findings"], json!([]));
 
@@ -307,7 +301,7 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
     let _agent = watching_agent(&rig);
     wait_for(&rig, 2, 4);
     for (address, _) in cases {
-        wait_until(TIMEOUT, "every row to have the new MAC", || {
+        eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(address.into()).unwrap();
             if !rows.is_empty() && rows.iter().all(|row| row.mac == NEW.to_string()) {
                 return Ok(());
@@ -315,8 +309,7 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
             lab.send_from_outside(&[arp_announcement(NEW, address)], Duration::ZERO)
                 .unwrap();
             Err(format!("{rows:?}"))
-        })
-        .unwrap();
+        });
     }
 }
 
@@ -342,7 +335,7 @@ fn a_host_whose_first_frame_from_a_new_mac_is_a_request_for_a_service_is_followe
     let _agent = watching_agent(&rig);
     wait_for(&rig, 2, 3);
     for (host, request) in cases {
-        wait_until(TIMEOUT, "every row to have the new MAC", || {
+        eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(host).unwrap();
             if rows.len() == 3 && rows.iter().all(|row| row.mac == NEW.to_string()) {
                 return Ok(());
@@ -350,8 +343,7 @@ fn a_host_whose_first_frame_from_a_new_mac_is_a_request_for_a_service_is_followe
             lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
                 .unwrap();
             Err(format!("{rows:?}"))
-        })
-        .unwrap();
+        });
     }
 }
 

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    rig::{Rig, TIMEOUT, packets},
+    rig::{Rig, TIMEOUT, eventually, packets},
     seen::{bare_rig, number, watching_agent},
 };
 
@@ -49,7 +49,7 @@ fn reply(tag: Option<Tag>) -> Vec<u8> {
 
 /// Waits until every unicast steering flow matches the VLAN, or none does.
 fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
-    wait_until(TIMEOUT, format_args!("flows for {vlan:?}"), || {
+    eventually(format_args!("flows for {vlan:?}"), || {
         let ours = rig.our_flows();
         let wanted = vlan.map(|vlan| format!("dl_vlan={vlan}"));
         let steering = ours.iter().filter(|flow| flow.contains("priority=52"));
@@ -64,8 +64,7 @@ fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
             return Ok(());
         }
         Err(format!("{ours:?}"))
-    })
-    .unwrap();
+    });
 }
 
 /// How often a program was attached on the uplink.
@@ -98,11 +97,10 @@ fn a_gateway_vlan_that_comes_changes_and_goes_swaps_flows_and_policy() {
         let former = swaps(&agent);
         set_gateway_vlan(&rig, vlan);
         wait_for_vlan(&rig, flows, vlan);
-        wait_until(TIMEOUT, "another program", || match swaps(&agent) {
+        eventually("another program", || match swaps(&agent) {
             now if now > former => Ok(()),
             _ => Err(agent.log()),
-        })
-        .unwrap();
+        });
         assert_eq!(decision(&rig, vlan.map(Tag::customer)), "steer-arp");
         // Without a gateway VLAN the flows match frames of any.
         let other = [None, Some(Tag::customer(VLAN + 2))];
@@ -140,24 +138,20 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
             let earlier = swaps(&agent);
             set_gateway_vlan(rig, Some(vlan));
             vlan += 1;
-            wait_until(TIMEOUT, "another policy", || match swaps(&agent) {
+            eventually("another policy", || match swaps(&agent) {
                 now if now > earlier => Ok(()),
                 now => Err(now),
-            })
-            .unwrap();
+            });
         }
         sender.join().unwrap().unwrap();
         swaps(&agent) - first
     });
     println!("{FRAMES} frames, the policy swapped {swapped} times meanwhile");
     assert!(swapped >= 2, "{swapped}");
-    wait_until(TIMEOUT, "every frame to be counted", || {
-        match counted() - before {
-            FRAMES => Ok(()),
-            other => Err(other),
-        }
-    })
-    .unwrap();
+    eventually("every frame to be counted", || match counted() - before {
+        FRAMES => Ok(()),
+        other => Err(other),
+    });
     set_gateway_vlan(&rig, None);
     wait_for_vlan(&rig, flows, None);
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use neighsteer_tests::{
     gaps::Gaps,
-    lab::{Network, UPLINK_BRIDGE, wait_until},
+    lab::{Network, UPLINK_BRIDGE},
 };
 
 use crate::{
-    rig::{COOKIE, Rig, STEER, TIMEOUT, bridge},
+    rig::{COOKIE, Rig, STEER, bridge, eventually},
     seen::bare_rig,
 };
 
@@ -56,10 +56,7 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
 
     let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab.remove_udn(2).unwrap();
-    wait_until(TIMEOUT, "flows to the next source", || {
-        steered_to(&rig, Network(3))
-    })
-    .unwrap();
+    eventually("flows to the next source", || steered_to(&rig, Network(3)));
     let report = gaps.finish().unwrap();
     assert_eq!(
         report.replaced, 7,
@@ -91,10 +88,7 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
             &Network(3).patch_port(),
         ])
         .unwrap();
-    wait_until(TIMEOUT, "flows to the next source", || {
-        steered_to(&rig, Network(1))
-    })
-    .unwrap();
+    eventually("flows to the next source", || steered_to(&rig, Network(1)));
     assert!(gaps.finish().unwrap().replaced > 0);
     assert_eq!(source(&rig), Network(1).gateway_router());
 }

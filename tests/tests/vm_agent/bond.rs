@@ -3,8 +3,8 @@
 use std::{net::Ipv4Addr, process::Command, time::Duration};
 
 use neighsteer_tests::{
-    lab::{GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
-    rig::TIMEOUT,
+    lab::{GATEWAY_IPV4, GATEWAY_MAC, Lab, Network},
+    rig::eventually,
 };
 use serde_json::json;
 
@@ -52,7 +52,7 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
         .map(|network| network.external_port())
         .collect();
     routers.sort();
-    wait_until(TIMEOUT, "a binding on every router", || {
+    eventually("a binding on every router", || {
         let time = lab.ping(Network(1), bond.into(), PING).unwrap();
         let rows = lab.mac_bindings(bond.into()).unwrap();
         let known: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
@@ -62,8 +62,7 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
         } else {
             Err(format!("{time:?} {rows:?}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 #[test]
@@ -113,13 +112,12 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
             ip("bond", "neigh flush all");
             wait_for_bond(lab, bond, &[FIRST, SECOND]);
         }
-        wait_until(TIMEOUT, "its last request to be read", || {
+        eventually("its last request to be read", || {
             let listed = query(&rig, &["neighbors", &bond.to_string()]);
             let claims = listed[0]["claims"].as_array().into_iter().flatten();
             let asked: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
             (asked >= REQUESTS).then_some(()).ok_or(listed)
-        })
-        .unwrap();
+        });
         ip("bond", "link del bond0");
     }
     let incidents = query(&rig, &["incidents", "--all"]);

@@ -15,7 +15,7 @@ use neighsteer_tests::{
         AgentProcess, BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
         Lab, NODE_IPV6, binary, wait_until,
     },
-    rig::{COOKIE, Rig, STEER, TIMEOUT, packets_on},
+    rig::{COOKIE, Rig, STEER, TIMEOUT, eventually, packets_on},
     stream::in_a_stream,
     vm,
 };
@@ -33,7 +33,7 @@ fn start() -> Option<Rig> {
 /// An agent with further flags, once it steers.
 fn agent(rig: &Rig, further: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER, further].concat());
-    wait_until(TIMEOUT, "steering flows and a program", || {
+    eventually("steering flows and a program", || {
         let status = rig.status();
         let bridge = &status["steering"][0];
         let converged = bridge["converged"] == true && bridge["flows"].as_u64() > Some(0);
@@ -41,24 +41,22 @@ fn agent(rig: &Rig, further: &[&str]) -> AgentProcess {
         (converged && attached)
             .then_some(())
             .ok_or_else(|| format!("{status}, {}", agent.log()))
-    })
-    .unwrap();
+    });
     agent
 }
 
 /// The agent hangs up on a client that stands still, as all of a virtual machine may: so the query is retried.
 fn status(lab: &Lab) -> Value {
-    wait_until(TIMEOUT, "the agent's status", || lab.status()).unwrap()
+    eventually("the agent's status", || lab.status())
 }
 
 /// What a command that queries the agent prints, once it has an answer.
 fn query(rig: &Rig, command: &[&str]) -> Value {
     let mut command = rig.query(&[command, &["--output", "json"]].concat());
-    wait_until(TIMEOUT, "the agent's answer", || {
+    eventually("the agent's answer", || {
         let output = command.output().unwrap();
         serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))
     })
-    .unwrap()
 }
 
 /// A host's unicast Router Advertisement, which nothing else on the link sends.
@@ -77,13 +75,12 @@ fn counted(rig: &Rig) -> u64 {
 
 /// Waits until our one flow of Router Advertisements has taken as many frames, and no more.
 fn wait_until_steered(lab: &Lab, frames: u64) {
-    wait_until(TIMEOUT, "every frame to take the flow", || {
+    eventually("every frame to take the flow", || {
         match lab.steered(&[COOKIE, "icmp_type=134"]).unwrap() {
             (packets, 1) if packets == frames => Ok(()),
             seen => Err(format!("{seen:?}, not {frames}")),
         }
-    })
-    .unwrap();
+    });
 }
 
 /// A stream of advertisements would give the host routes.
@@ -141,7 +138,7 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
             .unwrap();
     }
     let before = counted(&rig);
-    wait_until(TIMEOUT, "a frame to be counted", || {
+    eventually("a frame to be counted", || {
         rig.lab
             .send_from_outside(&[advertisement()], Duration::ZERO)
             .unwrap();
@@ -149,8 +146,7 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
             now if now > before => Ok(()),
             now => Err(now),
         }
-    })
-    .unwrap();
+    });
 }
 
 /// Only the first network namespace of a kernel shows the limit of the neighbour tables. The agent is there on a

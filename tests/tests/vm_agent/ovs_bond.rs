@@ -3,8 +3,8 @@
 use std::{net::IpAddr, time::Duration};
 
 use neighsteer_tests::{
-    lab::{BondOn, FlowSet, MEMBERS, Network, UPLINK_PATCH, wait_until},
-    rig::{COOKIE, TIMEOUT},
+    lab::{BondOn, FlowSet, MEMBERS, Network, UPLINK_PATCH},
+    rig::{COOKIE, eventually},
 };
 use serde_json::json;
 
@@ -17,53 +17,46 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
     let place = BondOn::PhysicalBridge(Some(100));
     lab.bond_uplink(place, FlowSet::Base).unwrap();
     let _agent = agent(&rig, &["--mirror=all"]);
-    wait_until(TIMEOUT, "a program on each member", || {
+    eventually("a program on each member", || {
         let datapath = status(lab)["datapath"].clone();
         let is_attached = [0, 1].map(|nth| datapath[nth]["mode"].is_string());
         (is_attached == [true; 2]).then_some(()).ok_or(datapath)
-    })
-    .unwrap();
+    });
     for (member, host) in MEMBERS.into_iter().zip(1..) {
         lab.set_carrier(member, false).unwrap();
-        wait_until(TIMEOUT, "the agent to see that a member has failed", || {
+        eventually("the agent to see that a member has failed", || {
             let path = status(lab)["groups"][0]["uplink_path"].to_string();
             let is_alone = path.matches("(no carrier)").count() == 1;
             (is_alone && path.contains(&format!("{member} (no carrier)")))
                 .then_some(())
                 .ok_or(path)
-        })
-        .unwrap();
+        });
         let neighbour = IpAddr::from([172, 18, 5, host]);
         lab.add_external_host(neighbour).unwrap();
-        wait_until(TIMEOUT, "an echo reply, and a row on every router", || {
+        eventually("an echo reply, and a row on every router", || {
             let time = lab.ping(Network(1), neighbour, Duration::from_secs(5));
             let (time, rows) = (time.unwrap(), lab.mac_bindings(neighbour).unwrap());
             (time.is_some() && rows.len() == lab.networks().count())
                 .then_some(())
                 .ok_or(format!("{time:?} {rows:?}"))
-        })
-        .unwrap();
-        wait_until(TIMEOUT, "its reply to be counted", || {
+        });
+        eventually("its reply to be counted", || {
             let listed = query(&rig, &["neighbors", &neighbour.to_string()]);
             let claim = &listed[0]["claims"][0];
             (claim["port"] == UPLINK_PATCH && claim["answered"].as_u64() > Some(0))
                 .then_some(())
                 .ok_or(listed.to_string())
-        })
-        .unwrap();
+        });
         lab.set_carrier(member, true).unwrap();
     }
-    wait_until(TIMEOUT, "the replies to have taken our flow", || match lab
-        .steered(&[COOKIE, "priority=52,arp"])
-        .unwrap()
-    {
-        (2.., 1) => Ok(()),
-        seen => Err(format!("{seen:?}")),
-    })
-    .unwrap();
-    wait_until(TIMEOUT, "no open incident", || {
+    eventually("the replies to have taken our flow", || {
+        match lab.steered(&[COOKIE, "priority=52,arp"]).unwrap() {
+            (2.., 1) => Ok(()),
+            seen => Err(format!("{seen:?}")),
+        }
+    });
+    eventually("no open incident", || {
         let open = query(&rig, &["incidents"])["open"].clone();
         (open == json!([])).then_some(()).ok_or(open)
-    })
-    .unwrap();
+    });
 }

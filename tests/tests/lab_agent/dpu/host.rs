@@ -1,9 +1,9 @@
 //! The host of a DPU: it observes, and that is all.
 
-use neighsteer_tests::lab::{BRIDGE_MAC, wait_until};
+use neighsteer_tests::lab::BRIDGE_MAC;
 
 use super::support::{attached, wait_for_attachments};
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 #[test]
 fn the_gate_is_refused_on_the_host_with_the_reason() {
@@ -43,15 +43,12 @@ fn an_interface_of_the_host_is_followed_when_it_comes_and_gets_another_name() {
     ip(&format!("link set later address {BRIDGE_MAC}"));
     wait_for_attachments(&rig, &["later"]);
     ip("link del later");
-    wait_until(
-        TIMEOUT,
-        "the program to go with its interface",
-        || match attached(&rig) {
+    eventually("the program to go with its interface", || {
+        match attached(&rig) {
             none if none.is_empty() => Ok(()),
             some => Err(format!("{some:?}")),
-        },
-    )
-    .unwrap();
+        }
+    });
     ip("link add later type veth peer name later-peer");
     wait_for_attachments(&rig, &["later"]);
     // The next name has the pins of an interface that is gone.

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use neighsteer_tests::lab::{AgentProcess, BRIDGE, wait_until};
+use neighsteer_tests::lab::{AgentProcess, BRIDGE};
 
 use super::support::{attached, dpu, wait_for_attachments};
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, eventually};
 
 const REPRESENTOR: &str = "pf0hpf";
 /// A neighbour that the source learns.
@@ -109,15 +109,14 @@ fn check(cell: Cell) {
         .map(|name| if *name == UPLINK { &*uplink } else { *name })
         .collect();
     wait_for_attachments(&rig, &datapath);
-    wait_until(TIMEOUT, format_args!("{} flows", cell.flows), || {
+    eventually(format_args!("{} flows", cell.flows), || {
         let flows = rig.our_flows();
         if flows.len() == cell.flows {
             Ok(())
         } else {
             Err(format!("{flows:?}"))
         }
-    })
-    .unwrap();
+    });
     wait_for_connections(&rig, &agent, cell.databases);
     rig.source_learns(NEIGHBOUR);
     let neighbour: IpAddr = NEIGHBOUR.parse().unwrap();
@@ -125,7 +124,7 @@ fn check(cell: Cell) {
         rig.wait_for_bindings(neighbour, &[0, 1, 2]);
     }
     if cell.static_rows {
-        wait_until(TIMEOUT, "static rows of the peer", || {
+        eventually("static rows of the peer", || {
             let rows = rig.lab.static_bindings().unwrap();
             let ours: BTreeSet<IpAddr> = rows
                 .iter()
@@ -142,8 +141,7 @@ fn check(cell: Cell) {
             } else {
                 Err(format!("{ours:?} instead of {wanted:?}"))
             }
-        })
-        .unwrap();
+        });
     }
     // What does not happen is looked at once all that does has: each part has had its turn by then.
     if !cell.mirrors {
@@ -182,7 +180,7 @@ fn start(rig: &Rig, cell: Cell, nodes: &str) -> AgentProcess {
 /// The databases among the servers that the agent is connected to: these, and no others.
 fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
     let wanted: BTreeSet<&str> = wanted.iter().copied().collect();
-    wait_until(TIMEOUT, format_args!("connections to {wanted:?}"), || {
+    eventually(format_args!("connections to {wanted:?}"), || {
         let connections = rig.lab.connections(agent.pid()).unwrap();
         let servers = connections
             .iter()
@@ -193,8 +191,7 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
         } else {
             Err(format!("{databases:?} of {connections:?}"))
         }
-    })
-    .unwrap();
+    });
     if wanted.is_empty() {
         // No bridge either.
         let connections = rig.lab.connections(agent.pid()).unwrap();

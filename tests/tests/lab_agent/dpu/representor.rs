@@ -4,17 +4,14 @@ use std::{net::IpAddr, time::Duration};
 
 use neighsteer_tests::{
     frames::who_has,
-    lab::{
-        BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, HOST_INTERFACE, NODE_IPV4, Namespace, Network,
-        wait_until,
-    },
+    lab::{BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, HOST_INTERFACE, NODE_IPV4, Namespace, Network},
 };
 
 use super::support::{
     agent, attached, counted, dpu, wait_for_attachments, wait_for_entry, wait_until_left_out,
     wait_until_steered,
 };
-use crate::rig::{Rig, STEER, TIMEOUT, now_ms};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually, now_ms};
 
 const REPRESENTOR: &str = "pf0hpf";
 
@@ -32,15 +29,14 @@ fn host_is_answered(rig: &Rig) {
         frame.get(..14) == Some(&[&BRIDGE_MAC.0[..], &GATEWAY_MAC.0, &[8, 6]].concat())
             && frame.get(20..22) == Some(&[0, 2])
     };
-    wait_until(TIMEOUT, "the gateway's answer to the host", || {
+    eventually("the gateway's answer to the host", || {
         let request = [who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4)];
         send(rig, &host, &request);
         match capture.count(is_answer) {
             0 => Err("no answer".to_owned()),
             _ => Ok(()),
         }
-    })
-    .unwrap();
+    });
 }
 
 fn send(rig: &Rig, host: &Namespace, frames: &[Vec<u8>]) {

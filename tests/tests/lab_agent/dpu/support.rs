@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use neighsteer_tests::lab::{AgentProcess, Lab, wait_until};
+use neighsteer_tests::lab::{AgentProcess, Lab};
 use serde_json::Value;
 
-use crate::rig::{Rig, TIMEOUT, bridge};
+use crate::rig::{Rig, bridge, eventually};
 
 /// How many flows of ours steer a DPU, which has IPv4 alone and a port for the host.
 pub const DPU_FLOWS: usize = 14;
@@ -56,37 +56,31 @@ pub fn wait_until_left_out(rig: &Rig) -> String {
 
 /// Waits until the shared address leads to the interface.
 pub fn wait_for_entry(rig: &Rig, interface: &str) {
-    wait_until(
-        TIMEOUT,
-        format_args!("a static entry to {interface}"),
-        || {
-            let number = rig
-                .lab
-                .ofport(interface)
-                .map_err(|error| error.to_string())?;
-            let entry = rig.lab.static_fdb_entry().unwrap();
-            if entry == Some(number.to_string()) {
-                Ok(())
-            } else {
-                Err(format!("{entry:?} instead of {number}"))
-            }
-        },
-    )
-    .unwrap();
+    eventually(format_args!("a static entry to {interface}"), || {
+        let number = rig
+            .lab
+            .ofport(interface)
+            .map_err(|error| error.to_string())?;
+        let entry = rig.lab.static_fdb_entry().unwrap();
+        if entry == Some(number.to_string()) {
+            Ok(())
+        } else {
+            Err(format!("{entry:?} instead of {number}"))
+        }
+    });
 }
 
 /// Waits until exactly these interfaces have a program that is attached.
 pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
     let wanted: BTreeSet<String> = wanted.iter().map(|name| (*name).to_owned()).collect();
-    wait_until(TIMEOUT, format_args!("programs on {wanted:?}"), || {
+    eventually(format_args!("programs on {wanted:?}"), || {
         let attached = attached(rig);
         if attached == wanted {
             Ok(())
         } else {
             Err(format!("{attached:?}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 /// The interfaces with a program that is attached.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    lab::{Lab, OvnVersion, wait_until},
+    lab::{Lab, OvnVersion},
     tools::stdout,
 };
 
 use super::support::{Nodes, PAST_THE_BOUND};
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{Rig, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -17,15 +17,14 @@ fn start() -> Nodes {
 }
 
 fn wait_until_none_is_left(nodes: &Nodes) {
-    wait_until(TIMEOUT, "our static rows to go", || {
+    eventually("our static rows to go", || {
         let left = nodes.written();
         if left.is_empty() {
             Ok(())
         } else {
             Err(format!("{left:?}; {}", nodes.rig.status()["nodes"]))
         }
-    })
-    .unwrap();
+    });
     nodes.masquerade_rows_are_untouched();
 }
 

@@ -10,11 +10,11 @@ use neighsteer::{
     audit::{Message, Neighbour},
     ids::Mac,
 };
-use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network, wait_until};
+use neighsteer_tests::lab::{BRIDGE_MAC, Lab, Network};
 use serde_json::Value;
 
 use super::support::Nodes;
-use crate::rig::{PING, Rig, TIMEOUT};
+use crate::rig::{PING, Rig, TIMEOUT, eventually};
 
 const POD: Network = Network(2);
 const NEW_MAC: Mac = Mac([0x02, 0xcc, 0, 0, 0, 1]);
@@ -51,13 +51,12 @@ fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
 
 fn wait_for_pings(nodes: &Nodes) {
     for ip in nodes.addresses() {
-        wait_until(TIMEOUT, format_args!("a ping to {ip}"), || {
+        eventually(format_args!("a ping to {ip}"), || {
             let answer = nodes.rig.lab.ping(POD, ip, Duration::from_secs(1));
             answer
                 .unwrap()
                 .ok_or(nodes.rig.status()["nodes"].to_string())
-        })
-        .unwrap();
+        });
     }
 }
 
@@ -126,11 +125,10 @@ fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
     (nodes.rig.lab.send_from_outside(&frames, Duration::ZERO)).unwrap();
     // One probe sends the claimant three requests.
     let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
-    wait_until(TIMEOUT, "a second probe", || {
+    eventually("a second probe", || {
         let requests = capture.count(|frame: &[u8]| frame.starts_with(&header));
         (requests > 3).then_some(()).ok_or(format!("{requests}"))
-    })
-    .unwrap();
+    });
     nodes.peers[0].set_mac(NEW_MAC).unwrap();
     nodes.wait_for_static_rows();
 }
@@ -178,12 +176,11 @@ fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
         frame.starts_with(&header) && frame.get(20..22) == Some(&[0, 1])
     };
     let started = Instant::now();
-    wait_until(TIMEOUT, "three probes", || {
+    eventually("three probes", || {
         lab.send_from_outside(&forged, Duration::ZERO).unwrap();
         let probes = capture.count(is_probe);
         (probes >= 3).then_some(()).ok_or(format!("{probes}"))
-    })
-    .unwrap();
+    });
     // On a busy machine a reply may take more than one round.
     let (probes, seconds) = (capture.count(is_probe) as u64, started.elapsed().as_secs());
     assert!(probes <= 3 * (1 + seconds / 2), "{probes} in {seconds} s");

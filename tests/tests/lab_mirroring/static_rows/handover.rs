@@ -7,13 +7,13 @@ use std::{
 };
 
 use neighsteer_tests::{
-    lab::{FlowSet, GATEWAY_IPV4, Network, wait_until},
+    lab::{FlowSet, GATEWAY_IPV4, Network},
     stream::beside,
 };
 use serde_json::Value;
 
 use super::support::Nodes;
-use crate::rig::{Rig, TIMEOUT, now_ms};
+use crate::rig::{Rig, TIMEOUT, eventually, now_ms};
 
 const GATEWAY: IpAddr = IpAddr::V4(GATEWAY_IPV4);
 const MAC: &str = "02:aa:00:00:00:09";
@@ -30,7 +30,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
     let wanted: Vec<_> = wanted
         .map(|(id, kind)| (Network(*id).gateway_router(), (*kind).to_owned()))
         .collect();
-    wait_until(TIMEOUT, "findings", || {
+    eventually("findings", || {
         let output = rig.run(&["audit", "--output", "json"]);
         let audits: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let findings = audits[0]["findings"].as_array().cloned();
@@ -48,8 +48,7 @@ fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
         } else {
             Err(format!("{output:?}"))
         }
-    })
-    .unwrap();
+    });
 }
 
 #[test]

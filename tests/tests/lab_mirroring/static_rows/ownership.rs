@@ -3,13 +3,11 @@
 use std::{collections::BTreeSet, fs};
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{
-    AgentProcess, Daemon, FlowSet, Lab, Network, StaticBinding, wait_until,
-};
+use neighsteer_tests::lab::{AgentProcess, Daemon, FlowSet, Lab, Network, StaticBinding};
 use serde_json::json;
 
 use super::support::Nodes;
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{Rig, TIMEOUT, eventually};
 
 const OTHER_MAC: &str = "02:66:66:66:66:aa";
 
@@ -50,7 +48,7 @@ fn observer(nodes: &Nodes) -> AgentProcess {
 
 /// Waits until the agent knows all rows, and has written what follows from them.
 fn wait_until_idle(nodes: &Nodes) {
-    wait_until(TIMEOUT, "an agent with nothing to write", || {
+    eventually("an agent with nothing to write", || {
         let status = nodes.rig.status();
         let known = &status["nodes"]["static_rows"];
         let is_idle = status["settled"] == true
@@ -59,8 +57,7 @@ fn wait_until_idle(nodes: &Nodes) {
             && known["waiting"] == false
             && known["in_flight"] == 0;
         is_idle.then_some(()).ok_or(status.to_string())
-    })
-    .unwrap();
+    });
 }
 
 fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
@@ -252,11 +249,10 @@ fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
     record_ports(&nodes);
     let mut agent = nodes.agent(&[]);
     let state = nodes.rig.lab.state_directory().join("state.json");
-    wait_until(TIMEOUT, "the record to end", || {
+    eventually("the record to end", || {
         let text = fs::read_to_string(&state).unwrap();
         (!text.contains("rtoe-")).then_some(()).ok_or(text)
-    })
-    .unwrap();
+    });
     assert_eq!(nodes.written(), nodes.wanted());
     nodes.rig.lab.sync().unwrap();
     agent.terminate(TIMEOUT).unwrap();
@@ -276,11 +272,10 @@ fn rows_of_an_earlier_release_go_once_a_bridge_without_flows_has_them_again() {
 
     lab.set_flows(FlowSet::Legacy).unwrap();
     nodes.wait_for_rows(&BTreeSet::new());
-    wait_until(TIMEOUT, "the record to end", || {
+    eventually("the record to end", || {
         let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
         (!text.contains("rtoe-")).then_some(()).ok_or(text)
-    })
-    .unwrap();
+    });
     nodes.masquerade_rows_are_untouched();
 }
 

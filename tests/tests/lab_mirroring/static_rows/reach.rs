@@ -6,10 +6,10 @@ use std::{
 };
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{BRIDGE, Lab, Network, OvnVersion, wait_until};
+use neighsteer_tests::lab::{BRIDGE, Lab, Network, OvnVersion};
 
 use super::support::{Nodes, PAST_THE_BOUND, claiming};
-use crate::rig::{PING, Rig, TIMEOUT, is_request};
+use crate::rig::{PING, Rig, eventually, is_request};
 
 const UDNS: u16 = 70;
 const POD: Network = Network(UDNS);
@@ -182,7 +182,7 @@ fn what_the_source_knows_of_nodes_by_itself_is_missing_at_no_follower() {
         } else {
             "172.18.7.8"
         });
-        wait_until(TIMEOUT, "followers that lack nothing", || {
+        eventually("followers that lack nothing", || {
             let output = bindings();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             let mut lines = text.lines();
@@ -191,8 +191,7 @@ fn what_the_source_knows_of_nodes_by_itself_is_missing_at_no_follower() {
                 (Some(0), Some(line)) if line.ends_with("node") == is_static => Ok(()),
                 (code, _) => Err(format!("{code:?}: {text}")),
             }
-        })
-        .unwrap();
+        });
     }
 }
 

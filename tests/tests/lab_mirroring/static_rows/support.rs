@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{AgentProcess, BRIDGE, Manifests, PeerNode, StaticBinding, wait_until};
+use neighsteer_tests::lab::{AgentProcess, BRIDGE, Manifests, PeerNode, StaticBinding};
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, eventually};
 
 /// Flags with which an OVN before 25.03 gets no static rows.
 pub const PAST_THE_BOUND: [&str; 2] = ["--node-static-rows", "0"];
@@ -103,7 +103,7 @@ impl Nodes {
 
     /// Waits until the northbound rows are these, those of the masquerade addresses apart.
     pub fn wait_for_rows(&self, wanted: &BTreeSet<Said>) {
-        wait_until(TIMEOUT, "the static bindings of all node IPs", || {
+        eventually("the static bindings of all node IPs", || {
             let written = self.written();
             if written == *wanted {
                 return Ok(());
@@ -116,8 +116,7 @@ impl Nodes {
                 wanted.len(),
                 self.rig.status()["nodes"]
             ))
-        })
-        .unwrap();
+        });
     }
 
     /// Removes the state file, as a reboot does.

@@ -5,11 +5,10 @@ use std::{collections::BTreeSet, net::IpAddr};
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{
     BRIDGE_MAC, Lab, NODE, NODE_IPV4, NODE_IPV6, Network, PeerNode, UPLINK_BRIDGE, uplink_manifest,
-    wait_until,
 };
 
 use super::support::{Nodes, Said};
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{Rig, eventually};
 
 /// What these networks' routers should say of a node at the uplink: its addresses with its MAC.
 fn said(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<Said> {
@@ -25,7 +24,7 @@ fn said(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<Said> {
 }
 
 fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Said>) {
-    wait_until(TIMEOUT, "the static bindings at the uplink", || {
+    eventually("the static bindings at the uplink", || {
         let written = nodes.written();
         if written == *wanted {
             Ok(())
@@ -35,8 +34,7 @@ fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Said>) {
                 nodes.rig.status()["nodes"]
             ))
         }
-    })
-    .unwrap();
+    });
 }
 
 fn publish(nodes: &Nodes, node: &PeerNode, mac: Mac) {

@@ -1,11 +1,11 @@
 //! On OVN 23.03 a static row that is left for a deleted port stops northd.
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion, wait_until};
+use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion};
 use nix::sys::signal::Signal;
 
 use super::support::{Nodes, Said};
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{Rig, eventually};
 
 const UDNS: u16 = 8;
 
@@ -109,13 +109,12 @@ fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
             let port = Network(id).external_port();
             let mut others = nodes.wanted();
             others.retain(|(at, ..)| *at != port);
-            wait_until(TIMEOUT, "all rows but those of the new router", || {
+            eventually("all rows but those of the new router", || {
                 let written = nodes.written();
                 (written == others)
                     .then_some(())
                     .ok_or(format!("{written:?}"))
-            })
-            .unwrap();
+            });
         } else {
             assert_eq!(rows_at(&nodes, id), former);
         }

@@ -9,11 +9,11 @@ use neighsteer_tests::{
         Arp, arp_reply, neighbor_advertisement, neighbor_solicitation, unicast_solicitation,
         who_has,
     },
-    lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network, OvnVersion, wait_until},
+    lab::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network, OvnVersion},
 };
 
 use super::rig;
-use crate::rig::{Rig, TIMEOUT};
+use crate::rig::{Rig, eventually};
 
 /// Addresses on the external network that no host has.
 const NOBODY: (Ipv4Addr, Ipv6Addr) = (
@@ -69,13 +69,12 @@ fn known(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
 
 /// OVN delays what a broadcast teaches by up to 50 ms, so later frames may overtake it.
 fn wait_until_known(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>; 2]) {
-    wait_until(TIMEOUT, format!("{expected:?} of {neighbour:?}"), || {
+    eventually(format!("{expected:?} of {neighbour:?}"), || {
         let known = known(rig, neighbour);
         (known == *expected)
             .then_some(())
             .ok_or(format!("{known:?}"))
-    })
-    .unwrap();
+    });
 }
 
 pub fn a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only_changes_one(

@@ -6,12 +6,12 @@ use std::time::Duration;
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames::{arp_announcement, unsolicited_advertisement},
-    lab::{Daemon, GATEWAY_IPV4, GATEWAY_IPV6, Network, OvnVersion, wait_until},
+    lab::{Daemon, GATEWAY_IPV4, GATEWAY_IPV6, Network, OvnVersion},
 };
 use serde_json::{Value, json};
 
 use super::rig;
-use crate::rig::{Rig, TIMEOUT, gateway_reply};
+use crate::rig::{Rig, eventually, gateway_reply};
 
 const HOSTS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7)),
@@ -46,8 +46,7 @@ fn delete_followers_rows(rig: &Rig, address: IpAddr) {
 
 fn wait_for_mac(rig: &Rig, address: IpAddr, mac: Mac) {
     let routers = rig.lab.networks().count();
-    wait_until(
-        TIMEOUT,
+    eventually(
         format_args!("{address} at {mac} on {routers} routers"),
         || {
             let rows = rig.lab.mac_bindings(address).unwrap();
@@ -58,8 +57,7 @@ fn wait_for_mac(rig: &Rig, address: IpAddr, mac: Mac) {
                 Err(format!("{rows:?}"))
             }
         },
-    )
-    .unwrap();
+    );
 }
 
 pub fn the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(version: OvnVersion) {

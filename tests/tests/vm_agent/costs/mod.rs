@@ -15,7 +15,7 @@ use neighsteer_tests::{
     frames::{Mac, who_has},
     lab::{AgentProcess, BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
     redirects::{self, Failovers},
-    rig::{Rig, TIMEOUT},
+    rig::{Rig, TIMEOUT, eventually},
     vm,
 };
 
@@ -103,14 +103,13 @@ fn scan(lab: &Lab, subnet: u8) -> u64 {
     for host in 1..=ADDRESSES {
         let address = Ipv4Addr::new(172, 18, subnet, host);
         let is_request = |frame: &[u8]| frame.get(38..42) == Some(&address.octets());
-        wait_until(TIMEOUT, format_args!("a request for {address}"), || {
+        eventually(format_args!("a request for {address}"), || {
             socket.send_to(&[0], (address, 9))?;
             // The rate of the scan, which OVN's meter lets pass.
             thread::sleep(Duration::from_millis(50));
             ensure!(wire.count(is_request) > 0, "there is none");
             Ok(())
-        })
-        .unwrap();
+        });
     }
     counters::revalidations(lab) - before
 }
@@ -127,17 +126,16 @@ fn broadcast_requests(lab: &Lab) -> u64 {
             Duration::from_millis(10),
         )
         .unwrap();
-        wait_until(TIMEOUT, "the requests to pass the datapath", || {
+        eventually("the requests to pass the datapath", || {
             let passed = counters::lookups(lab) - before;
             (passed >= count).then_some(()).ok_or(passed)
-        })
-        .unwrap();
+        });
     };
     counters::purge(lab);
     // The first requests make the datapath's flows.
     send(REQUESTS / 10);
     let taken = || counters::packets(&counters::datapath_flows(lab, "eth_type(0x0806)"));
-    wait_until(TIMEOUT, "datapath flows that last for all requests", || {
+    eventually("datapath flows that last for all requests", || {
         let before = (taken(), counters::upcalls(lab));
         send(REQUESTS);
         let after = (taken(), counters::upcalls(lab));
@@ -148,7 +146,6 @@ fn broadcast_requests(lab: &Lab) -> u64 {
         );
         Ok(after.1 - before.1)
     })
-    .unwrap()
 }
 
 /// The host sends Geneve packets to other nodes, while ovn-controller has not yet taken the gateway's new MAC.
@@ -159,7 +156,7 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
     let is_redirected = || !has_agent || !redirects::flows(lab).unwrap().is_empty();
     let is_geneve = |frame: &[u8]| frame.get(36..38) == Some(&GENEVE.to_be_bytes());
     failovers.stop_controller().unwrap();
-    wait_until(TIMEOUT, "Geneve packets during a failover", || {
+    eventually("Geneve packets during a failover", || {
         failovers.announce(&moved)?;
         ensure!(is_redirected(), "there is no redirect");
         counters::purge(lab);
@@ -181,7 +178,6 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
         );
         Ok(flows.len())
     })
-    .unwrap()
 }
 
 /// Prints a count without the agent and with it, and fails if the agent adds more than `most`.
