@@ -93,11 +93,18 @@ impl Resolver<'_> {
                 meaning.items.extend(imported.items);
             }
             Some(meaning)
-        } else if is_defined {
+        } else if !meaning.items.is_empty() {
             Some(meaning)
         } else {
+            // A submodule does not shadow a glob's function of its name.
             let mut globs = scope.globs.iter();
-            globs.find_map(|glob| self.through_glob(module, glob, name))
+            match globs.find_map(|glob| self.through_glob(module, glob, name)) {
+                Some(imported) => Some(Meaning {
+                    module: meaning.module.or(imported.module),
+                    items: imported.items,
+                }),
+                None => is_defined.then_some(meaning),
+            }
         };
         self.pending.pop();
         found
