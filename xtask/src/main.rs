@@ -12,6 +12,7 @@ mod cycles;
 mod exec;
 mod files;
 mod fuzz;
+mod harness;
 mod lab;
 mod links;
 mod lint;

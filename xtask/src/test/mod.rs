@@ -1,11 +1,7 @@
 //! `test`: every tier, one summary.
 
-mod outcome;
-pub(crate) mod seed;
-mod tiers;
-
 use std::{
-    env, panic,
+    panic,
     path::Path,
     process::ExitCode,
     thread,
@@ -15,13 +11,14 @@ use std::{
 use anyhow::ensure;
 use clap::ValueEnum as _;
 
-use self::tiers::Run;
-pub(crate) use self::{
-    outcome::{Counts, Reader},
-    tiers::Tier,
-};
 use crate::{
-    arm64, build_ebpf, exec, lab,
+    arm64, build_ebpf, exec,
+    harness::{
+        Counts, Reader, Tier, seed,
+        tiers::{self, Run},
+        verdict,
+    },
+    lab,
     setup::{
         fresh::{self, Release},
         kernels::Kernel,
@@ -213,18 +210,4 @@ fn sum_up(rows: &[Row]) -> ExitCode {
         sum += *counts;
     }
     verdict(sum)
-}
-
-/// Prints the sum of all counts as the last line, and returns the exit code for it.
-pub(crate) fn verdict(sum: Counts) -> ExitCode {
-    let skipped_in_ci = sum.skipped > 0 && env::var_os("CI").is_some_and(|value| value == "true");
-    if skipped_in_ci {
-        println!("\nunder CI=true a skipped test is a failure");
-    }
-    println!("\n{sum}");
-    if sum.failed > 0 || skipped_in_ci {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    }
 }

@@ -9,9 +9,10 @@ use std::{
 
 use super::initramfs;
 use crate::{
-    exec, lab,
+    exec,
+    harness::{Counts, Reader},
+    lab,
     setup::kernels::{self, Kernel},
-    test::{Counts, Reader},
     workspace::Workspace,
 };
 

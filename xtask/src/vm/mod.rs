@@ -24,8 +24,8 @@ use clap::ValueEnum as _;
 use self::machine::{Job, MEMORY, Machine};
 use crate::{
     build_ebpf, files,
+    harness::{self, Counts},
     setup::{kernels::Kernel, trees},
-    test::{self, Counts},
     workspace::Workspace,
 };
 
@@ -61,7 +61,7 @@ pub(crate) enum Verb {
 pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode> {
     trees::LAB.ensure(workspace)?;
     build_ebpf::ensure(workspace)?;
-    let seed = test::seed::inherited()?;
+    let seed = harness::seed::inherited()?;
     match verb {
         Verb::Run {
             kernel,
@@ -78,7 +78,7 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
                     true
                 })?;
             ensure!(!machines.machines.is_empty(), "no test has such a name");
-            Ok(test::verdict(machines.run()?))
+            Ok(harness::verdict(machines.run()?))
         }
         Verb::Twins { kernel, options } => {
             let (folder, _lock) = take_folder(workspace)?;

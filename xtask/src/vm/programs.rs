@@ -10,8 +10,9 @@ use anyhow::ensure;
 use serde::Deserialize;
 
 use crate::{
-    exec, files, lab, progress,
-    test::Tier,
+    exec, files,
+    harness::Tier,
+    lab, progress,
     workspace::{Target, Workspace},
 };
 

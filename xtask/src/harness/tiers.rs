@@ -31,7 +31,7 @@ const LAB_PREFIXES: [&str; 2] = ["lab_", "released"];
 const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
 
 /// The modules of [`ON_NEWEST`] that run only on the default OVN.
-pub(super) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
+pub(crate) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
 
 /// Binaries whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
 const WAITING: [&str; 2] = ["--test=lab_incidents", "--test=lab_mirroring"];
@@ -68,7 +68,7 @@ pub(crate) struct Run {
 
 impl Run {
     /// Takes the tests out that mostly wait, as a call to run beside all others.
-    pub(super) fn take_waiting(&mut self) -> Option<Self> {
+    pub(crate) fn take_waiting(&mut self) -> Option<Self> {
         let waiting = self
             .selection
             .extract_if(.., |flag| WAITING.contains(&flag.as_str()));

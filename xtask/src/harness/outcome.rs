@@ -1,6 +1,6 @@
 //! Reads what the test harness prints: counts, and what is worth showing.
 
-use std::{fmt, ops::AddAssign};
+use std::{env, fmt, ops::AddAssign, process::ExitCode};
 
 /// What a test prints, on a line of its own, when the machine cannot run it.
 const SKIPPED: &str = "SKIPPED: ";
@@ -89,6 +89,20 @@ impl Reader {
             failed: number("failed"),
             skipped: skipped + number("ignored"),
         };
+    }
+}
+
+/// Prints the sum of all counts as the last line, and returns the exit code for it.
+pub(crate) fn verdict(sum: Counts) -> ExitCode {
+    let skipped_in_ci = sum.skipped > 0 && env::var_os("CI").is_some_and(|value| value == "true");
+    if skipped_in_ci {
+        println!("\nunder CI=true a skipped test is a failure");
+    }
+    println!("\n{sum}");
+    if sum.failed > 0 || skipped_in_ci {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) fn inherited() -> anyhow::Result<u64> {
 }
 
 /// Reads the value of `--seed`.
-pub(super) fn parse(text: &str) -> anyhow::Result<u64> {
+pub(crate) fn parse(text: &str) -> anyhow::Result<u64> {
     match text {
         "new" => Ok(RandomState::new().hash_one(())),
         _ => text.parse().context("expected a number, or `new`"),
