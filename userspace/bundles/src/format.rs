@@ -2,14 +2,18 @@
 
 use crate::place::split;
 
-/// The newest format of bundles. It grows only if an earlier release would read a bundle wrongly: a new part or field does not need that.
+/// The newest version number of the bundle format. The number is raised only if an earlier release would read a bundle
+/// wrongly, and not for a new file or field.
 pub const FORMAT: u64 = 1;
 /// The name of the file that makes a folder a bundle.
 pub const MANIFEST: &str = "manifest.json";
-/// Parts by which a bundle that has lost its manifest is recognised.
+/// The files by which a bundle without a manifest is recognised, as paths relative to the bundle's folder.
 const TYPICAL_PARTS: [&str; 2] = ["agent/status.json", "rows/open-vswitch.jsonl"];
 
-/// The place of the bundle that `place` belongs to, if `place` ends like a typical part or like a bundle's own folder.
+/// Guesses the folder of a support bundle from a path below the input (`place`), without a manifest.
+///
+/// If `place` ends in one of [`TYPICAL_PARTS`], returns the folder before that ending. If the last name in `place` is
+/// like `neighsteer-NODE-20260101T000000Z`, returns `place` itself. Otherwise returns `None`.
 pub(crate) fn presumed_bundle(place: &str) -> Option<&str> {
     let mut parts = TYPICAL_PARTS.iter();
     match parts.find_map(|part| place.strip_suffix(part)) {
@@ -19,7 +23,7 @@ pub(crate) fn presumed_bundle(place: &str) -> Option<&str> {
     }
 }
 
-/// Whether the last name in `place` suggests a bundle, a manifest, or an archive of several files.
+/// Whether the last name in the path `place` is that of a bundle's folder, a manifest, or a tar or zip archive.
 pub(crate) fn is_named_like_bundle(place: &str) -> bool {
     let name = split(place).1.to_ascii_lowercase();
     let mut extensions = name.split('.').skip(1);

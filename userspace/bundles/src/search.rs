@@ -172,7 +172,8 @@ impl Searcher<'_> {
         }
     }
 
-    /// Removes different recordings that have one place: files are found by their place, so one node would get the other's.
+    /// Removes the bundles that share their path in the input with a different bundle, and records a failure for that
+    /// path. Files are looked up by path, so one node's bundle would otherwise get the other node's files.
     fn remove_shared_places(&mut self) {
         let (mut recordings, mut shared) = (BTreeMap::new(), BTreeSet::new());
         for found in &self.bundles {

@@ -146,7 +146,8 @@ impl<R: Read> Read for Limited<'_, R> {
     }
 }
 
-/// The input of a decoder. Empty members and blocks take time and yield nothing, so a long run of them exceeds the budget.
+/// The compressed input of a gzip or deflate decoder. Reading fails once the decoder has consumed more than
+/// [`MAX_BYTES_WITHOUT_OUTPUT`] bytes without output, because empty gzip members and deflate blocks still cost time.
 struct Packed<'a, R> {
     reader: R,
     streams: &'a Allowance,

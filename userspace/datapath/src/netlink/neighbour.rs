@@ -24,7 +24,8 @@ const INTERFACE: u16 = 8;
 /// entry is not among them.
 const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
 
-/// The MAC address of each neighbour that the host's kernel is using on an interface.
+/// The MAC addresses in the kernel's neighbour table for an interface, by IP address. Only entries in the states
+/// REACHABLE, DELAY, PROBE and PERMANENT are included, so STALE entries are not.
 ///
 /// # Errors
 /// If there is no such interface, or the kernel gives no list.

@@ -16,7 +16,8 @@ const GATES: [&str; 2] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
 ];
-/// The size limit of a dry run's JSON. An older agent lists every row that it would write: 500 networks on 500 nodes have half of this in both IP families.
+/// The size limit of a dry run's JSON, in MiB. An older agent lists every row that it would write, which takes half of
+/// this limit for 500 dual-stack networks on 500 nodes.
 const MAX_DRY_RUN_MIB: usize = 256;
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)> {

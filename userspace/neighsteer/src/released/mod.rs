@@ -114,7 +114,7 @@ pub(crate) mod cli {
         commands::{bindings, datapath},
     };
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod agent {
         pub use crate::cli::{
             args::agent::AgentSettings, args::agent::HookArg, args::agent::MirrorArgs,
@@ -122,64 +122,64 @@ pub(crate) mod cli {
         };
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod audit {
         pub use crate::cli::commands::audit::AuditArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod classify {
         pub use crate::cli::commands::classify::ClassifyArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod cleanup {
         pub use crate::cli::commands::cleanup::CleanupArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod connection {
         pub use crate::cli::{
             args::connection::ConnectionArgs, args::connection::StateArgs, args::policy::BpffsArgs,
         };
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod doctor {
         pub use crate::cli::commands::doctor::DoctorArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod flows {
         pub use crate::cli::commands::flows::FlowsArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod host {
         pub use crate::cli::args::host::HostArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod nodes {
         pub use crate::cli::args::nodes::NodeArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod pause {
         pub use crate::cli::commands::pause::PauseArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod status {
         pub use crate::cli::commands::status::StatusArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod topology {
         pub use crate::cli::commands::topology::TopologyArgs;
     }
 
-    /// The former place of these flags.
+    /// Re-exports command-line argument types under their former module path, for compatibility.
     pub mod trace {
         pub use crate::cli::commands::trace::TraceArgs;
     }

@@ -296,7 +296,8 @@ impl Shared {
         state
     }
 
-    /// Unregisters a handle for a lock.
+    /// Records that one handle of the OVSDB lock `name` was dropped, and wakes the driver. The driver gives up the lock
+    /// once no handle is left.
     pub(crate) fn unwant_lock(&self, name: &str) {
         self.lock().locks.remove(name);
         self.driver.notify_one();

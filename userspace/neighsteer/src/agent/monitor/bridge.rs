@@ -33,7 +33,8 @@ pub(super) type Rates = VecDeque<(i64, u64)>;
 #[derive(Debug)]
 pub(super) struct Bridge {
     pub(super) mode: AgentMode,
-    /// The gateway model from the databases alone.
+    /// The routers' MAC, VLAN, addresses and next hops as the databases have them. Each reading builds `gateway` from
+    /// this value.
     configured: Gateway,
     /// The gateway model with the host's addresses, the services and the routes of the last reading.
     pub(super) gateway: Gateway,

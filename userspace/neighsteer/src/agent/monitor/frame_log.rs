@@ -24,7 +24,7 @@ pub struct KeptEvent {
     pub at_ms: i64,
     /// The bridge.
     pub bridge: Arc<str>,
-    /// The interface.
+    /// The name of the interface on which the eBPF program saw the frame; empty for a redirect's start or end.
     pub interface: Arc<str>,
     /// The frame's direction: `ingress` into the node, `egress` out of it.
     #[serde(deserialize_with = "word::one")]

@@ -36,7 +36,8 @@ pub(super) struct Southbound {
     _task: JoinSet<()>,
     remotes: Vec<Remote>,
     covered: CoveredPorts,
-    /// The external ports, in the order in which they are covered: the sources first.
+    /// The external ports of all routers whose rows are wanted, the sources' ports first. If the rows of all ports do
+    /// not fit into [`MAX_ROWS`], only the first ports are monitored.
     ports: Vec<Arc<str>>,
     /// The external ports that the monitor's condition names.
     requested: BTreeSet<Arc<str>>,

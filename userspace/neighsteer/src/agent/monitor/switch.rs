@@ -33,7 +33,8 @@ pub struct SwitchStats {
     pub(super) rates: BTreeMap<String, u32>,
     /// The meters' drops since the last read.
     pub(super) drops: Vec<MeterDrops>,
-    /// The addresses of services, of the bridges on which they were read.
+    /// The external and load-balancer IP addresses of Kubernetes services, by bridge. A bridge whose flows were not
+    /// read has no entry.
     pub(super) services: super::services::Addresses,
 }
 

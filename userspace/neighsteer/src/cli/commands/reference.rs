@@ -65,7 +65,8 @@ fn pages(mut cli: clap::Command) -> Result<[(&'static str, String); 4], fmt::Err
     ])
 }
 
-/// The agent's own flags that also have a variable and a key.
+/// The visible, non-global flags of `neighsteer agent` that also have an environment variable and a key in the
+/// configuration file.
 fn settings(cli: &clap::Command) -> impl Iterator<Item = &Arg> {
     let agent = cli.find_subcommand("agent").into_iter();
     let flags = agent.flat_map(visible_arguments);

@@ -51,7 +51,7 @@ pub struct Destination {
     pub answered_by: Option<Mac>,
 }
 
-/// The last packets that came back for this node's attempts. Only they show that traffic works.
+/// The latest answers to this node's TCP SYNs and pings. Only such an answer shows that IP traffic works.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     /// The answers of hosts on the bridge's network, by their address.

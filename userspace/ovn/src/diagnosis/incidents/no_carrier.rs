@@ -59,11 +59,11 @@ pub struct Carrier {
 }
 
 impl Carrier {
-    /// Updates the state from the uplink's interfaces (empty if one is unknown) and the time of the last incoming
-    /// frame.
+    /// Updates the carrier state. `links` has the uplink's interfaces by name, and is empty if the state of any of them
+    /// is unknown. `last_frame` is the time of the last incoming frame.
     ///
-    /// Returns whether the requests and attempts so far may have been lost for want of a carrier, so that they say
-    /// nothing of a neighbour.
+    /// Returns whether the node's ARP and NDP requests, TCP SYNs and pings up to now may have been lost because the
+    /// uplink had no carrier. The caller must then not blame a neighbour for the missing answers.
     pub fn read(
         &mut self,
         links: BTreeMap<Arc<str>, LinkState>,

@@ -86,8 +86,8 @@ impl Holds {
         }
     }
 
-    /// Ends the holds on all rows for a neighbour, because the source's row was refreshed, has
-    /// changed or is gone.
+    /// Ends the delays before the followers' rows for a neighbour are inserted again or corrected. Called when the
+    /// source's row was refreshed, has changed or is gone.
     pub(super) fn release(&mut self, ip: IpAddr) {
         self.rows.extract_if(all(ip), |_, _| true).for_each(drop);
     }

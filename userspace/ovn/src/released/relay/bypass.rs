@@ -19,18 +19,20 @@ use crate::{
     },
 };
 
-/// For how long a correction may overtake a later frame of the same address, ms.
+/// How long a correction counts as in flight, in ms. A correction is a reply that the agent sends to the source to fix
+/// the MAC in the source's row. During this time, OVN may apply the correction after a newer frame of the same address.
 const IN_FLIGHT_MS: u64 = 500;
-/// Addresses whose corrections are in flight.
+/// The maximum number of addresses with a correction in flight, over all bridges.
 const MAX_CORRECTIONS: usize = 256;
 
 #[derive(Debug)]
 struct Correction {
-    /// Of the address's last frame.
+    /// The sender MAC of the last frame from the address.
     mac: Mac,
     at: Millis,
-    /// Whether a later frame had another MAC. OVN ignores a frame whose MAC its flows have, also if it is about to
-    /// replace them, so the order of frames does not decide then.
+    /// Whether a frame with another MAC for the address arrived while the correction was in flight. The source's row
+    /// may then end up with the older MAC: OVN ignores a frame whose MAC is in OVN's current flows, even if those
+    /// flows are about to be replaced. [`SourceCorrections::settle`] therefore checks the row again.
     is_contested: bool,
 }
 
@@ -39,7 +41,8 @@ struct Correction {
 pub struct SourceCorrections(BTreeMap<(Arc<str>, IpAddr), Correction>);
 
 impl SourceCorrections {
-    /// Takes frames from outside in their order, and returns replies for the source. It gets no requests for `bypassed`.
+    /// Returns the replies that correct the source's rows, given frames from the external network in order of arrival.
+    /// `bypassed` has the target addresses whose requests do not reach the source.
     pub fn offers(
         &mut self,
         (group, mirror): (&BridgeGroup, &Mirror),
@@ -84,8 +87,8 @@ impl SourceCorrections {
         offers.collect()
     }
 
-    /// Forgets the corrections that have arrived. Returns a reply, with its bridge, for each contested one after which the
-    /// source lacks the last MAC. Call it about once a second.
+    /// Forgets the corrections that are at least `IN_FLIGHT_MS` old. Returns a new reply, with its bridge, for each
+    /// contested correction after which the source's row has another MAC than the last frame. Call about once a second.
     pub fn settle<'a>(
         &mut self,
         routers: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,

@@ -95,8 +95,11 @@ pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {
     flows
 }
 
-/// The flows for one IP family's requests from the shared MAC. Hosts outside can forge that MAC, so
-/// the ingress ports are exempt, like the source and the host.
+/// The flows that pass the followers' requests of one IP family to the agent. Without the resolver's lease, the flows
+/// also send each request on through `NORMAL`, and learn a flow for the reply.
+///
+/// The flows match the routers' shared MAC as the source MAC. Requests from the source, the host and the ingress ports
+/// only take `NORMAL`; the ingress ports are exempt because external hosts can forge the shared MAC.
 fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow> {
     let from = |in_port| Match {
         in_port,

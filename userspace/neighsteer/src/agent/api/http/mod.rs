@@ -52,15 +52,17 @@ use crate::{
 const MAX_CONNECTIONS: usize = 128;
 /// The most responses in memory at once; further requests wait. Health probes are exempt.
 const MAX_ANSWERS: usize = 16;
-/// The size limit of a request's line and headers.
+/// The size limit of a request's line and headers, in bytes.
 const MAX_REQUEST_BYTES: usize = 32 << 10;
-/// How long a client may take to send its request, so that an idle one does not hold up others.
+/// How long a client of the `--metrics` port may take to send its request, so that idle clients do not hold up others.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a client of the `--http` port may take to send its request: through a port-forward, a request comes a round trip after its connection.
+/// How long a client of the `--http` port may take to send its request. Through a port-forward, the request arrives one
+/// round trip after the connection opens.
 const LOCAL_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a connection may last, `/why` aside.
+/// How long a connection may last. A request for `/why` gets [`why::TIMEOUT`] in addition.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often binding is retried while another process has the port. An agent that ends closes its ports just after it has released the lock.
+/// The time between attempts to bind a TCP port that another process has. The previous agent may still have the port,
+/// because an agent closes its ports just after it has released its lock file.
 const BIND_INTERVAL: Duration = Duration::from_millis(200);
 /// How long binding may fail before that is logged.
 const BIND_GRACE: Duration = Duration::from_secs(3);

@@ -173,7 +173,8 @@ impl<'a> Examiner<'a> {
         Ok(entries)
     }
 
-    /// Traces the router's request, and once more if the lease may be missing just for a moment.
+    /// Traces the router's ARP request or NS. On a live node, a trace that finds no lease is repeated once, after
+    /// [`LEASE_GAP`].
     async fn request(&self, tracer: &mut Tracer<'_>, frames: &Frames<'_>) -> anyhow::Result<Trace> {
         let trace = tracer.trace(&frames.request()).await?;
         if !trace.lacks_lease() || self.source.bundle().is_some() {
@@ -183,7 +184,8 @@ impl<'a> Examiner<'a> {
         tracer.trace(&frames.request()).await
     }
 
-    /// Traces the router's packet. In a bundle, a packet for another address may stand in for it.
+    /// Traces the router's packet to the address in question. If a bundle lacks that trace, uses the recorded trace for
+    /// another destination that the flows treat alike.
     async fn packet(
         &self,
         tracer: &mut Tracer<'_>,
@@ -204,7 +206,8 @@ impl<'a> Examiner<'a> {
         traced
     }
 
-    /// Whether the flows between the router and the wire treat packets for two addresses alike.
+    /// Whether each destination IP match in the flows of the router's bridge, and of the physical bridge if there is
+    /// one, covers both addresses or neither. A trace for one address then holds for the other. Nothing is traced here.
     async fn are_alike(&self, one: IpAddr, other: IpAddr) -> anyhow::Result<bool> {
         let mut flows = self.source.flows(&self.group.bridge).await?;
         if let Some(bridge) = self.group.physical_bridge() {

@@ -16,9 +16,9 @@ use crate::{
 const PART_OF_AGE: u64 = 10;
 
 impl Mirror {
-    /// Schedules a refresh of the source's row after OVN has made or refreshed a follower's. The
-    /// source's row has to live as long: without it, the source ignores the announcement of a new
-    /// MAC, and the follower's row would stay wrong.
+    /// Schedules a refresh of the source's row after OVN has made or refreshed a follower's `row`, if `row` has the
+    /// same MAC and is newer by more than a tenth of the age threshold. The source's row must live as long as the
+    /// follower's: without a row, the source ignores the announcement of a new MAC, and the follower's row stays wrong.
     ///
     /// Rows that the mirror has written do not count, or the two would keep each other alive.
     pub(super) fn used(&mut self, row: &BindingRow, view: &View) {

@@ -55,8 +55,8 @@ pub struct ServerClock {
 struct Window {
     /// The highest offset among timestamps that the node's own clock had reached.
     plausible: Option<i64>,
-    /// The two highest readings ahead of the node's clock. Their timestamps differ, because a row
-    /// may be reported again, and followers' rows are copies.
+    /// Of the timestamps more than [`TOLERANCE_MS`] ahead of the node's clock, the two with the highest offsets,
+    /// highest first. An equal timestamp is stored only once, so that a repeated or copied row cannot confirm itself.
     ahead: [Option<Reading>; 2],
 }
 
