@@ -170,6 +170,7 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
     };
     let expected = |words| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), words));
     provoke(&rig, expected("nothing comes from"), send);
+    assert_eq!(open(&rig), expected("").map(|(key, _)| key));
     for (address, protocol) in [(ipv4, "ARP"), (ipv6, "NDP")] {
         send();
         let why = rig.run(&["why", "tenant-1", &address.to_string()]);
