@@ -2,10 +2,6 @@
 
 use crate::OfPort;
 
-/// The rate (packets per second) and the burst size of the meter of an
-/// [`crate::Action::MeteredController`].
-pub const PACKET_IN_RATE: u32 = 500;
-
 /// A port as the bridge describes it over OpenFlow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortDescription {

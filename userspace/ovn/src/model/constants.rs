@@ -9,6 +9,9 @@ pub(crate) const BUFFER_TIMEOUT_MS: u64 = 10_000;
 /// The packets per second that each of OVN-Kubernetes' control-plane meters lets pass, for all routers of a node together.
 pub(crate) const METER_RATE: usize = 25;
 
+/// ovn-controller probes a MAC binding at most once in this many sixteenths of its age threshold.
+pub(crate) const PROBE_INTERVAL_SIXTEENTHS: u8 = 3;
+
 /// The key in `Copp.meters` for the routers' ARP requests. The name of OVN-Kubernetes' meter for them starts with it.
 pub(crate) const ARP_RESOLVE: &str = "arp-resolve";
 

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
@@ -163,7 +164,7 @@ impl Drop for Followed {
 fn chassis_ids(changes: &[Change]) -> Option<ChassisIds> {
     let ids = external_ids(changes)?;
     let id = |key: &str| ids.get(key).filter(|value| !value.is_empty()).cloned();
-    Some(["system-id", "ovn-remote"].map(id))
+    Some([SYSTEM_ID_KEY, "ovn-remote"].map(id))
 }
 
 /// The name of this chassis, and the remotes of its southbound database.
@@ -174,7 +175,7 @@ fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String,
         )
     };
     let [name, remote] = ids.each_ref().map(Option::as_deref);
-    let name = name.context(missing("system-id"))?.to_owned();
+    let name = name.context(missing(SYSTEM_ID_KEY))?.to_owned();
     if let Some(remotes) = &connection.southbound {
         return Ok((name, remotes.clone()));
     }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
+use neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE;
+
 use crate::{
     agent::{
         config::{OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},
@@ -42,7 +44,9 @@ pub struct SwitchStats {
 pub(super) fn integration_bridge(rows: &Rows) -> Arc<str> {
     let mut roots = rows.open_vswitch.values();
     let named = roots.find_map(|row| row.external_ids.get("ovn-bridge"));
-    named.cloned().unwrap_or_else(|| "br-int".into())
+    named
+        .cloned()
+        .unwrap_or_else(|| DEFAULT_INTEGRATION_BRIDGE.into())
 }
 
 /// Reads the FDBs of `bridges` and the meters of the integration bridge. `dropped` has the meters' totals at the last

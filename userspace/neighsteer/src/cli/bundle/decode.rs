@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::{Context as _, anyhow, bail};
+use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -43,7 +44,7 @@ impl Bundle {
     pub(crate) fn model(&self, every_chassis: bool) -> anyhow::Result<Model> {
         let mut model = Model::default();
         for database in DATABASES {
-            let chassis = databases::id(&model, "system-id").ok();
+            let chassis = databases::id(&model, SYSTEM_ID_KEY).ok();
             let is_elsewhere = |row: &Row| {
                 let options = row.string_map("options").unwrap_or_default();
                 options.get("chassis") != chassis.as_ref()

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 
 pub(crate) use crate::cli::databases::{DATABASES, TIMEOUT, id};
 use crate::{
@@ -69,7 +70,7 @@ fn every_router(request: &mut MonitorRequest) {
 fn of_chassis(model: &Model, database: Database) -> anyhow::Result<MonitorRequest> {
     let chassis = match database {
         Database::OpenVSwitch => "".into(),
-        _ => id(model, "system-id")?,
+        _ => id(model, SYSTEM_ID_KEY)?,
     };
     Ok(request(database, &chassis))
 }

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     base::text::names,
     diagnosis::evidence::{Series, Target},
-    model::constants::BUFFER_TIMEOUT_MS,
+    model::constants::{BUFFER_TIMEOUT_MS, PROBE_INTERVAL_SIXTEENTHS},
 };
 
 /// Time span of unanswered requests from which `no-answer` is reported, in ms. A kernel's three retries span 2 s.
@@ -113,8 +113,10 @@ impl Inspection<'_> {
                 .source
                 .mac_binding_age_threshold
                 .of(address);
-            let period_ms =
-                age.map(|age| u64::try_from(age.as_millis() * 3 / 16).unwrap_or(u64::MAX));
+            let period_ms = age.map(|age| {
+                u64::try_from(age.as_millis() * u128::from(PROBE_INTERVAL_SIXTEENTHS) / 16)
+                    .unwrap_or(u64::MAX)
+            });
             let rounds = period_ms.and_then(|period| series.span_ms().checked_div(period));
             let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
             self.bindings.is_some() && series.requests - series.untimed > probes

@@ -5,12 +5,13 @@ use std::{ops::Range, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::members::Recipients;
+use crate::model::constants::PROBE_INTERVAL_SIXTEENTHS;
 
 /// The most rows for which `--mirror auto` gives every follower a row for every neighbour.
 pub const AUTO_MAX_ROWS: usize = 5_000;
 
-/// How often OVN probes a row that no packet uses: every 3/16 of the age threshold, until the row expires.
-const PROBES_FOR_A_ROW: usize = 5;
+/// How often OVN probes a row that no packet uses, until the row expires.
+const PROBES_FOR_A_ROW: usize = 16 / PROBE_INTERVAL_SIXTEENTHS as usize;
 
 /// An OVN release as year, month and patch level.
 type Release = (u32, u32, u32);

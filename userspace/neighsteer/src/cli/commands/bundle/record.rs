@@ -33,6 +33,7 @@ use crate::{
     },
     plain_file,
     rows::Database,
+    statics::northd_version,
 };
 
 const MAX_STATE_BYTES: u64 = 8 << 20;
@@ -68,8 +69,7 @@ pub(super) async fn node(
     let host = parts::json(&host(connection, &model));
     add(&mut bundle, parts::HOST, host.map_err(reason));
 
-    let northd = model.rows().nb_global.values().next();
-    let northd = northd.and_then(|global| global.options.get("northd_internal_version"));
+    let northd = northd_version(model.rows());
     let linux = plain_file::read_text(Path::new("/proc/sys/kernel/osrelease"), 256);
     let versions = [
         ("neighsteer", Some(env!("CARGO_PKG_VERSION").to_owned())),

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{anyhow, ensure};
+use neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE;
 
 use super::add_part::{add, reason};
 use crate::{
@@ -71,7 +72,8 @@ pub(super) async fn record(
     add(bundle, parts::DATAPATH_PORTS, ports.map(String::into_bytes));
 
     // The integration bridge has hundreds of thousands of flows, and the traces show those that matter.
-    let integration = live::id(model, "ovn-bridge").unwrap_or_else(|_| "br-int".into());
+    let integration =
+        live::id(model, "ovn-bridge").unwrap_or_else(|_| DEFAULT_INTEGRATION_BRIDGE.into());
     let bridges = model.rows().bridges.values().map(|bridge| &bridge.name);
     let switch = Switch::new(&connection.ovs_run_directory);
     for bridge in bridges.filter(|name| **name != integration) {

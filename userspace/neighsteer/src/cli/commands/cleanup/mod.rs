@@ -5,6 +5,7 @@ pub(super) mod report;
 mod static_rows;
 
 use anyhow::Context as _;
+use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 
 pub use self::args::CleanupArgs;
 use self::report::{Report, print};
@@ -155,7 +156,7 @@ async fn clean_redirects(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow
 async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;
-    let chassis = live::id(&model, "system-id")?;
+    let chassis = live::id(&model, SYSTEM_ID_KEY)?;
     scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await
 }
 
