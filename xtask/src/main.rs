@@ -2,6 +2,8 @@
 #![forbid(unsafe_code)]
 
 mod api;
+#[cfg(test)]
+mod architecture;
 mod arm64;
 mod bench;
 mod build_ebpf;

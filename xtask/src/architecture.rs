@@ -1,0 +1,30 @@
+//! The architecture page, which leads contributors to files.
+
+use std::path::{Path, PathBuf};
+
+const PAGE: &str = include_str!("../../docs/contributing/architecture.md");
+
+/// Expands one of the page's short paths, by the rule that the page states.
+fn expand(path: &str) -> PathBuf {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
+    let sources = root.join("userspace").join(first).join("src");
+    match first {
+        "agent" | "cli" => root.join("userspace/neighsteer/src").join(path),
+        _ if sources.is_dir() => sources.join(rest),
+        _ => root.join(path),
+    }
+}
+
+#[test]
+fn each_path_on_the_page_exists() {
+    let quoted = PAGE
+        .lines()
+        .flat_map(|line| line.split('`').skip(1).step_by(2));
+    // An HTTP route starts with a slash.
+    let is_path = |text: &&str| text.ends_with(".rs") || text.find('/').is_some_and(|at| at > 0);
+    let paths = Vec::from_iter(quoted.filter(is_path));
+    assert!(paths.contains(&"ovn/model/constants.rs"), "{paths:?}");
+    let missing = Vec::from_iter(paths.iter().filter(|path| !expand(path).exists()));
+    assert!(missing.is_empty(), "the page names {missing:?}");
+}
