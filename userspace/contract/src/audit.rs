@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{First, List, Text};
 
+/// The most resubmits that Open vSwitch makes for one frame (`MAX_RESUBMITS`). It drops a frame that needs more.
+pub const RESUBMIT_LIMIT: u16 = 4_096;
+
 /// The audit of one bridge.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de> + Default, F: Deserialize<'de>"))]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use neighsteer_contract::{
-    audit::Audit,
+    audit::{Audit, RESUBMIT_LIMIT},
     doctor::{Check, Verdict},
     dry_run::DryRun,
     status::Status,
@@ -13,8 +13,7 @@ use serde::Serialize;
 use super::{Coverage, Report, cell, grouped, section, table, without_agent};
 use crate::text::{Text, count};
 
-/// `MAX_RESUBMITS` of Open vSwitch.
-const LIMIT: u64 = 4_096;
+const LIMIT: u64 = RESUBMIT_LIMIT as u64;
 /// The percentage of the resubmit limit from which a bridge counts as near the limit.
 const NEAR: u64 = 80;
 /// The most errors, and the most warnings, that are kept of a node.

@@ -14,7 +14,7 @@ use crate::{
         bindings::{
             mirrors::Mirrors,
             node_ips::{NodeBindings, NodeBindingsStatus},
-            redirects::Redirector,
+            redirector::Redirector,
             scan_limits::Scans,
         },
         config::AgentConfig,

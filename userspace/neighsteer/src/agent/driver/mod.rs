@@ -26,7 +26,7 @@ use tokio::{
 use super::{
     api::{socket::Control, status::DatabaseStatus},
     bindings::{
-        mirrors::Mirrors, node_ips::NodeBindings, redirects::Redirector, resolvers::Resolvers,
+        mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
         scan_limits::Scans,
     },
     config::AgentConfig,

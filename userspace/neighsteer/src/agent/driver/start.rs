@@ -17,7 +17,7 @@ use crate::{
             status::DatabaseStatus,
         },
         bindings::{
-            mirrors::Mirrors, node_ips::NodeBindings, redirects::Redirector, resolvers::Resolvers,
+            mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
             scan_limits::Scans,
         },
         clock::Clock,

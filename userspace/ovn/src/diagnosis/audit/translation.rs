@@ -9,7 +9,7 @@ use crate::{openflow::Cookie, steering::plan::COOKIE};
 
 /// How many lookups in flow tables one translation may make, all bridges together (`MAX_RESUBMITS` in Open
 /// vSwitch); a frame that goes through conntrack is translated anew behind it.
-pub const RESUBMIT_LIMIT: usize = 4_096;
+pub const RESUBMIT_LIMIT: usize = neighsteer_contract::audit::RESUBMIT_LIMIT as usize;
 
 /// The parsed output of `ofproto/trace` for one frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

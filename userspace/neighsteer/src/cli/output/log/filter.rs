@@ -66,6 +66,10 @@ const MOVED: &[(&str, &str)] = &[
         "neighsteer::agent::bindings::resolvers",
     ),
     (
+        "neighsteer::agent::bindings::redirects",
+        "neighsteer::agent::bindings::redirector",
+    ),
+    (
         "neighsteer::agent::scans",
         "neighsteer::agent::bindings::scan_limits",
     ),
