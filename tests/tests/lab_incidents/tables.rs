@@ -4,13 +4,13 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use neighsteer_tests::{
     frames::{Mac, arp_announcement},
-    lab::{FlowSet, Lab, Network},
+    lab::{FlowSet, Lab, Network, wait_until},
 };
 
 use crate::{
     ONE, OTHER, SHARED, arping,
     faults::{provoke, send, wait_for_reading},
-    rig::{Holder, Rig},
+    rig::{Holder, Rig, TIMEOUT},
 };
 
 #[test]
@@ -53,14 +53,26 @@ fn routers_that_learn_every_host_that_announces_itself_are_named_with_their_rows
         .map(|host| arp_announcement(Mac([2, 0, 0, 0, 1, host]), Ipv4Addr::new(172, 18, 1, host)))
         .collect();
     let key = "binding-table-grows always_learn_from_arp_request".to_owned();
-    let words =
-        "MAC_Binding has 1250 rows for 5 gateway routers with always_learn_from_arp_request=true";
-    let [incident] = provoke(&rig, [(key, words)], || {
+    let words = "rows for 5 gateway routers with always_learn_from_arp_request=true";
+    let udn_ports = Vec::from_iter(rig.lab.udns().map(Network::external_port));
+    // These routers also learn each other host that sends a request meanwhile.
+    let (incident, words) = wait_until(TIMEOUT * 2, "the number of the table's rows", || {
         let pace = Duration::from_millis(10);
-        rig.lab.send_from_outside(&announcements, pace).unwrap();
-    });
+        let announce = || drop(rig.lab.send_from_outside(&announcements, pace).unwrap());
+        let [incident] = provoke(&rig, [(key.clone(), words)], announce);
+        let mut rows = rig.lab.all_mac_bindings().unwrap();
+        rows.retain(|row| udn_ports.contains(&row.logical_port));
+        let words = format!("MAC_Binding has {} {words}", rows.len());
+        let is_counted = incident["what"].as_str().unwrap().starts_with(&words);
+        if rows.len() >= 1_250 && is_counted {
+            Ok((incident, words))
+        } else {
+            Err(format!("{words}: {incident}"))
+        }
+    })
+    .unwrap();
     let what = incident["what"].as_str().unwrap();
     assert!(what.contains(&Network(5).gateway_router()), "{what}");
     let doctor = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
-    assert_eq!(doctor.matches(words).count(), 1, "{doctor}");
+    assert_eq!(doctor.matches(&words).count(), 1, "{doctor}");
 }

@@ -2,6 +2,7 @@
 
 mod faults;
 mod flood;
+mod memory;
 mod static_rows;
 
 use neighsteer_tests::rig;

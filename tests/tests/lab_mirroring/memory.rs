@@ -1,0 +1,77 @@
+//! The memory of the mirrors of several bridges.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use neighsteer::{
+    ids::Mac,
+    mirror::{BindingRow, GroupMembers, Member, MirrorSet},
+    ovsdb::Uuid,
+    time::{Millis, Now},
+    topology::{AgeThreshold, OnLink},
+};
+use neighsteer_tests::{lab::memory_bytes, own_process};
+
+const ROUTERS: u8 = 50;
+const NEIGHBOURS: u8 = 100;
+const NOW: Now = Now {
+    at: Millis(1_000),
+    wall_ms: 1_700_000_000_000,
+};
+
+fn member(bridge: u8, router: u8) -> Member {
+    Member {
+        port: format!("rtoe-GR_net{bridge}.{router}_node").into(),
+        datapath: Uuid(uuid::Uuid::from_u128(
+            u16::from_be_bytes([bridge, router]).into(),
+        )),
+        age: AgeThreshold::default(),
+    }
+}
+
+/// Mirrors whose routers all have a row for each neighbour, and the bytes by which they have grown the process.
+fn mirrors(bridges: u8) -> (MirrorSet, u64) {
+    let resident = || memory_bytes(std::process::id(), "RssAnon").unwrap();
+    let before = resident();
+    let group = |bridge| GroupMembers {
+        source: Some(member(bridge, 0)),
+        followers: (1..ROUTERS).map(|router| member(bridge, router)).collect(),
+        on_link: Arc::new(OnLink::new(["10.0.0.0/8".parse().unwrap()], [])),
+        ..GroupMembers::default()
+    };
+    let groups: BTreeMap<Arc<str>, _> = (0..bridges)
+        .map(|bridge| (format!("br{bridge}").into(), group(bridge)))
+        .collect();
+    let mut set = MirrorSet::default();
+    set.announce_groups(&groups);
+    for bridge in 0..bridges {
+        for Member { port, datapath, .. } in (0..ROUTERS).map(|router| member(bridge, router)) {
+            for ip in (1..=NEIGHBOURS).map(|host| IpAddr::from([10, bridge, 0, host])) {
+                let row = BindingRow {
+                    uuid: Uuid::random(),
+                    port: Arc::clone(&port),
+                    datapath,
+                    ip,
+                    ip_text: ip.to_string().into(),
+                    mac: Some(Mac([2, 0, 0, 0, 0, 1])),
+                    timestamp: NOW.wall_ms,
+                };
+                set.upsert(&row, NOW);
+            }
+        }
+    }
+    set.set_groups(&groups, NOW);
+    (set, resident() - before)
+}
+
+#[test]
+fn ten_bridges_take_about_ten_times_the_memory_of_one() {
+    if own_process::run("memory::ten_bridges_take_about_ten_times_the_memory_of_one") {
+        return;
+    }
+    let [(_one, of_one), (ten, of_ten)] = [1, 10].map(mirrors);
+    println!("one bridge: {of_one} bytes; ten bridges: {of_ten} bytes");
+    let rows = ten.mirrors.values().map(|mirror| mirror.status(NOW).rows);
+    assert_eq!(Vec::from_iter(rows), [5_000; 10]);
+    // A copy of all rows for each bridge would take 100 times as much.
+    assert!(of_ten < 20 * of_one, "{of_one} and {of_ten} bytes");
+}
