@@ -7,7 +7,7 @@ use nix::net::if_::if_nametoindex;
 
 use super::{
     error::{DatapathError, cannot, cannot_list},
-    links, load,
+    links,
     netlink::filter,
     owners,
     pins::{Pins, TC_HOOKS},
@@ -23,7 +23,7 @@ use super::{
 /// If the process lacks a permission, or a pin or filter cannot be removed. The others are removed first;
 /// the first error is returned.
 pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
-    load::check_capabilities()?;
+    crate::requirements::check_capabilities()?;
     let interface_index = if_nametoindex(interface).ok();
     let filters = interface_index
         .into_iter()

@@ -53,6 +53,7 @@ pub mod pins;
 pub mod read;
 mod refusal;
 mod renamed;
+mod requirements;
 
 pub use attach::{AttachOptions, Attached, Warning, attach};
 #[doc(hidden)]

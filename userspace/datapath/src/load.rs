@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    fs,
     path::{Path, PathBuf},
     sync::LazyLock,
 };
@@ -20,6 +19,7 @@ use nix::errno::Errno;
 
 #[doc(hidden)]
 pub use super::refusal::{kernel_release, kernel_version};
+pub use super::requirements::check_preconditions;
 use super::{
     error::{DatapathError, MapShape, cannot, errno_of},
     hook::Hook,
@@ -28,27 +28,6 @@ use super::{
 
 /// The eBPF object file that is embedded in this binary.
 pub static OBJECT: &[u8] = aya::include_bytes_aligned!(env!("NEIGHSTEER_BPF_OBJECT_FILE"));
-
-/// `CAP_NET_ADMIN`.
-const CAP_NET_ADMIN: u32 = 12;
-/// `CAP_SYS_ADMIN`, which implies `CAP_PERFMON` and `CAP_BPF`.
-const CAP_SYS_ADMIN: u32 = 21;
-/// `CAP_PERFMON`: without it the verifier refuses sums of a packet pointer and a variable.
-const CAP_PERFMON: u32 = 38;
-/// `CAP_BPF`.
-const CAP_BPF: u32 = 39;
-
-/// Checks that the process and the kernel can load the programs at all.
-///
-/// # Errors
-/// If the process lacks capabilities, or the kernel lacks BTF.
-pub fn check_preconditions() -> Result<(), DatapathError> {
-    check_capabilities()?;
-    match aya::features().btf() {
-        Some(_) => Ok(()),
-        None => Err(DatapathError::NoBtf),
-    }
-}
 
 /// Runs an uplink's program through the kernel's verifier. Nothing is attached or pinned.
 ///
@@ -75,26 +54,6 @@ pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
             verified(hook, || program.load())
         }
     }
-}
-
-/// Fails if the thread lacks the capabilities for BPF. Succeeds if they cannot be read: a later system call then fails.
-pub(crate) fn check_capabilities() -> Result<(), DatapathError> {
-    let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    let effective = effective_capabilities(&status).unwrap_or(u64::MAX);
-    let has = |capability: u32| effective >> capability & 1 == 1;
-    if has(CAP_NET_ADMIN) && (has(CAP_SYS_ADMIN) || has(CAP_BPF) && has(CAP_PERFMON)) {
-        Ok(())
-    } else {
-        Err(DatapathError::Permission)
-    }
-}
-
-/// The bits of `CapEff` in a status file of `/proc`.
-fn effective_capabilities(status: &str) -> Option<u64> {
-    let digits = status
-        .lines()
-        .find_map(|line| line.strip_prefix("CapEff:"))?;
-    u64::from_str_radix(digits.trim(), 16).ok()
 }
 
 /// Creates the maps of an object and makes its programs ready to be loaded.
@@ -249,13 +208,6 @@ pub(crate) fn refused(source: ProgramError) -> DatapathError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn effective_capabilities_are_read_from_the_status_file() {
-        let status = "Name:\tx\nCapInh:\t0000000000000000\nCapEff:\t000001ffffffffff\n";
-        assert_eq!(effective_capabilities(status), Some(0x1ff_ffff_ffff));
-        assert_eq!(effective_capabilities("Name:\tx\n"), None);
-    }
 
     #[test]
     fn a_program_whose_verification_was_interrupted_is_loaded_again() {

@@ -325,7 +325,7 @@ pub(crate) fn open<T>(
     name: &'static str,
     take: impl FnOnce(Map) -> Result<T, MapError>,
 ) -> Result<T, DatapathError> {
-    load::check_capabilities()?;
+    crate::requirements::check_capabilities()?;
     let path = Pins::new(bpffs, interface).map(name);
     let action = format!("read the map {}", path.display());
     if !path.try_exists().map_err(cannot(&action))? {
@@ -379,7 +379,7 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
     let mut found = owners::survey(bpffs, &pins::own_version()).map_err(cannot_list(bpffs))?;
     found.retain(|entry| !entry.is_aside);
     if !found.is_empty() {
-        load::check_capabilities()?;
+        crate::requirements::check_capabilities()?;
     }
     found.retain(|entry| {
         entry.pins.program().exists() || entry.pins.link(TcAttachType::Ingress).exists()

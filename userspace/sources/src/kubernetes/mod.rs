@@ -5,18 +5,18 @@ pub(super) mod access;
 mod error;
 mod follow;
 mod kubeconfig;
-mod report;
 mod server;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod write_events;
 
 use super::feed::Publisher;
 use crate::nodes::{Node, UplinkState};
 use access::Access;
 use follow::Follower;
-pub use report::{NodeEvent, Reporter};
 pub use timeouts::Timeouts;
+pub use write_events::{NodeEvent, Reporter};
 
 /// Follows a server's Node and `UplinkState` objects, and publishes them. Never returns.
 pub(super) async fn follow(access: Access, timeouts: Timeouts, publisher: Publisher) {

@@ -3,9 +3,9 @@
 mod bridge;
 mod counters;
 pub(crate) mod frame_log;
+mod incident_log;
 pub(crate) mod kernel;
 mod poller;
-mod report;
 pub(crate) mod resubmits;
 mod samples;
 mod services;
@@ -19,13 +19,13 @@ use self::{
     bridge::{Bridge, Rates},
     counters::at,
     frame_log::{Events, KeptEvent},
+    incident_log::IncidentLog,
     poller::Poller,
-    report::IncidentLog,
     resubmits::Missed,
     southbound::Southbound,
     switch::Dropped,
 };
-pub use self::{counters::Reading, poller::PollResult, report::event_of};
+pub use self::{counters::Reading, incident_log::event_of, poller::PollResult};
 use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,

@@ -8,8 +8,6 @@ use std::{
 use super::{FdbKey, NeighborTable};
 use crate::base::time::Millis;
 
-/// Usage from which a table is reported as full, in percent.
-pub(crate) const FULL_PERCENT: u64 = 90;
 /// Number of FDB reads that must show a MAC at two ports for `mac-moves`. A single move shows in two at most.
 const READS: usize = 3;
 /// Maximum time between two FDB reads that count for the same series of moves, in ms.
@@ -26,15 +24,6 @@ pub struct FdbSnapshot {
     pub most: u64,
     /// The port of each MAC; `None` if the table was too large to be listed.
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
-}
-
-impl FdbSnapshot {
-    /// Whether the table is full enough for an incident.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn is_nearly_full(&self) -> bool {
-        self.most > 0 && self.entries * 100 >= self.most * FULL_PERCENT
-    }
 }
 
 /// A bridge's forwarding table over time: which MACs move between ports, and which are never learnt.
@@ -120,8 +109,9 @@ impl Forwarding {
         (self.last.entries, self.last.most)
     }
 
-    pub(crate) const fn is_nearly_full(&self) -> bool {
-        self.last.is_nearly_full()
+    /// The latest snapshot of the table.
+    pub(crate) const fn last(&self) -> &FdbSnapshot {
+        &self.last
     }
 
     /// The port with most entries, and their number; `None` if the table has grown too large to be listed.

@@ -20,7 +20,6 @@ mod uplink_counts;
 
 pub(super) use self::{
     attempts::Answers,
-    fdb_history::FULL_PERCENT,
     neighbor_table::MAX_NEIGHBOURS,
     node_objects::{disagreements, is_link_local},
     reply_balance::are_forwarders,

@@ -1,10 +1,21 @@
 //! Faults of a bridge's FDB: `forwarding-table-full`, `mac-moves` and `not-learnt`.
 
-use super::{Cause, Diagnosis, Evidence, Figures, Finding, Inspection, limits::table_figures};
+use super::{Cause, Diagnosis, Evidence, FdbSnapshot, Figures, Finding, Inspection};
 use crate::base::{text::names, time::Millis};
 
+/// Usage of the FDB from which `forwarding-table-full` is reported, in percent.
+const FULL_PERCENT: u64 = 90;
 /// After a stall, the FDB has caught up and was read again within this time, ms.
 const SETTLE_MS: u64 = 4_000;
+
+impl FdbSnapshot {
+    /// Whether the table is full enough for an incident.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_nearly_full(&self) -> bool {
+        self.most > 0 && self.entries * 100 >= self.most * FULL_PERCENT
+    }
+}
 
 impl Inspection<'_> {
     /// Adds a finding for each fault of the bridge's FDB.
@@ -14,7 +25,7 @@ impl Inspection<'_> {
         } = self.evidence;
         let bridge = &group.bridge;
         let (entries, max) = forwarding.size();
-        let is_full = forwarding.is_nearly_full();
+        let is_full = forwarding.last().is_nearly_full();
         if is_full {
             let busiest = forwarding.busiest_port();
             let busiest =
@@ -37,7 +48,7 @@ impl Inspection<'_> {
                 ),
                 ..self.about(Cause::ForwardingTableFull, "forwarding table")
             };
-            found.push(diagnosis.with(table_figures(entries, max)));
+            found.push(diagnosis.with(Figures::of_table(entries, max)));
         }
         // Until the bridge is steered, all gateway routers send with the node's own address.
         for ((_, mac), ports) in forwarding

@@ -54,6 +54,14 @@ pub struct Figures {
 }
 
 impl Figures {
+    /// The figures of a table that has `entries` of at most `max`.
+    pub(super) fn of_table(entries: u64, max: u64) -> Self {
+        Self {
+            limit: Some(max),
+            ..Self::of(entries, "entries")
+        }
+    }
+
     pub(super) fn of(count: impl TryInto<u64>, unit: &str) -> Self {
         Self {
             count: count.try_into().unwrap_or(u64::MAX),

@@ -1,9 +1,7 @@
-//! Findings about limits: `flood`, `lookup-limit` and `mirror-full`.
+//! `flood`: hosts, or the replies to this node's requests, bring too many ARP and NDP frames.
 
-use super::{
-    AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection, finding::counted,
-};
-use crate::{base::text::names, diagnosis::evidence::Rate};
+use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection};
+use crate::diagnosis::evidence::Rate;
 
 /// ARP and NDP frames a second from which `flood` is reported. Busy networks have a few hundred.
 const FLOOD: u64 = 1_000;
@@ -51,56 +49,6 @@ impl Inspection<'_> {
             diagnosis.with(figures(replies))
         })
     }
-
-    pub(super) fn fan_out(&self) -> Option<Finding> {
-        let Evidence { group, missed, .. } = self.evidence;
-        let (count, all) = (missed.len(), group.followers.len() + 1);
-        if count == 0 {
-            return None;
-        }
-        let networks = names(missed.iter().map(|port| self.evidence.network(port)));
-        let advice = match self.mode {
-            AgentMode::Paused => "`neighsteer resume` steers this bridge again",
-            AgentMode::StandingDown => {
-                "another program steers this bridge: `neighsteer audit` names the flow that still fans out"
-            }
-            AgentMode::Observing => {
-                "steer this bridge: start the agent with --steer (in the chart, `steer: true`)"
-            }
-            AgentMode::Steering { .. } => {
-                "see `neighsteer status` for why the steering flows are missing"
-            }
-        };
-        let diagnosis = Diagnosis {
-            what: format!(
-                "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 resubmits: {networks}"
-            ),
-            effect: "these networks cannot reach new neighbours".to_owned(),
-            advice: advice.to_owned(),
-            ..self.about(Cause::LookupLimit, "uplink")
-        };
-        Some(diagnosis.with(Figures {
-            limit: Some(all as u64),
-            networks: self.network_names(missed),
-            ..Figures::of(count, "routers")
-        }))
-    }
-
-    pub(super) fn mirror_full(&self) -> Option<Finding> {
-        let (left_out, max) = self.evidence.mirror?.left_out();
-        (left_out > 0).then(|| {
-            let diagnosis = Diagnosis {
-                what: format!("the mirror leaves out {}: its limit is {max}", counted(left_out, "neighbour")),
-                effect: "user-defined networks resolve these neighbours themselves".to_owned(),
-                advice: "look for forged neighbours in `neighsteer neighbors`, or raise --mirror-neighbours".to_owned(),
-                ..self.about(Cause::MirrorFull, "mirror")
-            };
-            diagnosis.with(Figures {
-                limit: Some(max as u64),
-                ..Figures::of(left_out, "neighbours")
-            })
-        })
-    }
 }
 
 impl AgentMode {
@@ -120,12 +68,5 @@ impl AgentMode {
                 "look for OVN's probes of each router's rows, or for a pod that scans"
             }
         }
-    }
-}
-
-pub(super) fn table_figures(entries: u64, max: u64) -> Figures {
-    Figures {
-        limit: Some(max),
-        ..Figures::of(entries, "entries")
     }
 }

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// More findings than this with the same cause are merged into one incident.
-pub(super) const MANY: usize = 8;
+const MANY: usize = 8;
 
 /// References to the data that was collected for one bridge.
 #[derive(Clone, Copy, Debug)]

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
-use super::{Cause, Diagnosis, Finding, finding::counted, limits::table_figures};
-use crate::diagnosis::evidence::FULL_PERCENT;
+use super::{Cause, Diagnosis, Figures, Finding, finding::counted};
+
+/// Usage of `gc_thresh3` from which `kernel-table-full` is reported, in percent.
+const FULL_PERCENT: u64 = 90;
 
 /// A neighbour table of the host's kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +120,7 @@ impl KernelTableUse {
             ),
             advice: format!("raise {sysctl}.gc_thresh3, and gc_thresh2 with it{search}"),
         };
-        Some(diagnosis.with(table_figures(entries, limit)))
+        Some(diagnosis.with(Figures::of_table(entries, limit)))
     }
 }
 

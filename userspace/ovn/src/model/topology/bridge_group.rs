@@ -86,22 +86,6 @@ impl BridgeGroup {
         own.find(|own| own.is_ipv4() == other.is_ipv4())
     }
 
-    /// A description of the problem and an advice, if the bridge's own port has another MAC than
-    /// the gateway routers.
-    #[must_use]
-    pub fn mac_trouble(&self) -> Option<(String, String)> {
-        let (other, routers) = (self.other_mac?, self.bridge_mac);
-        let found = format!(
-            "its own port has the MAC {other}, its gateway routers still have {routers}: hosts outside learn \
-             both for the node's address, but {other} reaches only the host, and {routers} only the pods"
-        );
-        let advice = format!(
-            "restart ovnkube-node, which gives the routers the bridge's address, or give the bridge \
-             {routers} back by other_config:hwaddr"
-        );
-        Some((found, advice))
-    }
-
     /// All gateway routers, the source first.
     pub fn routers(&self) -> impl Iterator<Item = &GatewayRouter> {
         std::iter::once(&self.source).chain(&self.followers)

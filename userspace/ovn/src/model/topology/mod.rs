@@ -15,6 +15,7 @@ mod dpu;
 pub(crate) mod host_endpoint;
 mod ingress_port;
 mod local_routers;
+mod mac_mismatch;
 mod on_link;
 mod skip;
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod bridge_plan;
 mod cookies;
 mod fan_out;
 mod gates;
+mod lease_flows;
 mod no_flood;
 mod other_programs;
 mod packet_in_meters;
@@ -23,13 +24,13 @@ pub use bridge_plan::BridgePlan;
 pub(crate) use cookies::own_cookie;
 pub use cookies::{COOKIE, MANAGER_COOKIE};
 pub use gates::{GateError, Gates, Install};
+#[doc(hidden)]
+pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
 pub use no_flood::{PortChanges, port_changes};
 pub use other_programs::{awaits_manager, foreign_gate, is_steered_by_others, manager_flows};
 #[doc(hidden)]
 pub use packet_in_meters::RESOLVER_CONTROLLER_ID;
 pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS};
-#[doc(hidden)]
-pub use request_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
 pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows};
 pub use service_scope::ServiceScope;
 pub(crate) use service_scope::{BYPASS_PRIORITY, is_service_priority};

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 
 use super::{
     cookies::own_cookie,
+    lease_flows::{BROADCAST_LEASE, RENEWAL_TABLE, RESOLVER_LEASE},
     packet_in_meters::{
         BROADCAST_METER, CONTROLLER_ID, RELAYED_BYTES, RESOLVER_CONTROLLER_ID, packet_in,
     },
@@ -44,38 +45,8 @@ const REPLY_TIMEOUT: u16 = 12;
 /// The cookie of the learnt flows for replies.
 const REPLIES_COOKIE: Cookie = own_cookie([0; 4]);
 
-/// Seconds that a lease outlasts the agent.
-const LEASE_TIMEOUT: u16 = 2;
-/// While the agent holds this lease, the followers' requests go to the agent alone.
-#[doc(hidden)]
-pub const RESOLVER_LEASE: Lease = Lease {
-    table: 54,
-    cookie: own_cookie(*b"rslv"),
-    hard_timeout: LEASE_TIMEOUT,
-};
-/// While the agent holds this lease, broadcast ARP requests from the uplink make packet-ins. The agent needs them only if no
-/// eBPF program reports changed MACs.
-#[doc(hidden)]
-pub const BROADCAST_LEASE: Lease = Lease {
-    table: 56,
-    cookie: own_cookie(*b"bcst"),
-    hard_timeout: LEASE_TIMEOUT,
-};
 const REQUESTS_TABLE: u8 = 55;
 const BROADCASTS_TABLE: u8 = 57;
-/// The table whose flows learn the leases. So no lease exists on a bridge without our flows, on which it would keep
-/// a starting ovnkube-node from installing its port security.
-const RENEWAL_TABLE: u8 = 58;
-
-/// The table and the frame of the packet-out that takes or renews a lease.
-#[doc(hidden)]
-#[must_use]
-pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
-    let mut frame = [0; 42];
-    // ARP for Ethernet and IPv4, whose operation selects the lease.
-    frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, lease.table]);
-    (RENEWAL_TABLE, frame)
-}
 
 /// The flows for a group's ARP requests and NS, and for renewing the leases.
 pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {

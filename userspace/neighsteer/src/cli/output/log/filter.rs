@@ -9,6 +9,14 @@ const LEVELS: &str = "off, error, warn, info, debug and trace";
 /// Log targets of earlier releases, and the modules that log their messages now.
 const MOVED: &[(&str, &str)] = &[
     (
+        "neighsteer::agent::monitor::report",
+        "neighsteer::agent::monitor::incident_log",
+    ),
+    (
+        "neighsteer_sources::kubernetes::report",
+        "neighsteer_sources::kubernetes::write_events",
+    ),
+    (
         "neighsteer::agent::attachments",
         "neighsteer::agent::ebpf::attach",
     ),
@@ -47,7 +55,7 @@ const MOVED: &[(&str, &str)] = &[
     ),
     (
         "neighsteer::agent::neighbours::told",
-        "neighsteer::agent::monitor::report",
+        "neighsteer::agent::monitor::incident_log",
     ),
     (
         "neighsteer::agent::node_bindings",
@@ -259,7 +267,7 @@ mod tests {
             ),
             (
                 "neighsteer::agent::neighbours::told",
-                "neighsteer::agent::monitor::report",
+                "neighsteer::agent::monitor::incident_log",
             ),
             ("neighsteer::ovsdb::session", "neighsteer_ovsdb::session"),
         ] {

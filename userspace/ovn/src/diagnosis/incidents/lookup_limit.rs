@@ -1,0 +1,40 @@
+//! `lookup-limit`: a fanned-out frame misses gateway routers, because Open vSwitch stops at its resubmit limit.
+
+use super::{AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection};
+use crate::base::text::names;
+
+impl Inspection<'_> {
+    pub(super) fn fan_out(&self) -> Option<Finding> {
+        let Evidence { group, missed, .. } = self.evidence;
+        let (count, all) = (missed.len(), group.followers.len() + 1);
+        if count == 0 {
+            return None;
+        }
+        let networks = names(missed.iter().map(|port| self.evidence.network(port)));
+        let advice = match self.mode {
+            AgentMode::Paused => "`neighsteer resume` steers this bridge again",
+            AgentMode::StandingDown => {
+                "another program steers this bridge: `neighsteer audit` names the flow that still fans out"
+            }
+            AgentMode::Observing => {
+                "steer this bridge: start the agent with --steer (in the chart, `steer: true`)"
+            }
+            AgentMode::Steering { .. } => {
+                "see `neighsteer status` for why the steering flows are missing"
+            }
+        };
+        let diagnosis = Diagnosis {
+            what: format!(
+                "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 resubmits: {networks}"
+            ),
+            effect: "these networks cannot reach new neighbours".to_owned(),
+            advice: advice.to_owned(),
+            ..self.about(Cause::LookupLimit, "uplink")
+        };
+        Some(diagnosis.with(Figures {
+            limit: Some(all as u64),
+            networks: self.network_names(missed),
+            ..Figures::of(count, "routers")
+        }))
+    }
+}

@@ -1,0 +1,21 @@
+//! `mirror-full`: there are more neighbours than the mirror admits.
+
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
+
+impl Inspection<'_> {
+    pub(super) fn mirror_full(&self) -> Option<Finding> {
+        let (left_out, max) = self.evidence.mirror?.left_out();
+        (left_out > 0).then(|| {
+            let diagnosis = Diagnosis {
+                what: format!("the mirror leaves out {}: its limit is {max}", counted(left_out, "neighbour")),
+                effect: "user-defined networks resolve these neighbours themselves".to_owned(),
+                advice: "look for forged neighbours in `neighsteer neighbors`, or raise --mirror-neighbours".to_owned(),
+                ..self.about(Cause::MirrorFull, "mirror")
+            };
+            diagnosis.with(Figures {
+                limit: Some(max as u64),
+                ..Figures::of(left_out, "neighbours")
+            })
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! `scan`: one sender requests many addresses that no host has.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::{
+    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection,
+    no_answer::{REPLY_TIMEOUT_MS, Waiting},
+};
+use crate::{base::text::names, diagnosis::evidence::Series, model::constants::BUFFER_TIMEOUT_MS};
+
+/// A sender with more unanswered addresses than this is reported as a scan.
+const MAX_UNANSWERED: usize = 8;
+/// The subject of a scan whose network is not known.
+const THIS_NODE: &str = "this node";
+
+impl Inspection<'_> {
+    /// Adds a finding for each sender of requests for many addresses without a host, and returns these addresses.
+    pub(super) fn scans(
+        &self,
+        waiting: &BTreeMap<IpAddr, Waiting>,
+        found: &mut Vec<Finding>,
+    ) -> BTreeSet<IpAddr> {
+        let silent: Vec<IpAddr> = match self.requests {
+            Some(requests) => {
+                // The mirror drops the sender of a request when OVN's buffer times out, so the address must leave the
+                // scan earlier.
+                let is_silent = |series: Series| {
+                    let [first, last] = [series.since, series.last].map(|at| self.now.at.since(at));
+                    series.max_rows == 0
+                        && first >= REPLY_TIMEOUT_MS
+                        && last < BUFFER_TIMEOUT_MS - 1_000
+                };
+                let targets = requests
+                    .targets()
+                    .filter(|(_, target)| target.unanswered.is_some_and(is_silent));
+                targets.map(|(address, _)| address).collect()
+            }
+            None => {
+                let lasting = waiting
+                    .iter()
+                    .filter(|(_, waiting)| waiting.ms >= REPLY_TIMEOUT_MS);
+                lasting.map(|(address, _)| *address).collect()
+            }
+        };
+        let mut by_sender = BTreeMap::<Option<&Arc<str>>, Vec<IpAddr>>::new();
+        // Hosts that were there and are gone are no scan, nor are the cluster's services.
+        let is_unknown = |address: &IpAddr| {
+            self.neighbour(*address).is_none()
+                && !self.is_next_hop(*address)
+                && self.gateway.routes.get(*address).is_none()
+                && !self.gateway.is_service(*address)
+        };
+        for address in silent.into_iter().filter(is_unknown) {
+            match waiting
+                .get(&address)
+                .map(|waiting| waiting.ports.as_slice())
+            {
+                Some([port]) => by_sender.entry(Some(port)).or_default().push(address),
+                Some(_) => {}
+                None => by_sender.entry(None).or_default().push(address),
+            }
+        }
+        let excess = self
+            .evidence
+            .mirror
+            .map(|mirror| mirror.ignored_requests())
+            .unwrap_or_default();
+        by_sender.retain(|port, addresses| {
+            addresses.len() > MAX_UNANSWERED || port.is_some_and(|port| excess.contains_key(port))
+        });
+        let scanned = by_sender.values().flatten().copied().collect();
+        // The mirror does not track all requests of a follower that scans: the rest is that follower's too.
+        if by_sender.len() > 1 {
+            by_sender.remove(&None);
+        }
+        found.extend(
+            by_sender
+                .iter()
+                .map(|(port, addresses)| self.scan(*port, addresses)),
+        );
+        scanned
+    }
+
+    fn scan(&self, port: Option<&Arc<str>>, addresses: &[IpAddr]) -> Finding {
+        let sender = match (port, self.mode) {
+            (Some(port), _) => self.evidence.network(port),
+            (None, AgentMode::Steering { .. }) => "the default network or the host".into(),
+            (None, _) => THIS_NODE.into(),
+        };
+        let advice = match (self.mode, port) {
+            (AgentMode::Steering { limits_scans: true }, Some(_)) => {
+                "find the pod that scans; `neighsteer status` shows whether --scan-limit has given its router a meter of its own"
+            }
+            (AgentMode::Steering { .. }, Some(_)) => {
+                "find the pod that scans, or set --scan-limit to give its router a meter of its own"
+            }
+            (AgentMode::Steering { .. }, None) => {
+                "find the pod or process that scans: the default network's router gets no scan limit"
+            }
+            (AgentMode::Observing, _) => {
+                "find the pod or process that scans; an agent that steers names the network"
+            }
+            (AgentMode::Paused, _) => {
+                "find the pod or process that scans; after `neighsteer resume` the agent names the network"
+            }
+            (AgentMode::StandingDown, _) => "find the pod or process that scans",
+        };
+        let targets = match addresses.len() {
+            1 => "1 address that does not answer".to_owned(),
+            count => format!("{count} addresses that do not answer"),
+        };
+        let diagnosis = Diagnosis {
+            what: format!("{sender} sends requests for {targets}: {}", names(addresses)),
+            effect: "if `rate-limit` is open too, all networks of this node lose first packets to new neighbours".to_owned(),
+            advice: advice.to_owned(),
+            ..self.about(Cause::Scan, port.map_or(THIS_NODE, |port| port))
+        };
+        diagnosis.with(Figures {
+            networks: self.network_names(port),
+            ..Figures::of(addresses.len(), "addresses")
+        })
+    }
+}

@@ -1,0 +1,35 @@
+//! The leases: flows with a short timeout that a running agent renews. The flows for requests depend on them.
+
+use super::cookies::own_cookie;
+use crate::openflow::Lease;
+
+/// Seconds that a lease outlasts the agent.
+const LEASE_TIMEOUT: u16 = 2;
+/// While the agent holds this lease, the followers' requests go to the agent alone.
+#[doc(hidden)]
+pub const RESOLVER_LEASE: Lease = Lease {
+    table: 54,
+    cookie: own_cookie(*b"rslv"),
+    hard_timeout: LEASE_TIMEOUT,
+};
+/// While the agent holds this lease, broadcast ARP requests from the uplink make packet-ins. The agent needs them only if no
+/// eBPF program reports changed MACs.
+#[doc(hidden)]
+pub const BROADCAST_LEASE: Lease = Lease {
+    table: 56,
+    cookie: own_cookie(*b"bcst"),
+    hard_timeout: LEASE_TIMEOUT,
+};
+/// The table whose flows learn the leases. So no lease exists on a bridge without our flows, on which it would keep
+/// a starting ovnkube-node from installing its port security.
+pub(super) const RENEWAL_TABLE: u8 = 58;
+
+/// The table and the frame of the packet-out that takes or renews a lease.
+#[doc(hidden)]
+#[must_use]
+pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
+    let mut frame = [0; 42];
+    // ARP for Ethernet and IPv4, whose operation selects the lease.
+    frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, lease.table]);
+    (RENEWAL_TABLE, frame)
+}
