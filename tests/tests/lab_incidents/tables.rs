@@ -58,7 +58,7 @@ fn routers_that_learn_every_host_that_announces_itself_are_named_with_their_rows
     // These routers also learn each other host that sends a request meanwhile.
     let (incident, words) = wait_until(TIMEOUT * 2, "the number of the table's rows", || {
         let pace = Duration::from_millis(10);
-        let announce = || drop(rig.lab.send_from_outside(&announcements, pace).unwrap());
+        let announce = || rig.lab.send_from_outside(&announcements, pace).unwrap();
         let [incident] = provoke(&rig, [(key.clone(), words)], announce);
         let mut rows = rig.lab.all_mac_bindings().unwrap();
         rows.retain(|row| udn_ports.contains(&row.logical_port));
