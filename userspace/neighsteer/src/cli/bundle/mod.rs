@@ -5,6 +5,7 @@
 mod archive;
 mod decode;
 pub(crate) mod parts;
+mod redact;
 #[cfg(test)]
 mod tests;
 
