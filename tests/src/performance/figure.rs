@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// One point of one chart.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Figure {
-    /// The chart, by its name in [`SCENARIOS`].
+    /// The chart, by its name in `SCENARIOS`.
     pub scenario: String,
     /// What is compared: `legacy`, `neighsteer`, …
     pub variant: String,

@@ -53,7 +53,7 @@ pub struct Machine {
 /// What could not be measured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The scenario, by its name in [`SCENARIOS`].
+    /// The scenario, by its name in `SCENARIOS`.
     pub section: String,
     /// At which size, or which part of it.
     pub what: String,
