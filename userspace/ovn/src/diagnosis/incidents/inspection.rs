@@ -8,13 +8,10 @@ use std::{
 
 use super::{
     Attempts, Bindings, Cause, Diagnosis, Figures, Finding, Forwarding, NeighborTable, Neighbour,
-    OwnAddresses, RequestTable, VlanAddress,
+    OwnAddresses, RequestTable, VlanAddress, merge_findings::merge_by_cause,
 };
 use crate::{
-    base::{
-        text::names,
-        time::{Millis, Now},
-    },
+    base::time::{Millis, Now},
     ids::Mac,
     mirroring::{
         mirror::Mirror,
@@ -25,9 +22,6 @@ use crate::{
         topology::BridgeGroup,
     },
 };
-
-/// More findings than this with the same cause are merged into one incident.
-const MANY: usize = 8;
 
 /// References to the data that was collected for one bridge.
 #[derive(Clone, Copy, Debug)]
@@ -123,21 +117,7 @@ impl Inspection<'_> {
         self.routes(&mut found);
         self.identity(&mut found);
         found.extend(self.mirror_full());
-        found.sort_by_key(Finding::cause);
-        // A next hop affects all pods that send through it, so its findings are never merged.
-        let (mut hops, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|finding| {
-            let address = finding.diagnosis.subject.parse();
-            address.is_ok_and(|address| self.is_next_hop(address))
-        });
-        for figures in hops
-            .iter_mut()
-            .filter_map(|finding| finding.figures.as_mut())
-        {
-            figures.is_next_hop = true;
-        }
-        let by_cause = others.chunk_by(|one, other| one.cause() == other.cause());
-        hops.extend(by_cause.flat_map(merged));
-        hops
+        merge_by_cause(found, |address| self.is_next_hop(address))
     }
 
     /// A diagnosis for this bridge with empty texts, for the caller to fill in.
@@ -188,24 +168,4 @@ impl Inspection<'_> {
     pub(super) fn has_lasted(&self, since: Millis, ms: u64) -> bool {
         self.now.at.since(since.max(self.stalled)) >= ms
     }
-}
-
-/// Merges more than [`MANY`] findings of one cause into one. Forged addresses or a dead switch would fill the log
-/// otherwise.
-fn merged(findings: &[Finding]) -> Vec<Finding> {
-    let Some(first) = findings.first().filter(|_| findings.len() > MANY) else {
-        return findings.to_vec();
-    };
-    let count = findings.len();
-    let subjects = names(findings.iter().map(|finding| &finding.diagnosis.subject));
-    let diagnosis = Diagnosis {
-        subject: "many".to_owned(),
-        what: format!(
-            "{count} at the same time: {subjects}. The first: {}",
-            first.diagnosis.what
-        ),
-        ..first.diagnosis.clone()
-    };
-    let merged = diagnosis.with(Figures::of(count, "subjects"));
-    vec![merged.caused_by(first.cause())]
 }

@@ -14,6 +14,7 @@ mod flood;
 mod inspection;
 mod kernel_table;
 mod lookup_limit;
+mod merge_findings;
 mod mirror_full;
 mod neighbor_list;
 mod neighbor_record;

@@ -12,7 +12,7 @@ use tokio::{
 use super::{
     Status,
     channels::{Bridge, ResolverEvent, Setup},
-    leases::{Holder, RENEW_INTERVAL},
+    leases::{Holder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
     mac_change_reader::Reader,
 };
 use crate::{
@@ -35,9 +35,6 @@ const RETRY: Backoff = Backoff {
 };
 /// For how long requests and replies are still served after the lease is deleted: the datapath's flows go a moment later.
 const LINGER: Duration = Duration::from_millis(100);
-/// The most bytes of packet-outs that may wait for ovs-vswitchd. From half of this on, the lease is
-/// given up.
-const MAX_BACKLOG: usize = 256 << 10;
 /// Older reports of the eBPF program are ignored. They are from before the agent ran, and later
 /// ones may have found no room.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
@@ -204,7 +201,7 @@ impl Task {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
         self.mac_changes.follow(setup.reporting.as_ref());
-        let can_serve = setup.can_write && connection.backlog() < MAX_BACKLOG / 2;
+        let can_serve = setup.can_write && is_keeping_up(connection);
         self.resolver_lease.keep(can_serve, connection).await?;
         let needs_broadcasts = !self.mac_changes.is_open();
         self.broadcast_lease

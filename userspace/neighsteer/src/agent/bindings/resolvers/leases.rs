@@ -10,6 +10,13 @@ use crate::{
 
 /// The interval between renewals: a quarter of the leases' timeout.
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_millis(500);
+/// The most bytes of packet-outs that may wait for ovs-vswitchd.
+pub(super) const MAX_BACKLOG: usize = 256 << 10;
+
+/// Whether ovs-vswitchd takes the packet-outs fast enough. If not, the resolver's lease is given up before any is dropped.
+pub(super) fn is_keeping_up(connection: &FrameWatch) -> bool {
+    connection.backlog() < MAX_BACKLOG / 2
+}
 
 /// One lease, and whether this agent has renewed it. Another agent's lease is never deleted.
 #[derive(Debug)]

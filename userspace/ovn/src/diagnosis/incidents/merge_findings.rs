@@ -1,0 +1,51 @@
+//! Merges many findings of one cause into one.
+
+use std::net::IpAddr;
+
+use super::{Diagnosis, Figures, Finding};
+use crate::base::text::names;
+
+/// More findings than this with the same cause are merged into one incident.
+const MANY: usize = 8;
+
+/// Marks the findings about next hops, and merges the others if their cause has many.
+pub(super) fn merge_by_cause(
+    mut found: Vec<Finding>,
+    is_next_hop: impl Fn(IpAddr) -> bool,
+) -> Vec<Finding> {
+    found.sort_by_key(Finding::cause);
+    // A next hop affects all pods that send through it, so its findings are never merged.
+    let (mut hops, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|finding| {
+        let address = finding.diagnosis.subject.parse();
+        address.is_ok_and(&is_next_hop)
+    });
+    for figures in hops
+        .iter_mut()
+        .filter_map(|finding| finding.figures.as_mut())
+    {
+        figures.is_next_hop = true;
+    }
+    let by_cause = others.chunk_by(|one, other| one.cause() == other.cause());
+    hops.extend(by_cause.flat_map(merged));
+    hops
+}
+
+/// Merges more than [`MANY`] findings of one cause into one. Forged addresses or a dead switch would fill the log
+/// otherwise.
+fn merged(findings: &[Finding]) -> Vec<Finding> {
+    let Some(first) = findings.first().filter(|_| findings.len() > MANY) else {
+        return findings.to_vec();
+    };
+    let count = findings.len();
+    let subjects = names(findings.iter().map(|finding| &finding.diagnosis.subject));
+    let diagnosis = Diagnosis {
+        subject: "many".to_owned(),
+        what: format!(
+            "{count} at the same time: {subjects}. The first: {}",
+            first.diagnosis.what
+        ),
+        ..first.diagnosis.clone()
+    };
+    let merged = diagnosis.with(Figures::of(count, "subjects"));
+    vec![merged.caused_by(first.cause())]
+}
