@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    Attempts, Bindings, Cause, Diagnosis, Figures, Finding, Forwarding, NeighborTable, Neighbour,
+    Attempts, Bindings, Cause, Diagnosis, Finding, Forwarding, NeighborTable, Neighbour,
     OwnAddresses, RequestTable, VlanAddress, merge_findings::merge_by_cause,
 };
 use crate::{
