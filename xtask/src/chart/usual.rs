@@ -19,6 +19,7 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     let chart = Chart { helm, path: chart };
     chart.values_reach_the_pod()?;
     chart.own_values_of_a_kind_go_first()?;
+    chart.empty_keys_have_their_defaults()?;
     chart.steer_is_the_one_switch()?;
     chart.an_upgrade_surges()?;
     chart.notes_have_the_next_command(&scratch.join("with-notes"))
@@ -146,6 +147,34 @@ impl Chart<'_> {
         self.expect(&values, "/spec/template/spec", &fields)
     }
 
+    /// A key whose value or entries are commented out is `null` in YAML.
+    fn empty_keys_have_their_defaults(&self) -> anyhow::Result<()> {
+        let render = |mut values: Value| {
+            if let Some(values) = values.as_object_mut() {
+                values.insert("monitoring".into(), json!({ "enableServiceMonitor": true }));
+                values.insert("networkPolicy".into(), json!({ "enabled": true }));
+            }
+            self.helm.template(self.path, &[Values::Json(values)], "")
+        };
+        let shared = json!({ "settings": null, "metricsAddress": null, "metricsPort": null, "localPort": null });
+        let empty = json!({
+            "global": { "neighsteer": shared },
+            "neighsteer-node": { "settings": null },
+            "securityContext": { "capabilities": { "add": null } },
+        });
+        ensure!(
+            render(empty)? == render(json!({}))?,
+            "an empty key does not have its default"
+        );
+        let render = |values: Value| self.helm.template(self.path, &[Values::Json(values)], "");
+        let empty = json!({ "global": null, "monitoring": null, "networkPolicy": null });
+        ensure!(
+            render(empty)? == render(json!({}))?,
+            "an empty section does not have its defaults"
+        );
+        Ok(())
+    }
+
     fn steer_is_the_one_switch(&self) -> anyhow::Result<()> {
         let render = |values: &[Values]| self.helm.template(self.path, values, "");
         let file = |name| Values::File(self.path.join(name));
@@ -180,6 +209,10 @@ impl Chart<'_> {
             (node(json!({ "maxSurge": 2 })), surges(json!(2))),
             (node(json!({ "maxSurge": 0 })), ends_first(json!("5%"))),
             (node(json!({ "maxUnavailable": 3 })), ends_first(json!(3))),
+            (
+                json!({ "global": { "neighsteer": { "remove": true } }, "neighsteer-node": { "maxUnavailable": 0 } }),
+                ends_first(json!("5%")),
+            ),
             (
                 json!({ "global": { "neighsteer": { "remove": true } } }),
                 ends_first(json!("5%")),
@@ -220,6 +253,14 @@ impl Chart<'_> {
                 "helm uninstall neighsteer",
             ),
             (json!({ "global": { "neighster": {} } }), "global.neighster"),
+            (
+                json!({ "podSecurityContext": { "runAsNonRoot": true } }),
+                "as root",
+            ),
+            (
+                json!({ "readinessProbe": { "initialDelaySeconds": 5 } }),
+                "below 40",
+            ),
             (
                 json!({ "global": { "image": { "tga": "1" } } }),
                 "global.image.tga",

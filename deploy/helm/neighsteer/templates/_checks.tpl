@@ -17,7 +17,7 @@
 {{- end }}
 {{- end }}
 
-{{- /* Values without an effect, as a JSON array of sentences. The notes show them, and so do comments of the DaemonSets. */}}
+{{- /* Values without an effect or with a harmful one, as a JSON array of sentences. The notes show them, and so do comments of the DaemonSets. */}}
 {{- define "neighsteer.warnings" }}
 {{- $warnings := list }}
 {{- $global := .Values.global }}
@@ -42,6 +42,14 @@
 {{- if not (or (include "neighsteer.maxSurge" $agent.Values) (has (toString $agent.Values.maxSurge) (list "0" "0%"))) }}
 {{- $warnings = append $warnings (printf "%s.maxUnavailable turns maxSurge off, so an upgrade ends the old agent first: set it to 0, or maxSurge to 0 to mean that" $alias) }}
 {{- end }}
+{{- end }}
+{{- $context := merge (include "neighsteer.securityContext" .Values | fromYaml) (.Values.podSecurityContext | default dict) }}
+{{- if or $context.runAsNonRoot $context.runAsUser }}
+{{- $warnings = append $warnings "the agent must run as root to get its capabilities: remove runAsNonRoot and runAsUser" }}
+{{- end }}
+{{- $probe := .Values.readinessProbe | default dict }}
+{{- if and (hasKey $probe "initialDelaySeconds") (lt (int $probe.initialDelaySeconds) 40) }}
+{{- $warnings = append $warnings "readinessProbe.initialDelaySeconds is below 40, so an upgrade may end the old agent before a new one fails" }}
 {{- end }}
 {{- toJson $warnings }}
 {{- end }}

@@ -1,5 +1,20 @@
 {{- /* The parts of an agent's pod that several values make. "top" is the chart's values, "kind" those of one kind of node. */}}
 
+{{- /* Helm removes a key that a values file leaves empty. Each template restores these keys first. */}}
+{{- define "neighsteer.restoreDefaults" }}
+{{- range $key := list "global" "monitoring" "networkPolicy" }}
+{{- $_ := set $.Values $key (index $.Values $key | default dict) }}
+{{- end }}
+{{- $shared := .Values.global.neighsteer | default dict }}
+{{- $_ := set .Values.global "neighsteer" $shared }}
+{{- $settings := dict "nodes" "kubernetes" "node-bindings" "asked" }}
+{{- range $key, $default := dict "settings" $settings "metricsAddress" "0.0.0.0" "metricsPort" 9478 "localPort" 9477 }}
+{{- if kindIs "invalid" (index $shared $key) }}
+{{- $_ := set $shared $key $default }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- /* The image, as JSON. Below another chart, `global.image` is that chart's program. */}}
 {{- define "neighsteer.image" }}
 {{- $image := dict "repository" "neighsteer" "tag" .Chart.AppVersion "pullPolicy" "IfNotPresent" }}
@@ -33,7 +48,7 @@
 {{- $_ := set $ports "metrics-from" . }}
 {{- end }}
 {{- $gates := .top.steer | empty | ternary dict (dict "enable-network-segmentation" true "disable-udn-arp-ndp-flood" true) }}
-{{- $settings := mergeOverwrite (deepCopy $shared.settings) $gates (deepCopy .kind.settings) $ports (dict "mode" .kind.mode) }}
+{{- $settings := mergeOverwrite (deepCopy $shared.settings) $gates (.kind.settings | default dict | deepCopy) $ports (dict "mode" .kind.mode) }}
 {{- if eq (toString .top.steer) "false" }}
 {{- $settings = omit $settings "disable-udn-arp-ndp-flood" }}
 {{- end }}
@@ -153,7 +168,7 @@ capabilities:
 {{- range $key, $_ := .podSecurityContext }}
 {{- $context = omit $context $key }}
 {{- end }}
-{{- $added := concat $context.capabilities.add (.global.neighsteer.addedCapabilities | default list) (dig "capabilities" "add" list $given) }}
+{{- $added := concat $context.capabilities.add (.global.neighsteer.addedCapabilities | default list) (dig "capabilities" "add" list $given | default list) }}
 {{- if $given.privileged }}
 {{- /* Kubernetes refuses a privileged container that may not escalate. */}}
 {{- $context = omit $context "allowPrivilegeEscalation" }}

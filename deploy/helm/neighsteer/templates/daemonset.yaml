@@ -1,4 +1,5 @@
 {{- /* `helm upgrade --reuse-values` brings the values of an earlier chart: any newer key may be missing. */}}
+{{- include "neighsteer.restoreDefaults" . }}
 {{- $top := .Values }}
 {{- $shared := .Values.global.neighsteer }}
 {{- $image := include "neighsteer.image" . | fromJson }}
@@ -39,7 +40,8 @@ spec:
       maxSurge: {{ $surge }}
       maxUnavailable: 0
       {{- else }}
-      maxUnavailable: {{ $kind.maxUnavailable }}
+      {{- /* Kubernetes refuses 0 without maxSurge. */}}
+      maxUnavailable: {{ has (toString $kind.maxUnavailable) (list "0" "0%") | ternary "5%" $kind.maxUnavailable }}
       {{- end }}
     {{- end }}
   template:

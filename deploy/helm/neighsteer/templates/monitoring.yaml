@@ -1,3 +1,4 @@
+{{- include "neighsteer.restoreDefaults" . }}
 {{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
 {{- if .Values.monitoring.enableServiceMonitor }}
 apiVersion: v1

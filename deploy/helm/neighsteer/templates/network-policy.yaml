@@ -1,3 +1,4 @@
+{{- include "neighsteer.restoreDefaults" . }}
 {{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1

@@ -1,3 +1,4 @@
+{{- include "neighsteer.restoreDefaults" . }}
 {{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
 {{- $account := .Values.serviceAccount | default dict }}
 {{- $accountName := include "neighsteer.serviceAccountName" . }}

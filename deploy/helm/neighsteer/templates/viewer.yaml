@@ -1,3 +1,4 @@
+{{- include "neighsteer.restoreDefaults" . }}
 {{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
 # For users of `kubectl neighsteer` who only look: see docs/reference/plugin.md, "Rights". The chart binds these roles to nobody.
 apiVersion: rbac.authorization.k8s.io/v1
