@@ -32,6 +32,11 @@ pub(crate) fn is_named_like_bundle(place: &str) -> bool {
         || is_named_like_folder(place)
 }
 
+/// Whether `place` holds only the attributes that macOS packs beside a file of nearly the same name.
+pub(crate) fn is_macos_metadata(place: &str) -> bool {
+    place.split('/').any(|name| name == "__MACOSX") || split(place).1.starts_with("._")
+}
+
 /// Whether the last name in `place` is like `neighsteer-NODE-20260101T000000Z`.
 fn is_named_like_folder(place: &str) -> bool {
     let name = split(place).1;

@@ -22,7 +22,7 @@ pub use self::{
     error::Error,
     format::{FORMAT, MANIFEST},
     input::Input,
-    limits::MAX_UNPACKED_BYTES,
+    limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
     read::Files,
     search::{Found, Search},
 };

@@ -3,7 +3,7 @@
 /// The most bytes of one bundle's files together.
 pub const MAX_UNPACKED_BYTES: u64 = 128 << 20;
 /// The most files and folders of one bundle.
-pub(crate) const MAX_ENTRIES: usize = 4_096;
+pub const MAX_ENTRIES: usize = 4_096;
 /// The most bytes that are kept in memory while they are packed: a pipe's, and those of the zip files inside another archive.
 pub(crate) const MAX_PACKED_BYTES: u64 = 64 << 20;
 /// The most bundles of one input: twice the nodes that Kubernetes supports.

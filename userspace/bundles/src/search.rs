@@ -13,7 +13,7 @@ use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
     error::Error,
-    format::{MANIFEST, is_named_like_bundle, presumed_bundle},
+    format::{MANIFEST, is_macos_metadata, is_named_like_bundle, presumed_bundle},
     input::Input,
     limits::{MAX_BUNDLES, MAX_ENTRIES},
     place::{folders, is_below, split},
@@ -191,7 +191,7 @@ impl Searcher<'_> {
 impl Visitor for Searcher<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
         place.clone_into(&mut self.last);
-        if !self.is_wanted(place) {
+        if !self.is_wanted(place) || is_macos_metadata(place) {
             return Step::Skip;
         }
         let presumed = presumed_bundle(place).filter(|folder| is_below(folder, &self.input.within));

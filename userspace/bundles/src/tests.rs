@@ -309,6 +309,31 @@ fn failures_beside_a(input: &Input) -> String {
 }
 
 #[test]
+fn the_attributes_that_macos_packs_are_no_bundle() {
+    let entries: Entries<'_> = &[
+        ("a.tgz", &bundle("a")),
+        ("._a.tgz", b"attributes"),
+        ("__MACOSX/neighsteer-a-20260101T000000Z/._agent", b""),
+        ("__MACOSX/neighsteer-a-20260101T000000Z", b""),
+        ("__MACOSX/._a.tgz", b"attributes"),
+    ];
+    assert_eq!(failures_beside_a(&Input::from_bytes(tar(entries))), "");
+}
+
+#[test]
+fn a_zip_file_that_was_made_from_a_pipe_is_read() {
+    let mut archive = ZipArchiveWriter::new(Vec::new());
+    let file = archive.new_file("-").unix_permissions(0o010_600);
+    let (mut entry, config) = file.start().unwrap();
+    let mut writer = config.wrap(&mut entry);
+    writer.write_all(&bundle("a")).unwrap();
+    let (_, descriptor) = writer.finish().unwrap();
+    entry.finish(descriptor).unwrap();
+    let input = Input::from_bytes(archive.finish().unwrap());
+    assert_eq!(failures_beside_a(&input), "");
+}
+
+#[test]
 fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archive() {
     let (other, whole) = (bundle("b"), manifest("b"));
     for (name, content, expected) in [

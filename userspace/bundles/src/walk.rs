@@ -250,6 +250,8 @@ impl Walk<'_> {
     fn zip(&mut self, folder: &str, file: impl Read + Seek, room: Room) -> Result<(), Error> {
         const KIND: u32 = 0o170_000;
         const REGULAR: u32 = 0o100_000;
+        // `zip` gives this type to what it has read from a pipe.
+        const FIFO: u32 = 0o010_000;
         let budget = self.budget;
         budget.streams.spend(1)?;
         let mut buffer = vec![0; rawzip::MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
@@ -260,7 +262,7 @@ impl Walk<'_> {
             let name = String::from_utf8_lossy(record.file_path().as_bytes()).replace('\\', "/");
             let kind = if name.ends_with('/') {
                 Kind::Folder
-            } else if [0, REGULAR].contains(&(record.mode().value() & KIND)) {
+            } else if [0, REGULAR, FIFO].contains(&(record.mode().value() & KIND)) {
                 Kind::File(record.uncompressed_size_hint())
             } else {
                 Kind::Other

@@ -6,15 +6,12 @@ use std::{
 };
 
 use flate2::read::MultiGzDecoder;
+use neighsteer_bundles::{MAX_ENTRIES, MAX_UNPACKED_BYTES};
 use serde::Serialize;
 
 use super::{Coverage, Report, grouped, section};
 use crate::text::{Text, count};
 
-/// The size limit of an unpacked archive, as in `neighsteer --from`.
-const MAX_UNPACKED_MIB: u64 = 128;
-/// The most files and folders of an archive, as in `neighsteer --from`.
-const MAX_ENTRIES: usize = 4_096;
 /// The longest header that extends an entry, in bytes: `tar` would read it into memory whole.
 const MAX_EXTENSION: u64 = 4_096;
 
@@ -55,8 +52,11 @@ impl Report for BundleReport {
 /// of limited size. Nothing is written.
 pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
     let refuse = |reason: String| Err(io::Error::other(reason));
-    let mut unpacked = MultiGzDecoder::new(archive).take((MAX_UNPACKED_MIB << 20) + 1);
-    let too_large = format!("it is larger than {MAX_UNPACKED_MIB} MiB when unpacked");
+    let mut unpacked = MultiGzDecoder::new(archive).take(MAX_UNPACKED_BYTES + 1);
+    let too_large = format!(
+        "it is larger than {} MiB when unpacked",
+        MAX_UNPACKED_BYTES >> 20
+    );
     let (mut entries, mut bytes) = (0, 0_u64);
     let mut tar = tar::Archive::new(&mut unpacked);
     // Some programs go on after the end marker.
@@ -83,7 +83,7 @@ pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
         if entries > MAX_ENTRIES {
             return refuse(format!("it has more than {MAX_ENTRIES} entries"));
         }
-        if bytes > MAX_UNPACKED_MIB << 20 {
+        if bytes > MAX_UNPACKED_BYTES {
             return refuse(too_large);
         }
     }

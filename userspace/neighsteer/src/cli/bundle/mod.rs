@@ -13,7 +13,7 @@ use std::{io, path::Path, sync::OnceLock};
 
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
-use neighsteer_bundles::{FORMAT, Files, Input, MANIFEST, MAX_UNPACKED_BYTES};
+use neighsteer_bundles::{FORMAT, Files, Found, Input, MANIFEST, MAX_UNPACKED_BYTES};
 use neighsteer_contract::manifest::Manifest;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -102,7 +102,16 @@ impl Bundle {
                 let (node, path) = (&found.node, found.path.display());
                 let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
                 let damaged = if found.is_damaged { " (damaged)" } else { "" };
-                say(&format!("node {node} at {time}{damaged}: --from={path}"));
+                let is_inside =
+                    |other: &Found| other.path != found.path && other.path.starts_with(&found.path);
+                let step = if search.bundles.iter().any(is_inside) {
+                    "move the other bundles out of its folder, then use "
+                } else {
+                    ""
+                };
+                say(&format!(
+                    "node {node} at {time}{damaged}: {step}--from={path}"
+                ));
             }
             let bundles = search.bundles.len();
             bail!("it has {bundles} bundles: choose one by its path above");
