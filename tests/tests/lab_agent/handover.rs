@@ -6,6 +6,7 @@ use neighsteer_tests::{
     lab::{AgentProcess, Network},
     new_neighbours::NewNeighbours,
 };
+use nix::sys::signal::Signal;
 
 use crate::{
     probes::wait_for_answer_at,
@@ -65,6 +66,22 @@ fn an_agent_in_standby_answers_its_own_probes_if_the_new_one_has_another_port() 
     wait_for_answer_at(&rig, HTTP, "/readyz", "200");
     assert!(old.terminate(TIMEOUT).unwrap().success());
     assert!(has_lock(&rig, &new));
+}
+
+#[test]
+fn an_agent_in_standby_stays_there_after_a_reload() {
+    let rig = Rig::start(1, &[]);
+    let mut old = rig.steering_agent_with(&FLAGS);
+    let new = waiting_agent(&rig, &FLAGS);
+    old.wait_for_log("standing by", TIMEOUT).unwrap();
+    old.signal(Signal::SIGHUP).unwrap();
+    eventually("the standby after the reload", || {
+        let log = old.log();
+        (log.matches("standing by").count() == 2)
+            .then_some(())
+            .ok_or(log)
+    });
+    wait_for_lock(&rig, &new);
 }
 
 #[test]

@@ -76,7 +76,11 @@ pub(super) async fn run(
         let (handover, mut stop) = (Handover::new(&config), pin!(stop));
         tokio::select! {
             waited = handover.wait_for_lock() => waited?,
-            () = &mut stop => return Ok(()),
+            () = &mut stop => {
+                // After a reload, an agent in standby must not request the lock from its successor.
+                stands_by.set(restarts.get() && std::env::var_os(STANDBY_VARIABLE).is_some());
+                return Ok(());
+            }
         }
         let stop = async {
             tokio::select! {
