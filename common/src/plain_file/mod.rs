@@ -1,9 +1,9 @@
 //! Reads small files whole, with a size limit and without blocking.
-// The plugin of kubectl uses this crate for `Mac`, also on Windows.
-#![cfg(unix)]
 
+// The plugin of kubectl uses `text`, also on Windows.
 pub mod text;
 
+#[cfg(unix)]
 use std::{
     fs::OpenOptions,
     io::{self, Read as _},
@@ -11,6 +11,7 @@ use std::{
     path::Path,
 };
 
+#[cfg(unix)]
 use nix::fcntl::OFlag;
 
 /// Reads a whole regular file. Other files are refused without blocking: opening a FIFO would wait for its writer, and
@@ -18,6 +19,7 @@ use nix::fcntl::OFlag;
 ///
 /// # Errors
 /// If the file cannot be read, is not a regular file, or has more than `max` bytes.
+#[cfg(unix)]
 pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let file = OpenOptions::new()
         .read(true)
@@ -41,6 +43,7 @@ pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// As [`read`], and if the file is not text.
+#[cfg(unix)]
 pub fn read_text(path: &Path, max: u64) -> io::Result<String> {
     Ok(text::decode(&read(path, max)?)?.into_owned())
 }

@@ -142,7 +142,7 @@ fn credentials_that_fail_are_one_line_without_a_secret() {
         ("token: [hunter2".to_owned(), "invalid YAML"),
         (
             "client-certificate-data: hunter2, client-key-data: hunter2".to_owned(),
-            "cannot be",
+            "client-certificate-data is not valid base64",
         ),
         (format!("{exec}, '1']}}"), "the credential plugin failed"),
         (format!("{exec}, '0']}}"), "no usable credentials"),

@@ -6,6 +6,7 @@ mod bundle;
 mod certificate_fields;
 mod certificates;
 mod commands;
+mod credentials;
 mod fleet;
 mod network;
 mod recorded;

@@ -224,6 +224,14 @@ impl Network {
         self.expect_of_agent(variables, expected);
     }
 
+    /// Only the plugin, with these flags.
+    #[track_caller]
+    pub fn expect_of_plugin_alone(&self, flags: &str, expected: &[&str]) {
+        let mut plugin = plugin();
+        plugin.args(flags.split_whitespace());
+        self.run(plugin, &[], expected);
+    }
+
     /// The plugin and the agent.
     #[track_caller]
     pub fn expect_without_kubectl(&self, variables: &[(&str, &str)], expected: &[&str]) {
@@ -232,7 +240,7 @@ impl Network {
     }
 
     #[track_caller]
-    fn expect_of_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
+    pub fn expect_of_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
         let mut agent = Command::new(neighsteer_tests::lab::binary().unwrap());
         agent.args("doctor --nodes kubernetes --kubeconfig config".split(' '));
         let nothing = self.folder().join("nothing").display().to_string();

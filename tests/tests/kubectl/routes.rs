@@ -6,14 +6,14 @@ use crate::{
 };
 
 /// A network with a server whose authority is in `ca.crt`, and that server's port.
-fn network() -> (Network, u16) {
+pub fn network() -> (Network, u16) {
     let (mut network, chain) = (Network::new(), Chain::new(&[&[CA], &[PLAIN]]));
     network.write("ca.crt", &chain.pem(0));
     let port = network.server(Some(chain.tls()));
     (network, port)
 }
 
-fn cluster(host: &str, port: u16) -> String {
+pub fn cluster(host: &str, port: u16) -> String {
     format!("server: 'https://{host}:{port}', certificate-authority: ca.crt")
 }
 

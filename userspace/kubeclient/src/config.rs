@@ -1,6 +1,8 @@
 //! From kubeconfigs to the settings of one client. kube's own conversion fails at some values of `NO_PROXY`, and takes an
 //! empty string for a value.
 
+use std::fs;
+
 use kube::{
     Config,
     config::{AuthInfo, Cluster, ExecAuthCluster, Kubeconfig, KubeconfigError},
@@ -45,6 +47,14 @@ pub fn config(kubeconfig: Kubeconfig) -> Result<Config, Error> {
     let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
     normalize(&mut cluster, &mut user);
     refuse_contradictions(&cluster, &user)?;
+    // kubectl sends `token` only if `tokenFile` gives none.
+    let token_file = user
+        .token_file
+        .as_ref()
+        .and_then(|path| fs::metadata(path).ok());
+    if token_file.is_some_and(|file| file.is_file() && file.len() > 0) {
+        user.token = None;
+    }
 
     let loaded = ExecAuthCluster::try_from(&cluster)?;
     let authority = loaded.certificate_authority_data.as_deref();

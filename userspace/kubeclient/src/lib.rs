@@ -1,19 +1,25 @@
 //! A client that reaches the API server wherever kubectl does, by the same route, and refuses the certificates that
-//! kubectl refuses. kube provides the credentials; its rules for proxies and certificates differ from those of Go.
+//! kubectl refuses. kube's own rules for proxies, certificates and credential plugins differ from those of Go.
 //!
 //! This crate is for the agent and `kubectl neighsteer` only, and promises no stable interface.
 #![doc(hidden)]
 
 mod config;
 mod connect;
+mod credential_plugin;
 mod error;
+mod parse;
 mod proxy;
+mod redact;
 mod tls;
 mod x509;
 
 use std::sync::Arc;
 
-use http::header::PROXY_AUTHORIZATION;
+use http::{
+    Request,
+    header::{AUTHORIZATION, PROXY_AUTHORIZATION},
+};
 use hyper_util::{client::legacy::Client as HttpClient, rt::TokioExecutor};
 use kube::{
     Client, Config,
@@ -24,8 +30,10 @@ use tower::{BoxError, ServiceBuilder};
 pub use self::{
     config::{config, merge},
     error::Error,
+    parse::parse,
+    redact::{describe, redacted},
 };
-use self::{connect::Connector, proxy::Proxy, tls::Tls};
+use self::{connect::Connector, credential_plugin::CredentialPlugin, proxy::Proxy, tls::Tls};
 
 /// Makes a client of the API server that retries no request. The call blocks while it reads files or runs a credential
 /// plugin, and needs a tokio runtime.
@@ -37,6 +45,8 @@ pub fn client(mut config: Config) -> Result<Client, Error> {
         Some(url) => Some(Proxy::new(url)?),
         None => Proxy::from_environment(&config.cluster_url, |name| std::env::var(name).ok())?,
     };
+    let plugin = CredentialPlugin::start(&mut config.auth_info);
+    let plugin = Arc::new(plugin.map_err(|error| Error::Credentials(error.into()))?);
     let is_tls = |url: &http::Uri| url.scheme_str() == Some("https");
     let needs_tls = is_tls(&config.cluster_url) || proxy.iter().any(|proxy| is_tls(&proxy.url));
     let tls = needs_tls.then(|| Tls::new(config.clone())).transpose()?;
@@ -53,11 +63,21 @@ pub fn client(mut config: Config) -> Result<Client, Error> {
     });
     let connector = tower::service_fn(move |server| Arc::clone(&connector).connect(server));
     let http = HttpClient::builder(TokioExecutor::new()).build::<_, Body>(connector);
+    let http = tower::service_fn(move |mut request: Request<Body>| {
+        let (http, plugin) = (http.clone(), Arc::clone(&plugin));
+        async move {
+            if let Some(plugin) = &*plugin
+                && let Some(header) = plugin.authorization().await?
+            {
+                request.headers_mut().insert(AUTHORIZATION, header);
+            }
+            Ok::<_, BoxError>(http.request(request).await?)
+        }
+    });
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
         .layer(config.extra_headers_layer()?)
-        .map_err(BoxError::from)
         .service(http);
     Ok(Client::new(service, config.default_namespace))
 }

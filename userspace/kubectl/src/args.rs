@@ -2,7 +2,11 @@
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use jiff::SignedDuration;
 use neighsteer_contract::{Mac, neighbors::Wanted};
+
+const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// Queries the neighsteer agents of all nodes, and merges their answers
 #[derive(clap::Parser)]
@@ -12,15 +16,13 @@ use neighsteer_contract::{Mac, neighbors::Wanted};
     version,
     after_help = "\
 Examples:
-  kubectl neighsteer check                       before a rollout
   kubectl neighsteer incidents
-  kubectl neighsteer neighbors 172.18.0.9
   kubectl neighsteer why -n shop web-0 172.18.0.9
   kubectl neighsteer pause --node worker-7
-  kubectl neighsteer incidents --from case-1234.zip
-  kubectl neighsteer status --node-selector topology.kubernetes.io/zone=a -o wide
+  kubectl neighsteer status --from case-1234.zip
 
-Exit codes: 0 nothing was found, 1 something was found or a node did not answer, 2 not done."
+Exit codes: 0 nothing was found, 1 something was found or a node did not
+answer, 2 not done. Run with --help for all flags."
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -28,7 +30,7 @@ pub(crate) struct Args {
     /// The output format [default: text]
     #[arg(short, long, global = true, value_name = "FORMAT")]
     pub(crate) output: Option<Format>,
-    /// Read the bundles in this folder or archive instead of the cluster
+    /// Read the bundles in this folder or archive
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) from: Option<PathBuf>,
     #[command(flatten)]
@@ -63,20 +65,20 @@ pub(crate) enum Command {
         #[arg(long)]
         all: bool,
     },
-    /// Show which MAC has an address, and which nodes have another MAC for it
+    /// Show which MAC has an address, and which nodes disagree
     #[command(alias = "neighbours")]
     Neighbors {
         /// An IP address, or a MAC to show its addresses
         #[arg(value_name = "ADDRESS|MAC", value_parser = wanted)]
         wanted: Wanted,
     },
-    /// Say why a pod cannot reach an address, and whether other nodes reach it
+    /// Say why a pod cannot reach an address
     Why(Why),
     /// Before a rollout: show the room below the resubmit limit, and what `doctor` and a dry run find
     Check,
     /// Check on each node that everything is in place for the agent
     Doctor,
-    /// Check each node's bridges against the design, and count their resubmits
+    /// Check each node's bridges, and count their resubmits
     Audit(Audit),
     /// Make the selected agents remove their flows and rows, until `resume` or a reboot
     Pause {
@@ -135,10 +137,16 @@ pub(crate) struct Selection {
     #[arg(short, long, global = true, value_parser = name)]
     pub(crate) namespace: Option<String>,
     /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, or that of the context]
-    #[arg(long, global = true, value_name = "NAMESPACE", value_parser = name)]
+    #[arg(long, global = true, hide_short_help = true, value_name = "NAMESPACE", value_parser = name)]
     pub(crate) agent_namespace: Option<String>,
     /// The labels of the agents' pods
-    #[arg(short = 'l', long, global = true, default_value = "k8s-app=neighsteer")]
+    #[arg(
+        short = 'l',
+        long,
+        global = true,
+        hide_short_help = true,
+        default_value = "k8s-app=neighsteer"
+    )]
     pub(crate) selector: String,
     /// Only these nodes. Repeatable
     #[arg(long = "node", global = true, value_name = "NAME", value_delimiter = ',', value_parser = name)]
@@ -147,13 +155,13 @@ pub(crate) struct Selection {
     #[arg(long, global = true, value_name = "SELECTOR")]
     pub(crate) node_selector: Option<String>,
     /// How many nodes are queried at a time
-    #[arg(long, global = true, value_name = "NODES", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=512))]
+    #[arg(long, global = true, hide_short_help = true, value_name = "NODES", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=512))]
     pub(crate) parallel: u16,
     /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s for status, incidents and neighbors, else 1m]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = duration)]
     pub(crate) request_timeout: Option<Duration>,
     /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes, at least four]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = duration)]
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -177,23 +185,34 @@ impl Selection {
 #[derive(clap::Args)]
 #[command(next_help_heading = "Cluster, as in kubectl")]
 pub(crate) struct Access {
-    /// The kubeconfig [default: $KUBECONFIG, or ~/.kube/config]
-    #[arg(long, global = true, value_name = "FILE")]
+    /// The kubeconfig [default: as in kubectl]
+    #[arg(long, global = true, value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub(crate) kubeconfig: Option<PathBuf>,
     /// The kubeconfig's context
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
     /// The kubeconfig's cluster
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// The kubeconfig's user
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
     pub(crate) user: Option<String>,
     /// The user to impersonate
-    #[arg(long = "as", global = true, value_name = "USER")]
+    #[arg(
+        long = "as",
+        global = true,
+        hide_short_help = true,
+        value_name = "USER"
+    )]
     pub(crate) as_user: Option<String>,
     /// A group to impersonate. Repeatable
-    #[arg(long, global = true, value_name = "GROUP", requires = "as_user")]
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        value_name = "GROUP",
+        requires = "as_user"
+    )]
     pub(crate) as_group: Vec<String>,
     /// The UID to impersonate
     #[arg(
@@ -228,6 +247,28 @@ pub(crate) struct Access {
     pub(crate) client_key: Option<String>,
 }
 
+impl Access {
+    /// Unsets the flags that are empty, as from an unset variable in a script. kubectl does so too.
+    pub(crate) fn unset_empty(&mut self) {
+        self.kubeconfig.take_if(|path| path.as_os_str().is_empty());
+        for flag in [
+            &mut self.context,
+            &mut self.cluster,
+            &mut self.user,
+            &mut self.as_user,
+            &mut self.as_uid,
+            &mut self.server,
+            &mut self.tls_server_name,
+            &mut self.certificate_authority,
+            &mut self.token,
+            &mut self.client_certificate,
+            &mut self.client_key,
+        ] {
+            flag.take_if(|text| text.is_empty());
+        }
+    }
+}
+
 /// Whether Kubernetes accepts this name for a node, pod or namespace. Such a name is safe in a URL and as a file name.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
@@ -256,22 +297,14 @@ fn wanted(text: &str) -> Result<Wanted, &'static str> {
     wanted.map_err(|_| "this is neither an IP address nor a MAC address")
 }
 
+/// Parses a duration as kubectl does. 0 means no timeout there, and [`MAX_TIMEOUT`] here.
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    let digits = text.find(|letter: char| !letter.is_ascii_digit());
-    let (number, unit) = text.split_at(digits.unwrap_or(text.len()));
-    let unit = match unit {
-        "ms" => 1,
-        "" | "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => 0,
-    };
-    match number
-        .parse::<u64>()
-        .map(|number| number.saturating_mul(unit))
-    {
-        Ok(ms @ 1..=86_400_000) => Ok(Duration::from_millis(ms)),
-        _ => Err("give a duration from 1ms to 24h, such as 500ms, 20s or 2m"),
+    let seconds = text.parse().map(Duration::from_secs).ok();
+    let with_units = || Duration::try_from(text.parse::<SignedDuration>().ok()?).ok();
+    match seconds.or_else(with_units) {
+        Some(Duration::ZERO) => Ok(MAX_TIMEOUT),
+        Some(duration) if duration <= MAX_TIMEOUT => Ok(duration),
+        _ => Err("give a duration of at most 24h, such as 500ms, 20s or 1m30s"),
     }
 }
 
@@ -280,12 +313,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_has_one_unit_and_a_limit() {
-        for (text, ms) in [("500ms", 500), ("7", 7_000), ("2m", 120_000)] {
+    fn a_duration_is_written_as_for_kubectl_and_has_a_limit() {
+        for (text, ms) in [
+            ("500ms", 500),
+            ("7", 7_000),
+            ("1m30s", 90_000),
+            ("0", 86_400_000),
+        ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(ms)));
         }
-        for text in ["", "0", "-1s", "s", "1d", "25h", "18446744073709551615h"] {
+        for text in ["", "-1s", "s", "1d", "25h", "18446744073709551615h"] {
             assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn each_short_help_fits_two_screens_of_80_by_24() {
+        use clap::CommandFactory as _;
+        let command = Args::command().term_width(80);
+        let names = command.get_subcommands().map(clap::Command::get_name);
+        for name in names.chain(["-h"]) {
+            let help = command.clone().try_get_matches_from(["", name, "-h"]);
+            let help = help.unwrap_err().to_string();
+            assert!(help.lines().count() <= 48, "{help}");
         }
     }
 

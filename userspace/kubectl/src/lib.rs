@@ -58,5 +58,7 @@ fn parse(commit: Option<&str>) -> args::Args {
     let commit = commit.map_or_else(String::new, |commit| format!(" (commit {commit})"));
     let version = format!("{}{commit}", env!("CARGO_PKG_VERSION"));
     let matches = args::Args::command().version(version).get_matches();
-    args::Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    let mut args = args::Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    args.access.unset_empty();
+    args
 }

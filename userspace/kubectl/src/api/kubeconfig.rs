@@ -1,20 +1,28 @@
 //! Makes a client from the user's kubeconfig. That file holds secrets, so no error quotes its content.
 
-use std::{env, error::Error, fs::File, io, io::Read as _, path::PathBuf};
+use std::{
+    env,
+    fs::File,
+    io,
+    io::Read as _,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, anyhow, ensure};
 use kube::{
     Client, Config,
-    client::AuthError,
     config::{
         AuthInfo, Cluster, Kubeconfig, KubeconfigError, NamedAuthInfo, NamedCluster, NamedContext,
     },
 };
-use neighsteer_kubeclient::Error as ClientError;
+use neighsteer_common::plain_file::text;
+use neighsteer_kubeclient::{Error as ClientError, redacted};
 use secrecy::ExposeSecret as _;
 
 use crate::args::Access;
 
+/// The size limit of a kubeconfig, in bytes: ample for keys and certificates.
+const MAX_KUBECONFIG: u64 = 16 << 20;
 /// The most bytes that are read of a token file. No server accepts a longer header.
 const MAX_TOKEN: u64 = 1 << 20;
 
@@ -42,16 +50,35 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
 /// Reads the file of `--kubeconfig`, or else the existing files of `$KUBECONFIG`, or else `~/.kube/config`.
 pub(crate) fn read(access: &Access) -> Result<Kubeconfig, KubeconfigError> {
     if let Some(path) = &access.kubeconfig {
-        return Kubeconfig::read_from(path);
+        return read_file(path);
     }
     let paths: Vec<PathBuf> = match env::var_os("KUBECONFIG").filter(|paths| !paths.is_empty()) {
         Some(paths) => env::split_paths(&paths).collect(),
         None => Vec::from_iter(env::home_dir().map(|home| home.join(".kube").join("config"))),
     };
-    let files = paths.iter().map(Kubeconfig::read_from).filter(|file| {
+    let files = paths.iter().map(|path| read_file(path)).filter(|file| {
         !matches!(file, Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == io::ErrorKind::NotFound)
     });
     neighsteer_kubeclient::merge(files.collect::<Result<Vec<_>, _>>()?)
+}
+
+/// Reads one kubeconfig, which may be a pipe. Every error names the file.
+fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+    let read = || {
+        let mut bytes = Vec::new();
+        File::open(path)?
+            .take(MAX_KUBECONFIG + 1)
+            .read_to_end(&mut bytes)?;
+        if bytes.len() as u64 > MAX_KUBECONFIG {
+            return Err(io::Error::other(format!(
+                "it has more than {MAX_KUBECONFIG} bytes"
+            )));
+        }
+        let text = text::decode(&bytes).map_err(io::Error::other)?;
+        neighsteer_kubeclient::parse(&text, path)
+            .map_err(|error| io::Error::other(describe(&error)))
+    };
+    read().map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))
 }
 
 /// The client configuration of the chosen context. Flags override the kubeconfig.
@@ -124,7 +151,7 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
         (cluster.certificate_authority).clone_from(&access.certificate_authority);
     }
     if let Some(token) = &access.token {
-        user.token = Some(token.as_str().into());
+        (user.token, user.token_file) = (Some(token.as_str().into()), None);
     }
     if let Some(path) = &access.client_certificate {
         (user.client_certificate, user.client_certificate_data) = (Some(path.clone()), None);
@@ -155,27 +182,8 @@ fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A message without secrets for an authentication error, which may quote a credential plugin's output; `None` for other errors.
-pub(super) fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
-    let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
-    Some(match causes.find_map(|cause| cause.downcast_ref())? {
-        AuthError::AuthExecStart(error) => format!("cannot start the credential plugin: {error}"),
-        AuthError::AuthExecRun { out, .. } => format!(
-            "the credential plugin failed ({}): run it by hand to see its output",
-            out.status
-        ),
-        _ => "the kubeconfig's user has no usable credentials".to_owned(),
-    })
-}
-
 fn describe(error: &KubeconfigError) -> String {
     match error {
-        KubeconfigError::Parse(error) => {
-            let line = error
-                .location()
-                .map(|location| format!(" in line {}", location.line()));
-            format!("it has invalid YAML{}", line.unwrap_or_default())
-        }
         KubeconfigError::CurrentContextNotSet => {
             "it has no current-context: set one, or use --context".to_owned()
         }
@@ -183,6 +191,6 @@ fn describe(error: &KubeconfigError) -> String {
         KubeconfigError::LoadClusterOfContext(name) => format!("it has no cluster {name}"),
         KubeconfigError::ReadConfig(error, path) => format!("{}: {error}", path.display()),
         KubeconfigError::FindPath => "none was found, or it is empty: set KUBECONFIG".to_owned(),
-        _ => "its server, proxy, certificates or key cannot be read".to_owned(),
+        _ => neighsteer_kubeclient::describe(error),
     }
 }

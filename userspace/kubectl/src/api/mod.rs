@@ -226,9 +226,16 @@ impl Api {
 
 /// The error for a request that got no response. It names only the innermost cause, which is the specific one.
 fn no_response(error: &kube::Error) -> Error {
-    let cause = kubeconfig::redacted(error).unwrap_or_else(|| {
+    let cause = neighsteer_kubeclient::redacted(error).unwrap_or_else(|| {
         let causes = std::iter::successors(error.source(), |&cause| cause.source());
         let innermost = causes.last().unwrap_or(error);
+        let innermost = innermost.to_string();
+        // rustls' error is inside an `io::Error`, which does not give it as a source.
+        if innermost.starts_with("invalid peer certificate") {
+            return format!(
+                "the API server's certificate is refused ({innermost}): check the kubeconfig's server and certificate-authority"
+            );
+        }
         format!("the API server does not answer: {innermost}")
     });
     Error::other(cause)

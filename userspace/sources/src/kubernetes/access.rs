@@ -49,7 +49,8 @@ impl Access {
         let mut config = self.config()?;
         kubeconfig::trim_token(&mut config.auth_info)?;
         neighsteer_kubeclient::client(config).map_err(|error| {
-            let cause = kubeconfig::redacted(&error).map_or_else(|| error.into(), BoxError::from);
+            let cause = neighsteer_kubeclient::redacted(&error)
+                .map_or_else(|| error.into(), BoxError::from);
             SourceError::new("the credentials or TLS settings cannot be used", cause)
         })
     }

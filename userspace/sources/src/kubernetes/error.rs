@@ -2,8 +2,8 @@
 
 use std::{error::Error, time::Duration};
 
-use super::kubeconfig::redacted;
 use crate::{error::with_causes, feed::NoNodes};
+use neighsteer_kubeclient::redacted;
 
 /// Why a list or a watch has failed.
 #[derive(Debug, thiserror::Error)]

@@ -1,0 +1,109 @@
+//! The plugin and the agent use the credentials that a real kubectl uses.
+
+use std::fs;
+
+use crate::{
+    network::{Network, SERVED},
+    routes::{cluster, network},
+};
+
+/// Writes `config` with these fields of the user, and these further users and contexts.
+fn write_config(network: &Network, port: u16, user: &str, [users, contexts]: [&str; 2]) {
+    let cluster = cluster("127.0.0.1", port);
+    let text = format!(
+        "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{{name: c, cluster: {{{cluster}}}}}]\n\
+         contexts: [{{name: c, context: {{cluster: c, user: u}}}}, {contexts}]\nusers: [{{name: u, user: {{{user}}}}}, {users}]\n"
+    );
+    network.write("config", &text);
+}
+
+/// Writes a credential plugin that prints this status, and notes each run in `runs`. Returns the user's field.
+fn credential_plugin(network: &Network, status: &str) -> String {
+    let version = "client.authentication.k8s.io/v1beta1";
+    let output = format!(
+        r#"{{"apiVersion": "{version}", "kind": "ExecCredential", "status": {{{status}}}}}"#
+    );
+    let script = format!("echo \"$KUBERNETES_EXEC_INFO\" >> runs\necho '{output}'\n");
+    network.write("login.sh", &script);
+    format!(
+        "exec: {{apiVersion: {version}, command: sh, args: [login.sh], interactiveMode: IfAvailable}}"
+    )
+}
+
+fn take_runs(network: &Network) -> Vec<String> {
+    let runs = fs::read_to_string(network.folder().join("runs")).unwrap_or_default();
+    network.write("runs", "");
+    runs.lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn unset_fields_of_unused_entries_do_no_harm() {
+    let (network, port) = network();
+    let users = "{name: v, user: {auth-provider: {name: gcp, config: null}}}, \
+                 {name: w, user: {exec: {command: x, args: null, interactiveMode: ''}}}";
+    let contexts = "{name: d, context: {namespace: shop}}, {context: {cluster: c}}";
+    write_config(&network, port, "token: invented-token", [users, contexts]);
+    network.expect(&[], &[SERVED]);
+    network.expect_of_plugin(
+        "--kubeconfig= --context= --request-timeout=0",
+        &[],
+        &[SERVED],
+    );
+}
+
+#[test]
+fn the_last_of_two_equal_keys_wins() {
+    let (network, port) = network();
+    write_config(
+        &network,
+        port,
+        "token: old, token: invented-token",
+        ["", ""],
+    );
+    network.expect(&[], &[SERVED]);
+}
+
+#[test]
+fn a_token_file_wins_over_a_token_and_the_flag_wins_over_both() {
+    let (network, port) = network();
+    network.write("token", "invented-token\n");
+    write_config(&network, port, "token: old, tokenFile: token", ["", ""]);
+    // These are the rules of kubectl 1.34. Those of Debian 12's kubectl 1.20 differ.
+    network.expect_without_kubectl(&[], &[SERVED]);
+    network.write("token", "old");
+    network.expect_of_plugin_alone("--token invented-token", &[SERVED]);
+    write_config(
+        &network,
+        port,
+        "token: invented-token, tokenFile: gone",
+        ["", ""],
+    );
+    network.expect(&[], &[SERVED]);
+}
+
+#[test]
+fn a_credential_plugin_runs_once_and_knows_that_there_is_no_terminal() {
+    let (network, port) = network();
+    let status = r#""token": "invented-token", "clientCertificateData": "", "clientKeyData": """#;
+    let exec = credential_plugin(&network, status);
+    write_config(&network, port, &exec, ["", ""]);
+    network.expect_of_plugin_alone("", &[SERVED]);
+    let runs = take_runs(&network);
+    assert_eq!(runs.len(), 1);
+    assert!(runs[0].contains(r#""interactive":false"#), "{runs:?}");
+    network.expect_of_plugin_alone("--token invented-token", &[SERVED]);
+    assert_eq!(take_runs(&network), [""; 0]);
+    network.expect(&[], &[SERVED]);
+}
+
+#[test]
+fn a_credential_plugin_runs_again_when_its_token_has_expired() {
+    let (network, port) = network();
+    let status = r#""token": "'$token'", "expirationTimestamp": "2020-01-01T00:00:00Z""#;
+    let exec = credential_plugin(&network, status);
+    let script = fs::read_to_string(network.folder().join("login.sh")).unwrap();
+    let first_is_refused = "token=old; [ -s runs ] && token=invented-token";
+    network.write("login.sh", &format!("{first_is_refused}\n{script}"));
+    write_config(&network, port, &exec, ["", ""]);
+    network.expect_of_agent(&[], &[SERVED]);
+}

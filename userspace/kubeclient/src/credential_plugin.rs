@@ -1,0 +1,151 @@
+//! Runs a kubeconfig's credential plugin (`exec`) as kubectl does: once, and again when its token expires. kube would
+//! run the plugin twice for each client, so a user would have to log in twice.
+
+use std::{
+    io::{self, IsTerminal as _},
+    process::{Command, Stdio},
+    sync::Arc,
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::HeaderValue;
+use jiff::Timestamp;
+use kube::{
+    client::AuthError,
+    config::{AuthInfo, ExecConfig, ExecInteractiveMode},
+};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::{sync::Mutex, task::spawn_blocking};
+use tower::BoxError;
+
+/// The plugin's output. It has no `Debug`, which would print the secrets.
+#[derive(Deserialize)]
+struct ExecCredential {
+    status: Status,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Status {
+    token: Option<String>,
+    client_certificate_data: Option<String>,
+    client_key_data: Option<String>,
+    expiration_timestamp: Option<String>,
+}
+
+#[derive(Clone)]
+struct Token {
+    /// The header `Authorization`; `None` if the plugin gives only a certificate.
+    header: Option<HeaderValue>,
+    expiry: Option<Timestamp>,
+}
+
+/// A credential plugin, and its latest token.
+pub(crate) struct CredentialPlugin {
+    exec: Arc<ExecConfig>,
+    token: Mutex<Token>,
+}
+
+impl CredentialPlugin {
+    /// Takes the plugin out of `user` and runs it, unless the user has other credentials. Puts the plugin's client
+    /// certificate into `user`. Blocks.
+    pub(crate) fn start(user: &mut AuthInfo) -> Result<Option<Self>, AuthError> {
+        let has_credentials = user.token.is_some()
+            || user.token_file.is_some()
+            || user.username.is_some()
+            || user.auth_provider.is_some()
+            || user.client_certificate.is_some()
+            || user.client_certificate_data.is_some();
+        let Some(exec) = user.exec.take().filter(|_| !has_credentials) else {
+            return Ok(None);
+        };
+        let status = run(&exec)?;
+        let token = Mutex::new(status.token()?);
+        if let Some((certificate, key)) = status.identity() {
+            user.client_certificate_data = Some(STANDARD.encode(certificate));
+            user.client_key_data = Some(STANDARD.encode(key).into());
+        }
+        let exec = Arc::new(exec);
+        Ok(Some(Self { exec, token }))
+    }
+
+    /// The header `Authorization` for the next request.
+    pub(crate) async fn authorization(&self) -> Result<Option<HeaderValue>, BoxError> {
+        let mut token = self.token.lock().await;
+        let has_expired = token
+            .expiry
+            .is_some_and(|expiry| expiry <= Timestamp::now());
+        if has_expired && token.header.is_some() {
+            let exec = Arc::clone(&self.exec);
+            *token = spawn_blocking(move || run(&exec)?.token()).await??;
+        }
+        Ok(token.header.clone())
+    }
+}
+
+impl Status {
+    /// The client certificate and its key, in PEM.
+    fn identity(&self) -> Option<(&str, &str)> {
+        filled(self.client_certificate_data.as_deref()).zip(filled(self.client_key_data.as_deref()))
+    }
+
+    fn token(&self) -> Result<Token, AuthError> {
+        let header = filled(self.token.as_deref()).map(|token| format!("Bearer {token}").parse());
+        let mut header: Option<HeaderValue> =
+            header.transpose().map_err(AuthError::InvalidBearerToken)?;
+        match &mut header {
+            Some(header) => header.set_sensitive(true),
+            None if self.identity().is_none() => return Err(AuthError::ExecPluginFailed),
+            None => {}
+        }
+        let expiry = self.expiration_timestamp.as_deref().map(str::parse);
+        let expiry = expiry.transpose();
+        let expiry = expiry.map_err(AuthError::MalformedTokenExpirationDate)?;
+        Ok(Token { header, expiry })
+    }
+}
+
+fn filled(text: Option<&str>) -> Option<&str> {
+    text.map(str::trim).filter(|text| !text.is_empty())
+}
+
+fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
+    let program = exec.command.as_deref().ok_or(AuthError::MissingCommand)?;
+    let is_interactive =
+        exec.interactive_mode != Some(ExecInteractiveMode::Never) && io::stdin().is_terminal();
+    if exec.interactive_mode == Some(ExecInteractiveMode::Always) && !is_interactive {
+        let error = io::Error::other("it needs a terminal (interactiveMode: Always)");
+        return Err(AuthError::AuthExecStart(error));
+    }
+    let mut spec = json!({"interactive": is_interactive});
+    if let (Some(cluster), Some(spec)) = (&exec.cluster, spec.as_object_mut()) {
+        spec.insert("cluster".to_owned(), json!(cluster));
+    }
+    let info = json!({"apiVersion": exec.api_version, "kind": "ExecCredential", "spec": spec});
+    let variables = exec.env.iter().flatten().filter_map(|variable| {
+        let value = variable.get("value").map_or("", String::as_str);
+        Some((variable.get("name")?, value))
+    });
+    let mut command = Command::new(program);
+    command.args(exec.args.iter().flatten()).envs(variables);
+    command.env("KUBERNETES_EXEC_INFO", info.to_string());
+    if is_interactive {
+        command.stdin(Stdio::inherit());
+    }
+    // A plugin prints its instructions for logging in there.
+    command.stderr(Stdio::inherit());
+    let output = command.output().map_err(|error| {
+        // Arguments that were put into `command` by mistake may be secret.
+        let name = program.split_whitespace().next().unwrap_or_default();
+        let hint = filled(exec.install_hint.as_deref()).map(|hint| format!(". {hint}"));
+        let text = format!("{name}: {error}{}", hint.unwrap_or_default());
+        AuthError::AuthExecStart(io::Error::new(error.kind(), text))
+    })?;
+    if !output.status.success() {
+        let (cmd, out) = (String::new(), Box::new(output));
+        return Err(AuthError::AuthExecRun { cmd, out });
+    }
+    let credential = serde_saphyr::from_slice::<ExecCredential>(&output.stdout);
+    Ok(credential.map_err(|_| AuthError::ExecPluginFailed)?.status)
+}

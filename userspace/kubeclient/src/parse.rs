@@ -1,0 +1,81 @@
+//! Parses a kubeconfig's text as kubectl does.
+
+use std::path::Path;
+
+use kube::config::{Kubeconfig, KubeconfigError};
+use serde_json::Value;
+use serde_saphyr::DuplicateKeyPolicy;
+
+/// Parses the text of the kubeconfig at `path`, and makes its paths relative to that file's directory.
+///
+/// # Errors
+/// If the text is not YAML, or has a value of the wrong type.
+pub fn parse(text: &str, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+    // The strict parser goes first, because only its error has a line number.
+    let strict = Kubeconfig::from_yaml(text);
+    let mut kubeconfig = strict.or_else(|error| parse_leniently(text).ok_or(error))?;
+    resolve_paths(&mut kubeconfig, path.parent().unwrap_or(path));
+    Ok(kubeconfig)
+}
+
+/// Go reads `null` and a missing field as an empty value, and kubectl writes both. Of two equal keys, Go takes
+/// the last. kube refuses these files.
+fn parse_leniently(text: &str) -> Option<Kubeconfig> {
+    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+    let mut value: Value = serde_saphyr::from_str_with_options(text, options).ok()?;
+    fill_in(&mut value, "");
+    serde_json::from_value(value).ok()
+}
+
+/// Removes the unset fields below the field `key`, and adds those that kube requires.
+fn fill_in(value: &mut Value, key: &str) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| fill_in(item, key)),
+        // Only the program that owns an extension knows its fields.
+        Value::Object(fields) if key != "extension" => {
+            fields.retain(|name, value| {
+                !value.is_null() && (name != "interactiveMode" || *value != "")
+            });
+            let required: &[&str] = match key {
+                "clusters" | "contexts" | "users" | "auth-provider" => &["name"],
+                "context" => &["cluster"],
+                "extensions" => &["name", "extension"],
+                _ => &[],
+            };
+            for name in required {
+                fields.entry(*name).or_insert_with(|| "".into());
+            }
+            for (name, value) in fields {
+                fill_in(value, name);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Makes paths relative to the kubeconfig's directory, as kubectl does.
+fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
+    let clusters = kubeconfig.clusters.iter_mut();
+    let clusters = clusters.filter_map(|named| named.cluster.as_mut());
+    let mut paths: Vec<_> = clusters
+        .map(|cluster| &mut cluster.certificate_authority)
+        .collect();
+    let users = kubeconfig.auth_infos.iter_mut();
+    for user in users.filter_map(|named| named.auth_info.as_mut()) {
+        paths.extend([
+            &mut user.client_certificate,
+            &mut user.client_key,
+            &mut user.token_file,
+        ]);
+        // A command without a path separator is looked up in PATH.
+        let command = user.exec.as_mut().map(|exec| &mut exec.command);
+        paths.extend(command.filter(|command| {
+            command
+                .as_ref()
+                .is_some_and(|path| path.contains(std::path::is_separator))
+        }));
+    }
+    for path in paths.into_iter().flatten().filter(|path| !path.is_empty()) {
+        *path = directory.join(&*path).to_string_lossy().into_owned();
+    }
+}

@@ -1,0 +1,87 @@
+//! Messages for kube's errors, whose own texts may quote a kubeconfig's secrets.
+
+use std::error::Error;
+
+use kube::{
+    client::{AuthError, RustlsTlsError},
+    config::{KubeconfigError, LoadDataError},
+};
+
+/// A message without secrets for a kube error that may quote the kubeconfig, a key or a credential plugin's output;
+/// `None` for any other error.
+pub fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
+    let mut causes = std::iter::successors(Some(error), |&error| error.source());
+    causes.find_map(|error| {
+        if let Some(error) = error.downcast_ref() {
+            return Some(describe(error));
+        }
+        if let Some(error) = error.downcast_ref() {
+            return Some(describe_auth(error));
+        }
+        let text = match error.downcast_ref()? {
+            kube::Error::RustlsTls(RustlsTlsError::InvalidIdentityPem(_)) => {
+                "the client certificate or key is not valid PEM"
+            }
+            _ => return None,
+        };
+        Some(text.to_owned())
+    })
+}
+
+/// What is wrong with a kubeconfig, in words that quote none of its content.
+#[must_use]
+pub fn describe(error: &KubeconfigError) -> String {
+    let load = |field: &str, error: &LoadDataError| match error {
+        LoadDataError::DecodeBase64(_) => format!("{field}-data is not valid base64"),
+        LoadDataError::ReadFile(error, _) => format!("cannot read the file in {field}: {error}"),
+        LoadDataError::NoBase64DataOrFile => format!("{field} is missing"),
+    };
+    match error {
+        KubeconfigError::Parse(error) => {
+            let place = error.location();
+            let place = place.map(|at| format!(" at line {}, column {}", at.line(), at.column()));
+            let place = place.unwrap_or_default();
+            format!("it has invalid YAML or a value of the wrong type{place}")
+        }
+        KubeconfigError::CurrentContextNotSet => {
+            "it has no current-context: set one, or use --kube-context".to_owned()
+        }
+        KubeconfigError::LoadContext(_) => {
+            "its current-context is not among its contexts".to_owned()
+        }
+        KubeconfigError::LoadClusterOfContext(_) => {
+            "the context's cluster is not among its clusters".to_owned()
+        }
+        KubeconfigError::LoadCertificateAuthority(error) => load("certificate-authority", error),
+        KubeconfigError::LoadClientCertificate(error) => load("client-certificate", error),
+        KubeconfigError::LoadClientKey(error) => load("client-key", error),
+        KubeconfigError::ParseCertificates(_) => {
+            "the certificate authority is not valid PEM".to_owned()
+        }
+        // These have fixed texts. The list has no wildcard, so that a new error of kube gets reviewed.
+        KubeconfigError::KindMismatch
+        | KubeconfigError::ApiVersionMismatch
+        | KubeconfigError::FindPath
+        | KubeconfigError::ReadConfig(..)
+        | KubeconfigError::MissingClusterUrl
+        | KubeconfigError::ParseClusterUrl(_)
+        | KubeconfigError::ParseProxyUrl(_)
+        | KubeconfigError::ParseNoProxy(_) => error.to_string(),
+    }
+}
+
+fn describe_auth(error: &AuthError) -> String {
+    match error {
+        AuthError::InvalidBasicAuth(_) | AuthError::InvalidBearerToken(_) => {
+            "the token or password has a character that an HTTP header cannot hold".to_owned()
+        }
+        AuthError::ReadTokenFile(error, _) => format!("cannot read the token file: {error}"),
+        AuthError::AuthExecStart(error) => format!("cannot start the credential plugin: {error}"),
+        AuthError::AuthExecRun { out, .. } => format!(
+            "the credential plugin failed ({}): run it by hand to see its output",
+            out.status
+        ),
+        AuthError::MissingCommand | AuthError::ExecMissingClusterInfo => error.to_string(),
+        _ => "the credential plugin or auth provider gave no usable credentials".to_owned(),
+    }
+}
