@@ -166,7 +166,8 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Refuses a pause of the whole cluster unless `--all-nodes` asks for one: a pause brings the fan-out back.
+    /// Requires either `--all-nodes` or a selection of nodes, and refuses both together. A blank `--node-selector` is
+    /// no selection. A pause brings the fan-out back, so it must not hit all nodes by accident.
     pub(crate) fn check_pause(&self, all_nodes: bool) -> Result<(), &'static str> {
         // An empty selector, as from an unset variable, matches every node.
         let has_selector =
@@ -269,7 +270,8 @@ impl Access {
     }
 }
 
-/// Whether Kubernetes accepts this name for a node, pod or namespace. Such a name is safe in a URL and as a file name.
+/// Whether `text` has at most 253 of `a-z0-9.-`, and begins and ends with a letter or digit. Every name of a node, pod
+/// or namespace passes. Such a name is safe in a URL and as a file name.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     text.len() <= 253
@@ -297,7 +299,7 @@ fn wanted(text: &str) -> Result<Wanted, &'static str> {
     wanted.map_err(|_| "this is neither an IP address nor a MAC address")
 }
 
-/// Parses a duration as kubectl does. 0 means no timeout there, and [`MAX_TIMEOUT`] here.
+/// Parses a duration of at most [`MAX_TIMEOUT`]; a bare number is seconds. 0, kubectl's "no timeout", is that maximum.
 fn duration(text: &str) -> Result<Duration, &'static str> {
     let seconds = text.parse().map(Duration::from_secs).ok();
     let with_units = || Duration::try_from(text.parse::<SignedDuration>().ok()?).ok();

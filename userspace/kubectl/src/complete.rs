@@ -32,7 +32,7 @@ struct Line<'a> {
     /// The flag that still lacks its value: the word at the cursor is that value.
     open_flag: Option<&'a Arg>,
     positionals: usize,
-    /// The global flags with their values: they choose the cluster and the namespace.
+    /// The global flags with their values, except `open_flag`. They choose the cluster and the namespace.
     globals: Vec<String>,
 }
 
@@ -144,7 +144,8 @@ fn names(command: &Command, of_flags: bool) -> Vec<String> {
     commands.collect()
 }
 
-/// The values of an argument; `None` if they cannot be read from the kubeconfig or the cluster.
+/// The candidates for an argument's value; `None` if they cannot be read from the kubeconfig or the cluster.
+/// They are not filtered by `start`, which only supplies a pod's `NAMESPACE/` prefix.
 async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<String>> {
     let words = ["", "status"]
         .into_iter()

@@ -26,7 +26,8 @@ pub(crate) fn problems_in_text(status: &Status, text: &str, exit_code: u8) -> Fi
     problems.collect()
 }
 
-/// Whether release 0.1.0-alpha.2 has passed the check of the wire without sending a probe, which its chart does not allow.
+/// Whether `step` is a `wire` check that release 0.1.0-alpha.2 reports as passed although it sent no probe.
+/// That release's chart does not permit probes.
 pub(crate) fn is_passed_without_probe(step: &Step) -> bool {
     let is_passed = step.outcome.is_none() && step.is_right == Some(true);
     is_passed && *step.part == *"wire" && !step.found.contains(" answers from ")

@@ -37,7 +37,8 @@ impl Exit {
         Self { code, stderr }
     }
 
-    /// Pairs the parsed output with the exit code. Valid JSON counts whatever that code is: `why` prints a report and may end with 2.
+    /// Pairs the parsed output with the exit code. Fails only if parsing did, whatever the exit code: `why` prints a
+    /// report and may exit with 2.
     pub(crate) fn answer<T>(&self, parsed: serde_json::Result<T>) -> Result<(T, u8), Error> {
         match parsed {
             Ok(answer) => Ok((answer, self.code)),

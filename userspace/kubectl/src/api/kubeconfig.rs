@@ -81,7 +81,8 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     read().map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))
 }
 
-/// The client configuration of the chosen context. Flags override the kubeconfig.
+/// The client configuration of the chosen context; flags override the kubeconfig. Without a context, `--cluster` or
+/// `--server`, it is the pod's in-cluster configuration.
 fn config(access: &Access) -> Result<Config, ClientError> {
     let file = read(access)?;
     let name = access.context.clone().or(file.current_context);
@@ -161,7 +162,8 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
     }
 }
 
-/// Removes the line break that `echo` has given to a token. kube panics at a token that is no valid header.
+/// Sets `user.token` to the trimmed token, read from the token file if none is inline. Fails if the token is no valid
+/// HTTP header value, at which kube would panic.
 fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
     let token = match (&user.token, &user.token_file) {
         (Some(token), _) => token.expose_secret().to_owned(),

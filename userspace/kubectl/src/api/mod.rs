@@ -62,8 +62,8 @@ impl Error {
         matches!(self, Self::Forbidden { .. } | Self::Unauthorized)
     }
 
-    /// Reads the server's `Status`. Only RBAC's own sentence is a missing right: an admission webhook or a kubelet may
-    /// answer 403 too.
+    /// The error for an HTTP error response. A 403 is `Forbidden` only with RBAC's message: an admission webhook or a
+    /// kubelet may answer 403 too.
     fn of_refusal(status: StatusCode, body: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Refusal {
@@ -190,7 +190,8 @@ impl Api {
         fetched.unwrap_or(Err(Error::Timeout(self.timeout)))
     }
 
-    /// Sends a GET, and repeats it while the API server answers 429. The caller sets the timeout.
+    /// Sends a GET, and repeats it while the API server answers 429; the caller sets the timeout. Any other status but
+    /// 2xx and 101 is an error.
     async fn send(&self, target: &str, headers: &[(&str, &str)]) -> Result<Response<Body>, Error> {
         let mut backoff = Duration::from_millis(250);
         loop {

@@ -72,7 +72,8 @@ pub(super) async fn run(
     Ok((report, coverage))
 }
 
-/// Creates a folder that only this user can read: a bundle has addresses and the names of tenants' networks.
+/// Creates a folder with mode 0700 on Unix: a bundle has addresses and the names of tenants' networks. An existing
+/// folder is accepted, and keeps its mode.
 fn private_folder(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     #[cfg(unix)]

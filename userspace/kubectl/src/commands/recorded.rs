@@ -96,7 +96,7 @@ impl Recorded {
         times.max().unwrap_or_default()
     }
 
-    /// Hands `merge` each node's recorded answer in `part`. `merge` returns the caveats of that answer.
+    /// Calls `merge` with the parsed JSON file `part` of each node's bundle. `merge` returns that answer's caveats.
     fn each<T: DeserializeOwned>(
         &self,
         part: &str,

@@ -13,7 +13,7 @@ use crate::{
     text::{Text, names},
 };
 
-/// The namespaces in which OVN-Kubernetes runs. Other namespaces are not searched: any tenant can give a pod our label.
+/// The namespaces in which OVN-Kubernetes runs. There is no cluster-wide search: any tenant can give a pod our label.
 const NAMESPACES: [&str; 2] = ["ovn-kubernetes", "openshift-ovn-kubernetes"];
 /// The name that the chart gives to the agent's container.
 const CONTAINER: &str = "agent";
@@ -27,9 +27,9 @@ pub(crate) struct Agent {
     /// Whether the node is the host of a DPU, which has no Open vSwitch, and so no neighbours or incidents.
     pub(crate) is_dpu_host: bool,
     pub(crate) is_ready: bool,
-    /// The agent's HTTP port on the node's loopback.
+    /// The agent's HTTP port on the node's loopback; `None` if the pod's settings annotation names none.
     pub(super) port: Option<u16>,
-    /// Why no command can run in the agent's pod; `None` if commands can.
+    /// Why the agent's pod cannot be queried, by exec or by port-forward; `None` if it can.
     pub(super) obstacle: Option<Error>,
     is_terminating: bool,
 }
@@ -105,7 +105,8 @@ pub(crate) fn usual_namespaces<'a>(api: &'a Api, last: Option<&'a str>) -> Vec<&
     namespaces
 }
 
-/// The agents of the first namespace that has any, sorted by node.
+/// The agents of the first namespace that has any, one for each node and sorted by node; fails if there are none.
+/// Only the pod selector of `selection` applies, not its choice of nodes.
 pub(crate) async fn find(
     api: &Api,
     selection: &Selection,
@@ -157,7 +158,8 @@ pub(super) async fn nodes(api: &Api, selector: Option<&str>) -> Result<BTreeSet<
     listed.await.map(|()| nodes)
 }
 
-/// The nodes that `--node` and `--node-selector` select; `None` without these flags, which means all nodes.
+/// The nodes that match both `--node` and `--node-selector`; `None` without either flag, which means all nodes.
+/// Fails if a node of `--node` has no agent, or if no selected node has one.
 pub(super) async fn selected(
     api: &Api,
     selection: &Selection,

@@ -13,7 +13,8 @@ const MAX_ANSWER_MIB: usize = 4;
 const JSON: [&str; 2] = ["--output", "json"];
 
 impl Fleet {
-    /// Runs a command in the agent's pod, and returns standard output whatever the exit code.
+    /// Runs `neighsteer` in the agent's pod, and returns standard output whatever the exit code. Records the notes and
+    /// warnings on standard error as caveats.
     pub(crate) async fn output(
         &self,
         agent: &Agent,
@@ -85,7 +86,8 @@ impl Fleet {
     }
 }
 
-/// Tries `by_port`, which needs only the right to port-forward, and runs `by_exec` only if that fails.
+/// Tries `by_port`, which needs only the right to port-forward, and runs `by_exec` if that fails for any reason.
+/// If exec is forbidden, the error is that of `by_port`, unless the agent has no HTTP port.
 pub(crate) async fn least_right<T>(
     by_port: impl Future<Output = Result<T, Error>>,
     by_exec: impl Future<Output = Result<T, Error>>,

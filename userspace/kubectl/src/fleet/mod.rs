@@ -121,8 +121,8 @@ impl Fleet {
         timeout_at(end, query).await.unwrap_or(Err(late))
     }
 
-    /// Runs `query` for each agent, and hands each answer to `merge` as it comes, so that only few are in memory.
-    /// Fails only if the user lacks a right.
+    /// Runs `query` for each agent, and passes each answer to `merge` as it arrives. Fails, at once, only on refused
+    /// credentials or a missing right; other errors go into the coverage.
     pub(crate) async fn each<'a, T>(
         &self,
         agents: impl IntoIterator<Item = &'a Agent>,

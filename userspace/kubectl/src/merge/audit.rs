@@ -15,7 +15,7 @@ pub(crate) struct AuditReport {
 
 #[derive(Debug, Serialize)]
 struct NodeAudit {
-    /// Whether `neighsteer audit` has failed on the node. The fan-out of a node that only observes is no fault.
+    /// Whether `neighsteer audit` reported a fault by its exit code. The fan-out on an observing node is no fault.
     has_fault: bool,
     bridges: Vec<Bridge>,
 }

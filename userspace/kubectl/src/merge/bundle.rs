@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{Coverage, Report, grouped, section};
 use crate::text::{Text, count};
 
-/// The longest header that extends an entry, in bytes: `tar` would read it into memory whole.
+/// The size limit of a GNU long-name entry, in bytes: it is read into memory whole.
 const MAX_EXTENSION: u64 = 4_096;
 
 #[derive(Debug, Serialize)]

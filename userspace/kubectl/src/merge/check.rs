@@ -29,7 +29,7 @@ pub(crate) struct CheckReport {
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct NodeCheck {
     bridges: Vec<Bridge>,
-    /// What steering would write; `None` without a dry run.
+    /// How many flows steering would add or delete, and how many rows it would write; `None` without a dry run.
     writes: Option<Writes>,
     errors: Vec<Text>,
     warnings: Vec<Text>,
@@ -48,7 +48,7 @@ enum Limit {
     Over,
     Near,
     Below,
-    /// No frame reaches more than one router.
+    /// The bridge is steered, and no traced frame reaches more than one router.
     Steered,
     /// No frame was traced to a router.
     Unknown,

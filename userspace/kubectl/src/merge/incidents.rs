@@ -46,7 +46,7 @@ struct Merged {
     reported_by: Text,
     /// When the incident began on the earliest node, ms since the epoch.
     since_ms: i64,
-    /// When any node last found the incident, ms since the epoch; `None` while the incident is open.
+    /// The latest time at which a node found the incident, ms since the epoch; `None` for an open incident.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_ms: Option<i64>,
     nodes: BTreeSet<Text>,

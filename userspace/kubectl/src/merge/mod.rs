@@ -39,7 +39,7 @@ pub(crate) trait Report: Serialize {
     }
 }
 
-/// Which nodes a report is about.
+/// How many of the queried nodes answered, which did not, and the caveats of the answers.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Coverage {
     pub(crate) answered: usize,
@@ -80,7 +80,7 @@ impl Coverage {
     }
 }
 
-/// A line for each distinct text, with the nodes that have it. The text of the most nodes comes first.
+/// A line for each distinct text of the (node, text) pairs, with its nodes. The text of the most nodes comes first.
 fn grouped<'a>(
     texts: impl Iterator<Item = (&'a Text, &'a Text)>,
     is_wide: bool,

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::text::{Text, age, count, names};
 
-/// How far in the future a frame's time may be. A later time comes from a wrong clock, and that frame is ignored.
+/// How far in the future a frame's time may be. A later time comes from a wrong clock, and never counts as the latest.
 const MAX_SKEW_MS: i64 = 60_000;
 
 /// What identifies a neighbour across nodes: address, bridge and VLAN.
@@ -58,7 +58,7 @@ impl Merger {
     }
 }
 
-/// One address, as all nodes know it.
+/// One address on one bridge and VLAN, merged from the entries of all nodes.
 #[derive(Debug, Serialize)]
 struct Merged {
     address: IpAddr,
@@ -71,9 +71,9 @@ struct Merged {
     is_next_hop: bool,
     belongs_to: Vec<Owner>,
     mac_belongs_to: Vec<Owner>,
-    /// The hosts that claim the address in turn, if a node reports a dispute.
+    /// The MACs that have claimed the address on the nodes that report it as disputed; empty if no node does.
     claimed_by: Vec<Claimant>,
-    /// The MACs that serve the address together, as far as a node has seen that.
+    /// The MACs that some node has seen serve the address together with `mac`, including `mac`; otherwise empty.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     shared_by: BTreeSet<Mac>,
     /// The nodes that know the address only at `mac` or at a MAC of `shared_by`.
@@ -90,7 +90,7 @@ struct Claimant {
 #[derive(Debug, Serialize)]
 struct Difference {
     what: Text,
-    /// Whether pods send to the other MAC. An old frame or an unused entry of the kernel harms nobody.
+    /// Whether gateway routers have another MAC; false if only the last frame or the host's kernel differs.
     affects_routers: bool,
 }
 

@@ -22,7 +22,7 @@ const MAX_OWNERS: usize = 10;
 pub(crate) struct Owner {
     kind: &'static str,
     name: Text,
-    /// The address's role in the object, such as `external IP`.
+    /// A service address's type, such as `external IP`, or an `EgressIP`'s assignment; `None` for a Node.
     detail: Option<Text>,
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The owners of some addresses and MACs.
+/// The owners of the addresses and MACs given to `of`. The `add_*` methods ignore all other addresses and MACs.
 #[derive(Debug, Default)]
 pub(crate) struct Owners(BTreeMap<Wanted, BTreeSet<Owner>>);
 

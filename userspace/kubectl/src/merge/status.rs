@@ -26,7 +26,7 @@ pub(crate) struct NodeStatus {
     incidents: usize,
     /// The node's problems that are not incidents.
     problems: Vec<Text>,
-    /// False for an older agent if the user may not run `neighsteer status` in its pod.
+    /// False if an older agent's JSON lacks the problems, and the text of its `neighsteer status` is not available.
     are_problems_known: bool,
     bridges: Vec<Text>,
     pod: Text,

@@ -62,7 +62,7 @@ impl From<Why> for Path {
 }
 
 impl Path {
-    /// The step that explains the verdict; if all passed, the reply to the probe.
+    /// The first step whose outcome is the verdict; if all passed, preferably the `wire` step (the probe).
     fn decisive(&self) -> Option<&Step> {
         let steps = self
             .steps
@@ -78,7 +78,7 @@ impl Path {
         step.map(|step| &*step.part)
     }
 
-    /// Whether a neighbour replied to this node's probe; `None` if there was no probe.
+    /// Whether all `wire` steps (the probes) passed, or one failed; `None` without a conclusive probe.
     fn is_answered(&self) -> Option<bool> {
         let wires = self.steps.iter().filter(|step| *step.part == *"wire");
         match wires.map(|step| step.outcome).max()? {
@@ -97,7 +97,8 @@ pub(crate) struct WhyReport {
     #[serde(flatten)]
     path: Path,
     others: BTreeMap<Text, Path>,
-    /// Whether the fault is this node's alone; `None` if the other nodes show nothing about it.
+    /// A sentence on whether the failed check fails on other nodes too. `None` if no check failed, if it is the
+    /// `route` check, or if no other node has a comparable result.
     conclusion: Option<String>,
     #[serde(skip)]
     is_passive: bool,

@@ -1,4 +1,4 @@
-//! Reads the machine's clocks for the mirror.
+//! Reads the machine's clocks for the agent's state machines.
 
 use std::{
     sync::{
@@ -25,7 +25,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that starts now.
+    /// A clock with the system's wall time. Its monotonic time counts from boot, not from this call.
     #[must_use]
     pub fn start() -> Self {
         Self::shifted(Arc::default())

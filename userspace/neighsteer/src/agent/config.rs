@@ -38,7 +38,7 @@ pub struct AgentConfig {
     pub hook: Option<Hook>,
     /// The skb mark's base value, if frames are tagged.
     pub tag: Option<u32>,
-    /// What the eBPF program does with frames that every receiver must discard.
+    /// Whether the eBPF program ignores, counts or drops invalid ARP and NDP frames.
     pub validate: Validate,
     /// The loopback address for metrics, health probes and the status page; `None` disables it.
     pub http: Option<SocketAddr>,
@@ -67,15 +67,16 @@ pub struct AgentConfig {
 pub struct NodeConfig {
     /// Where the agent reads Node objects; `None` if it reads none.
     pub source: Option<SourceConfig>,
-    /// This node's name, if its chassis does not identify it.
+    /// `--node-name`: the name in the agent's answers. It selects the Node object unless the chassis identifies one.
     pub name: Option<String>,
     /// How followers get their bindings for node IPs.
     pub bindings: Strategy,
-    /// The most static rows that are written if OVN is older than 25.03.
+    /// The limit of static rows if OVN is older than 25.03 or unknown. If more are needed, none are written, and
+    /// followers resolve node IPs themselves.
     pub static_rows: usize,
     /// How static rows are written.
     pub settings: statics::Settings,
-    /// Whether our static rows stay while their feature gate is off.
+    /// Whether our static rows are left as they are: `--keep-rows` is given and the steering gate is off.
     pub keep_rows: bool,
 }
 
@@ -112,7 +113,7 @@ pub struct Connection {
     pub ovs_run_directory: PathBuf,
     /// What kind of node this is.
     pub host: HostConfig,
-    /// How long the databases may take to answer at start.
+    /// How long the agent waits at start for each database's first snapshot, and for the chassis to be configured.
     pub startup_timeout: Duration,
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn status_json(agent: &AgentStatus) -> serde_json::Result<Value> {
     Ok(json)
 }
 
-/// Writes each value of `top` to its place in `json`. The other values of `json` stay.
+/// Merges `top` into `json` recursively: objects by key, arrays of equal length by index. Anything else is replaced.
 fn overlay(json: &mut Value, top: Value) {
     match (json, top) {
         (Value::Object(fields), Value::Object(top)) => {
@@ -157,7 +157,7 @@ pub(crate) const fn why_outcome(outcome: Outcome) -> why::Outcome {
     }
 }
 
-/// The string that stands for an enum's variant in JSON.
+/// The JSON string of an enum's variant; empty if the variant is not serialized as a string.
 fn word(variant: impl Serialize) -> String {
     match serde_json::to_value(variant) {
         Ok(Value::String(word)) => word,

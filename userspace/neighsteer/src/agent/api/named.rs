@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::socket::Command;
 
-/// Adds the node's name to a command's answer: to the object, or to each object of an array.
-/// Answers that are keyed by bridge stay unchanged.
+/// Adds the node's name as `node` (`node_name` for neighbours) to an answer's object, or to each object of its array.
+/// An existing field, and answers that are keyed by bridge, stay unchanged.
 pub(crate) fn named(command: Command, mut answer: Value, node: &str) -> Value {
     let field = match command {
         // These answers are keyed by bridge, and released clients would read `node` as a bridge.

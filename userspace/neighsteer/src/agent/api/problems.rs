@@ -16,7 +16,7 @@ pub(crate) const ADD_OWN_NODE: &str =
 
 type Problem = neighsteer_contract::status::Problem<String>;
 
-/// All problems that a status shows; none on a healthy node.
+/// All problems that a status shows, including one for each open incident; none on a healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (name, database) in status

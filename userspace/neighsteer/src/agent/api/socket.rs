@@ -50,11 +50,11 @@ const DISK_FULL_RETRY: Duration = Duration::from_secs(2);
 pub enum Command {
     /// The agent's status.
     Status,
-    /// Remove our flows, port flags and FDB entries, and mirror nothing until the agent is resumed.
+    /// Remove our flows, port flags, FDB entries, static rows and scan limits, and mirror nothing until resumed.
     Pause,
-    /// Steer and mirror again.
+    /// End a pause: steer and mirror again if the feature gates are on.
     Resume,
-    /// The nodes' addresses that are not mirrored, by bridge.
+    /// The nodes' addresses that are not mirrored, and those that routers resolve themselves, by bridge.
     Nodes,
     /// All neighbours.
     Neighbours,
@@ -89,7 +89,7 @@ struct Request {
     command: Command,
 }
 
-/// A command on its way to the driver, and the channel for its answer: a JSON object, with `error` if
+/// A command on its way to the driver, and the channel for its answer: any JSON value, or an object with `error` if
 /// the command failed.
 #[derive(Debug)]
 pub(crate) struct Call {
@@ -98,7 +98,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Answers with the result of `execute`. If the client has gone, `execute` does not run.
+    /// Answers with the result of `execute`. If no task waits for the answer any more, `execute` does not run.
     pub(crate) fn answer(self, execute: impl FnOnce(Command) -> anyhow::Result<serde_json::Value>) {
         if !self.answer.is_closed() {
             let _activity = Activity::begin("answering a command");
@@ -145,7 +145,7 @@ impl Caller {
 /// Why a command sent to the agent's control socket failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
-    /// No agent listens on the socket.
+    /// Connecting failed for another reason than permissions, usually because no agent listens.
     #[error("no agent answers on {path}: {source}; start `neighsteer agent`, or correct --state-dir", path = .path.display())]
     Connect {
         /// The socket's path.
@@ -169,7 +169,7 @@ pub enum ControlError {
         /// The agent's error message.
         reason: String,
     },
-    /// No answer arrived in time, or this version cannot parse it.
+    /// The connection broke, no answer arrived in time, or this version cannot parse the answer.
     #[error("the agent on {path} sent no readable answer ({source}); it may hang, or be of an incompatible version", path = .path.display())]
     Answer {
         /// The socket's path.

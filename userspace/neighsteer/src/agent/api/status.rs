@@ -32,7 +32,7 @@ use crate::{
     topology::{BridgeGroup, Skipped, Topology},
 };
 
-/// The whole status, as `neighsteer status --output json` prints it.
+/// The agent's status. The JSON that the agent sends has further fields, such as `problems` and `resolver`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AgentStatus {
@@ -48,7 +48,7 @@ pub struct AgentStatus {
     pub mode: NodeMode,
     /// The agent's process ID.
     pub pid: u32,
-    /// Whether `disable-udn-arp-ndp-flood` is on: the agent steers and mirrors.
+    /// Whether `disable-udn-arp-ndp-flood` is on. It stays true while the agent is paused.
     pub steering_gate: bool,
     /// Whether a user has paused steering and mirroring.
     pub paused: bool,
@@ -66,10 +66,9 @@ pub struct AgentStatus {
     pub datapath: Vec<DatapathStatus>,
     /// The state of each bridge's flows, no-flood flags and static FDB entry.
     pub steering: Vec<BridgeSteering>,
-    /// How many `MAC_Binding` rows with an empty or invalid IP or MAC were seen since the start.
+    /// How often a `MAC_Binding` row arrived with an unreadable port, IP or MAC since the agent's start.
     pub bad_bindings: u64,
-    /// The state of this chassis' mirror lock in the southbound database; `None` if nothing is
-    /// mirrored.
+    /// The state of this chassis' mirror lock in the southbound database; `None` if the steering gate is off.
     #[serde(deserialize_with = "or_default")]
     pub mirror_lock: Option<LockState>,
     /// The mirrors by bridge.
@@ -80,8 +79,8 @@ pub struct AgentStatus {
     pub limited_routers: Routers,
     /// Whether a scan limit is still to be written or deleted.
     pub scan_limits_pending: bool,
-    /// The state of the bindings for node IPs; `None` if no nodes are known and no rows were ever
-    /// written for them.
+    /// The state of the bindings for node IPs; `None` if the steering gate is off, with no source of nodes,
+    /// `--keep-rows` or static rows of an earlier run.
     pub nodes: Option<NodeBindingsStatus>,
     /// The open incidents.
     pub incidents: Vec<Incident>,
@@ -200,7 +199,7 @@ pub struct DatabaseStatus {
     pub synced: bool,
     /// Whether the database is connected now.
     pub connected: bool,
-    /// Why the connection last failed.
+    /// Why the connection last failed; it is kept after a reconnect.
     pub last_error: Option<String>,
     /// How many times the connection was lost.
     pub disconnects: u64,
@@ -227,7 +226,7 @@ pub struct GroupStatus {
     /// The uplink and the interfaces behind it; `None` if the uplink is a single network interface.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uplink_path: Option<String>,
-    /// Why no eBPF program counts this bridge's frames, if none does.
+    /// Why the kind of uplink lets no eBPF program count frames. `None` does not imply that a program is attached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_counted: Option<String>,
     /// Why invalid frames reach the bridge although dropping them is configured.

@@ -26,11 +26,11 @@ pub struct Mirrors {
     writing: Writing<Arc<str>, RowWrite, Reason>,
     clock: Clock,
     set: MirrorSet,
-    /// How many rows with an empty or unreadable address or MAC were seen since the start.
+    /// How often a row arrived with an unreadable port, IP or MAC since the agent's start.
     pub(crate) bad_rows: u64,
     wanted: BTreeMap<Arc<str>, GroupMembers>,
-    /// The input for choosing the recipients, by bridge. Without an entry, the group's members name
-    /// them.
+    /// The input from which a mirror chooses which followers get rows, by bridge. Without an entry,
+    /// `GroupMembers::recipients` applies.
     modes: BTreeMap<Arc<str>, Mode>,
     connected: bool,
     grouped: bool,
@@ -84,7 +84,7 @@ impl Mirrors {
         self.writing.lock_state()
     }
 
-    /// Whether the connection is up and the lock is held.
+    /// Whether the southbound connection is up, and the lock is held or no lock is used.
     pub(crate) fn can_write(&self) -> bool {
         self.connected && self.writing.may_write()
     }
@@ -187,7 +187,7 @@ impl Mirrors {
         }
     }
 
-    /// Sends every transaction that is due; none without the lock.
+    /// Logs next hops' MAC changes, and sends every transaction that is due; none while a lock is used but not held.
     pub fn pump(&mut self) {
         let now = self.clock.now();
         for (bridge, mirror) in &mut self.set.mirrors {
@@ -206,7 +206,7 @@ impl Mirrors {
         }
     }
 
-    /// When [`Mirrors::pump`] is due again, if nothing happens before.
+    /// When [`Mirrors::pump`] is due again; `None` if nothing is scheduled, or while a lock is used but not held.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         let next = self.set.mirrors.values().filter_map(Mirror::next_deadline);

@@ -60,11 +60,11 @@ pub struct NodeBindings {
     /// The part of `wanted` that may have rows, by [`Confirmations`].
     confirmed: Option<WantedBindings>,
     strategy: Option<(Strategy, Why)>,
-    /// Whether static rows could be written when the mirrors last got the addresses to leave alone.
+    /// `rows.can_write()` as of the last `follow_rows`. If false, other nodes' IPs that lack static rows are mirrored.
     could_write: bool,
     /// Whether no binding of an IPv6 address is wanted, as on a DPU.
     ipv4_only: bool,
-    /// Whether rows of an earlier run were there at the start.
+    /// Whether rows of ours were found at the start, or by a later survey.
     has_inherited: bool,
     /// The task that repeats the survey of an earlier release's rows; one at most.
     survey: JoinSet<Option<Inherited>>,
@@ -84,7 +84,7 @@ pub struct NodeIps {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeBindingsStatus {
-    /// The state of the source of nodes.
+    /// The state of the source of nodes; `None` if none is configured.
     pub source: Option<SourceStatus>,
     /// How followers know node IPs; `None` while nodes are not known.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
@@ -97,14 +97,14 @@ pub struct NodeBindingsStatus {
     pub keep_rows: bool,
     /// Whether rows of an earlier run are deleted, because no source of nodes is configured.
     pub withdraws: bool,
-    /// The lock under which static rows are written for this chassis.
+    /// The state of this chassis' northbound lock for static rows; `Unknown` until the lock is requested.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub lock: LockState,
     /// The northbound `Static_MAC_Binding` rows.
     pub static_rows: statics::Status,
     /// Always `None`: static rows no longer depend on the state file.
     pub state_error: Option<String>,
-    /// How many static rows without a port were seen since the start.
+    /// How often a static row arrived with an unreadable `logical_port` column since the agent's start.
     pub bad_rows: u64,
 }
 
@@ -139,7 +139,8 @@ impl NodeBindings {
         })
     }
 
-    /// Starts a survey of the rows at the `recorded` ports of an earlier release, unless one was conclusive.
+    /// Starts a survey of the rows at the `recorded` ports of an earlier release, unless there are no such ports, or a
+    /// survey is running or was conclusive.
     pub(crate) fn survey_again(
         &mut self,
         connection: &Connection,
@@ -207,9 +208,10 @@ impl NodeBindings {
         }
     }
 
-    /// Recomputes the wanted static rows. Rows on a bridge for which `active` is false stay as they
-    /// are, because another program may need them. Without `steering`, all our other rows are
-    /// deleted.
+    /// Recomputes the wanted static rows. Rows stay as they are with `keep_rows`, and on bridges for which `active` is
+    /// false.
+    ///
+    /// All our other rows are deleted without `steering`, without a source of nodes, or with `Strategy::Asked`.
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
         let (rows, topology) = (model.rows(), model.topology());
         let remembered = self.rows.remembered();
@@ -287,7 +289,7 @@ impl NodeBindings {
         self.strategy = Some((next, why));
     }
 
-    /// The node IPs for the mirror of a bridge.
+    /// The node IPs that a bridge's mirror does not copy to all followers; empty while its nodes are unknown.
     #[must_use]
     pub fn node_ips(&self, bridge: &str) -> NodeIps {
         let (Some(bindings), Some((strategy, _))) = (self.of_bridge(bridge), &self.strategy) else {
@@ -321,15 +323,15 @@ impl NodeBindings {
         self.feed.as_ref()?.inventory()
     }
 
-    /// This node's name in Kubernetes.
+    /// The name of this chassis' Node object, else of the one that `--node-name` names; `None` if neither is known.
     #[must_use]
     pub fn own_name(&self, topology: &Topology) -> Option<Arc<str>> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
         own_node(&inventory, topology, self.config.name.as_deref()).cloned()
     }
 
-    /// Checks whether static rows can be written now, and which MACs the rows of new addresses have. Returns
-    /// whether that changes anything: then rows and mirrors have to be planned again.
+    /// Passes the existing rows' MACs to the confirmations and failovers. Returns whether to plan rows and mirrors
+    /// again: if that or `observe` changed something, or `rows.can_write()` has changed.
     pub fn follow_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
         let has_other_macs = self

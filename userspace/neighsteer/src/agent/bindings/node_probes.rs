@@ -83,7 +83,8 @@ impl Probes {
         }
     }
 
-    /// Waits until a probe ends or is due. Returns an address whose rows need another MAC. Cancel-safe.
+    /// Waits until a probe ends or is due. Returns the probed address if its rows need another MAC, else `None`.
+    /// Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<IpAddr> {
         let due = self
             .failovers

@@ -110,8 +110,10 @@ impl Redirector {
         }
     }
 
-    /// Updates a bridge's redirects and their flows from new announcements, if any. `rows` returns
-    /// the routers' current bindings of an address.
+    /// Starts a bridge's redirects from `announcements`, which may be empty, ends those that are over, and updates the
+    /// flows. `rows` returns the routers' current bindings of an address.
+    ///
+    /// Does nothing on a bridge that is not steered.
     pub(crate) fn update(
         &mut self,
         group: &BridgeGroup,
@@ -134,7 +136,8 @@ impl Redirector {
         }
     }
 
-    /// Waits until [`update`](Self::update) is due. Cancel-safe.
+    /// Waits until [`update`](Self::update) is due: at a deadline, or after applying a writer's report. A failed write
+    /// ends that bridge's redirects. Cancel-safe.
     pub(crate) async fn due(&mut self) {
         let deadlines = self.bridges.values();
         let deadline = deadlines
@@ -152,7 +155,8 @@ impl Redirector {
         }
     }
 
-    /// Deletes the flows, since nothing would notice a move back. If the switch is slow, they are left to time out.
+    /// Deletes all redirect flows: a stopped agent would miss a neighbour's return to its old MAC. After
+    /// `STOP_TIMEOUT`, the flows are left to time out.
     pub(crate) async fn stop(&mut self) {
         self.bridges.clear();
         self.reports.close();

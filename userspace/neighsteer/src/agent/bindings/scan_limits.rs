@@ -95,7 +95,8 @@ impl Scans {
         }
     }
 
-    /// Hands the task the routers that need a limit now.
+    /// Passes the routers that need a limit now to the writing task. Requests for an address for which `has_answered`
+    /// is true do not count as scanning.
     pub(crate) fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) {
         let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed();
         let routers = self.scanners.tick_after(elapsed, has_answered);
@@ -104,7 +105,8 @@ impl Scans {
         }
     }
 
-    /// Sends ARP requests for the next hops of routers that use up their limit. Called at each tick.
+    /// Sends ARP requests for next hops from the source's port, on each bridge on which a follower exhausts its scan
+    /// limit. Called at each tick.
     pub(crate) fn resolve_next_hops(&mut self, topology: &Topology) {
         while self.sending.try_join_next().is_some() {}
         let limited = self.limited();
@@ -198,8 +200,8 @@ pub(crate) async fn converge(
     Ok(removed)
 }
 
-/// Writes the limits until they are as wanted. Returns the routers that then have one, and how many
-/// limits were removed.
+/// Gives a scan limit to exactly `routers`. Returns the routers that then have one, and how many limits were removed.
+/// With `dry_run`: those that have one now, and how many would be removed.
 async fn write(
     connection: &Connection,
     chassis: &str,

@@ -185,8 +185,8 @@ fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String,
     Ok((name, in_both_folders(remotes, directory)))
 }
 
-/// Waits until the chassis IDs differ from `ids`. On a new node, OVN's start-up may set them after
-/// the agent has started.
+/// Waits until `system-id` or `ovn-remote` differs from `ids`, but at least `SLOW_START`. On a new node, OVN's
+/// start-up may set them after the agent has started.
 async fn other_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<()> {
     sleep(SLOW_START).await;
     let mut ovs = Followed::open_vswitch(connection);

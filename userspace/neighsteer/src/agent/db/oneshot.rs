@@ -10,7 +10,7 @@ use crate::{
     rows::Database,
 };
 
-/// The timeout for a read, and for connecting before a write.
+/// The timeout for a read from each server, and for connecting before a write.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn options(connection: &Connection, request: MonitorRequest) -> Options {

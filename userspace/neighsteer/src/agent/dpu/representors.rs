@@ -183,9 +183,8 @@ impl HostSide {
         Ok(())
     }
 
-    /// Makes the next rebuild reread the interfaces that were unreadable, and returns whether there
-    /// are any. With `plain`, also those that had no switch attributes, which their driver may add
-    /// late.
+    /// Marks the unreadable interfaces for the next rebuild to reread; with `plain`, also those without switch
+    /// attributes, which a driver may add late. Returns whether any is marked.
     pub fn read_again(&mut self, plain: bool) -> bool {
         let readings = self.dpu.representors.readings();
         let doubtful =

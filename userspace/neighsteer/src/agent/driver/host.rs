@@ -51,7 +51,8 @@ impl Driver {
         self.reconcile();
     }
 
-    /// Reads sysfs again if its attributes were missing or unreadable: they can change without an event.
+    /// Rereads sysfs for unreadable interfaces, and for those without switch attributes while a bridge lacks its
+    /// representor. The attributes can change without an event.
     pub(super) fn read_host_again(&mut self) {
         let lacks_host = |skipped: &Skipped| matches!(skipped.reason, SkipReason::NoRepresentor(_));
         let is_left_out = self.model.topology().skipped.iter().any(lacks_host);
@@ -61,7 +62,7 @@ impl Driver {
         }
     }
 
-    /// Handles a change of the Node objects, which may give this DPU's host another address.
+    /// Reconciles after a change of the nodes, their probes or a survey. On a DPU, first updates the host's address.
     pub(super) fn nodes_changed(&mut self) {
         let (nodes, topology) = (self.nodes.as_ref(), self.model.topology());
         if let Some(host) = &mut self.host

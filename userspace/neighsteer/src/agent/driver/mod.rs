@@ -55,18 +55,18 @@ struct Driver {
     config: AgentConfig,
     databases: Databases,
     model: Model,
-    /// The datapaths of the known ports.
+    /// The `Datapath_Binding` rows that the southbound monitor covers: those of the known port bindings.
     datapaths: BTreeSet<Uuid>,
-    /// `None` if the host is on this machine.
+    /// The DPU's host; `None` unless the agent runs on a DPU.
     host: Option<HostSide>,
     /// Netlink events of interfaces, for `host`.
     links: Option<LinkWatch>,
     /// `None` while the gate is off: then nothing is written to the southbound database.
     mirrors: Option<Mirrors>,
-    /// `None` if the agent neither writes static rows nor has written any.
+    /// `None` if the steering gate is off, with no source of nodes, `--keep-rows` or static rows of an earlier run.
     nodes: Option<NodeBindings>,
     neighbours: Neighbours,
-    /// `None` without an API server.
+    /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
     reporter: Option<Reporter>,
     resolvers: Resolvers,
     redirector: Redirector,

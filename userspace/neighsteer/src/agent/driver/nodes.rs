@@ -77,7 +77,8 @@ pub(super) fn members(
     }
 }
 
-/// Looks for the static rows of earlier runs, also at ports that have gone since.
+/// Looks for the static rows of earlier runs, including those at deleted ports. A failed read is logged, and gives an
+/// empty result.
 pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &StateFile) -> Inherited {
     let (connection, recorded) = (&config.connection, state.static_ports());
     let found = if recorded.is_empty() {

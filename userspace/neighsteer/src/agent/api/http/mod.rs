@@ -50,7 +50,7 @@ use crate::{
 
 /// The most open connections. A new one evicts the oldest, so that idle clients cannot delay a probe.
 const MAX_CONNECTIONS: usize = 128;
-/// The most responses in memory at once; further requests wait. Health probes are exempt.
+/// The most responses in memory at once for one port; further requests wait. Health probes and `/why` are exempt.
 const MAX_ANSWERS: usize = 16;
 /// The size limit of a request's line and headers, in bytes.
 const MAX_REQUEST_BYTES: usize = 32 << 10;
@@ -84,9 +84,9 @@ const CONTENT_POLICY: &str =
 /// Who can reach an HTTP port, which decides what it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Audience {
-    /// Local clients get every route, including those that show addresses and tenants' networks.
+    /// The `--http` port, on loopback: every route, including those that show addresses and tenants' networks.
     Machine,
-    /// Remote clients get only `/metrics`, which shows no address or tenant's network.
+    /// The `--metrics` port: only `/metrics`, which shows no address or tenant's network.
     Network,
 }
 

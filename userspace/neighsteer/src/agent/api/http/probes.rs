@@ -11,8 +11,10 @@ use tokio::{
 
 use super::{BIND_INTERVAL, MAX_REQUEST_BYTES, REQUEST_TIMEOUT, response};
 
-/// Answers `/healthz` and `/readyz`, unless the running agent has the port and answers them. Otherwise a new pod with
-/// another port would never become ready, and Kubernetes would never delete the old pod.
+/// Answers `/healthz` and `/readyz` with 200 if `address` can be bound at the first attempt; else does nothing.
+///
+/// Without this, a new pod with another port than the running agent's would never become ready, and Kubernetes would
+/// never delete the old pod.
 pub(crate) async fn answer_if_free(address: Option<SocketAddr>) -> Infallible {
     let Some(address) = address else {
         return pending().await;

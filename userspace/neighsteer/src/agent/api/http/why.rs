@@ -12,7 +12,7 @@ use tokio::{
 use super::query::parameter;
 use crate::agent::{AgentConfig, Connection};
 
-/// How long one answer may take.
+/// How long the checks of one request may take, not counting the wait for earlier requests.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(50);
 
 /// What a request for `/why` wants checked, and where the node's databases and the agent's socket are.

@@ -35,8 +35,8 @@ const RETRY: Backoff = Backoff {
 };
 /// For how long requests and replies are still served after the lease is deleted: the datapath's flows go a moment later.
 const LINGER: Duration = Duration::from_millis(100);
-/// Older reports of the eBPF program are ignored. They are from before the agent ran, and later
-/// ones may have found no room.
+/// Older MAC changes from the eBPF program are ignored: they queued up while nothing read the ring buffer, so newer
+/// ones may have been lost.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
 const METER_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -87,7 +87,7 @@ impl Task {
         }
     }
 
-    /// Serves the bridge until the driver no longer wants that.
+    /// Serves the bridge, reconnecting as needed, until the driver drops `Bridge::setup`.
     pub(super) async fn run(mut self) {
         let meters = read_meters(
             self.switch.clone(),

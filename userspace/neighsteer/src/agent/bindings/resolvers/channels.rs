@@ -13,7 +13,7 @@ use crate::{agent::ebpf::attach::Reporting, topology::BridgeGroup};
 pub(crate) enum ResolverEvent {
     /// The requests and senders on a bridge since its last report.
     Report(Arc<str>, Report),
-    /// A bridge's OpenFlow connections have been down for long, or are up again after that.
+    /// A bridge's OpenFlow connections have been down for `OUTAGE`, or are up again after that.
     Connection,
 }
 

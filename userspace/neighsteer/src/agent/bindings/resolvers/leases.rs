@@ -18,7 +18,7 @@ pub(super) fn is_keeping_up(connection: &FrameWatch) -> bool {
     connection.backlog() < MAX_BACKLOG / 2
 }
 
-/// One lease, and whether this agent has renewed it. Another agent's lease is never deleted.
+/// One lease, and whether this agent renews it. The lease's flow is deleted only if this agent has renewed it.
 #[derive(Debug)]
 pub(super) struct Holder {
     lease: Lease,
@@ -55,7 +55,7 @@ impl Holder {
         Ok(())
     }
 
-    /// Deletes the lease. If that fails, it times out.
+    /// Deletes the lease's flow if this agent holds the lease. If that fails, the flow times out.
     pub(super) async fn release(&mut self) {
         let bridge = &self.bridge;
         if std::mem::take(&mut self.is_held)

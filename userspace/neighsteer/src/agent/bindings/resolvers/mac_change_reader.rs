@@ -49,13 +49,13 @@ impl Reader {
         self.ring.is_some()
     }
 
-    /// Takes the reports that are available now, without waiting.
+    /// Takes up to `MAX_AT_ONCE` of the reports that are available now, without waiting.
     pub(super) fn take(&mut self) -> Vec<MacChange> {
         let ring = self.ring.as_mut().map(AsyncFd::get_mut);
         ring.map(read).unwrap_or_default()
     }
 
-    /// The next reports; forever pending without a ring buffer. Cancel-safe.
+    /// Waits for the next reports, and may return none; forever pending without a ring buffer. Cancel-safe.
     pub(super) async fn next(&mut self) -> Vec<MacChange> {
         let Some(ring) = &mut self.ring else {
             return pending().await;

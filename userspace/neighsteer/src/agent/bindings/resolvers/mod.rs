@@ -1,4 +1,4 @@
-//! Runs the [`Resolver`](neighsteer_ovn::resolver::Resolver) of each steered bridge, on a thread of their own.
+//! Runs the [`Resolver`](neighsteer_ovn::resolver::Resolver) of each steered bridge. All share one dedicated thread.
 //!
 //! A pod's first packet waits for the resolver, so it shares no thread with the driver, which answers queries and applies
 //! large database updates.
@@ -125,7 +125,7 @@ impl Resolvers {
         }
     }
 
-    /// Passes a row event to a bridge's resolver, or to all if `bridge` is `None`.
+    /// Passes a row event to a bridge's resolver, or to all if `bridge` is `None`. A full queue drops and counts it.
     pub(crate) fn row_event(&self, bridge: Option<&str>, event: RowEvent) {
         let bridges = self.bridges.iter();
         for (_, bridge) in
@@ -139,7 +139,7 @@ impl Resolvers {
         }
     }
 
-    /// Whether a bridge sends packet-ins. A short outage does not count.
+    /// False only if the bridge's resolver has had no OpenFlow connection for `OUTAGE`; true if it has no resolver.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
         let bridge = self.bridges.get(bridge);
         bridge.is_none_or(|bridge| !bridge.status.borrow().is_down)

@@ -20,7 +20,7 @@ pub(crate) struct Status {
     pub(crate) dropped_packet_outs: u64,
     /// Row events that found the resolver's queue full.
     pub(crate) dropped_row_events: u64,
-    /// Whether the bridge has accepted no connection for long.
+    /// Whether the bridge has accepted no OpenFlow connection for at least `OUTAGE`.
     #[serde(skip)]
     pub(super) is_down: bool,
 }

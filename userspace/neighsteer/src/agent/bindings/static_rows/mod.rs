@@ -39,7 +39,7 @@ pub type Done = transact::Done<(), RowWrite, Reason>;
 /// survey.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
-    /// The ports with rows of ours, until they are targets.
+    /// The ports with rows of ours. Emptied once the state machine has got its targets.
     pub(crate) ports: BTreeSet<Arc<str>>,
     /// The rows that an earlier release wrote without a mark, with their MACs.
     pub(crate) earlier: BTreeMap<Uuid, Option<Mac>>,
@@ -81,7 +81,7 @@ pub struct StaticRows {
     /// Whether the rows or the plan have changed since the last check for conflicting and inherited
     /// rows.
     is_changed: bool,
-    /// How many rows without a port were seen since the start.
+    /// How often a row arrived with an unreadable `logical_port` column since the agent's start.
     pub(crate) bad_rows: u64,
 }
 
@@ -138,7 +138,7 @@ impl StaticRows {
         }
     }
 
-    /// The ports to hand to [`targets`](crate::statics::targets()).
+    /// The ports that have rows of ours or may get some, as input for [`targets`](crate::statics::targets()).
     #[must_use]
     pub fn remembered(&self) -> BTreeSet<Arc<str>> {
         &self.machine.remembered() | &self.inherited.ports
@@ -176,12 +176,12 @@ impl StaticRows {
         }
     }
 
-    /// Whether a gateway router has a static binding for an address.
+    /// Whether any gateway router of this node has a static binding for `ip`, ours or another program's.
     pub(crate) fn has_row(&self, ip: IpAddr) -> bool {
         self.machine.has_row(ip)
     }
 
-    /// Writes the rows of an address without waiting for further changes.
+    /// Makes the next transaction include the rows of `ip`, without waiting to gather further changes.
     pub(crate) fn expedite(&mut self, ip: IpAddr) {
         self.machine.expedite(ip);
     }
@@ -258,12 +258,12 @@ impl StaticRows {
         self.machine.disconnected();
     }
 
-    /// Whether the lock is held, and the rows of all targets are known.
+    /// Whether the rows of all targets are known, and the lock is held or has not been requested yet.
     fn may_write(&self) -> bool {
         self.writing.may_write() && self.writing.covered.are_known()
     }
 
-    /// Whether rows that are missing will be written soon, by this agent or the one that has the lock.
+    /// Whether the northbound connection is up. The lock does not count: whichever agent holds it writes the rows.
     #[must_use]
     pub const fn can_write(&self) -> bool {
         self.connected
@@ -275,8 +275,8 @@ impl StaticRows {
         self.machine.written(bridge)
     }
 
-    /// Sends every transaction that is due; none without the lock, and none while the rows of all
-    /// targets are not known.
+    /// Requests the lock when it is first needed, and sends every transaction that is due. Sends none without the
+    /// lock, or while the rows of some target are unknown.
     pub fn pump(&mut self) {
         if let Some(lock) = &self.lock_to_request
             && self.machine.may_transact()
@@ -331,7 +331,7 @@ impl StaticRows {
         }
     }
 
-    /// When [`StaticRows::pump`] is due again, if nothing happens before.
+    /// When [`StaticRows::pump`] is due again; `None` if nothing is scheduled, or while waiting for the lock or rows.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
         if !self.may_write() {
@@ -378,7 +378,7 @@ impl StaticRows {
         }
     }
 
-    /// Whether nothing is left to write for now.
+    /// Whether the rows of all targets are known, and nothing is left to write for now.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.targeted && self.writing.covered.are_known() && self.machine.is_idle()
@@ -390,7 +390,7 @@ impl StaticRows {
         self.machine.status(self.now())
     }
 
-    /// The state of the northbound lock.
+    /// The state of the northbound lock; `Unknown` until the lock is requested.
     #[must_use]
     pub fn lock_state(&self) -> LockState {
         self.writing.lock_state().unwrap_or_default()

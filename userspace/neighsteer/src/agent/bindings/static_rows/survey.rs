@@ -164,7 +164,8 @@ impl Survey {
     }
 }
 
-/// The ports that may have rows with our mark. It reads less than [`Survey::read`].
+/// The external ports, of this node's gateway routers or of deleted ones, that have a row whose UUID has our mark.
+/// It reads less than [`Survey::read`], so such a row may not be ours.
 ///
 /// # Errors
 /// If the northbound database does not answer.
@@ -204,7 +205,7 @@ impl Ports {
         }
     }
 
-    /// Whether a port is this node's, or was the external port of a gateway router that is gone.
+    /// Whether `port` is the external port of one of this node's gateway routers, or of any deleted gateway router.
     fn matters(&self, port: &str) -> bool {
         self.here.contains(port) || (is_external_port(port) && !self.all.contains(port))
     }

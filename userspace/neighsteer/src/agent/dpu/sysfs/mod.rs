@@ -16,8 +16,8 @@ mod tests;
 /// (`IFNAMSIZ`) are shorter.
 const MAX_ATTRIBUTE_BYTES: u64 = 128;
 
-/// Reads an interface's `phys_switch_id` and `phys_port_name` below `root` (`/sys`). An attribute
-/// that is missing, or that the driver does not support, is no error.
+/// Reads an interface's `phys_switch_id` and `phys_port_name` below `root` (`/sys`). `Ok(None)` if the interface is
+/// gone or is no switch port: a missing or unsupported attribute is no error.
 ///
 /// # Errors
 /// If an attribute is unreadable or invalid, or `root` is not a sysfs.
