@@ -226,7 +226,7 @@ pub struct GroupStatus {
     /// The uplink and the interfaces behind it; `None` if the uplink is a single network interface.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uplink_path: Option<String>,
-    /// Why the kind of uplink lets no eBPF program count frames. `None` does not imply that a program is attached.
+    /// Why the uplink's setup lets no eBPF program count frames. `None` does not imply that a program is attached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_counted: Option<String>,
     /// Why invalid frames reach the bridge although dropping them is configured.
