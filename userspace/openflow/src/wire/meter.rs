@@ -67,7 +67,7 @@ pub(super) fn put_config(meter: u32, to: &mut impl BufMut) {
 pub struct MeterConfig {
     /// The meter's ID.
     pub number: u32,
-    /// The rate of the meter's first band, if it is in packets per second.
+    /// The rate of the meter's first band, in packets a second; `None` if the rate is in kbit/s, or there is no band.
     pub packet_rate: Option<u32>,
     /// Whether the meter has exactly the settings that this crate uses for
     /// [`Action::MeteredController`].

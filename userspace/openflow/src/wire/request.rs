@@ -69,7 +69,7 @@ pub(crate) enum Request<'a> {
     AddMeter(u32),
     /// Delete a meter (1.3).
     DeleteMeter(u32),
-    /// List the flows with a cookie, or all (1.3).
+    /// List the flows with this cookie, or all flows for `None` (1.3).
     Flows(Option<Cookie>),
     /// List the flows with this match or a narrower one (1.3).
     FlowsMatching(&'a Match),
@@ -77,7 +77,7 @@ pub(crate) enum Request<'a> {
     FlowEvents(&'a [Match]),
     /// List the flows of a table, then report their events (1.3).
     TableEvents(u8),
-    /// Delete all flows with a cookie (1.3).
+    /// Delete the flows with this cookie from all tables (1.3).
     DeleteByCookie(Cookie),
     /// Begin a bundle; a connection has one at a time (1.3).
     OpenBundle,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use serde_json::Value;
 
-/// Reads a value, or its default if the value is unknown.
+/// Deserializes a `T`. Any JSON that is not a valid `T`, such as an unknown variant, gives `T::default()`.
 ///
 /// # Errors
 /// If the input is not JSON.
@@ -20,7 +20,7 @@ where
 /// Reads a map without the entries whose keys are unknown.
 ///
 /// # Errors
-/// If the input is not a map of such values.
+/// If the input is not a map, or any value is not a valid `V`, even under an unknown key.
 pub fn known_keys<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,

@@ -21,11 +21,11 @@ pub struct Delivery {
     pub router: Option<Arc<str>>,
     /// Whether the router is the group's source.
     pub is_source: bool,
-    /// The patch port on the bridge, or the port behind it.
+    /// The name of the patch port on the traced bridge; `PEER of BRIDGE` if only the other end is known.
     pub port: Arc<str>,
     /// The number of flow table lookups behind the port.
     pub lookups: usize,
-    /// Whether a binding is learned from the frame there.
+    /// Whether the frame causes a packet-in behind the port, from which ovn-controller may learn a binding.
     pub learns: bool,
     /// Whether Open vSwitch reached its resubmit limit behind the port.
     pub cut_off: bool,
@@ -113,7 +113,7 @@ pub enum Disagreement {
         /// The classifier's decision.
         decision: &'static str,
     },
-    /// A frame that followers see, though it is to be steered or flooded.
+    /// Followers get a frame that the classifier steers or floods, although no `learn` flow delivers it.
     #[error("no follower should see the frame, and {followers} do")]
     SeenByFollowers {
         /// The number of followers that get the frame.
@@ -141,14 +141,14 @@ pub struct TracedFrame<'a> {
     pub in_port: Port,
     /// The classifier's decision.
     pub decision: Decision,
-    /// Whether the frame is in a VLAN, as its tag says.
+    /// Whether the frame has a VLAN tag.
     pub is_tagged: bool,
     /// Whether any steering flow is installed.
     pub is_steered: bool,
 }
 
-/// Compares the decision with the flows that a frame took. The design says nothing of frames that come in by
-/// other ports than external-ingress ports.
+/// Compares the classifier's decision with the flows that a frame took. The result is empty if the frame came in
+/// neither by the uplink nor by a secondary localnet port.
 #[must_use]
 pub fn disagreements(
     frame: TracedFrame<'_>,

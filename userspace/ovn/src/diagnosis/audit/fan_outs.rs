@@ -22,7 +22,7 @@ use crate::{
 /// The flows that traffic reaches and that hand it to more than one gateway router, in the order of
 /// the pipeline.
 ///
-/// A flow counts as out of reach only where, for each kind of traffic that it would take, a single
+/// A flow counts as out of reach only if, for each kind of traffic that it would take, a single
 /// flow of a higher priority takes all of it. In doubt it counts as within reach.
 pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> {
     // Each patch port that is neither the uplink nor of a secondary localnet network has a gateway router behind

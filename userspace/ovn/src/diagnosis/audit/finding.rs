@@ -45,7 +45,7 @@ pub enum Finding {
         #[serde(rename = "source")]
         wanted: Arc<str>,
     },
-    /// Another flow of the design is installed with other actions.
+    /// A planned flow that is no steering flow is installed with wrong actions.
     #[error("wrong actions: {wanted} is expected of {}", brief(flow))]
     OtherActions {
         /// The installed flow.
@@ -109,20 +109,20 @@ pub enum Finding {
         /// The port's OpenFlow number in the database.
         ofport: OfPort,
     },
-    /// No static forwarding entry for the shared address.
+    /// The FDB has no static entry for the MAC that the host and the routers share.
     #[error("no static entry {mac} in VLAN {vlan} to {port}")]
     FdbMissing {
-        /// The address.
+        /// The shared MAC.
         mac: Mac,
         /// The VLAN, 0 for none.
         vlan: u16,
         /// The port that the entry should lead to.
         port: Arc<str>,
     },
-    /// The static forwarding entry for the shared address leads to another port.
+    /// The static FDB entry for the shared MAC has the wrong port.
     #[error("the static entry {mac} in VLAN {vlan} leads to {leads_to}, not to {port}")]
     FdbElsewhere {
-        /// The address.
+        /// The shared MAC.
         mac: Mac,
         /// The VLAN, 0 for none.
         vlan: u16,
@@ -192,9 +192,9 @@ pub enum Finding {
 pub struct FanOut {
     /// The flow.
     pub flow: Flow,
-    /// The number of ports that the flow names in output actions.
+    /// The number of ports that the flow names in output actions; for the action `ALL`, the number of routers' ports.
     pub outputs: usize,
-    /// The number of gateway routers that get a frame by this flow.
+    /// The highest number of gateway routers that get one frame by this flow.
     pub routers: usize,
     /// The kinds of traffic that reach the flow, because no flow of a higher priority takes all their frames.
     pub traffic: BTreeSet<TrafficKind>,
@@ -208,13 +208,15 @@ pub struct FanOut {
 pub struct RouterRows {
     /// The router.
     pub router: Arc<str>,
-    /// Neighbours that the source has known for 1 to 10 s, and this router does not: its packets may wait.
+    /// Neighbours without a row on this router, whose source row has a timestamp 1 to 10 s old. Packets may wait.
     pub late: BTreeSet<IpAddr>,
-    /// Neighbours that the source has known for longer, and nodes that other followers know.
+    /// Neighbours without a row on this router, whose source row is older than for `late`; and node addresses for which
+    /// only other followers have a static row.
     pub missing: BTreeSet<IpAddr>,
-    /// Right rows that expire soon, and before the source's.
+    /// Neighbours whose row has the right MAC, but expires soon and before the source's.
     pub stale: BTreeSet<IpAddr>,
-    /// Rows with another MAC than the source's.
+    /// Neighbours whose row has another MAC than the source's. If the source has no row for a node's address, a static
+    /// row is compared with those of most followers.
     pub wrong: BTreeSet<IpAddr>,
 }
 

@@ -55,8 +55,8 @@ pub struct BridgeAudit {
     pub lookups: Vec<Lookups>,
 }
 
-/// Compares one bridge with `plan`, which has the flows that steering needs. A bridge without any steering flow gets
-/// one finding for that, and those of its fan-out.
+/// Compares one bridge with `plan`. A bridge without any steering flow gets `NotSteered`, and is checked only for
+/// differing MACs, fan-outs and the resubmit limit.
 #[must_use]
 pub fn audit(
     group: &BridgeGroup,

@@ -15,7 +15,8 @@ pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
     Some(tables?.into_iter().flatten().collect())
 }
 
-/// The table that an action names, if it names one; `None` if the action is unknown.
+/// The table in which an action of a flow in table `own` continues. `Some(None)` if there is no such table; `None` if
+/// the action is unknown.
 fn read(text: &str, own: u8) -> Option<Option<u8>> {
     if let Some(experimenter) = text.strip_prefix("action(65535,0x2320") {
         return nicira(experimenter, own);

@@ -33,7 +33,7 @@ pub struct PortNames {
     names: BTreeMap<Arc<str>, BTreeMap<OfPort, Arc<str>>>,
     /// The numbers of patch ports.
     pub(super) patches: BTreeSet<OfPort>,
-    /// The ports of this bridge that are in a VLAN of their own: flows see their frames without a tag.
+    /// This bridge's VLAN access ports. Flows see their frames without a tag.
     pub(super) access: BTreeSet<Arc<str>>,
     /// The port on this bridge, by the name of the other bridge's end of the same patch.
     peers: BTreeMap<Arc<str>, Arc<str>>,

@@ -18,8 +18,8 @@ pub(super) struct Region {
 }
 
 impl Region {
-    /// The frames of the set that a match takes; `None` if there are none. A field that is only known as
-    /// text takes all frames that may have it.
+    /// The frames of the set that `matches` selects; `None` if there are none. A text field that cannot be evaluated is
+    /// assumed to match some frames, and is added to the result.
     pub(super) fn intersect(&self, matches: &Match) -> Option<Self> {
         let own = &self.fields;
         let dl_dst = meet(own.dl_dst, matches.dl_dst)?;

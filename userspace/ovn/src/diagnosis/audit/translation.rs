@@ -18,7 +18,7 @@ pub struct Translation {
     pub lookups: usize,
     /// Whether a translation ran into the limit, so that the rest of its actions was lost.
     pub over_limit: bool,
-    /// Other failures, in the words of Open vSwitch.
+    /// The rest of each `Translation failed` line, including one for the resubmit limit.
     pub failures: Vec<String>,
     /// The bridges that the frame went through, each as often as it did.
     pub visits: Vec<Visit>,
@@ -33,11 +33,11 @@ pub struct Visit {
     pub bridge: String,
     /// The number of patch ports between the traced bridge and this one.
     pub depth: usize,
-    /// The frame's ingress port, as the flow of the first lookup names it.
+    /// The `in_port` that the flow of the first lookup matches on; `None` if that flow has none, or no flow matched.
     pub in_port: Option<String>,
     /// The lookups in this bridge, in order.
     pub steps: Vec<Step>,
-    /// The number of packet-ins to ovn-controller, which learns bindings from them.
+    /// The number of `controller` actions. On br-int these are packet-ins to ovn-controller.
     pub to_controller: usize,
     /// Whether the resubmit limit was reached in this bridge.
     pub cut_off: bool,

@@ -31,7 +31,8 @@ pub struct Attempts {
     pub first: Millis,
     /// The time of the last packet.
     pub last: Millis,
-    /// Whether the address has answered such an attempt before.
+    /// In `Destination::all`: whether any packet from the address was seen. From `Destinations::evidence`: whether the
+    /// same sender got an answer before, from the same TCP port or to a ping.
     pub has_answered: bool,
     /// Since when the MAC that sent the last answer has sent no packet; `None` if it still sends.
     pub silent_since: Option<Millis>,
@@ -102,7 +103,7 @@ impl Destinations {
         self.ignored = (now, counted.collect());
     }
 
-    /// The time of the latest attempt that was answered.
+    /// The time of the latest attempt among the destinations that have no unanswered attempt; `None` if there is none.
     #[must_use]
     pub fn last_answered(&self) -> Option<Millis> {
         self.answered().map(|read| read.all.last).max()
@@ -112,7 +113,8 @@ impl Destinations {
         self.read.iter().filter(|read| read.all.count == 0)
     }
 
-    /// The answers to the last attempts, sorted by the neighbour that has sent or forwarded them.
+    /// The answers of the destinations that have no unanswered attempt, grouped by the neighbour that sent or forwarded
+    /// them.
     pub(crate) fn answers(&self, gateway: &Gateway) -> Answers {
         let mut answers = Answers::default();
         for Destination {
@@ -133,8 +135,8 @@ impl Destinations {
         answers
     }
 
-    /// The attempts that a firewall does not explain. [`Attempts::has_answered`] says whether the same ones were
-    /// answered before; otherwise ARP or NDP must agree.
+    /// The unanswered attempts that may show a silent host. An address can appear twice: with the attempts of a kind
+    /// that was answered before ([`Attempts::has_answered`]), and with all attempts.
     #[must_use]
     pub fn evidence(
         &self,

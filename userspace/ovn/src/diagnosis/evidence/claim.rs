@@ -19,7 +19,7 @@ pub struct Claim {
     pub(super) new: [u64; 3],
     /// The time of the last frame in the latest reading that had an announcement.
     pub(super) announced: Option<Millis>,
-    /// Whether frames of this MAC have also left by the uplink.
+    /// Whether a frame with this claim has left by the uplink: sent by this node, or forwarded from `port`.
     pub(super) has_left: bool,
 }
 
@@ -53,12 +53,12 @@ impl Claim {
         now.since(self.last) < RECENT_MS
     }
 
-    /// Whether frames of this MAC have left by the uplink, whether or not they have come in by a port too.
+    /// Whether a frame with this claim has left by the uplink: sent by this node, or forwarded from `port`.
     pub(crate) const fn has_left(&self) -> bool {
         self.has_left
     }
 
-    /// The number of replies since the last reading.
+    /// The number of new replies in the current reading; 0 once `Neighbour::follow` has run.
     pub(crate) const fn new_replies(&self) -> u64 {
         self.new[1]
     }

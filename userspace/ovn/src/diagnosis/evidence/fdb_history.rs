@@ -22,7 +22,7 @@ pub struct FdbSnapshot {
     pub entries: u64,
     /// The maximum number of entries.
     pub most: u64,
-    /// The port of each MAC; `None` if the table was too large to be listed.
+    /// The port of each MAC; `None` if only the size was read, as for a table that is too large to list.
     pub ports: Option<BTreeMap<FdbKey, Arc<str>>>,
 }
 
@@ -109,7 +109,7 @@ impl Forwarding {
         (self.last.entries, self.last.most)
     }
 
-    /// The latest snapshot of the table.
+    /// The latest snapshot of the table. Its `ports` are those of the latest listing, which may be older.
     pub(crate) const fn last(&self) -> &FdbSnapshot {
         &self.last
     }
@@ -129,7 +129,7 @@ impl Forwarding {
         counts.into_iter().max_by_key(|(_, count)| *count)
     }
 
-    /// The port on which the bridge has learnt a MAC.
+    /// The port of a MAC in the latest listing of the FDB. That listing is outdated while the FDB is too large to list.
     #[must_use]
     pub fn port(&self, key: FdbKey) -> Option<&Arc<str>> {
         self.last.ports.as_ref()?.get(&key)

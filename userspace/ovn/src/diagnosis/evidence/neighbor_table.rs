@@ -37,20 +37,20 @@ pub struct NeighborTable {
     solicited: u64,
     /// The values of `solicited` at the two readings before.
     solicited_before: [u64; 2],
-    /// The VLANs on which frames have come in. The 4,096 VLAN IDs bound the set.
+    /// The VLANs of all ARP and NDP frames so far, incoming or outgoing. The 4,096 VLAN IDs bound the set.
     vlans: BTreeSet<u16>,
 }
 
 impl NeighborTable {
-    /// Stores the counts of outgoing requests for the next [`read`](Self::read); `None` if no program counts them.
-    /// Without these counts, replies from changing MACs count as a dispute.
+    /// Stores the counts of outgoing requests for the next [`read`](Self::read). With `None` (not counted), replies
+    /// from changing MACs are a dispute, except for the virtual MACs of load-sharing routers.
     #[doc(hidden)]
     pub fn read_requests(&mut self, counts: Option<&[RequestCounts]>) {
         self.requests.read(counts, self.read_at);
     }
 
-    /// Updates the table from one reading of the eBPF maps. `frames` is the number of ARP and NDP frames since the last
-    /// reading.
+    /// Updates the table from one reading of the eBPF maps. `frames` is the number of incoming ARP and NDP frames since
+    /// the last reading.
     pub fn read(
         &mut self,
         claimed: impl IntoIterator<Item = SenderCounts>,
@@ -136,7 +136,8 @@ impl NeighborTable {
         self.neighbours.get(&place)
     }
 
-    /// The MACs outside this node that have sent ARP or NDP within the last 10 s, each with the time of its last frame.
+    /// The source MACs of the incoming ARP and NDP of the last 10 s, each with the time of its last frame. A MAC
+    /// appears once for each address and port. Proxied claims are left out.
     pub fn heard(&self, now: Millis) -> impl Iterator<Item = (FdbKey, Millis)> {
         let claims = self
             .neighbours
@@ -165,8 +166,8 @@ impl NeighborTable {
         })
     }
 
-    /// The MACs that have just claimed one address at two ports, each with both ports and the time of its last frame at
-    /// the earlier port.
+    /// The MACs that have claimed one address at two ports within the last 4 s, each with both ports and the older of
+    /// the two ports' last frame times.
     pub fn at_two_ports(
         &self,
         now: Millis,
@@ -191,7 +192,8 @@ impl NeighborTable {
         self.rate
     }
 
-    /// The incoming replies a second that answer a request of this node.
+    /// An estimate of the replies a second to this node's requests: the lower of the rates of outgoing requests and of
+    /// incoming replies.
     pub(crate) const fn solicited(&self) -> u64 {
         self.solicited
     }
@@ -203,8 +205,8 @@ impl NeighborTable {
             .fold(self.solicited, u64::min)
     }
 
-    /// The VLANs on which frames of an address have come in lately. It looks at the first few VLANs only, since hosts
-    /// can forge thousands.
+    /// The VLANs on which incoming frames have claimed an address within the last 10 s. Only the 64 lowest VLANs seen
+    /// are searched, since hosts can forge thousands.
     pub(crate) fn vlans_of(&self, address: IpAddr, now: Millis) -> Vec<u16> {
         let is_there = |vlan: &u16| {
             let neighbour = self.get(VlanAddress {

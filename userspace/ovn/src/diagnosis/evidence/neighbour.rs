@@ -40,9 +40,10 @@ const REPLY_VALID_MS: u64 = 600_000;
 /// A neighbour on the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The MACs that claim the address, the latest first.
+    /// The claims of the address, the latest first. One MAC can have several, such as one for each port.
     pub claims: Vec<Claim>,
-    /// When the address last changed its MAC.
+    /// The time of the last reading at which the address had a new MAC. Its first MAC counts too, except in the table's
+    /// first reading.
     pub changed: Option<Millis>,
     /// Which MAC last sent a request or an announcement, and which a reply. A host with several ports may use one for
     /// each (`balance-alb` bonds do).
@@ -93,7 +94,7 @@ impl Neighbour {
         now < self.disputed_until
     }
 
-    /// Whether the address is disputed because several MACs have lately replied to one request.
+    /// Whether the address is disputed, and several MACs have replied to one request within `SETTLED_MS`.
     pub(crate) fn is_duplicate(&self, now: Millis) -> bool {
         let is_recent = |at: Millis| now.since(at) < SETTLED_MS;
         self.is_disputed(now) && self.duplicated.is_some_and(is_recent)
@@ -104,7 +105,8 @@ impl Neighbour {
         self.macs(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }
 
-    /// The MACs that have replied to the request that shows a duplicate.
+    /// The MACs whose last reply is at most `RECENT_MS` older than the last duplicate reply. Meaningful only if
+    /// `is_duplicate`.
     pub(crate) fn duplicates(&self) -> BTreeSet<Mac> {
         let last = self.claims.iter().map(|claim| claim.last_answer).max();
         let last = last.flatten().min(self.duplicated).unwrap_or_default();
@@ -115,7 +117,7 @@ impl Neighbour {
         })
     }
 
-    /// The minimum number of recent MAC changes, and their time span in seconds.
+    /// A lower bound for the MAC changes within `DISPUTE_MS`, and the seconds since the first, plus 2 for its reading.
     pub(crate) fn changes(&self, now: Millis) -> (usize, u64) {
         let first = self.turns.front().map_or(0, |first| now.since(*first));
         // A change is noted at the end of its reading.
@@ -146,7 +148,8 @@ impl Neighbour {
         macs
     }
 
-    /// The last claim that routers can learn from: Open vSwitch and OVN drop frames from a multicast MAC.
+    /// The latest claim that routers can learn from. A multicast MAC counts only if it is not the Ethernet source,
+    /// since Open vSwitch and OVN drop such frames.
     pub(crate) fn holder(&self) -> Option<&Claim> {
         let mut claims = self.claims.iter();
         claims.find(|claim| claim.is_proxied || !claim.mac.is_multicast())
@@ -190,7 +193,8 @@ impl Neighbour {
         }
     }
 
-    /// The claim that replied last if its MAC sends no requests, and the MACs that send nothing but requests.
+    /// The claim that replied last, and the MACs that send only requests. `None` if the replier sends requests too, or
+    /// there is no reply within `REPLY_VALID_MS`.
     fn requesters(&self, now: Millis) -> Option<(&Claim, BTreeSet<Mac>)> {
         let replier = self.claims.iter().max_by_key(|claim| claim.last_answer)?;
         let requesting = self.macs(|claim| claim.frames[0] > 0);

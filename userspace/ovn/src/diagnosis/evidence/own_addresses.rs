@@ -25,7 +25,7 @@ const FAILOVER_MS: u64 = 6_000;
 pub struct OwnAddresses {
     /// Since when both this node and another host have claimed a VIP or EgressIP, by address.
     contested: BTreeMap<IpAddr, Millis>,
-    /// The MACs that the host or a router has lately had, each with the last reading that showed it.
+    /// The MACs that the host or a router has had within the last 20 s, each with the last reading that showed it.
     macs: BTreeMap<Mac, Millis>,
     pub(crate) objects: NodeObjects,
     /// Since which reading the host, the routers and the Node object have disagreed.
@@ -71,7 +71,7 @@ impl OwnAddresses {
             .collect();
     }
 
-    /// Whether the host or a router has this MAC, or has lately had it.
+    /// Whether the host or a router has had this MAC within 20 s before the last reading.
     pub(crate) fn is_own_mac(&self, mac: Mac) -> bool {
         self.macs.contains_key(&mac)
     }
@@ -87,7 +87,8 @@ impl OwnAddresses {
         recent.find(|claim| claim.mac != mac && !self.is_own_mac(claim.mac))
     }
 
-    /// Whether another host still claimed the address, at `claimed`, when a failover would have ended.
+    /// Whether the address had been contested for at least `FAILOVER_MS` at `claimed`, the time of another host's
+    /// claim.
     pub(crate) fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
         let since = self.contested.get(&address);
         since.is_some_and(|since| claimed.since(*since) >= FAILOVER_MS)

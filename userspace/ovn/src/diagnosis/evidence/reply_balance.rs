@@ -26,7 +26,8 @@ const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2,
 /// What the replies of one reading show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
-    /// There are no more replies than requests.
+    /// There are no more replies than requests, apart from the surplus that `REQUESTS_PER_SURPLUS` tolerates. If
+    /// requests are not counted: all repliers are virtual forwarders of one group.
     OneEach,
     /// Several MACs have replied to the last request.
     TwoForOne {
@@ -150,7 +151,7 @@ pub struct ProbeReplies {
 }
 
 impl ProbeReplies {
-    /// Counts a frame that resolves the address, and that came in by the interface with this index.
+    /// Sets `is_resolved` for a frame that came in by the interface with this index. Only a unicast reply is counted.
     pub fn note(&mut self, received: &Received, interface: usize) {
         self.is_resolved = true;
         if received.form == Form::Reply
@@ -178,7 +179,8 @@ impl ProbeReplies {
         replies.cast_signed() - self.requests.cast_signed()
     }
 
-    /// Whether several MACs reply to the same requests. One reply too many may be for a request from before the probe.
+    /// Whether several MACs have replied, with at least two more replies than requests. A single surplus reply may be
+    /// for a request from before the probe.
     #[must_use]
     pub fn is_duplicate(&self) -> bool {
         self.repliers().len() > 1 && self.surplus() > 1

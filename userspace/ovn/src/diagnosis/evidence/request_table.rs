@@ -67,7 +67,8 @@ pub(crate) struct Target {
     last: Millis,
 }
 
-/// The addresses that this node has lately sent requests for. Its size is bounded, whatever pods send.
+/// The addresses that this node has sent requests for within the last 10 s, or 130 s for an unanswered next hop with
+/// rows. Its size is bounded, whatever pods send.
 #[derive(Clone, Debug, Default)]
 pub struct RequestTable {
     /// The number of requests and the time of the last one, by address, at the last reading; `None` before the first.

@@ -201,7 +201,7 @@ impl<'a> BindingIndex<'a> {
         macs
     }
 
-    /// When the source router last learnt an address, in ms since the epoch.
+    /// The timestamp of the source router's row for an address, in ms since the epoch; `None` without a row.
     pub(crate) fn source_learnt(&self, address: IpAddr) -> Option<i64> {
         self.rows.of_source(address).map(|(_, timestamp)| timestamp)
     }

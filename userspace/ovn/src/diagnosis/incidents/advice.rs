@@ -47,7 +47,7 @@ pub(super) fn for_dispute(
     )
 }
 
-/// Whether the MACs are globally unique and as close together as those of a network card with four ports.
+/// Whether there are several MACs, universally administered and at most 3 apart, like those of a four-port NIC.
 fn are_ports_of_one_card(macs: &BTreeSet<Mac>) -> bool {
     let number = |Mac([a, b, c, d, e, f]): Mac| u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
     macs.first().zip(macs.last()).is_some_and(|(first, last)| {

@@ -14,7 +14,8 @@ const REROUTED: &str =
     "these packets take a less specific route, such as the default one, or are dropped";
 
 impl Inspection<'_> {
-    /// Fits the findings about neighbours that do not answer to their routes, and adds the routes that BFD has taken out.
+    /// Adds the `bfd-down` findings. Removes `no-answer` and `silent-host` for other nodes and withdrawn next hops, and
+    /// rewords them for ECMP and lost next hops.
     pub(super) fn routes(&self, found: &mut Vec<Finding>) {
         let mut dead = BTreeSet::new();
         found.retain_mut(|Finding { diagnosis, .. }| {

@@ -17,7 +17,7 @@ use crate::{
 };
 
 const ALWAYS_LEARN: &str = "always_learn_from_arp_request";
-/// Number of rows from which routers with a wrong option are an incident. OVN itself has no limit.
+/// Number of rows, summed over all routers with one wrong option, from which that is an incident. OVN has no limit.
 const MANY_ROWS: usize = 1_000;
 
 /// The number of `MAC_Binding` rows of each gateway router.
@@ -30,7 +30,7 @@ pub struct RowCounts {
 }
 
 impl RowCounts {
-    /// The number of rows of a router.
+    /// The number of rows of a router; 0 if they were not counted.
     #[must_use]
     pub fn of(&self, router: &GatewayRouter) -> usize {
         self.by_port
@@ -97,7 +97,8 @@ impl BindingGrowth {
             .collect()
     }
 
-    /// A finding for each wrong option whose routers have many rows. `count` is called only if an option is wrong.
+    /// A finding for each wrong option whose routers together have at least 1,000 rows. `count` is called only if an
+    /// option is wrong.
     #[must_use]
     pub fn findings(&self, group: &BridgeGroup, count: impl FnOnce() -> RowCounts) -> Vec<Finding> {
         if self.routers.is_empty() {

@@ -25,17 +25,17 @@ const RUNBOOK: &str = "https://github.com/neighsteer/neighsteer/blob/main/docs/t
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
-    /// Another host claims an address of this node.
+    /// Another host claims an IP address or the MAC of this node.
     NodeAddressTaken,
     /// Several hosts claim one address.
     AddressDisputed,
-    /// A neighbour has another MAC than gateway routers have for it.
+    /// Routers, the host or a Node object have an old MAC for a neighbour, or disagree on this node's MAC or addresses.
     OldMac,
     /// This node sends requests for a neighbour that does not answer.
     NoAnswer,
     /// A neighbour answers, and the gateway router that sent the request learns nothing.
     AnswerLost,
-    /// A gateway router sends requests for many neighbours that do not answer.
+    /// A gateway router or the host sends requests for many addresses that do not answer.
     Scan,
     /// Hosts send more ARP and NDP than a network needs.
     Flood,
@@ -47,11 +47,11 @@ pub enum Cause {
     NotLearnt,
     /// The bridge's forwarding table is nearly full.
     ForwardingTableFull,
-    /// A meter of ovn-controller drops what gateway routers would learn from.
+    /// A meter of ovn-controller drops ARP or NDP, or packets that would trigger a request.
     RateLimit,
     /// There are more neighbours than are mirrored.
     MirrorFull,
-    /// The host's own neighbour table is nearly full.
+    /// The kernel's neighbour table is nearly full, or has overflowed.
     KernelTableFull,
     /// Packets go to a neighbour's known MAC, and nothing comes back.
     SilentHost,

@@ -9,7 +9,7 @@ const FULL_PERCENT: u64 = 90;
 const SETTLE_MS: u64 = 4_000;
 
 impl FdbSnapshot {
-    /// Whether the table is full enough for an incident.
+    /// Whether the FDB is at least 90 % full; false if its maximum is 0.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_nearly_full(&self) -> bool {

@@ -37,7 +37,8 @@ pub struct Figures {
     /// The time in which `count` was reached, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
-    /// The limit: a table's size, a meter's rate in packets a second, or the number of all routers.
+    /// The value to compare `count` with: a table's size, a threshold, a meter's packets a second, or the number of
+    /// routers (for `old-mac`, of those with a row).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
     /// The MACs involved.

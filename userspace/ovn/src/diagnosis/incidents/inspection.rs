@@ -94,7 +94,7 @@ pub struct Inspection<'a> {
     pub requests: Option<&'a RequestTable>,
     /// The TCP SYNs and echo requests that have left by the uplink, and have no answer.
     pub attempts: &'a [Attempts],
-    /// The other hosts that claim this node's VIPs and EgressIPs.
+    /// This node's MACs, the Node objects, and since when other hosts have claimed this node's VIPs and EgressIPs.
     pub own: &'a OwnAddresses,
     /// Whether the agent steers this bridge.
     pub mode: AgentMode,

@@ -38,7 +38,8 @@ pub struct KernelTableUse {
     pub table: KernelTable,
     /// The entries of the host's network namespace; `None` if they were not listed.
     pub host: Option<HostEntries>,
-    /// How many new entries the kernel has refused lately.
+    /// How often the table was too full for a new entry (`table_fulls`). It is read as a total since boot: reduce it to
+    /// the increase since the last reading, because `finding` reports any value above 0.
     pub overflows: u64,
 }
 
@@ -77,8 +78,8 @@ impl KernelTableUse {
         host.map_or(0, |host| self.entries().saturating_sub(host.counted))
     }
 
-    /// A `kernel-table-full` finding, if the table is nearly full or has overflowed. After a burst, the garbage
-    /// collector may have made room again.
+    /// A `kernel-table-full` finding, if the table is at least 90 % full or `overflows` is above 0. After a burst, the
+    /// garbage collector may have made room again.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         let (family, entries, limit) = (self.table.family, self.entries(), self.table.most);

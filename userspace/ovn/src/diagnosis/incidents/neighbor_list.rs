@@ -24,7 +24,7 @@ pub struct Listed {
     pub vlan: u16,
     /// The address.
     pub address: IpAddr,
-    /// Whether the address is this node's, a next hop or another node's; `None` for any other host.
+    /// What the address is for this node; `None` for any other host, or for a role that only a newer agent has.
     #[serde(default, deserialize_with = "crate::base::lenient::or_default")]
     pub role: Option<Role>,
     /// The MACs that claim the address, the latest first; empty if no frame was seen for the address.
@@ -40,11 +40,12 @@ pub struct Listed {
     pub node: Option<Mac>,
     /// The port on which the bridge has learnt the neighbour's MAC.
     pub port: Option<Arc<str>>,
-    /// The number of gateway routers that have the current MAC: that of the latest claim, or else the source router's.
+    /// The number of gateway routers that have the current MAC: that of the latest claim, or else the source router's,
+    /// or else that of the first router with a row.
     pub routers: usize,
     /// The number of gateway routers that have a different MAC for the address.
     pub others: usize,
-    /// The networks whose routers have an unanswered request for the address.
+    /// The networks whose followers have sent a request for the address and have no row yet, as `network NAME`.
     #[serde(default)]
     pub asked_by: Vec<Arc<str>>,
 }
@@ -93,7 +94,7 @@ pub struct ListedClaim {
 }
 
 impl Inspection<'_> {
-    /// The neighbours of the bridge, sorted by VLAN and address. Neighbours that only routers know are limited too,
+    /// The neighbours of the bridge, sorted by VLAN and address. At most 10,000 addresses are taken from routers' rows,
     /// because a host can forge any number.
     #[must_use]
     pub fn list(&self) -> Vec<Listed> {

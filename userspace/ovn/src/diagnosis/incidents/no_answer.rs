@@ -29,14 +29,15 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Whether a follower has repeated its request. A single one may be a probe whose row has just aged out.
+    /// Whether a follower has kept requesting for longer than OVN buffers a packet. A single request may be a probe
+    /// whose row has just aged out.
     const fn is_repeated(&self) -> bool {
         self.ms > BUFFER_TIMEOUT_MS
     }
 }
 
 impl Inspection<'_> {
-    /// Whether a request of this node is without a reply.
+    /// Whether a request of this node has no reply yet, or a follower still waits for its row.
     #[doc(hidden)]
     #[must_use]
     pub fn has_unanswered_requests(&self) -> bool {
@@ -215,7 +216,7 @@ impl Inspection<'_> {
         })
     }
 
-    /// A waiting network's name for a command line, if it needs no quoting.
+    /// The name of a waiting network that needs no shell quoting, or else the placeholder `NETWORK`.
     fn example_network(&self, waiting: &Waiting) -> String {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-./".contains(c);
         let mut networks = self.network_names(&waiting.ports).into_iter();
@@ -274,7 +275,7 @@ impl Inspection<'_> {
         }
     }
 
-    /// «on VLAN N» or «untagged», if frames of an address have lately come in on another VLAN than the routers'.
+    /// «on VLAN N» or «untagged», if frames of an address have come in outside the routers' VLAN within the last 10 s.
     fn other_vlan(&self, address: IpAddr) -> Option<String> {
         let vlans = self.evidence.book.vlans_of(address, self.now.at);
         let vlan = vlans

@@ -52,7 +52,7 @@ enum State {
 pub struct Carrier {
     links: BTreeMap<Arc<str>, LinkState>,
     read_at: Millis,
-    /// `None` if the carrier was not lost lately.
+    /// `None` if the carrier was never lost, or no frame came in within `BLOCKING_MS` after it returned.
     state: Option<State>,
     /// The readings of the last [`FLAP_MS`] that found new losses, with their number.
     losses: VecDeque<(Millis, u64)>,
@@ -94,7 +94,7 @@ impl Carrier {
         true
     }
 
-    /// How often all interfaces have lost their carrier since the last reading, at most.
+    /// An upper bound for how often the whole uplink lost its carrier between the last reading and `links`.
     fn losses_until(&self, links: &BTreeMap<Arc<str>, LinkState>) -> u64 {
         let changes = links.iter().filter_map(|(name, link)| {
             let before = self.links.get(name).unwrap_or(link);
@@ -104,8 +104,8 @@ impl Carrier {
         changes.min().unwrap_or(0).into()
     }
 
-    /// Replaces the findings that a lost carrier explains by one `no-carrier` finding. If `sees_requests` is false,
-    /// `no-answer` rests on packets that routers have buffered, so it stays hidden until those time out.
+    /// Removes the findings that a lost carrier explains, and adds `no-carrier` if the loss lasts or repeats. If
+    /// `sees_requests` is false, they stay hidden until the routers' buffered packets time out.
     pub fn explain(
         &self,
         group: &BridgeGroup,

@@ -43,7 +43,8 @@ struct Drops {
 }
 
 impl MeterHistory {
-    /// Adds the drops since the last call. `rates` has each meter's limit in packets a second, by name.
+    /// Adds the drops since the last call, of the meters whose names show that they limit ARP or NDP. `rates` has each
+    /// meter's limit in packets a second, by name.
     pub fn read(&mut self, drops: &[MeterDrops], rates: &BTreeMap<String, u32>, now: Millis) {
         let since = self.read_at.replace(now).unwrap_or(now);
         self.meters

@@ -61,7 +61,7 @@ impl Inspection<'_> {
         );
     }
 
-    /// Whether a neighbour has never answered such attempts, and is there as far as ARP or NDP shows.
+    /// Whether a firewall may explain the attempts: such attempts never got an answer, but ARP or NDP shows the host.
     fn may_filter(&self, attempts: &Attempts) -> bool {
         let address = attempts.address;
         if attempts.has_answered || self.is_unresolved(address) {
@@ -105,7 +105,7 @@ impl Inspection<'_> {
         claim.is_some_and(|claim| claim.mac != attempts.mac && claim.last >= attempts.last)
     }
 
-    /// Whether a request for the neighbour has had a reply with that MAC since the first attempt.
+    /// Whether the neighbour has replied with `attempts.mac` since the first attempt, and no request for it is overdue.
     fn is_resolved_meanwhile(&self, neighbor: IpAddr, attempts: &Attempts) -> bool {
         let mut claims = self
             .neighbour(neighbor)

@@ -128,7 +128,8 @@ pub struct Incidents {
 }
 
 impl Incidents {
-    /// Updates the incidents from all current findings, and returns the incidents that have begun or ended.
+    /// Updates the incidents from all current findings, and returns those that have begun or ended. An incident ends
+    /// after 10 s without its finding; `silent-host` after 3 s.
     pub fn update(
         &mut self,
         findings: impl IntoIterator<Item = Finding>,

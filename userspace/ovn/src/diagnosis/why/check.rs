@@ -11,7 +11,7 @@ pub struct Check {
     pub part: Part,
     /// The result of the check.
     pub outcome: Outcome,
-    /// The outcome as the first release printed it: whether the check passed, or `None` if that is unknown.
+    /// The outcome as the first release printed it: false for `Wrong`, `None` for `Unknown`, otherwise true.
     is_right: Option<bool>,
     /// A sentence that says what was found.
     pub found: String,
@@ -99,7 +99,7 @@ impl Part {
     }
 }
 
-/// The worst outcome of some checks.
+/// The worst outcome of the checks; `Ok` if there are none, or only notes.
 #[must_use]
 pub fn verdict(checks: &[Check]) -> Outcome {
     let outcomes = checks.iter().map(|check| check.outcome);

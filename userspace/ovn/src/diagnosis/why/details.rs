@@ -5,7 +5,7 @@ use std::sync::Arc;
 /// More evidence about one neighbor. The default means that nothing more is known.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
-    /// The port of the FDB entry for the neighbor's MAC, before the probe.
+    /// The port of the FDB entry for the neighbor's MAC before the probe; `None` without an entry or without a probe.
     pub port_before: Option<Arc<str>>,
     /// Whether the neighbor's reply to the probe came in by the uplink.
     pub is_behind_uplink: bool,

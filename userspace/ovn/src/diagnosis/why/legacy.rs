@@ -63,7 +63,7 @@ pub struct Answer {
 pub struct Step {
     /// The part of the path that was checked.
     pub part: Part,
-    /// Whether the check passed.
+    /// False only if the check failed. It is true also for a note, and for a check that could not be made.
     pub is_right: bool,
     /// A sentence that says what was found.
     pub found: String,

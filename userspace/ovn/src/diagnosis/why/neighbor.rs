@@ -240,7 +240,8 @@ impl OnWire {
 }
 
 impl Evidence<'_> {
-    /// Whether OVN has yet to write a row that the reply to the probe must cause.
+    /// Whether `after` still lacks a MAC that the probe's reply should give the router or the source, through OVN or a
+    /// mirror. False if the router has a static row.
     #[must_use]
     pub fn awaits_learning(&self) -> bool {
         let (OnWire::Probed(_), Some(mac)) = (&self.wire, self.wire.mac(self.gateway)) else {

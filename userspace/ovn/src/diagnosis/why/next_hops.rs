@@ -38,7 +38,8 @@ pub(super) fn describe(unused: &[Unused]) -> String {
     down.into_iter().chain(without_port).collect()
 }
 
-/// A note on why OVN still sends to `dead`, a next hop among `next_hops` that does not answer.
+/// A note on why OVN still sends to `dead`, one of `next_hops` that does not answer. `None` if it is the only next hop,
+/// and its BFD session is absent or down.
 #[must_use]
 pub fn explain_dead_next_hop(
     northbound: &Northbound,

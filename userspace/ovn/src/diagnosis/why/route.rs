@@ -18,7 +18,7 @@ pub struct Route {
     pub neighbors: Vec<IpAddr>,
     /// Whether the host sends the packets to the neighbors (gateway mode local), and not the gateway router.
     pub is_by_host: bool,
-    /// The packet's source address on the bridge, if it is known.
+    /// The address to which the gateway router SNATs the packet; `None` if none is known.
     pub source: Option<IpAddr>,
 }
 

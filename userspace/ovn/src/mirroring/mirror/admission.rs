@@ -21,7 +21,7 @@ struct Admitted {
 /// The admitted neighbours, and those that wait for admission.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admission {
-    /// How many neighbours are admitted at most.
+    /// The limit for admitted neighbours. Next hops are admitted beyond it.
     pub(super) max: usize,
     held: BTreeMap<IpAddr, Admitted>,
     by_mac: BTreeMap<Mac, usize>,

@@ -82,8 +82,8 @@ impl Requests {
         }
     }
 
-    /// Until when OVN may be making a router's row, if the router waits for one. A second row for
-    /// that neighbour would fail ovn-controller's transaction, and make it recompute everything.
+    /// Until when OVN may be making a router's row, which can be in the past; `None` if the router does not wait. A
+    /// second row would fail ovn-controller's transaction, and make it recompute everything.
     pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
         let request = self.waiting.get(&key)?;
         let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
@@ -112,12 +112,12 @@ impl Requests {
         waiting.map(move |(key, request)| (*key, now.since(request.first)))
     }
 
-    /// How many requests are pending.
+    /// The number of stored requests, including expired ones until the next `purge`.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The routers over their budget, and how many of their requests were ignored.
+    /// The routers that have exceeded their budget since `purge` last dropped it, each with its ignored requests.
     pub(super) fn excess(&self) -> impl Iterator<Item = (Slot, u64)> {
         let budgets = self.budgets.iter();
         let excess = budgets.map(|(slot, budget)| (*slot, budget.excess));

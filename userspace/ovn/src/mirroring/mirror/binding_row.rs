@@ -38,7 +38,7 @@ pub struct BindingRow {
 /// Why a `MAC_Binding` or `Static_MAC_Binding` row is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowSkip {
-    /// No `logical_port`.
+    /// `logical_port` is missing, empty or not a string.
     #[error("it has no logical_port")]
     NoPort,
     /// An `ip` that is empty or no address.
@@ -47,7 +47,7 @@ pub enum RowSkip {
 }
 
 impl BindingRow {
-    /// Whether the row is this router's: of its port, and not left by a former router with that port.
+    /// Whether the row has this router's port, and either its datapath or a nil one.
     #[must_use]
     pub fn belongs_to(&self, member: &Member) -> bool {
         self.port == member.port && !is_elsewhere(self.datapath, member.datapath)
@@ -81,8 +81,8 @@ pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
     port.filter(|port| !port.is_empty()).ok_or(RowSkip::NoPort)
 }
 
-/// Whether a row with the datapath `row` was left by a former router. `member` is the datapath of the router that has
-/// the row's port now.
+/// Whether a row with the datapath `row` was left by a former router; false if `row` is nil. `member` is the datapath
+/// of the router that has the row's port now.
 pub(super) fn is_elsewhere(row: Uuid, member: Uuid) -> bool {
     row != Uuid::NIL && row != member
 }

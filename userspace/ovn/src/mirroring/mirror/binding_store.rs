@@ -18,7 +18,7 @@ use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     rows: writer::Table<Slot, StoredRow>,
-    /// The numbers of the ports that have rows or are members.
+    /// The slots of the ports that have rows or are members. Other ports stay until `tidy`.
     ports: HashMap<Arc<str>, Slot>,
     next_slot: Slot,
     /// The column `ip` of the rows that do not spell their address canonically, by the row's UUID.
@@ -51,7 +51,7 @@ impl Table {
             .retain(|_, slot| with_rows.contains(slot) || is_member(*slot));
     }
 
-    /// A router's binding: its newest row with a MAC. A row that a former router with the same port has left does not count.
+    /// A port's newest row with a readable MAC. If `datapath` is given, rows of another datapath are ignored.
     pub(super) fn binding(&self, key: Key, datapath: Option<Uuid>) -> Option<(&StoredRow, Mac)> {
         let rows = self.rows.rows_at(key.slot, key.ip);
         let rows = rows.filter(|row| datapath.is_none_or(|own| !is_elsewhere(row.datapath, own)));
@@ -59,7 +59,7 @@ impl Table {
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))
     }
 
-    /// The source's binding for a neighbour: its newest row with a valid MAC.
+    /// The source's binding for a neighbour: its newest row with a readable MAC, even one that is never mirrored.
     pub(super) fn source_binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let (slot, datapath) = self.source?;
         let (row, mac) = self.binding(Key { ip, slot }, Some(datapath))?;
@@ -83,7 +83,8 @@ impl Table {
         rows.min_by_key(|row| (row.mac == Some(mac), row.timestamp, row.uuid))
     }
 
-    /// Whether the stored rows already have the result of a write.
+    /// Whether the stored rows make a write redundant. For an insert, any row at `key` does; for an update, the row is
+    /// gone, or has the MAC and at least the timestamp.
     pub(super) fn shows(&self, key: Key, write: &RowWrite) -> bool {
         match write {
             RowWrite::Insert { .. } => self.has(key),
@@ -102,7 +103,7 @@ impl Table {
         self.rows.rows_at(key.slot, key.ip).next().is_some()
     }
 
-    /// The timestamp of a port's row about a neighbour.
+    /// The newest timestamp of a port's rows for a neighbour, in ms since the epoch; `None` without a row.
     pub(super) fn timestamp(&self, key: Key) -> Option<i64> {
         let rows = self.rows.rows_at(key.slot, key.ip);
         rows.map(|row| row.timestamp).max()
@@ -115,7 +116,7 @@ impl Table {
         rows.get(first).map(|(slot, _)| *slot)
     }
 
-    /// The MAC that each port has for a neighbour.
+    /// The slot and the MAC of each row for a neighbour. The MAC is `None` if it cannot be parsed.
     pub(super) fn rows_for(&self, ip: IpAddr) -> impl Iterator<Item = (Slot, Option<Mac>)> {
         let rows = self.rows.rows_for(ip).iter();
         rows.map(|(slot, row)| (*slot, row.mac))

@@ -24,7 +24,7 @@ use crate::{base::time::Now, ids::Mac};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowState {
-    /// The row has the source's MAC, and needs no refresh yet.
+    /// The row has the source's MAC, and the mirror would not refresh it now. It may still be about to expire.
     Right,
     /// The row has the source's MAC, but needs a refresh: it would expire before the source's.
     Stale,
@@ -34,7 +34,7 @@ pub enum RowState {
     Expiring,
     /// The follower has no row, and gets one only by sending a request itself.
     Unasked,
-    /// The row has another MAC than the source's.
+    /// The row has another MAC than the source's, or an unreadable one.
     Wrong,
     /// The row belongs to a former router with the same port name.
     OtherDatapath,

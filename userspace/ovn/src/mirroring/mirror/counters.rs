@@ -49,7 +49,7 @@ impl<K: Ord> Counts<K> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BadRows {
-    /// Rows of the source whose `mac` is empty or no MAC address.
+    /// How often a source row was received with an empty or unreadable `mac`. One row can count several times.
     pub bad_mac: u64,
 }
 

@@ -11,7 +11,8 @@ const STEADY_MS: u64 = 60_000;
 /// A neighbour with more MAC changes than this in a minute is listed as moving. This many allow for
 /// a failover and its way back.
 const FREE_MOVES: u32 = 3;
-/// How many MAC changes of a neighbour in a row are written at once. After that, one is written in each [`SETTLED_MS`].
+/// How many rapid MAC changes of a neighbour are written at once. Beyond that, during a pause, a MAC other than
+/// `Mover::meanwhile` must last for [`SETTLED_MS`] first.
 const BURST: u64 = 10;
 /// A dispute is over if the MAC has not changed for this long, ms. Followers then get the last MAC.
 const SETTLED_MS: u64 = 500;
@@ -53,16 +54,15 @@ pub struct Moving {
     pub moves: u32,
 }
 
-/// The neighbours whose MAC has changed lately.
+/// The neighbours whose MAC has changed. `purge` removes those that are steady again.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Moves {
     movers: BTreeMap<IpAddr, Mover>,
 }
 
 impl Moves {
-    /// Records that a neighbour has changed from the first of `macs` to the second. Returns whether
-    /// a pause begins, whose length `wait` gives. During a pause, rapid changes are not copied to
-    /// the followers.
+    /// Records a neighbour's change from `macs[0]` to `macs[1]`. Returns whether a new pause begins, whose length
+    /// `wait` gives. A pause delays only the changes beyond `BURST`.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], wait: Retry, now: Millis) -> bool {
         let [former, last] = macs;
         let new = || Mover {

@@ -21,8 +21,7 @@ const WHOLE: &str = "no";
 const FIRST: &str = "first";
 const LATER: &str = "later";
 
-/// The protocol behind the extension headers of IPv6, `nw_frag`, and the payload; `None` where a header is
-/// cut short.
+/// Skips IPv6 extension headers, and returns the protocol, `nw_frag` and the payload; `None` if a header is truncated.
 fn carried(mut protocol: u8, mut payload: &[u8]) -> Option<(u8, &'static str, &[u8])> {
     let mut fragment = WHOLE;
     while matches!(protocol, 0 | 43 | FRAGMENT | 51 | 60) {

@@ -22,7 +22,7 @@ const TAGGED: u16 = 0x1000;
 /// A frame, described by its OpenFlow fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields {
-    /// The fields as `ofproto/trace` takes them, with a comma before each: the port comes first.
+    /// The fields for `ofproto/trace`, each as `,name=value`. The caller must put `in_port` in front.
     pub text: String,
     /// Descriptions of the parts of the frame that no field covers.
     pub unsaid: Vec<String>,

@@ -15,7 +15,7 @@ use crate::{base::time::Now, ovsdb::Uuid};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Times {
     pub(super) now: Now,
-    /// The earliest and the latest that the server's clock may read.
+    /// The earliest and the latest that the southbound server's clock may read now, in ms since the epoch.
     pub(super) earliest: i64,
     pub(super) latest: i64,
 }
@@ -36,7 +36,7 @@ impl Times {
 pub(super) struct Ages {
     pub(super) source: Option<u64>,
     pub(super) follower: Option<u64>,
-    /// A correct row is refreshed no sooner than this after its timestamp.
+    /// The minimum age of a correct row for a refresh, in ms.
     pub(super) cooldown: u64,
 }
 

@@ -23,13 +23,13 @@ const MAX_LISTED_MOVERS: usize = 10;
 const MAX_NEXT_HOP_MOVES: usize = 64;
 
 impl Mirror {
-    /// The next hops that have moved since the last call.
+    /// The first 64 MAC changes of next hops since the last call, without those of a next hop whose MAC keeps changing.
     pub fn take_next_hop_moves(&mut self) -> Vec<NextHopMoved> {
         std::mem::take(&mut self.next_hop_moves)
     }
 
-    /// Tries to admit a neighbour that the source knows. Returns `false` if it is never mirrored;
-    /// existing rows of a neighbour that merely finds no room are still corrected.
+    /// Tries to admit a neighbour that the source knows. Returns `false` only if it is never mirrored. One that finds
+    /// no room gives `true`, because its existing rows are still corrected.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let refused = self.group.members.refuse(ip, mac);
@@ -107,7 +107,7 @@ impl Mirror {
     }
 }
 
-/// For how long a neighbour's rows live without a refresh, ms.
+/// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is none.
 fn life(source: Option<&Member>, ip: IpAddr) -> u64 {
     let age = source.and_then(|source| source.age_ms(ip));
     age.unwrap_or(LIFE_WITHOUT_AGING_MS)
