@@ -18,6 +18,6 @@ pub struct PortDescription {
 pub struct Meter {
     /// The meter's ID.
     pub number: u32,
-    /// How many packets exceeded the meter's rate.
+    /// How many packets have exceeded the meter's rate since the meter was added.
     pub dropped: u64,
 }

@@ -69,7 +69,7 @@ pub struct Match {
     pub icmpv6_type: Option<u8>,
     /// The target address of a Neighbor Solicitation or Advertisement.
     pub nd_target: Option<Ipv6Addr>,
-    /// Other fields, as ovs-ofctl prints them. A match with any of these cannot be sent to a bridge.
+    /// Other or masked fields, as text in the style of ovs-ofctl. A match with any of these cannot be sent to a bridge.
     pub other: BTreeSet<Box<str>>,
 }
 

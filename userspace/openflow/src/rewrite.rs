@@ -65,7 +65,7 @@ impl Switch {
 }
 
 impl RewriteTable {
-    /// Whether no flows have been written, or the last write removed them all.
+    /// Whether the last write had no flows, or there was none. Flows that have timed out since still count.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.written.is_empty()

@@ -132,9 +132,8 @@ impl Switch {
         Ok(meters.flatten().collect())
     }
 
-    /// Deletes, then adds flows, in one atomic bundle. A deletion removes only a flow with exactly
-    /// that cookie, table, priority and match. Meters that the new flows use are added before the
-    /// bundle.
+    /// Deletes, then adds flows, in one atomic bundle. A deletion needs the exact cookie, table, priority and match.
+    /// Meters that the new flows use are added first; a rejected meter is ignored.
     ///
     /// # Errors
     /// If the bridge is unreachable or rejects a request. A rejected bundle changes no flow.
@@ -242,7 +241,7 @@ impl Switch {
         }
     }
 
-    /// Adds flows in one bundle.
+    /// Adds flows in one bundle. Each replaces a flow with the same table, priority and match, whatever its cookie.
     ///
     /// # Errors
     /// As [`Switch::change_flows`].

@@ -1,4 +1,4 @@
-//! What reading the live node and reading a bundle both know of the node's databases.
+//! Constants and lookups for the node's databases, shared by the readers of a live node and of a bundle.
 
 use std::{sync::Arc, time::Duration};
 

@@ -23,7 +23,7 @@ pub(crate) mod agent {
         /// A reply made from the source's row.
         #[derive(Debug)]
         pub struct Answer {
-            /// Ignored: every follower that waits gets the reply.
+            /// Ignored: a reply that is sent goes to every follower that waits.
             pub to: OfPort,
             /// The neighbour.
             pub ip: IpAddr,
@@ -36,7 +36,7 @@ pub(crate) mod agent {
         pub enum News {
             /// Followers have sent ARP requests or NS.
             Asked(Arc<str>, Asked),
-            /// Whether the bridge sends packet-ins.
+            /// The bridge's packet-in connections are up again (`true`), or have been down for 15 s (`false`).
             Heard(Arc<str>, bool),
         }
 
@@ -56,13 +56,14 @@ pub(crate) mod agent {
                 self.0.listen(bridges);
             }
 
-            /// Offers a reply as [`Offer::Known`].
+            /// Offers a reply as [`Offer::Known`], which is sent only during a flood of replies.
             pub fn answer(&self, bridge: &str, answer: Answer) {
                 self.0
                     .offer(bridge, [Offer::Known(answer.ip, answer.frame.into())]);
             }
 
-            /// Whether a bridge sends packet-ins.
+            /// False once the bridge's packet-in connections were reported down. True otherwise, even for an unknown
+            /// bridge.
             #[must_use]
             pub fn are_heard(&self, bridge: &str) -> bool {
                 self.0.is_connected(bridge)
@@ -97,12 +98,12 @@ pub(crate) mod agent {
         crate::agent::run_with(config, crate::cli::commands::why::passive, shutdown).await
     }
 
-    /// The former place of this check.
+    /// Re-exports `refuse_managed` under its former module path, for compatibility.
     pub mod managed {
         pub use crate::agent::steering::reconcile::refuse_managed;
     }
 
-    /// The former place of these checks.
+    /// Re-exports the checks of whether tc can drop frames under their former module path, for compatibility.
     pub mod marking {
         pub use crate::agent::ebpf::drop_support::{drops_in_vain, warn_of_drops_in_vain};
     }
@@ -217,7 +218,7 @@ pub(crate) mod monitor {
             });
         }
 
-        /// All neighbours that hosts claim to be, or that routers know.
+        /// The neighbours that were seen in ARP or NDP frames, or that routers have bindings for.
         #[deprecated = "the agent drives the monitor itself"]
         #[must_use]
         pub fn list(&self, known: Known<'_>) -> Vec<Listed> {

@@ -22,7 +22,7 @@ use crate::{
     relay::{Inbox, Offer, RequestsByPort},
 };
 
-/// Frames of the driver that wait to be sent on one bridge.
+/// How many offered frames may be queued for one bridge.
 const MAX_OFFERS: usize = 256;
 /// A bridge that accepts no connection for so long is reported. A restart of ovs-vswitchd is shorter.
 const OUTAGE: Duration = Duration::from_secs(15);
@@ -38,7 +38,7 @@ const RETRY: Backoff = Backoff {
 pub(crate) enum PacketInEvent {
     /// Followers have sent ARP requests or NS.
     Requests(Arc<str>, RequestsByPort),
-    /// The connections are up again, or have been down for [`OUTAGE`].
+    /// The connections are up again (`true`), or have been down for [`OUTAGE`] (`false`).
     Connected(Arc<str>, bool),
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct PacketIns {
     tasks: JoinSet<()>,
     sender: mpsc::Sender<PacketInEvent>,
     events: mpsc::Receiver<PacketInEvent>,
-    /// Bridges whose connections are down.
+    /// The bridges whose connections have been down for at least `OUTAGE`.
     down: BTreeSet<Arc<str>>,
 }
 
@@ -97,7 +97,7 @@ impl PacketIns {
         }
     }
 
-    /// Whether a bridge sends packet-ins. A new bridge counts as connected for [`OUTAGE`].
+    /// False once `next` has reported the bridge as down for [`OUTAGE`]. True otherwise, even for an unknown bridge.
     pub(crate) fn is_connected(&self, bridge: &str) -> bool {
         !self.down.contains(bridge)
     }
@@ -129,7 +129,7 @@ struct Listener {
 }
 
 impl Listener {
-    /// Connects again whenever the connection ends. Ends itself when the driver has gone.
+    /// Reconnects whenever the connection ends, until `PacketIns` is dropped.
     async fn run(mut self) {
         let bridge = Arc::clone(&self.bridge);
         let mut failures = 0;
@@ -174,7 +174,8 @@ impl Listener {
         let _ = self.events.send(event).await;
     }
 
-    /// Reads on while the driver is busy, so that Open vSwitch drops nothing.
+    /// Relays frames and reports requests until a connection fails. Keeps reading while the event channel is full, so
+    /// that Open vSwitch drops no packet-in.
     async fn listen(
         &mut self,
         mut requests: FrameWatch,

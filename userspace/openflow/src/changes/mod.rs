@@ -20,7 +20,7 @@ pub struct FlowChanges {
 }
 
 impl FlowChanges {
-    /// Whether nothing is to be written.
+    /// Whether there is nothing to add or delete. `foreign` does not count, so desired flows may still be missing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.delete.is_empty() && self.add.is_empty()

@@ -43,8 +43,8 @@ pub enum Action {
     Resubmit(u8),
     /// Learns a flow that forwards the reply to this ARP request or NS.
     Learn(LearnReply),
-    /// Any other action, as ovs-ofctl prints it. Of these, only a lease's `learn` can be sent to a
-    /// bridge.
+    /// Any other action or instruction: as ovs-ofctl prints it, or as its type and bytes if an uncommon one was read
+    /// from a bridge. Of these, only a lease's `learn` can be sent to a bridge.
     Other(Box<str>),
 }
 

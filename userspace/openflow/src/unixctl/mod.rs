@@ -152,8 +152,8 @@ impl UnixCtl {
         Self::of_daemon(rundir, "ovs-vswitchd")
     }
 
-    /// A client for a daemon's control socket in a run directory: `<name>.<pid>.ctl`, with the
-    /// process ID from `<name>.pid`, or `<name>.ctl` if only that exists.
+    /// A client for a daemon's control socket in a run directory: `<name>.<pid>.ctl`, or `<name>.ctl` if that is the
+    /// only socket. `<name>.pid` is needed in both cases. Does not connect.
     ///
     /// # Errors
     /// If the pid file cannot be read or holds no number.
@@ -349,7 +349,7 @@ impl UnixCtlSession {
     }
 }
 
-/// Reads the output of `fdb/show`, heading included.
+/// Parses the output of `fdb/show`. The first line is skipped as the heading.
 ///
 /// # Errors
 /// The first line that cannot be parsed.

@@ -68,7 +68,7 @@ pub enum Message {
     PortEvents(Vec<PortEvent>),
     /// A packet-in.
     Frame(FrameCopy),
-    /// Any other message, such as a barrier reply.
+    /// Any other message, such as a barrier reply, or a packet-in from a reserved port other than LOCAL.
     Other,
 }
 
@@ -258,7 +258,7 @@ fn port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac)>, WireE
     }))
 }
 
-/// Decodes a packet-in (OpenFlow 1.0 section 5.4.1).
+/// Decodes a packet-in (OpenFlow 1.0 section 5.4.1); `Message::Other` if it is from a reserved port other than LOCAL.
 fn frame(mut body: Reader<'_>) -> Result<Message, WireError> {
     const LOCAL: u16 = 0xfffe;
     // The buffer's number and the frame's length.

@@ -45,7 +45,7 @@ pub(crate) struct EventsArgs {
     state: StateArgs,
 }
 
-/// Prints events until SIGTERM or SIGINT, or until standard output is closed.
+/// Prints the agent's kept events and then, without `--recent`, new ones until SIGTERM, SIGINT or a closed output.
 pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let create = |path: &PathBuf| {
         let file = File::create(path).and_then(|file| Pcapng::new(BufWriter::new(file)));
@@ -78,7 +78,7 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
     }
 }
 
-/// Writes an event's frame to a pcapng file, with the event's line of text as the comment.
+/// Writes an event's frame to a pcapng file, with the event's line of text as the comment. Skips a failover redirect.
 pub(super) fn write_frame(
     file: &mut Pcapng<impl std::io::Write>,
     event: &KeptEvent,

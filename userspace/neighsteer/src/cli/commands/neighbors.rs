@@ -60,7 +60,7 @@ fn parse_wanted(text: String) -> Result<Wanted, &'static str> {
     wanted.map_err(|_| "neither an IP address nor a MAC address")
 }
 
-/// Prints what the agent knows.
+/// Prints the running agent's neighbours that match the filters, or with `--watch` their changes.
 pub(crate) async fn run(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     if args.watch {
         return watch(args, output).await;
@@ -164,7 +164,8 @@ impl Seen {
         (place, seen)
     }
 
-    /// The line that `--watch` prints for the change from `before`; `None` if nothing changed.
+    /// The line that `--watch` prints for the change from `before`. `None` if nothing changed, no MAC claims the
+    /// address, or only the MAC changed during a dispute.
     fn change(&self, before: Option<&Self>) -> Option<String> {
         let mac = self.mac.as_deref()?;
         let former = before.and_then(|before| before.mac.as_deref());
@@ -230,7 +231,7 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// How long ago the last frame of a claim came.
+/// The age of a claim's last frame, such as `5 s ago`; `not seen` for `None`.
 pub(crate) fn last_seen(claim: Option<&Claim<Arc<str>>>, now_ms: i64) -> String {
     let last = claim.map(|claim| claim.last_ms);
     last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))

@@ -49,8 +49,8 @@ struct Report {
     activity: &'static str,
 }
 
-/// Pauses or resumes the agent, and waits until every bridge has converged and, for a pause, static bindings and scan
-/// limits are deleted. Returns [`Finding::Found`] if that takes more than 15 s or cannot happen.
+/// Pauses or resumes the agent, and waits until bridges converge and a pause has deleted scan limits and static
+/// bindings (unless `--keep-rows`). [`Finding::Found`] if not done within 15 s.
 ///
 /// # Errors
 /// If no agent answers.

@@ -122,7 +122,7 @@ fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
     Ok(text)
 }
 
-/// The names that commands print for frames.
+/// The Markdown section that lists the names of frame kinds, decisions and checks.
 fn output_words() -> String {
     let kinds = Kind::ALL.map(Kind::name).join(", ");
     let decisions = Decision::ALL.map(Decision::name).join(", ");

@@ -58,7 +58,7 @@ pub(crate) struct TopArgs {
 struct View {
     status: AgentStatus,
     neighbours: Vec<Neighbor>,
-    /// For each bridge, pairs of a time in ms and the ARP and NDP frames a second.
+    /// For each bridge, samples of (time in ms, ARP and NDP frames per second), oldest first.
     rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
     table: TableState,

@@ -19,7 +19,7 @@ pub(crate) fn run(commit: Option<&str>, output: &mut Output<'_>) -> anyhow::Resu
     Ok(Finding::Clean)
 }
 
-/// The commit comes last, so that scripts find the version's words in their released places.
+/// Formats ` (commit …)`, or nothing for `None`. It is printed last, so that the words that scripts parse do not move.
 fn suffix(commit: Option<&str>) -> String {
     commit.map_or_else(String::new, |commit| format!(" (commit {commit})"))
 }

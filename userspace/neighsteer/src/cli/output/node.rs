@@ -47,8 +47,8 @@ pub(in crate::cli) fn set(name: String) {
     NAME.get_or_init(|| name);
 }
 
-/// The node's name for JSON output: `--node-name`, else the running agent's name, else the host name. `None` if this
-/// crate is used as a library.
+/// The node's name for JSON output: a bundle's node, else `--node-name`, else the running agent's node (a blocking
+/// query), else the host name. `None` if this crate is used as a library.
 pub(in crate::cli) fn name() -> Option<&'static str> {
     let (name, state_dir) = SETTINGS.get()?;
     let name = NAME.get_or_init(|| {
@@ -58,7 +58,7 @@ pub(in crate::cli) fn name() -> Option<&'static str> {
     Some(name)
 }
 
-/// The value of `--node-name`, if it is set.
+/// The node name from `--node-name`, its variable or the configuration file; `None` if none of them sets it.
 pub(in crate::cli) fn configured() -> Option<String> {
     SETTINGS.get()?.0.clone()
 }

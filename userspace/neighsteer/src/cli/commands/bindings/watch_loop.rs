@@ -90,7 +90,7 @@ struct Watcher<'a> {
     /// The routers of each selected bridge. `watch` gets them once the monitor has the rows of their ports.
     groups: BTreeMap<Arc<str>, GroupMembers>,
     covered: CoveredPorts,
-    /// When the collected changes are printed.
+    /// When the collected changes are printed; `None` if there are none, or the monitor's rows are still incomplete.
     due: Option<Instant>,
     /// The names of the databases that are disconnected.
     lost: BTreeSet<&'static str>,

@@ -100,8 +100,8 @@ pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model:
     bundle
 }
 
-/// Reads and encodes one table's rows of all gateway routers, the sources first. Ports whose rows exceed the size limit
-/// are added to `left_out`.
+/// Reads and encodes one table's rows of all gateway routers, the sources first. Stops before the total exceeds the
+/// size limit, and adds all remaining external ports to `left_out`.
 async fn of_routers(
     connection: &Connection,
     model: &Model,

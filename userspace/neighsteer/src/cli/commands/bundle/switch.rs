@@ -30,7 +30,7 @@ use crate::{
     },
 };
 
-/// The time limit for all traces together. Each trace blocks the main thread of ovs-vswitchd.
+/// The time limit for all of `why`'s traces together. Each trace blocks the main thread of ovs-vswitchd.
 const MAX_TRACING_TIME: Duration = Duration::from_secs(10);
 /// The size limit for all traces together. One trace has up to 1 MiB.
 const MAX_TRACES_BYTES: usize = 24 << 20;

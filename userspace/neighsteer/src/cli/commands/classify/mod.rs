@@ -73,7 +73,7 @@ struct Line {
     length: usize,
     /// How many bytes were captured. Only these are classified.
     captured: usize,
-    /// The time of capture in RFC 3339 and UTC; `None` for hex text.
+    /// The time of capture in RFC 3339 and UTC; `None` if the input has none, such as hex text.
     time: Option<String>,
     source: Option<Mac>,
     destination: Option<Mac>,
@@ -141,7 +141,8 @@ fn print_all(
     Ok((index, unread))
 }
 
-/// Classifies a frame, and drops the failed checks that only truncation or a cooked header has caused.
+/// Classifies a frame, without the failed checks that only truncation or a cooked header has caused. `policy` is
+/// ignored for a cooked frame (captured on `any`), so it gets no decision.
 pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict {
     let policy = policy.filter(|_| !frame.is_cooked);
     let mut verdict = classify(&Bytes::from(&*frame.bytes), policy);

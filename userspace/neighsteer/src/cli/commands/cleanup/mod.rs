@@ -27,10 +27,10 @@ use crate::{
     rows::Database,
 };
 
-/// Cleans up. Each step runs even if another has failed.
+/// Removes our flows, meters, port flags, FDB entries, eBPF programs, static bindings and scan limits.
 ///
 /// # Errors
-/// If an agent runs, or if something could not be removed. In the second case everything else has been removed.
+/// If an agent runs, except with `--dry-run`. Also if a step has failed; the steps that do not depend on it have run.
 pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     // The host of a DPU has only eBPF programs to remove.
     let has_switch = args.connection.host.mode != NodeMode::DpuHost;
@@ -142,7 +142,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     Ok(())
 }
 
-/// Deletes a bridge's redirect flows, which outlive an agent by some seconds. Returns their number.
+/// Deletes a bridge's redirect flows, which outlive an agent by some seconds. Returns their number, also in a dry run.
 async fn clean_redirects(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::Result<usize> {
     let cookie = crate::redirect::COOKIE;
     let flows = switch.dump_flows(bridge, Some(cookie)).await?.len();
@@ -160,8 +160,8 @@ async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await
 }
 
-/// Deletes our flows and meters on every bridge that has a management socket, if the databases or the state file cannot
-/// be read. The cookie alone identifies our flows, and steering must not stay without a mirror.
+/// The fallback if `Open_vSwitch` or the state file is unreadable: deletes our flows (by cookie) and meters on every
+/// bridge with a management socket, since steering must not stay without a mirror.
 async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
     let directory = switch.rundir();
     let entries = std::fs::read_dir(directory)

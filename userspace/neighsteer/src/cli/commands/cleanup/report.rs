@@ -23,13 +23,14 @@ pub(super) struct Report {
     pub(super) static_bindings_deleted: usize,
     /// How many static bindings of ours stay, because of `--keep-rows` or because another program steers.
     pub(super) static_bindings_kept: usize,
-    /// The static bindings that stay because nothing shows that neighsteer wrote them. OVN-Kubernetes' own are not
-    /// listed.
+    /// The static bindings that stay because nothing shows that neighsteer wrote them. OVN-Kubernetes' own are listed
+    /// only if their router port is deleted.
     pub(super) static_bindings_not_ours: Vec<NotOurs>,
     /// Whether anything suggests that static bindings of ours exist, such as flows of ours.
     #[serde(skip)]
     pub(super) may_have_rows: bool,
-    /// Why static bindings and scan limits could not be checked.
+    /// Why static bindings and scan limits could not be checked. Set only if nothing suggests static bindings of ours;
+    /// otherwise the reason is in `errors`.
     pub(super) static_bindings_unknown: Option<String>,
     /// How many scan limits were deleted.
     pub(super) limits_deleted: usize,

@@ -43,8 +43,8 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     }
 }
 
-/// Deletes our static bindings. Returns whether the state file may now forget `recorded`, the ports at which an earlier
-/// release wrote rows.
+/// Deletes our static bindings, except with `--keep-rows` or on bridges that OVN-Kubernetes steers. Returns whether the
+/// state file may drop `recorded`, the ports at which an earlier release wrote rows.
 async fn delete(
     args: &CleanupArgs,
     recorded: &BTreeSet<Arc<str>>,

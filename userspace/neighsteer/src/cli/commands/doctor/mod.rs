@@ -130,8 +130,8 @@ fn check_interfaces(report: &mut Report, host: &HostConfig) {
     }
 }
 
-/// Checks ovs-vswitchd, the databases, ovn-northd, the bridges and the mirror. Returns the model if all databases
-/// answer.
+/// Checks ovs-vswitchd and the databases and, if all databases answer, ovn-northd, the bridges and the mirror. Returns
+/// `None` if a database does not answer.
 async fn check_ovs_and_ovn(
     report: &mut Report,
     config: Option<&AgentConfig>,

@@ -9,7 +9,8 @@ use crate::{
     topology::Prefix,
 };
 
-/// Checks the objects of `--nodes`, if that is set. Returns the masquerade subnets in this node's Node object.
+/// Checks the objects of `--nodes`. Returns the masquerade subnets in this node's Node object; `None` without `--nodes`
+/// or `model`, or if that object cannot be read or found.
 pub(super) async fn check(
     report: &mut Report,
     config: &NodeConfig,

@@ -18,8 +18,8 @@ use crate::{
 };
 
 const DAEMON: &str = "ovn-northd";
-/// How often northd is probed before it counts as failed. Its monitor restarts it within a second, and copying a change
-/// takes a moment.
+/// How many times northd is probed before it counts as failed. Its monitor restarts it within a second, and copying a
+/// change takes a moment.
 const TRIES: usize = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The key in `NB_Global.options` that ovnkube sets to the current time every 30 s.
@@ -103,8 +103,8 @@ fn from_status(status: Result<String, UnixCtlError>) -> Northd {
     }
 }
 
-/// The state of northd, from whether it has copied the northbound options (`wanted`) to the southbound database. `now`
-/// is in seconds since the Unix epoch.
+/// The state of northd: it fails if `copied` (southbound options) lacks a value of `wanted` (northbound), and works
+/// only if the heartbeat is also recent. `now` is in seconds since the Unix epoch.
 fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
     if let Some((key, _)) = wanted
         .iter()

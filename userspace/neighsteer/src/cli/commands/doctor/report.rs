@@ -29,7 +29,7 @@ impl Report {
         self.add(check, Verdict::Error, found, Some(advice.to_string()));
     }
 
-    /// Reports a daemon that cannot be reached. If `found` is "Permission denied", the advice is to run as root
+    /// Reports an unreachable daemon as an error. If `found` contains "Permission denied", the advice is to run as root
     /// instead.
     pub(super) fn unreached(&mut self, check: impl Display, found: &str, advice: &str) {
         let advice = if found.contains("Permission denied") {

@@ -105,7 +105,7 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// The table rows for what was left out: one for each object, but only one for all routers of another chassis, since a
+/// The table rows for what was left out: one for each object, but one for all routers of each other chassis, since a
 /// zone of many nodes has many.
 fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
     let mut lines = Vec::new();

@@ -23,7 +23,7 @@ pub(super) struct Report {
     /// The parts of the frame that have no OpenFlow field, and so were not traced.
     pub(super) unsaid: Vec<String>,
     pub(super) classifier: Classified,
-    /// Where the flows contradict the classifier's decision.
+    /// The contradictions between the flows and the classifier's decision.
     pub(super) disagreements: Vec<Disagreement>,
     /// The result of `ofproto/trace`: the matched flows and the datapath actions.
     pub(super) translation: Translation,

@@ -54,7 +54,8 @@ pub(super) struct Examiner<'a> {
 }
 
 impl<'a> Examiner<'a> {
-    /// Probes and checks one neighbor of the router. `source` is the source address of the router's packets.
+    /// Checks one neighbor of the router, with a probe unless that is off or impossible. `source` is the source IP of
+    /// the router's packets; `None` stands for the node's address.
     pub(super) async fn examine(
         &self,
         neighbor: IpAddr,
@@ -216,8 +217,8 @@ impl<'a> Examiner<'a> {
         Ok(are_alike(&flows, one, other))
     }
 
-    /// The checks that need no trace, for a bundle that lacks the traces. One check with an unknown outcome stands for
-    /// the rest.
+    /// The checks that need no trace, for a bundle that lacks the traces. Unless one of them fails, one check with an
+    /// unknown outcome stands for the rest.
     fn checks_without_traces(&self, evidence: &Evidence<'_>, details: &Details) -> Vec<Check> {
         let has_port = evidence.port.is_some() || self.group.mac_trouble().is_some();
         let mut checks = evidence.checks_with(details);
@@ -239,8 +240,8 @@ impl<'a> Examiner<'a> {
         checks
     }
 
-    /// Probes the neighbor. Returns the result, and the reply's bytes if it came in by the uplink. `bound` is the MAC
-    /// that the router has for the neighbor.
+    /// Probes the neighbor, except with `--passive` or a bundle. Returns the result, and the reply's bytes if it came
+    /// in by the uplink. `bound` is the router's MAC for the neighbor.
     pub(super) async fn wire(
         &self,
         neighbor: IpAddr,

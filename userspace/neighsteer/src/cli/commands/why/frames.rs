@@ -23,7 +23,7 @@ pub(super) struct Frames<'a> {
     patch: Port,
     neighbor: IpAddr,
     mac: Mac,
-    /// The port of the forwarding entry for the neighbor's MAC.
+    /// The port of the FDB entry for the neighbor's MAC; `None` if the MAC is unknown or has no entry.
     pub(super) port: Option<Port>,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// A ping as the router sends it to the neighbor.
+    /// The router's ping to `destination`, sent to the neighbor's MAC. `source` defaults to the node's address.
     pub(super) fn packet(&self, source: Option<IpAddr>, destination: IpAddr) -> Frame {
         let Self { group, mac, .. } = self;
         let (protocol, from, to, kind) = match destination {
@@ -88,6 +88,7 @@ impl<'a> Frames<'a> {
 }
 
 /// Whether no flow matches one of two IP destinations without the other. Packets for them then have the same trace.
+/// False if any flow has a destination mask that is not a prefix.
 pub(super) fn are_alike(flows: &[InstalledFlow], one: IpAddr, other: IpAddr) -> bool {
     let fields = flows
         .iter()

@@ -68,11 +68,12 @@ struct Report {
     router: Arc<str>,
     address: IpAddr,
     verdict: Outcome,
-    /// The checks up to the first that failed, then incidents.
+    /// The checks up to the first that failed, then active redirects and open incidents.
     steps: Vec<Check>,
 }
 
-/// Follows the path to the address; [`Finding::Found`] if a check fails, an error if one cannot be made.
+/// Follows the path to the address; [`Finding::Found`] if a check fails. Otherwise a check that cannot be made is an
+/// error, except for the probe with `--passive` or `--from`.
 pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit =
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
@@ -113,7 +114,8 @@ pub(crate) fn passive(
     })
 }
 
-/// Runs all checks. Returns the report, and the neighbors on the path.
+/// Runs the checks up to the first failure. Returns the report, and the route's neighbors: its next hops, or the
+/// address itself if it is on-link.
 async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Vec<IpAddr>)> {
     let address = args.address;
     let is_of_no_host = address.is_loopback() || address.is_multicast() || address.is_unspecified();

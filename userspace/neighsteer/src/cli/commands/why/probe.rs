@@ -19,7 +19,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// How long each request waits for replies. The first wait is never cut short: a second host may reply.
+/// How long each attempt waits for replies, in ms. A reply never cuts the wait short: a second host may reply.
 const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
 /// Maximum number of extra requests, to confirm a duplicate or to find the router's MAC among hosts that share load.
 /// Such a group has up to eight.
@@ -55,7 +55,8 @@ pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) 
     request.to_frame().ok()
 }
 
-/// Sends a request by the bridge's own port, which is an access port of `access_vlan` if that is given.
+/// Sends `request` up to ten times by the bridge's own port, and returns the frames that claim `neighbor`. Blocks for
+/// up to 5 s. `access_vlan` is that port's VLAN if it is an access port.
 ///
 /// Replies are read on the external ports, before any flow can drop them. The bridge's own port adds those of localnet
 /// pods, and of an uplink that the kernel does not see.
@@ -145,7 +146,7 @@ fn is_request(frame: &[u8], group: &BridgeGroup, neighbor: IpAddr) -> bool {
         && Recognised::in_frame(&bytes).target(&bytes) == Some(neighbor)
 }
 
-/// Whether none of the uplink's interfaces has a carrier.
+/// Whether none of the uplink's interfaces has a carrier; false if its interfaces are unknown.
 pub(super) fn is_uplink_down(group: &BridgeGroup, without_carrier: &BTreeSet<String>) -> bool {
     let is_known = (group.uplink_path.as_ref()).is_none_or(|path| !path.interfaces.is_empty());
     is_known && (group.uplink_interfaces()).all(|name| without_carrier.contains(&**name))

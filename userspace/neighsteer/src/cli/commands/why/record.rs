@@ -30,15 +30,16 @@ use crate::{
     why::check_route,
 };
 
-/// Addresses for documentation, which stand in for all that are behind a next hop.
+/// Addresses from the documentation ranges. Their traces stand in for any destination behind a next hop.
 pub(super) const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),
 ];
-/// Maximum number of traced neighbors from open incidents, and also of other neighbors.
+/// At most this many neighbors from open incidents are traced, and as many others. `--address` and next hops are extra.
 const MAX_NEIGHBORS: usize = 32;
 
-/// Calls `trace` with a bridge and a flow for each frame, the most important first, until it fails.
+/// Calls `trace` with a bridge and a flow for each frame that `why` may need, those of the `given` addresses first.
+/// Stops at the first error.
 pub(crate) async fn frames(
     bundle: &Bundle,
     model: &Model,
@@ -118,7 +119,7 @@ struct Bridge<'a> {
     gateway: Gateway,
     fdb: Vec<FdbEntry>,
     has_our_flows: bool,
-    /// The routers whose rows the bundle has.
+    /// The external ports of the routers whose learnt and static rows the bundle has.
     ports: BTreeSet<Arc<str>>,
     statics: Macs,
     learnt: BindingTable,

@@ -1,4 +1,4 @@
-//! Queries the running agent for `why`. If no agent answers, the results are empty.
+//! Queries the running agent, or its answers in a bundle, for `why`. Without an answer, the results are empty.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
@@ -51,7 +51,7 @@ pub(super) async fn redirects(
         .collect()
 }
 
-/// The old and new MACs that a redirect rewrites in packets for `address` that go through `neighbor`.
+/// Maps each old MAC to the new one, as an active redirect rewrites them in packets for `address` through `neighbor`.
 pub(super) async fn redirected(
     source: &Source,
     group: &BridgeGroup,
@@ -72,7 +72,8 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
     here.map(|status| status.active).unwrap_or_default()
 }
 
-/// The MAC that last claimed a neighbor's address, or the `bound` one if the two serve the address together.
+/// A neighbor's MAC according to the agent: an active redirect's new MAC, else the MAC that last claimed the address,
+/// or `bound` if it shares the address with that one.
 pub(super) async fn last_seen(
     source: &Source,
     group: &BridgeGroup,
@@ -88,7 +89,7 @@ pub(super) async fn last_seen(
     last_mac(&listed.ok()?, group, neighbor, bound)
 }
 
-/// Like [`last_seen`], from a neighbor list that was already fetched.
+/// Like [`last_seen`], from a neighbor list that was already fetched, and without regard to redirects.
 pub(super) fn last_mac(
     listed: &[Neighbor],
     group: &BridgeGroup,
@@ -105,8 +106,8 @@ pub(super) fn last_mac(
     Some(bound.unwrap_or(last))
 }
 
-/// A failed check for each open incident that affects the router, and a note for each other incident about `subjects`:
-/// the address, the next hops and their MACs. `has_probed` means that those MACs have just replied.
+/// Up to eight open incidents: failed checks if they affect the router, else notes if they are about `subjects`
+/// (address, next hops, their MACs). With `has_probed`, those MACs count as having replied.
 pub(super) async fn incidents(
     source: &Source,
     group: &BridgeGroup,

@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct Sender<'a> {
     pub(super) group: &'a BridgeGroup,
     pub(super) router: &'a GatewayRouter,
-    /// The pod's addresses, if a pod was named.
+    /// The pod's addresses on the router's network; empty if no pod was named.
     pub(super) addresses: &'a [IpAddr],
     /// Whether the pod has other networks too, which have no gateway router on this node.
     pub(super) has_other_networks: bool,

@@ -53,7 +53,7 @@ impl Trace {
         (self.1.iter()).any(|delivery| delivery.port == router.patch_port && !delivery.cut_off)
     }
 
-    /// Whether a flow of the traced bridge has an action that `is_wanted` accepts.
+    /// Whether a flow that the frame matched in the traced bridge has an action that `is_wanted` accepts.
     pub(super) fn has_action(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
         let mut actions = self.steps().flat_map(|step| &step.actions);
         actions.any(|action| is_wanted(action))
@@ -72,7 +72,8 @@ impl Trace {
                 .any(|step| step.table == RESOLVER_LEASE.table && step.priority.is_none())
     }
 
-    /// The flow that forwards the frame, or else the last one that it takes.
+    /// The text of the first matched flow that outputs the frame, or else of the last matched flow; `None` if none
+    /// matched.
     pub(super) fn deciding_flow(&self) -> Option<String> {
         let is_output = |action: &String| {
             action.starts_with("output:")

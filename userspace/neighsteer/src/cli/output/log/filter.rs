@@ -133,8 +133,8 @@ const MOVED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Parses `--log`, with `default` as the level if the text sets none. Also returns a warning if a word is probably a
-/// mistyped level.
+/// Parses `--log`. The level `default` is added only if the text is empty or has a word that is probably a mistyped
+/// level. For such a word, a warning is returned too.
 ///
 /// # Errors
 /// If the text is not a filter.

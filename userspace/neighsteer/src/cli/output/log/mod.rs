@@ -72,7 +72,8 @@ pub(in crate::cli) fn warn(format: Format, warning: &str) {
     }
 }
 
-/// A non-blocking writer of one log line. Once the log's pipe is full, the rest of the line is dropped.
+/// A writer of one log line. If the log's pipe is full, it waits at most `TIMEOUT_MS`, then drops the rest of the line
+/// and reports success.
 struct Line<W> {
     log: W,
     has_begun: bool,

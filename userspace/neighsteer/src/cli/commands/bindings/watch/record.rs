@@ -14,13 +14,13 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Event {
-    /// The bridge is new, or its gateway routers have changed.
+    /// The bridge is new, or its gateway routers or the node addresses that are not mirrored have changed.
     Group,
     /// No gateway routers share the bridge any more.
     GroupGone,
     /// The source has a new row for the neighbour.
     Learnt,
-    /// The neighbour has another MAC.
+    /// The MAC in the source's row for the neighbour has changed.
     Moved,
     /// The source has refreshed its row for the neighbour, and the states of the followers' rows have changed.
     Refreshed,
@@ -35,7 +35,7 @@ pub(super) enum Event {
 pub(super) struct Followers {
     /// The number of followers on the bridge.
     pub(super) total: usize,
-    /// The states of the followers' rows, compared with the source's row.
+    /// The states of the followers' rows, compared with the source's row; all 0 once that row is gone.
     #[serde(flatten)]
     pub(super) rows: Tally,
     /// Once the source's row is gone: how many followers still have a row. OVN ages these rows out.
