@@ -61,8 +61,8 @@ impl Duties {
         }
     }
 
-    /// Whether the rows of a bridge's routers may be written or deleted. They may not while another
-    /// program steers the bridge, or before that has been checked.
+    /// Whether the rows of a bridge's routers may be written or deleted: false if its steerer is `Other` or `Unknown`.
+    /// True for a bridge that is not in `steerers`. The gate and a pause have no effect.
     #[must_use]
     pub fn may_change_rows(&self, bridge: &str) -> bool {
         self.steerers

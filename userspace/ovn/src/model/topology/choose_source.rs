@@ -180,7 +180,8 @@ impl Builder<'_> {
         rows.filter_map(Route::of)
     }
 
-    /// Adds to `skipped` the patch ports of mapped bridges that belong to no gateway router and no secondary network.
+    /// Adds to `skipped` the patch ports of mapped bridges that belong to no gateway router. Those of secondary
+    /// localnet networks are added only if their bridge is not in `has_default`.
     fn note_other_patch_ports(&mut self, has_default: &BTreeSet<Arc<str>>) {
         for (bridge, view) in &self.bridges {
             for (localnet, names) in &view.by_localnet {

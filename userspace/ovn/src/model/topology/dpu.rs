@@ -10,13 +10,14 @@ use crate::model::representor::Representors;
 pub struct Dpu {
     /// The interfaces that lead to the host.
     pub representors: Representors,
-    /// The host's address from its Node object (`k8s.ovn.org/primary-dpu-host-addr`). If `None`,
-    /// the IPv4 addresses of the source's external port are used.
+    /// The host's address (`k8s.ovn.org/primary-dpu-host-addr`), for the default network's bridge. If `None`, and on
+    /// other bridges, the IPv4 addresses of the source's external port are used.
     pub address: Option<Ipv4Addr>,
 }
 
 impl Dpu {
-    /// A bridge's port that leads to the host, and the name of its uplink.
+    /// The bridge's port that leads to the host, and the name of the bridge's uplink. `is_default` is true for the
+    /// default network's bridge.
     pub(super) fn ports<'a>(
         &self,
         view: &BridgeView<'a>,

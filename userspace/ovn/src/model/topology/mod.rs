@@ -37,7 +37,8 @@ pub use on_link::OnLink;
 pub use skip::{SkipReason, Skipped};
 pub use uplink_path::{UplinkInterface, UplinkPath};
 
-/// The name of each group's source, by bridge name. [`build()`] keeps these sources if it can.
+/// The name of each group's source, by bridge name. [`build()`] keeps a source that is still usable, unless the bridge
+/// has the default network's router.
 pub type Incumbents = BTreeMap<Arc<str>, Arc<str>>;
 
 /// This node's gateway routers on shared bridges.

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::model::{prefix::Prefix, static_route::Route};
 
-/// The neighbours of a gateway router on its external network: the hosts of its
-/// port's networks, link-local addresses, and the next hops of its static routes, wherever they are.
+/// The neighbours of a gateway router on its external network: the hosts of its port's networks, IPv6 link-local
+/// addresses, and the next hops of its static routes, even outside those networks.
 ///
 /// OVN learns any address that an ARP reply names. A router resolves only these.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,7 +61,8 @@ impl OnLink {
         self.masquerade.iter().any(|subnet| subnet.contains(ip))
     }
 
-    /// Whether routers resolve an address with ARP or NDP: it is in their networks, link-local, or a next hop.
+    /// Whether routers resolve `ip` with ARP or NDP: it is a next hop, IPv6 link-local, or in one of their networks and
+    /// not its network or broadcast address.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
         let is_link_local = match ip {
@@ -74,7 +75,7 @@ impl OnLink {
             || self.is_next_hop(ip)
     }
 
-    /// The networks of the external port that have neighbours.
+    /// The networks of the external port, except /32 and /128.
     pub fn networks(&self) -> impl Iterator<Item = Prefix> {
         self.networks.iter().copied()
     }

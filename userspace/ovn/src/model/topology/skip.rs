@@ -39,7 +39,7 @@ pub enum SkipReason {
     /// A bridge with gateway routers has no uplink, or several ports could be it.
     #[error("{0}")]
     NoUplink(String),
-    /// On a DPU, a bridge without a port that leads to the host.
+    /// On a DPU, no port of a bridge is the host's representor, or several could be.
     #[error("{0}")]
     NoRepresentor(String),
     /// Any other reason.

@@ -151,7 +151,8 @@ impl BridgeGroup {
         self.uplink_path.as_ref()?.bridge.as_ref()
     }
 
-    /// The network interfaces by which the uplink's frames come and go.
+    /// The uplink itself or, for a bond or a patch port, the network interfaces behind it. Missing devices are left
+    /// out; those without a carrier are not.
     pub fn uplink_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
         let itself = self.uplink_path.is_none().then_some(&self.uplink.name);
         let behind = self.uplink_path.iter().flat_map(|path| &path.interfaces);
@@ -167,7 +168,8 @@ impl BridgeGroup {
         self.uplink_interfaces().filter(move |_| is_counted)
     }
 
-    /// The VLAN tag that the routers' frames have on the uplink's interfaces.
+    /// The VLAN tag of the routers' frames on the uplink's interfaces. `None` if they are untagged, or if the bridge
+    /// behind a patch port drops them or has an unsupported VLAN mode.
     #[must_use]
     pub fn wire_vlan(&self) -> Option<u16> {
         match &self.uplink_path {

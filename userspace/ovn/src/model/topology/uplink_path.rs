@@ -13,7 +13,7 @@ pub(super) const MAX_MEMBERS: usize = 16;
 /// The bridge, bond and interfaces between a group's uplink port and the physical network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct UplinkPath {
-    /// The bridge that the uplink, a patch port, leads to.
+    /// The bridge that the uplink leads to; `None` unless the uplink is a patch port.
     pub bridge: Option<Arc<str>>,
     /// The Open vSwitch bond that the interfaces are members of.
     pub bond: Option<Arc<str>>,
@@ -66,7 +66,7 @@ impl UplinkPath {
         }
     }
 
-    /// The interfaces that have no carrier.
+    /// The names of the interfaces that are missing or have no carrier.
     pub fn failed(&self) -> impl Iterator<Item = &Arc<str>> {
         let failed = self
             .interfaces

@@ -67,8 +67,10 @@ pub fn corrections(
     })
 }
 
-/// Stands in for announcements that made no packet-in: those of a broadcast storm, and those from before the agent's
-/// start. `counted` gives the MACs that the eBPF program has seen for an address, each with its last time.
+/// Builds replies in place of announcements that made no packet-in, for addresses that only followers have rows for.
+///
+/// `counted` gives the MACs that the eBPF program saw for an address, each with its last time. The latest MAC is used,
+/// if it was seen after the rows' timestamps.
 pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
     group: &BridgeGroup,
     mirror: &Mirror,

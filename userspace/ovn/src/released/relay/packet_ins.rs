@@ -17,9 +17,9 @@ use crate::{
     openflow::{FrameCopy, Port},
 };
 
-/// Addresses that one port can request until the driver takes them, which is within milliseconds.
+/// The most requests of one port that are queued for the driver, which takes them within milliseconds.
 pub(super) const MAX_REQUESTS_PER_PORT: usize = 64;
-/// Announcements that wait for the driver.
+/// The most claims, and the most announcements, that are queued for the driver.
 pub(super) const MAX_CLAIMS: usize = 1_024;
 
 /// A gateway router's ARP request or NS.
@@ -62,7 +62,7 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Takes a follower's ARP request or NS. Returns a reply that has overtaken it.
+    /// Records a follower's ARP request or NS. Returns the reply, if its packet-in arrived just before the request's.
     pub fn request(&mut self, copy: &FrameCopy, now: Millis) -> Option<PacketOut> {
         let Port::Number(port) = copy.in_port else {
             return None;
@@ -97,7 +97,7 @@ impl Inbox {
         (sender.act != Act::Asks).then(|| (self.relay.reply(ip, &frame, now), frame))
     }
 
-    /// Decides who gets an offered frame.
+    /// The packet-out for an offer; its port list may be empty. `None` for `Offer::Known` outside a flood of replies.
     pub fn offer(&mut self, offer: Offer, now: Millis) -> Option<PacketOut> {
         match offer {
             Offer::Known(..) if !self.relay.is_flooded(now) => None,

@@ -10,15 +10,15 @@ use crate::{
     base::time::Millis, ids::OfPort, model::constants::BUFFER_TIMEOUT_MS, openflow::PACKET_IN_RATE,
 };
 
-/// Addresses that one port waits for. A tenant that scans displaces its own requests only.
+/// The most addresses that one port waits for. A tenant that scans displaces only its own requests.
 const MAX_REQUESTS: usize = 256;
-/// Different replies for one request: OVN may discard the first, or two hosts may answer.
+/// The most replies that a port gets for one request: OVN may discard the first, or two hosts may answer.
 const MAX_REPLIES: u8 = 3;
 /// Packet-ins come from several threads of ovs-vswitchd, so a reply can overtake its request by so much, ms.
 const REORDER_MS: u64 = 50;
-/// Replies that are kept for that.
+/// The most replies that are kept for requests whose packet-in arrives late.
 const MAX_RECENT: usize = 64;
-/// Announcements that followers get in a second, all together: each one is a pass through a router's pipeline.
+/// The most announcements per second to all followers together: each one is a pass through a router's pipeline.
 const MAX_FORWARDS: usize = 1_000;
 /// Half of what the meter lets pass in a second.
 const HALF_RATE: usize = PACKET_IN_RATE as usize / 2;
@@ -49,15 +49,15 @@ pub struct Relay {
     /// Each port's addresses, the oldest first.
     by_port: BTreeMap<OfPort, VecDeque<IpAddr>>,
     recent: VecDeque<Reply>,
-    /// When the last unicast frames came, as many as half a second of the meter lets pass.
+    /// The arrival times of the last `HALF_RATE` unicast frames, the oldest first.
     unicasts: VecDeque<Millis>,
-    /// The announcements that were forwarded in the second that began then.
+    /// The start of the current second, and the number of `may_forward` calls in it, including refused ones.
     forwards: (Millis, usize),
     purged: Millis,
 }
 
 impl Relay {
-    /// A port has sent a request. Returns a reply that has overtaken it.
+    /// Records that `port` waits for `ip`. Returns a reply of the last `REORDER_MS` that the port has not got yet.
     pub fn request(&mut self, port: OfPort, ip: IpAddr, now: Millis) -> Option<Frame> {
         if now.since(self.purged) >= BUFFER_TIMEOUT_MS {
             self.purge(now);
@@ -111,8 +111,8 @@ impl Relay {
         sent_to
     }
 
-    /// A reply made from the source's row stands in for one that the meter has dropped. Returns the ports that
-    /// have got none.
+    /// Returns the ports that wait for `ip` and have got no reply yet, and records `frame` as their reply. `frame` is
+    /// made from the source's row, in case the meter dropped the real reply's packet-in.
     pub fn substitute(&mut self, ip: IpAddr, frame: &Frame, now: Millis) -> Vec<OfPort> {
         self.serve(ip, frame, now, |request| request.reply.is_none())
     }
@@ -135,7 +135,7 @@ impl Relay {
         served.collect()
     }
 
-    /// Whether one more follower may get an announcement now.
+    /// Counts one announcement to one follower, and returns whether it is within the limit per second.
     pub const fn may_forward(&mut self, now: Millis) -> bool {
         if now.since(self.forwards.0) >= 1_000 {
             self.forwards = (now, 0);

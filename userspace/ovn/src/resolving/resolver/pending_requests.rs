@@ -36,7 +36,7 @@ impl Waiter {
 struct Sent {
     frame: Frame,
     at: Millis,
-    /// The last port whose request was merged with this one.
+    /// The last port whose request was merged with this one since `at`; `None` if no resend is needed.
     merged: Option<OfPort>,
 }
 

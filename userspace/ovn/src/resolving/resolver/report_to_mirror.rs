@@ -65,7 +65,8 @@ impl Report {
         has_room
     }
 
-    /// The last frame of each sender.
+    /// The last frame that OVN learns from, for each sender IP address: requests and replies too, not only gratuitous
+    /// frames.
     #[must_use]
     pub fn announcements(&self) -> Vec<Announcement> {
         self.claims.values().copied().collect()

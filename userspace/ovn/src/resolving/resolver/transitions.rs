@@ -59,13 +59,13 @@ pub enum RowEvent {
 /// What became of the followers' requests, and what the resolver had no room for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counters {
-    /// Requests that the agent has sent.
+    /// Requests that the agent has forwarded, including gratuitous and unreadable ones. Resends do not count.
     pub sent: u64,
     /// Requests that went out by themselves, because the agent had no lease.
     pub bypassed: u64,
     /// Requests that were not sent, because an equal one had just gone out.
     pub merged: u64,
-    /// Requests that were answered with a cached reply.
+    /// Requests that were answered with a cached reply, except those in `bypassed`.
     pub answered: u64,
     /// Requests that were dropped, because their router had just got the reply.
     pub repeated: u64,
@@ -250,8 +250,8 @@ impl Resolver {
         }
     }
 
-    /// Reports a sender's MAC to the mirror, if OVN would learn from the frame. Returns `false` if
-    /// a later frame has named another MAC.
+    /// Reports a sender's MAC to the mirror, if OVN would learn from the frame. Returns `false` only if a later frame
+    /// has named another MAC; a frame that OVN ignores gives `true`.
     fn claim(&mut self, claim: Announcement, origin: Origin, now: Millis) -> bool {
         if !claim.is_accepted(&self.group, &self.gateway) {
             return true;
@@ -289,9 +289,11 @@ impl Resolver {
         }
     }
 
-    /// Handles an event in the rows, and returns replies made from the source's row for the
-    /// followers that wait. The source gets every reply, even one whose packet-in the meter has
-    /// dropped.
+    /// Returns replies made from the source's row for the waiting followers, in case the meter dropped the real reply's
+    /// packet-in.
+    ///
+    /// `Known` gives replies only while unicast packet-ins reach half the meter's rate. `Deleted` gives none, and drops
+    /// the cached reply.
     pub fn row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
         let is_flooded = self

@@ -27,8 +27,8 @@ pub const RATE: u8 = 5;
 const TOO_MANY: usize = 15;
 /// Unanswered requests per second that exhaust a limited router's meter.
 const USED_UP: usize = RATE as usize - 1;
-/// A router gets a limit only if it has exceeded [`RATE`] in this many seconds of the window. Each
-/// new or ended limit makes northd recompute everything.
+/// A router gets a limit only if it has exceeded [`RATE`] in this many seconds of the window, while the total reached
+/// `TOO_MANY`. Each new or ended limit makes northd recompute everything.
 const MIN_BUSY_S: usize = 3;
 /// The length of the window in which requests count, s. It is long enough to see a scan with pauses
 /// as one scan.
@@ -72,8 +72,8 @@ impl Scanners {
         }
     }
 
-    /// Advances by one second, and returns the routers that need a limit now. `has_answered` says
-    /// whether a requested address has been resolved.
+    /// Advances by one second, and returns all routers that must have a limit, including those that have one already.
+    /// `has_answered` returns whether a requested address has been resolved.
     pub fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) -> Routers {
         self.tick_after(Duration::from_secs(1), has_answered)
     }
@@ -136,8 +136,8 @@ impl Scanners {
         }
     }
 
-    /// Whether a limited router has exhausted its meter within the last seconds. Such a router
-    /// cannot resolve its next hops.
+    /// Whether a router got its limit, or exhausted its own meter, within the last 10 s. Such a router cannot resolve
+    /// its next hops.
     #[must_use]
     pub fn is_saturated(&self, router: &str) -> bool {
         let left = self.limited.get(router);

@@ -14,8 +14,8 @@ use crate::model::{
 /// How many next hops of a bridge are resolved at most.
 const MAX_NEXT_HOPS: usize = 16;
 
-/// The ARP requests for a group's next hops, as its source would send them. The made-up next hop of the masquerade
-/// subnet has a static row, and never answers.
+/// The ARP requests for up to 16 IPv4 next hops of a group, as its source would send them. The masquerade subnet's next
+/// hop is left out: it has a static row, and never answers.
 #[must_use]
 pub fn next_hop_requests(group: &BridgeGroup, masquerade: &Masquerade) -> Vec<Vec<u8>> {
     let next_hops = group.on_link.next_hops();

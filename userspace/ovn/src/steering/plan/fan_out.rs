@@ -25,7 +25,7 @@ const NODE_ADDRESS_PRIORITY: u16 = 12;
 /// They are in table 1, where the manager's flow of priority 50 sends IPv6.
 const UNTRACKED_PRIORITY: u16 = 14;
 
-/// The flows that hand ARP and NDP to every router. `followers` are in the order of the outputs.
+/// The flows that copy ARP, NDP and all other frames for the shared MAC to every router.
 ///
 /// The bridge of a separate uplink has no default network. It gets no flows for requests and
 /// announcements, and all its routers count as user-defined.

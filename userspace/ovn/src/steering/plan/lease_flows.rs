@@ -3,7 +3,7 @@
 use super::cookies::own_cookie;
 use crate::openflow::Lease;
 
-/// Seconds that a lease outlasts the agent.
+/// The hard timeout of a lease, in seconds since its last renewal.
 const LEASE_TIMEOUT: u16 = 2;
 /// While the agent holds this lease, the followers' requests go to the agent alone.
 #[doc(hidden)]

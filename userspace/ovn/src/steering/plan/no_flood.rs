@@ -8,7 +8,7 @@ use crate::{ids::OfPort, openflow::PortDescription};
 /// No-flood flags to write, and ports that were not found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortChanges {
-    /// The flag's new value by port; empty if every port is as it should be.
+    /// The flag's new value, for each port that the bridge reports with the wrong value.
     pub no_flood: BTreeMap<OfPort, bool>,
     /// Ports of the plan that the bridge does not report.
     pub missing: Vec<OfPort>,

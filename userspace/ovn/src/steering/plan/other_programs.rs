@@ -40,8 +40,8 @@ pub fn awaits_manager(installed: &[InstalledFlow]) -> bool {
     others.count() <= 1
 }
 
-/// Whether another program has steering flows on a bridge. Such a program also mirrors the
-/// bindings.
+/// Whether a flow with another cookie has the table and priority of steering flows, whatever its match. Its owner is
+/// assumed to steer the bridge and to mirror the bindings.
 #[must_use]
 pub fn is_steered_by_others(installed: &[InstalledFlow]) -> bool {
     let mut flows = installed.iter().map(|entry| &entry.flow);

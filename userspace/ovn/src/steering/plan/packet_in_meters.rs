@@ -14,8 +14,8 @@ pub(super) const RELAYED_BYTES: u16 = 1_522;
 /// The ID of the meter for packet-ins of frames to the shared MAC.
 pub(super) const UNICAST_METER: u32 = 0x6e73;
 
-/// The ID of the meter for packet-ins of broadcast and multicast frames. It is separate, so that a
-/// broadcast storm displaces no unicast reply.
+/// The ID of the meter for packet-ins of broadcast and multicast frames, and of all requests for service addresses. It
+/// is separate, so that a broadcast storm displaces no unicast reply.
 pub(super) const BROADCAST_METER: u32 = 0x6e74;
 
 /// The IDs of the OpenFlow meters that our flows use.

@@ -37,7 +37,7 @@ pub struct ServiceFlows {
     pub addresses: usize,
     /// How many more addresses get no flows, because of [`MAX_SERVICE_ADDRESSES`].
     pub over_max: usize,
-    /// The addresses with flows whose requests do not reach the source: the services of the
+    /// The addresses with flows whose requests, except gratuitous ARP, do not reach the source: the services of the
     /// source's own network.
     pub bypassed: BTreeSet<IpAddr>,
 }

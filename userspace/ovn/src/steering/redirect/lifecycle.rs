@@ -240,8 +240,8 @@ impl Redirects {
         Outcome::Started
     }
 
-    /// Counts a MAC change, and returns whether it may be redirected. Refused changes count too, so
-    /// a disputed address gets no redirect until the dispute ends.
+    /// Counts a MAC change, and returns whether it is within `MAX_MOVES` and `MAX_MOVERS`. Refused changes count too,
+    /// so a disputed address gets no redirect until the dispute ends.
     fn count_move(&mut self, ip: IpAddr, is_next_hop: bool, now: Millis) -> bool {
         if !self.moves.contains_key(&ip) {
             self.moves.retain(|_, moves| moves.count(now) > 0);

@@ -40,7 +40,7 @@ impl fmt::Display for Redirect {
 pub enum End {
     /// No row has an old MAC, and no packet has had one for two seconds.
     Followed,
-    /// The routers' rows have not got the new MAC in time.
+    /// OVN did not learn the new MAC within 10 s of its last announcement, or the redirect has lasted 60 s.
     Timeout,
     /// The address has got a MAC, or a static binding, that the redirect does not lead to.
     Superseded,
