@@ -104,9 +104,10 @@ impl Client {
             .map_err(|_| TransactError::TimedOut { after })?
     }
 
-    /// Like [`Client::transact`], but commits only if this client holds the lock named `lock` (see
-    /// [`Lock::name`]). The server checks this, so a client that has lost the lock without noticing
-    /// changes nothing. The lock's assertion is left out of the results.
+    /// Like [`Client::transact`], but commits only if this client holds the lock named `lock` (see [`Lock::name`]).
+    ///
+    /// The server checks this, so a client that has lost the lock without noticing changes nothing. The lock's
+    /// assertion is left out of the results. Empty `operations` succeed without any check.
     ///
     /// # Errors
     /// As [`Client::transact`], and [`TransactError::NotLocked`].
@@ -147,10 +148,11 @@ impl Client {
         self.shared.want_remotes(remotes);
     }
 
-    /// Changes which rows of a table are monitored, on this connection and after every reconnect.
-    /// Returns at once, with a generation number. The condition (or a later one) is in force from
-    /// the first [`super::Batch`] whose `conditions` is at least that number. Such a batch always
-    /// follows, even if no row changes.
+    /// Changes which rows of a table are monitored, on this connection and after every reconnect. Returns at once, with
+    /// a generation number.
+    ///
+    /// The condition (or a later one) is in force from the first [`super::Batch`] whose `conditions` is at least that
+    /// number. A changed condition always causes such a batch, even an empty one; an unchanged condition causes none.
     ///
     /// # Errors
     /// If the monitor does not cover the table.

@@ -39,7 +39,7 @@ pub enum SessionError {
         /// How long nothing was received.
         silence: Duration,
     },
-    /// The connection is alive, but a request got no reply in time.
+    /// A transaction, a lock request or a change of conditions got no reply in time, so the client disconnected.
     #[error("a request was not answered within {} s", after.as_secs_f32())]
     Unanswered {
         /// The timeout that expired.
@@ -171,7 +171,7 @@ pub enum TransactError {
     /// There is no connection; nothing was sent.
     #[error("not connected to the database; nothing was sent")]
     NotConnected {
-        /// Why the last connection failed.
+        /// Why the last connection failed; `None` if none has failed yet.
         #[source]
         cause: Option<Arc<SessionError>>,
     },

@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::Instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockState {
-    /// There is no connection, or no reply yet. The lock is requested again on every connection.
+    /// There is no connection, no reply yet, or an error reply. The lock is requested again on every connection.
     #[default]
     Unknown,
     /// Another client holds the lock; we get it when that client unlocks or disconnects.

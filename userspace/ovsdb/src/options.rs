@@ -9,7 +9,7 @@ use super::{remote::Remote, tls::TlsFiles, wire::monitor::MonitorRequest};
 /// What to connect to, and how.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Servers of the same database, tried in random order.
+    /// Servers of the same database. A `Client` tries them in random order, a `Snapshot` in this order.
     pub remotes: Vec<Remote>,
     /// The database's name, such as `Open_vSwitch`.
     pub database: Arc<str>,
@@ -26,12 +26,14 @@ pub struct Options {
     /// and after twice this long it disconnects. Zero disables the probe. `None` means
     /// [`Options::PROBE_INTERVAL`], or [`Options::LOCAL_PROBE_INTERVAL`] on Unix sockets.
     pub probe_interval: Option<Duration>,
-    /// The timeout for connecting to one server, including the TLS handshake.
+    /// The timeout for connecting to one server, including the TLS handshake. In `Snapshot::fetch_with`, it covers
+    /// reading the rows too.
     pub connect_timeout: Duration,
     /// The timeout for connecting and receiving the initial rows, even if the server keeps sending.
     /// Also the timeout for the reply to a change of conditions or a lock request.
     pub snapshot_timeout: Duration,
-    /// The timeout for a transaction's reply, including the time that it waits to be sent.
+    /// The timeout for a transaction's reply, including the time that it waits to be sent. If a sent transaction has no
+    /// reply after twice this time, the client reconnects.
     pub transact_timeout: Duration,
     /// The size limit of a received message. A longer one ends the connection.
     pub max_message_bytes: usize,

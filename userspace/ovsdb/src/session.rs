@@ -74,8 +74,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Serves until the connection fails, and returns the error; `None` if every handle was
-    /// dropped. The transactions in flight then fail with `ConnectionLost`.
+    /// Serves until the connection fails, then fails the transactions in flight with `ConnectionLost` and returns the
+    /// error. `None` if every handle was dropped.
     pub(crate) async fn run(
         mut self,
         transactions: &mut mpsc::Receiver<Transaction>,

@@ -216,7 +216,7 @@ pub struct Row {
     values: Arc<[Datum]>,
 }
 
-/// A column is missing, or has another type than the caller expects.
+/// A column is missing, or has another type or number of values than the caller expects.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("column {column} is not {wanted}")]
 pub struct RowError {
@@ -318,7 +318,7 @@ impl Row {
     /// Reads a string column.
     ///
     /// # Errors
-    /// If the column is missing, empty or of another type.
+    /// If the column is missing, an empty set or of another type. An empty string is no error.
     pub fn string(&self, column: &str) -> Result<Arc<str>, RowError> {
         self.required(column, "a string", Atom::string)
     }

@@ -31,7 +31,7 @@ pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Transport>>,
     writer: WriteHalf<Box<dyn Transport>>,
     framer: Framer,
-    /// `None` if the server has no `_Server` database (before OVS 2.9).
+    /// `None` until `_Server` is monitored, or if the server refuses that database or lacks it (before OVS 2.9).
     served: Option<Served>,
     input: BytesMut,
     output: BytesMut,

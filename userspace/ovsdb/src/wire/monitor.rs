@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 
 use super::condition::Clause;
 
-/// The tables that a monitor covers. A table is named at most once.
+/// The tables that a monitor covers. The caller must name each table at most once; this is not checked.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MonitorRequest {
     /// One entry per table.

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::value::{Datum, Row, Uuid};
 
-/// What an operation of a committed transaction did.
+/// The result of a successful operation. Inside `Outcome::Undone`, the operation was rolled back.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OperationResult {
     /// The UUID of an inserted row.
@@ -75,7 +75,7 @@ pub enum ErrorKind {
     Aborted,
     /// Two inserts chose the same UUID, or an existing row has it.
     DuplicateUuid,
-    /// The operation is malformed.
+    /// The operation is malformed, or names an unknown table or column.
     Syntax,
     /// Any other error.
     Other,
