@@ -73,7 +73,7 @@ pub fn start_with(config: SourceConfig, timeouts: Timeouts) -> Result<NodeFeed, 
 /// Must be called on a tokio runtime.
 ///
 /// # Errors
-/// When the configuration cannot work.
+/// If a context is given without a kubeconfig. The kubeconfig is not read until the first event.
 pub fn reporter(config: &SourceConfig) -> Result<Option<Reporter>, SourceError> {
     let SourceConfig::Kubernetes {
         kubeconfig,

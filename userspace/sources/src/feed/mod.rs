@@ -59,9 +59,10 @@ pub struct KindStatus {
     /// Why the source has no objects of this kind: the server does not know the kind, or forbids
     /// reading it.
     pub absent: Option<String>,
-    /// How many times all objects were listed.
+    /// How many list requests were made, counting each page and failed ones. For files: how many times their objects
+    /// were collected after a change.
     pub lists: u64,
-    /// How many watches were started.
+    /// How many watches were requested, including failed ones.
     pub watches: u64,
     /// How many times the server no longer had the requested resource version (410 Gone).
     pub expired: u64,
@@ -72,7 +73,8 @@ pub struct KindStatus {
 }
 
 impl NodeFeed {
-    /// The newest inventory; `None` until every node is known. It has at least one node.
+    /// The newest inventory, which has at least one node; `None` until the Nodes are listed, and the `UplinkState`
+    /// objects are listed or found absent.
     #[must_use]
     pub fn inventory(&self) -> Option<Arc<Inventory>> {
         self.inventory.borrow().clone()
@@ -97,7 +99,8 @@ impl NodeFeed {
         self.status.borrow().clone()
     }
 
-    /// The files and objects that a source of files skips, one sentence for each.
+    /// One sentence for each skipped file or object; a long list ends with a count of the rest. Always empty for an API
+    /// server.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.borrow().clone()
@@ -320,7 +323,7 @@ impl Publisher {
         self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies `change` to the draft, and publishes the result if `change` returns `true`.
+    /// Applies `change` to the draft. Publishes the inventory if `change` returns `true` and both kinds are listed.
     fn edit(
         &self,
         change: impl FnOnce(&mut Draft) -> Result<bool, NoNodes>,

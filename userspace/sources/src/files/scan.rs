@@ -84,8 +84,8 @@ impl Scanner {
         Ok(has_changed)
     }
 
-    /// Publishes the objects of all files. The first inventory waits until every file has been
-    /// parsed. Of two objects with the same kind and name, the one in the first file by path wins.
+    /// Publishes the objects of all files. There is no first inventory until every file has been parsed successfully.
+    /// Of two objects with the same kind and name, the one in the first file by path wins.
     pub(super) fn publish(&self, publisher: &Publisher) {
         for kind in KINDS {
             publisher.count(kind, |status| status.lists += 1);
@@ -190,7 +190,8 @@ fn fingerprint(of: &Metadata) -> Fingerprint {
     (of.dev(), of.ino(), of.size(), of.ctime(), of.ctime_nsec())
 }
 
-/// Lists the manifest files at `path` and, separately, the directory's other entries. Follows symlinks.
+/// Lists the manifest files at `path` and, separately, the directory's other entries, without hidden ones. If `path` is
+/// a file, it is a manifest whatever its name. Follows symlinks.
 fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<PathBuf>)> {
     let (mut files, mut skipped) = (BTreeMap::new(), BTreeSet::new());
     let metadata = fs::metadata(path)?;

@@ -5,10 +5,11 @@ use std::{error::Error, time::Duration};
 use crate::{error::with_causes, feed::NoNodes};
 use neighsteer_kubeclient::redacted;
 
-/// Why a list or a watch has failed.
+/// Why a list, a watch or the creation of an event has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    /// The response is missing, incomplete or late. The next attempt reads the client's configuration again.
+    /// No client could be created, or the response is missing, incomplete or late. The next attempt reads the client's
+    /// configuration again.
     #[error("{0}")]
     Lost(String),
     /// The response is malformed or implausible.

@@ -268,8 +268,8 @@ impl<'a, T: Object> Follower<'a, T> {
         T::read(object).map_err(refuse).ok()
     }
 
-    /// Publishes that the server lacks this kind, and returns the delay before the next request. Known objects are
-    /// dropped only after [`CONFIRMATIONS`] such responses.
+    /// Handles a 403 or 404 for the list of an optional kind, and returns the delay before the next request. Known
+    /// objects are dropped only after [`CONFIRMATIONS`] such responses.
     fn absent(&mut self, failure: &Failure) -> Duration {
         self.denials = self.denials.saturating_add(1);
         self.failures = 0;
@@ -312,7 +312,8 @@ impl<'a, T: Object> Follower<'a, T> {
         }
     }
 
-    /// Logs one warning for each outage, and none while the server has been busy for less than [`Timeouts::busy`].
+    /// Records a failure in the feed's status. Logs one warning for each outage, and none for a 429 or 503 until the
+    /// outage has lasted for [`Timeouts::busy`].
     fn log_failure(&mut self, failure: &Failure) {
         let (kind, mut error) = (T::KIND, failure.to_string());
         let lasted = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;

@@ -80,7 +80,7 @@ impl Server {
         self.send(request).await?.whole(MAX_LIST_LEN).await
     }
 
-    /// Begins to watch the changes since a version.
+    /// Starts a watch from the `resourceVersion` `version`. The server ends it after `seconds`.
     pub(super) async fn watch(
         &self,
         path: &str,

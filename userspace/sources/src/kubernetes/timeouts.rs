@@ -18,11 +18,12 @@ pub struct Timeouts {
     /// How long a watch lasts: whole seconds, at most 290, shortened at random by up to a fifth. A silent connection is
     /// closed after this time plus [`Timeouts::pause`].
     pub watch: Duration,
-    /// The interval between requests for a kind that the server does not have.
+    /// The interval between lists of `UplinkState` objects while the server responds with 403 or 404, shortened at
+    /// random by up to a fifth.
     pub absent: Duration,
     /// How long a server may respond with 429 or 503, as while it starts, before a warning is logged.
     pub busy: Duration,
-    /// How many objects are requested at once, if a list cannot come from the server's cache.
+    /// The page size of a list, in objects. The first list comes from the server's cache, and has no limit.
     pub page: u32,
 }
 

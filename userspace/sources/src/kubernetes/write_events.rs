@@ -39,7 +39,7 @@ impl Reporter {
         Self(sender)
     }
 
-    /// Queues an event for the API server. If the queue is full, the event is dropped.
+    /// Queues an event for the API server. The event is dropped if the queue is full or its one request fails.
     pub fn report(&self, event: NodeEvent) {
         match self.0.try_send(event) {
             Ok(()) => {}
