@@ -1,4 +1,4 @@
-//! Says the verdict of each frame that it reads, one a line in hex digits. Tests run it on other architectures.
+//! Prints the verdicts of the frames on standard input, one frame a line in hex. Tests run it on other architectures.
 
 use std::{io::stdin, net::Ipv6Addr};
 

@@ -29,8 +29,8 @@ pub const ATTEMPTS: &str = "ATTEMPTS";
 pub const ATTEMPTS_SLOTS: usize = 1_024;
 /// Nanoseconds without a SYN or echo request to an address, after which its [`Attempts`] count from zero again.
 pub const ATTEMPT_PAUSE_NS: u64 = 15_000_000_000;
-/// Name of the array, indexed by [`silent_slot`], with the time of the first attempt since the last packet from a MAC:
-/// ns since boot, 0 for none.
+/// Name of the array, by [`silent_slot`] of a MAC, with the time of the first attempt since that MAC's last packet: ns
+/// since boot, 0 for none. An attempt counts for its `Attempts::answered_by`.
 pub const SILENT: &str = "SILENT";
 /// Number of slots in [`SILENT`].
 pub const SILENT_SLOTS: usize = 8_192;
@@ -164,7 +164,7 @@ pub struct CounterKey {
 pub struct CounterValue {
     /// Number of frames.
     pub packets: u64,
-    /// Bytes of the frames from the Ethernet header on, with a stripped VLAN tag and without the FCS.
+    /// Bytes of the frames from the Ethernet header on. A stripped VLAN tag counts; the FCS does not.
     pub bytes: u64,
     /// Time of the last frame, in ns since boot without suspended time. The clock is `CLOCK_MONOTONIC_COARSE`, because
     /// a finer clock costs more than the rest of the program.
@@ -335,11 +335,11 @@ pub struct Attempts {
     pub address: [u8; 16],
     /// The destination MAC of the attempts.
     pub mac: [u8; 6],
-    /// The source MAC of the last answer; zero if there was none.
+    /// The source MAC of the last packet from `address` that reset `count`; zero if there was none.
     pub answered_by: [u8; 6],
-    /// Number of attempts; 0 after an answer.
+    /// Number of attempts. A packet from `address` resets it, as do a new `mac` and a pause of `ATTEMPT_PAUSE_NS`.
     pub count: u32,
-    /// Time of the first attempt, in ns since boot.
+    /// Time of the first attempt in `count`, in ns since boot.
     pub first_ns: u64,
     /// Time of the last attempt, in ns since boot.
     pub last_ns: u64,
@@ -415,11 +415,11 @@ pub struct FrameEvent {
     pub at_ns: u64,
     /// The frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
     pub verdict: u32,
-    /// The frame's length in bytes, with a stripped VLAN tag and without the FCS.
+    /// The frame's length in bytes. A stripped VLAN tag counts; the FCS does not.
     pub length: u32,
     /// Index of the interface.
     pub interface_index: u32,
-    /// Number of events that this CPU has dropped since its previous event.
+    /// Number of events that this CPU has dropped since its previous event. Always 0 in `MAC_CHANGES`.
     pub lost: u32,
     /// TPID and TCI of the VLAN tag that the kernel stripped; both 0 for none.
     pub outer_tag: [u16; 2],
@@ -515,7 +515,7 @@ pub struct ObservedVerdict {
     pub frames: u64,
     /// The last frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
     pub verdict: u32,
-    /// The last frame's length in bytes, with a stripped VLAN tag and without the FCS.
+    /// The last frame's length in bytes. A stripped VLAN tag counts; the FCS does not.
     pub length: u32,
 }
 

@@ -13,7 +13,7 @@ pub enum Validate {
     Count = 0,
     /// Pass invalid frames on, and count no failed checks.
     Off = 1,
-    /// Count invalid frames, and drop them.
+    /// Count invalid frames, and drop those that the interface receives.
     Drop = 2,
 }
 

@@ -101,7 +101,7 @@ impl Recognised {
         })
     }
 
-    /// Whether the frame is ARP or NDP.
+    /// Whether the frame is ARP or NDP. Fragmented NDP does not count.
     #[inline(always)]
     #[must_use]
     pub const fn is_neighbour(&self) -> bool {

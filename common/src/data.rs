@@ -34,8 +34,8 @@ pub struct Service {
     pub is_echo: bool,
 }
 
-/// Whether a frame is certainly not ARP, NDP, an [`attempt`] or an [`answer`]. That is true of nearly all frames, so
-/// this check reads only four or five bytes, and returns `false` for a frame with VLAN tags or extension headers.
+/// Whether a frame is UDP, ESP, or TCP without SYN or RST, and so not ARP, NDP, an [`attempt`] or an [`answer`].
+/// A fast check: `false` for a short frame, and with VLAN tags or extension headers.
 #[doc(hidden)]
 #[inline(always)]
 pub fn is_bulk<F: Frame>(frame: &F) -> bool {
@@ -95,7 +95,7 @@ pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
     Some((packet.destination, packet.service(port)))
 }
 
-/// The service that a SYN-ACK, a reset or an echo reply comes from.
+/// The service that a SYN-ACK, an RST-ACK or an echo reply comes from; `None` for any other packet.
 #[doc(hidden)]
 #[inline(always)]
 pub fn answer<F: Frame>(frame: &F) -> Option<Service> {

@@ -7,7 +7,7 @@ use crate::{Frame, Kind, Recognised, ethernet, wire};
 /// The sender that an ARP or NDP frame claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// The sender's IP address; IPv4 as `::ffff:a.b.c.d`. Unspecified if the sender has no address yet.
+    /// The sender's IP address, or an NA's target; IPv4 as `::ffff:a.b.c.d`. 0.0.0.0 or `::` if it has none yet.
     pub address: [u8; 16],
     /// The MAC address that a receiver learns for `address`.
     pub mac: [u8; 6],
@@ -33,7 +33,7 @@ impl Recognised {
         self.kind
     }
 
-    /// The target address of an ARP request or a Neighbor Solicitation.
+    /// The target address of an ARP request or NS; `None` for other frames, including ARP probes and announcements.
     #[must_use]
     pub fn target<F: Frame>(&self, frame: &F) -> Option<IpAddr> {
         let target = Ipv6Addr::from(self.target_bytes(frame)?);
@@ -57,8 +57,8 @@ impl Recognised {
         }
     }
 
-    /// The sender that the frame claims. `None` for a Redirect, and if the addresses are missing or behind extension
-    /// headers.
+    /// The sender that the frame claims. `None` for a Redirect or `ArpOther`, for a missing address, for an IPv4-mapped
+    /// address in NDP, and for an NS, RS or RA behind extension headers.
     #[inline(always)]
     #[must_use]
     pub fn sender<F: Frame>(&self, frame: &F) -> Option<Sender> {

@@ -10,7 +10,7 @@ pub enum Kind {
     NotNeighbour = 0,
     /// ARP, operation 1, that is neither a probe nor an announcement (RFC 826).
     ArpRequest = 1,
-    /// ARP, operation 2.
+    /// ARP, operation 2, that is not an announcement.
     ArpReply = 2,
     /// ARP request with a sender protocol address of 0.0.0.0 (RFC 5227, 1.1).
     ArpProbe = 3,
@@ -103,7 +103,7 @@ impl fmt::Display for Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Decision {
-    /// No policy was set: the program counts kinds and decides nothing.
+    /// The program has no policy, or the frame leaves by the interface.
     Undecided = 0,
     /// The frame is neither steered nor flooded as ARP or NDP.
     Normal = 1,
@@ -176,7 +176,7 @@ impl fmt::Display for Decision {
     }
 }
 
-/// Oddities of a frame: a set of bits, none of which changes how the frame is forwarded.
+/// Oddities of a frame, as bits. With `--validate drop`, a received frame with any bit of `INVALID` is dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(transparent)]
 pub struct Notes(pub u16);

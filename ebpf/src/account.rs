@@ -89,7 +89,7 @@ pub fn count_failed(interface_index: u32, direction: Direction, notes: Notes, dr
     }
 }
 
-/// Counts one frame for its sender. Returns whether this is the sender's first frame.
+/// Counts one frame for its sender. Returns whether that added a map entry: the sender is new, or was evicted.
 #[inline(always)]
 pub fn count_sender(
     interface_index: u32,

@@ -19,7 +19,7 @@ use crate::mac_number;
 /// Packets from a MAC that are inspected after a repeated attempt. One is not enough: other addresses may send from
 /// that MAC too.
 const SAMPLES: u16 = u16::MAX;
-/// How many attempts to one address can wait for their answers together.
+/// The upper limit of `Expected::awaited`. Further attempts are still counted.
 const MAX_AWAITED: u64 = 16;
 /// A service counts as filtered if its host still sends this many nanoseconds after the second unanswered attempt.
 const FILTERED_NS: u64 = 900_000_000;
@@ -54,7 +54,8 @@ pub fn is_awaited(mac: [u8; 6]) -> bool {
     unsafe { samples(mac).read_volatile() != 0 }
 }
 
-/// Records a TCP SYN or echo request that leaves by the uplink with the bridge's MAC. Ignores other frames.
+/// Records an outgoing TCP SYN or echo request; the caller checks the interface and the source MAC. `None` for any
+/// other frame, and if another address with recent unanswered attempts has the slot.
 #[inline(always)]
 pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     let (address, service) = data::attempted(frame)?;
@@ -125,7 +126,7 @@ fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
     expected.last_ns = now;
 }
 
-/// Records that an incoming IP packet's source is alive, and which service has answered. For frames of the uplink only.
+/// Records that a unicast IP packet's source is alive, and which service has answered. For uplink ingress only.
 #[inline(always)]
 pub fn received<F: Frame>(frame: &F) -> Option<()> {
     let [destination, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;

@@ -38,8 +38,8 @@ const REPORT_BYTES: u64 = size_of::<FrameEvent>() as u64 + BPF_RINGBUF_HDR_SZ as
 /// `::ffff:0.0.0.0`, the sender of an ARP probe.
 const NO_IPV4: u128 = u128::from_ne_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0, 0, 0]);
 
-/// Reports a frame if its sender is new or has another MAC. The frame must be valid, come in by the uplink, and not be
-/// for another host.
+/// Reports a frame if its sender is new or has another MAC, except an RS, RA or address probe; `None` if not reported.
+/// The frame must be valid, come in by the uplink, and not be for another host.
 #[inline(always)]
 pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sender) -> Option<()> {
     let address = sender.address;

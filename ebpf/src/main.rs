@@ -97,11 +97,11 @@ pub fn xdp_ingress(context: XdpContext) -> u32 {
 struct Classified {
     settings: Settings,
     verdict: Verdict,
-    /// Whether the frame is invalid, and the settings say to drop invalid frames.
+    /// Whether to drop the frame: it is invalid, the interface has received it, and `--validate drop` is set.
     is_dropped: bool,
 }
 
-/// Classifies and counts a frame that is ARP or NDP.
+/// Classifies, counts and reports a frame that is ARP or NDP, even fragmented NDP; `None` for any other frame.
 #[inline(always)]
 fn judge<C: Context>(context: &C) -> Option<Classified> {
     let recognised = Recognised::in_frame(&Packet(context));
@@ -167,7 +167,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     })
 }
 
-/// Passes an uplink's frames that are neither ARP nor NDP to [`attempts`].
+/// Passes an uplink's frame that is neither ARP nor NDP to [`attempts`]; an outgoing one only if from the bridge's MAC.
 #[inline(always)]
 fn note_data(context: &TcContext) -> Option<()> {
     let (settings, frame) = (settings(), Packet(context));

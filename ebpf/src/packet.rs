@@ -20,7 +20,7 @@ pub trait Context {
     /// `to` must have room for `length` bytes.
     unsafe fn load_bytes(&self, offset: u32, to: *mut c_void, length: u32) -> i64;
 
-    /// The frame's length in bytes from the Ethernet header on, with a stripped VLAN tag.
+    /// The frame's length in bytes from the Ethernet header on. On tc, a stripped VLAN tag counts.
     fn length(&self) -> u64;
 
     /// Index of the interface.
@@ -85,7 +85,7 @@ impl Context for TcContext {
         unsafe { (*self.skb.skb).ifindex }
     }
 
-    /// The kernel notes the interface that a frame came in by before tc sees it.
+    /// Whether the frame did not come in by this interface. So a hairpinned frame counts as incoming at egress too.
     #[inline(always)]
     fn is_leaving(&self) -> bool {
         // SAFETY: the kernel hands a valid context to the program.

@@ -23,8 +23,8 @@ fn main() {
     }
 }
 
-/// What `NEIGHSTEER_BPF_OBJECT` names, or the committed one; the one that logs is only built when it is
-/// requested.
+/// The path of the eBPF object: `NEIGHSTEER_BPF_OBJECT` if set, or else the logging build in `target/bpf` with the
+/// feature `log`, or else the committed object.
 fn object() -> PathBuf {
     if let Some(path) = env::var_os("NEIGHSTEER_BPF_OBJECT") {
         return PathBuf::from(path);

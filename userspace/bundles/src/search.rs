@@ -51,7 +51,7 @@ pub struct Found {
 pub struct Search {
     /// The bundles, at least one, sorted by node and time. Copies of one recording count once.
     pub bundles: Vec<Found>,
-    /// The files and folders that could not be searched, and may hold further bundles.
+    /// Why files or folders that may hold further bundles could not be read. The list is cut at about 100 errors.
     pub failures: Vec<Error>,
 }
 
@@ -80,7 +80,7 @@ struct Searcher<'a> {
     bundles: Vec<Found>,
     /// The failures by their place, in the order of the walk.
     failures: Vec<(String, Error)>,
-    /// The places that have the name or a part of a bundle.
+    /// The folders that look like a bundle by their name or by a typical file, with or without a manifest.
     presumed: BTreeSet<String>,
     /// The place of the entry that was visited last.
     last: String,

@@ -17,7 +17,7 @@ use crate::{
 
 pub(crate) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 
-/// A number of bytes or streams that may still be used; `None` once more were asked for. Several readers can share it.
+/// A number of bytes or streams that may still be used; `None` once it is exceeded. Several readers can share it.
 #[derive(Debug)]
 pub(crate) struct Allowance(Cell<Option<u64>>);
 
@@ -124,7 +124,7 @@ pub(crate) struct Limited<'a, R> {
 }
 
 impl<R> Limited<'_, R> {
-    /// Whether the reader has run out of bytes, as opposed to finding wrong ones.
+    /// Whether the input has ended, even too early. `false` after invalid data or an exceeded allowance.
     pub(crate) const fn is_at_end(&self) -> bool {
         matches!(self.ending, Some(Ok(()) | Err(ErrorKind::UnexpectedEof)))
     }

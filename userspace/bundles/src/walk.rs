@@ -329,7 +329,7 @@ fn is_tar(head: &[u8]) -> bool {
     given.is_some() && given == header.cksum().ok()
 }
 
-/// The place and the kind of the entry that has this `path` in an archive.
+/// The place and the kind of the entry at `path` in an archive. Fails if `path` is absolute or has a `..` component.
 fn inside(archive: &str, path: &str, kind: Kind) -> Result<(String, Kind), Error> {
     let (start, rest) = path.split_at(path.floor_char_boundary(MAX_PATH_BYTES));
     if path.starts_with('/') || path.split('/').any(|name| name == "..") {

@@ -12,7 +12,7 @@ pub struct DryRun<Bridge = BridgeChanges, Rows = Count, Nodes = NodeChanges, Ski
     #[serde(skip_deserializing)]
     pub attach: Vec<String>,
     pub bridges: List<Bridge>,
-    /// The `MAC_Binding` rows that would be written.
+    /// The `MAC_Binding` rows that would be inserted, corrected or refreshed.
     pub bindings: Rows,
     /// What would be done about node IPs; `None` if nothing is known of nodes.
     pub nodes: Option<Nodes>,

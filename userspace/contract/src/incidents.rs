@@ -21,7 +21,7 @@ pub struct Incidents<T = Text, I = Incident> {
     pub not_seen: BTreeMap<T, T>,
 }
 
-/// One fault of the external network, from its start to its end.
+/// One fault of the external network or of the node, from its start to its end.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(
     default,
@@ -43,7 +43,7 @@ pub struct Incident<T = Text, Networks = First<Text>> {
     pub figures: Option<Figures<T, Networks>>,
     /// When the fault was first found, ms since the epoch.
     pub since_ms: i64,
-    /// When the incident's names or numbers last changed, ms since the epoch; `None` if they never did.
+    /// When the incident's text last changed, ms since the epoch; `None` if it never did.
     pub changed_ms: Option<i64>,
     /// When the fault was last found, ms since the epoch.
     pub last_ms: i64,

@@ -75,7 +75,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
     }
 }
 
-/// A list of any length, of which a reader keeps the first 50 entries.
+/// A list of any length. Deserializing and `collect` keep only the first 50 entries; `whole` keeps all.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub struct First<T> {

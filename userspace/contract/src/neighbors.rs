@@ -19,17 +19,18 @@ pub struct Neighbor<T = Text, Networks = First<Text>> {
     /// The MACs that claim the address, the latest first; empty if no frame from the address was seen.
     #[serde(default)]
     pub claims: List<Claim<T>>,
-    /// Whether several hosts claim the address in turn.
+    /// Whether several hosts claim the address in turn, or reply to one request.
     pub is_disputed: bool,
     /// The MAC in the source router's binding.
     pub source: Option<Mac>,
-    /// The MAC in the host's kernel.
+    /// The MAC in the host kernel's neighbour table; `None` without an entry, or if the entry is STALE.
     pub host: Option<Mac>,
     /// The MAC in the Node object that has the address.
     pub node: Option<Mac>,
-    /// The port by which the bridge sends to the neighbour.
+    /// The port in the bridge's FDB entry for the MAC that `routers` counts; `None` without such an entry.
     pub port: Option<T>,
-    /// How many gateway routers have the MAC of the latest claim or, without a claim, the source's MAC.
+    /// How many gateway routers have a binding with the neighbour's MAC. That is the MAC of the latest claim, or else
+    /// of the source's binding, or else of the first router's binding.
     pub routers: usize,
     /// How many gateway routers have another MAC than the ones counted in `routers`.
     pub others: usize,
@@ -63,10 +64,10 @@ pub struct Claim<T = Text> {
     /// How many ARP requests and NS the MAC has sent.
     #[serde(default)]
     pub asked: u64,
-    /// How many unicast replies the MAC has sent.
+    /// How many unicast ARP replies, NAs and RAs the MAC has sent.
     #[serde(default)]
     pub answered: u64,
-    /// How many frames have announced the address to all.
+    /// How many gratuitous ARP frames, and multicast ARP replies, NAs and RAs, the MAC has sent.
     #[serde(default)]
     pub announced: u64,
     /// When the first frame came, ms since the epoch.
@@ -85,19 +86,22 @@ pub struct Record {
     pub announced_ms: Option<i64>,
     /// When a host last sent this node an ARP reply or NA for the address, in ms since the epoch.
     pub replied_ms: Option<i64>,
-    /// When a TCP SYN or echo request to the address, or through it, last got an answer, in ms since the epoch.
+    /// When the last answered TCP SYN or echo request to the address was sent, in ms since the epoch. For a next hop,
+    /// packets to remote hosts behind it count too.
     pub answered_ms: Option<i64>,
     /// The number of TCP SYNs and echo requests to the address since its last packet; 0 if a firewall may explain them.
     pub unanswered_packets: u64,
-    /// The MACs that routers send to.
+    /// The MACs that the gateway routers' bindings have for the address.
     pub sent_to: BTreeSet<Mac>,
-    /// The MACs in the ARP replies and NAs.
+    /// The MACs that unicast ARP replies and advertisements from other hosts have claimed for the address.
     pub replied_from: BTreeSet<Mac>,
-    /// The MACs that the answers to TCP SYNs and echo requests have come from.
+    /// The source MACs of the answers to TCP SYNs and echo requests to the address. For a next hop, the answers of
+    /// remote hosts behind it count too.
     pub answered_from: BTreeSet<Mac>,
-    /// The MACs that serve the address together; empty if there is only one.
+    /// The MACs that serve the address together, as in a bond; empty if there is only one, or the address is disputed.
     pub shared_by: BTreeSet<Mac>,
-    /// The MACs with which a row is not known to be old; empty while the address is disputed.
+    /// The MACs that are correct in a binding: the latest claim's, and those that claim or serve the address with it.
+    /// Empty without a claim, and while the address is disputed.
     pub current: BTreeSet<Mac>,
     /// The MACs that reply to one request; empty unless the address is a duplicate.
     pub duplicates: BTreeSet<Mac>,

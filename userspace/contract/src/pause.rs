@@ -12,13 +12,14 @@ pub struct Pause<T = Text> {
     pub changed: bool,
     /// Whether every bridge has converged.
     pub settled: bool,
-    /// How many static bindings of node IPs still exist although the agent is paused.
+    /// How many of our static bindings of node IPs the pause has yet to delete; 0 if the agent is set to keep them.
     #[serde(default)]
     pub static_bindings_left: usize,
     /// How many scan limits still exist although the agent is paused.
     #[serde(default)]
     pub scan_limits_left: usize,
-    /// Why the northbound database is disconnected, so that no binding or limit can be deleted; `None` if it is connected.
+    /// Why the northbound database is disconnected, so that no binding or limit can be deleted. `None` if it is
+    /// connected, or the agent does not use it.
     pub northbound_error: Option<T>,
 }
 

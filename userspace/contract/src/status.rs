@@ -46,7 +46,8 @@ pub struct Group<T = Text, Routers = Count> {
     pub bridge: T,
     /// The gateway routers that get copies of the source's bindings.
     pub followers: Routers,
-    /// Why no eBPF program counts the bridge's frames; `None` if one does.
+    /// Why the uplink's topology keeps eBPF programs from counting the bridge's frames. `None` does not mean that a
+    /// program is attached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_counted: Option<T>,
 }
@@ -59,7 +60,7 @@ impl Group {
     }
 }
 
-/// What keeps the agent from steering a bridge.
+/// Whether something keeps the agent from steering a bridge. A steered bridge has an entry too, with both fields false.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Steering {
     /// Whether another program steers the bridge.
@@ -89,7 +90,8 @@ pub struct MirrorMode<T = Text> {
     pub why: T,
     /// Whether the bridge sends packet-ins to the agent.
     pub packet_ins: bool,
-    /// The most probes of unused rows that OVN sends for the present neighbours; `None` if OVN sends none.
+    /// The most ARP requests and NS with which OVN probes the unused rows of the present neighbours. `None` unless
+    /// `--mirror all` is set, the bridge has followers, and the OVN version is known to probe.
     pub expected_probes: Option<usize>,
     /// A sentence that warns of `expected_probes`.
     pub warning: Option<T>,

@@ -14,7 +14,7 @@ pub struct Why<T = Text> {
     /// The network's gateway router.
     pub router: T,
     pub address: IpAddr,
-    /// The worst outcome of the steps; `None` if the agent is too old to report it.
+    /// The worst outcome of the steps; `None` if the agent is too old to report it, or reports an unknown value.
     #[serde(default, deserialize_with = "known_word")]
     pub verdict: Option<Outcome>,
     /// The checks up to the first that failed, then the incidents.
@@ -26,10 +26,10 @@ pub struct Why<T = Text> {
 pub struct Step<T = Text> {
     /// The part of the path that was checked, such as `route` or `wire`.
     pub part: T,
-    /// `None` from an agent that reports only `is_right`.
+    /// The check's result; `None` if the agent reports only `is_right`, or an unknown value.
     #[serde(default, deserialize_with = "known_word")]
     pub outcome: Option<Outcome>,
-    /// Whether the check passed; `None` if it could not be made.
+    /// Whether the check passed, and `true` for a note too; `None` if the check could not be made.
     pub is_right: Option<bool>,
     /// What the check found, as a sentence.
     pub found: T,

@@ -15,7 +15,7 @@ pub struct Destination {
     /// The attempts to ports or an echo that have answered before; all zero if no attempt is unanswered.
     pub expected: Expected,
     /// Time of the first attempt since the last packet from the MAC [`Attempts::answered_by`], in ns since boot. `None`
-    /// unless this address has unanswered attempts.
+    /// without unanswered attempts or an earlier answer, or if that MAC has sent since.
     pub silent_ns: Option<u64>,
 }
 

@@ -115,7 +115,7 @@ pub enum DatapathError {
         /// The interface.
         interface: String,
     },
-    /// The kernel refused something else.
+    /// Any other failure, such as of a system call or of parsing the eBPF object.
     #[error("cannot {action}: {source}")]
     Refused {
         /// The failed action, as the words after "cannot".

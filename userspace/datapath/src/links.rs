@@ -55,7 +55,8 @@ pub(crate) fn ingress(pins: &Pins) -> Option<Pinned> {
 }
 
 impl Pinned {
-    /// Whether the link is attached to the interface with `interface_index` in our network namespace.
+    /// Whether the link is attached to the interface with `interface_index` in our network namespace. Without the
+    /// permission to list TCX programs, only the index is compared.
     pub(crate) fn is_on(&self, interface_index: u32) -> bool {
         self.interface_index == Some(interface_index)
             && self.runs_on(interface_index) != Some(false)
@@ -70,7 +71,8 @@ impl Pinned {
     /// Closes a link without a pin. Waits until the kernel has detached its program, which happens some time
     /// after the last reference is gone.
     ///
-    /// Returns whether the program was detached in time: another process may hold the link.
+    /// Returns `false` if the program still runs after `DETACH_TIMEOUT`: another process may hold the link. Without the
+    /// permission to list TCX programs, returns `true` at once.
     pub(crate) fn wait_until_gone(self, interface_index: u32) -> bool {
         drop(self.link);
         let deadline = Instant::now() + DETACH_TIMEOUT;

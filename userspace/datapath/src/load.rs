@@ -83,7 +83,7 @@ pub(crate) fn load(
     loader.load(object).map_err(cannot("load the eBPF object"))
 }
 
-/// Whether the object has the settings of our ABI version.
+/// Fails unless the object has the settings of our ABI version.
 fn check_abi(object: &[u8]) -> Result<(), DatapathError> {
     let settings = [0; size_of::<Settings>()];
     parse(object)?

@@ -133,8 +133,8 @@ impl MacChangeMaps {
 
 /// The pinned maps that an uplink's new program goes on using. `bond` is as for [`crate::attach::attach_member`].
 ///
-/// Unread reports are kept. The last MACs are not: while an earlier release's program ran, or none, they may have
-/// become wrong, and a wrong one hides a change.
+/// Unread reports are kept, unless a former bond member still shares the ring buffer. The last MACs are only shared
+/// with a bond's first member: those of an earlier program may have become wrong, which would hide a change.
 pub(crate) fn reusable_maps(
     object: &[u8],
     interface: &str,

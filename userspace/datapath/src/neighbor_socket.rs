@@ -58,7 +58,7 @@ impl NeighborSocket {
         Ok(Self(socket))
     }
 
-    /// The next frame that comes in, with its interface's index; `None` once `deadline` has passed.
+    /// The next incoming frame, cut after 256 bytes, with its interface's index; `None` once `deadline` has passed.
     ///
     /// # Errors
     /// If the socket fails.

@@ -1,5 +1,5 @@
-//! Finds the interface that each directory of pins belongs to. The interface may have been renamed since owned
-//! program was attached.
+//! Finds the interface that each directory of pins belongs to. The interface may have been renamed since its program
+//! was attached.
 
 use std::{collections::BTreeSet, io, path::Path};
 
@@ -62,7 +62,7 @@ pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
         .zip(is_likely)
         .filter(|(_, is_likely)| *is_likely)
     {
-        // An interface keeps the pins of owned name while it is here, unless there is another link that is on
+        // An interface keeps the pins of its name while it is here, unless there is another link that is on
         // it: then names have moved on.
         if if_nametoindex(&*found.name).is_ok_and(|namesake| !indexes.contains(&namesake)) {
             found.on = None;
@@ -71,8 +71,8 @@ pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
     Ok(found)
 }
 
-/// The interface of the pinned link: owned index, owned name, and whether it is known to run the link's program. `None` if
-/// it is known not to, which means that the index belongs to another network namespace.
+/// The interface of the pinned link: its index, its name, and whether it is known to run the link's program. `None`
+/// without a link, or if the interface is gone or known to be in another namespace.
 fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
     let link = links::ingress(pins)?;
     let index = link.interface_index?;

@@ -44,7 +44,7 @@ impl PacketSocket {
         Ok(Self { socket, address })
     }
 
-    /// The next frame that comes in; `None` if none does until `deadline`.
+    /// The next frame that the interface receives, or that another sender sends on it; `None` at `deadline`.
     ///
     /// # Errors
     /// If the interface is gone.

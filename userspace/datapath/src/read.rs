@@ -37,7 +37,7 @@ use super::{
 /// One counter, summed over the CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Counter {
-    /// Index of the interface that the frames came from.
+    /// Index of the interface that received or sent the frames.
     pub interface_index: u32,
     /// Whether the frames entered or left the node.
     #[serde(serialize_with = "as_text")]
@@ -59,7 +59,7 @@ pub struct Counter {
 /// How many frames failed one check, summed over the CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CheckCounter {
-    /// Index of the interface that the frames came from.
+    /// Index of the interface that received or sent the frames.
     pub interface_index: u32,
     /// Whether the frames entered or left the node.
     #[serde(serialize_with = "as_text")]
@@ -86,7 +86,8 @@ fn as_text<S: Serializer>(value: &impl ToString, serializer: S) -> Result<S::Ok,
     serializer.serialize_str(&value.to_string())
 }
 
-/// The counters of an interface, sorted by direction, kind and decision.
+/// The counters of an interface, sorted by interface index, direction, kind and decision. Those of an earlier interface
+/// with the same name are included.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -270,8 +271,8 @@ pub fn unanswered(
     Ok(with_silence.collect())
 }
 
-/// Filters `macs` to the MACs that have sent a unicast ARP reply or NA for `address` to an interface since `since_ns`
-/// ([`now_ns`]). Looks up only their map entries.
+/// Filters `macs` to those from which `interface` has received a unicast ARP reply, NA or RA for `address` since
+/// `since_ns` ([`now_ns`]). Looks up only their map entries.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -361,9 +362,9 @@ pub struct Attachment {
     pub interface: String,
     /// Whether the program is still attached to `interface`.
     pub state: State,
-    /// How the program runs, if it does.
+    /// How the program runs; `None` if `state` is `Stale`, even if it runs on a renamed interface.
     pub mode: Option<Mode>,
-    /// The program's ID, if it runs.
+    /// The program's ID; `None` if `state` is `Stale`.
     pub program_id: Option<u32>,
     /// The present name of the interface that runs the program, if it was renamed.
     #[serde(skip_serializing_if = "Option::is_none")]

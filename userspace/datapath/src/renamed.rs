@@ -20,8 +20,8 @@ use super::{
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Moves the pins of an interface to its new name. The link and the counters go on. Returns whether there
-/// were any pins. Pins under the new name are removed if their interface is gone.
+/// Moves the pins of an interface to its new name. The link and the counters go on. Returns whether there were any
+/// pins. Pins under the new name are removed, unless they have a link that is attached.
 ///
 /// # Errors
 /// If the pins cannot be moved, for example because the pins of an existing interface have the new name.
@@ -30,16 +30,16 @@ pub fn rename(bpffs: &Path, from: &str, to: &str) -> Result<bool, DatapathError>
     put(&Pins::new(bpffs, from), &Pins::new(bpffs, to))
 }
 
-/// Keeps other threads and processes from moving pins until the result is dropped, so that a listing of pins stays
-/// valid. Waits for threads of this process without a deadline.
+/// Keeps other threads and processes from moving pins until the result is dropped. Waits for threads without a
+/// deadline, but for processes only `LOCK_TIMEOUT`, and then goes on without the file lock.
 pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
     static THREADS: Mutex<()> = Mutex::new(());
     let threads = THREADS.lock().unwrap_or_else(PoisonError::into_inner);
     (lock_file(bpffs), threads)
 }
 
-/// Locks bpffs against other processes. `None` after [`LOCK_TIMEOUT`], or if bpffs cannot be opened, in which case this
-/// process cannot move pins either.
+/// Locks bpffs against other processes. `None` if the lock is still held after [`LOCK_TIMEOUT`], or bpffs cannot be
+/// opened.
 fn lock_file(bpffs: &Path) -> Option<File> {
     let directory = File::open(bpffs).ok()?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
@@ -54,8 +54,8 @@ fn lock_file(bpffs: &Path) -> Option<File> {
     Some(directory)
 }
 
-/// Moves pins to the present names of their interfaces. Otherwise the old program would go on beside the next
-/// one, with other settings.
+/// Moves pins to the present names of their interfaces, and removes an interface's second set of pins. Otherwise the
+/// old program would go on beside the next one, with other settings.
 ///
 /// # Errors
 /// If pins cannot be listed, or those of `attaching` cannot be moved. For other interfaces there is only a

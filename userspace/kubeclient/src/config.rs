@@ -27,7 +27,8 @@ pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, 
     Ok(merged)
 }
 
-/// The settings of the current context. Reads the file of the certificate authority.
+/// The settings of the current context, without credentials unless the server's URL is `https`. Reads the file of the
+/// certificate authority.
 ///
 /// # Errors
 /// If the context leads to no server, or its settings are invalid.

@@ -48,8 +48,8 @@ pub(crate) struct CredentialPlugin {
 }
 
 impl CredentialPlugin {
-    /// Takes the plugin out of `user` and runs it, unless the user has other credentials. Puts the plugin's client
-    /// certificate into `user`. Blocks.
+    /// Takes the plugin out of `user`, runs it, and puts its client certificate into `user`. Blocks. `None` without a
+    /// plugin, or if the user has other credentials: the plugin is then removed, but not run.
     pub(crate) fn start(user: &mut AuthInfo) -> Result<Option<Self>, AuthError> {
         let has_credentials = user.token.is_some()
             || user.token_file.is_some()
@@ -70,7 +70,8 @@ impl CredentialPlugin {
         Ok(Some(Self { exec, token }))
     }
 
-    /// The header `Authorization` for the next request.
+    /// The header `Authorization` for the next request; `None` if the plugin gives only a certificate. Runs the plugin
+    /// again if the token has expired.
     pub(crate) async fn authorization(&self) -> Result<Option<HeaderValue>, BoxError> {
         let mut token = self.token.lock().await;
         let has_expired = token

@@ -9,7 +9,7 @@ pub enum Error {
     /// kube refuses the kubeconfig.
     #[error("the kubeconfig cannot be used")]
     Kubeconfig(#[from] KubeconfigError),
-    /// kube refuses the credentials.
+    /// The credential plugin has failed, or kube refuses the credentials or the TLS settings.
     #[error("the credentials cannot be used")]
     Credentials(#[source] BoxError),
     /// A setting is wrong. The text quotes nothing from the kubeconfig.

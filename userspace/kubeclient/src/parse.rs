@@ -6,7 +6,7 @@ use kube::config::{Kubeconfig, KubeconfigError};
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
-/// Parses the text of the kubeconfig at `path`, and makes its paths relative to that file's directory.
+/// Parses the text of the kubeconfig at `path`, and resolves its relative paths against that file's directory.
 ///
 /// # Errors
 /// If the text is not YAML, or has a value of the wrong type.
@@ -53,7 +53,7 @@ fn fill_in(value: &mut Value, key: &str) {
     }
 }
 
-/// Makes paths relative to the kubeconfig's directory, as kubectl does.
+/// Resolves relative paths against the kubeconfig's `directory`, as kubectl does.
 fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
     let clusters = kubeconfig.clusters.iter_mut();
     let clusters = clusters.filter_map(|named| named.cluster.as_mut());

@@ -38,7 +38,8 @@ impl Proxy {
         Ok(Self { url, login })
     }
 
-    /// The proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` choose for this server. They count only without a `proxy-url`.
+    /// The proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or their lower-case forms, choose for this server.
+    /// `None` means a direct connection, which a loopback server always gets.
     pub(crate) fn from_environment(
         server: &Uri,
         variable: impl Fn(&str) -> Option<String>,

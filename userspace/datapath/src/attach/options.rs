@@ -11,14 +11,15 @@ use crate::hook::Hook;
 pub struct AttachOptions {
     /// The interface, in this network namespace.
     pub interface: String,
-    /// The hook in its receive path.
+    /// The kernel hook: tc for ingress and egress, or XDP for ingress only.
     pub hook: Hook,
     /// The direction that the interface's received frames count for. Frames that a DPU's representor of the host
     /// receives are leaving the node.
     pub direction: Direction,
-    /// The policy for decisions. Without one, the program counts kinds and decides nothing.
+    /// The bridge's settings, for an uplink. With `None` the program decides nothing, and records no requests, attempts
+    /// or MAC changes.
     pub policy: Option<Policy>,
-    /// Sets `skb->mark` of ARP and NDP to this number plus the decision's (tc only).
+    /// Sets `skb->mark` of received ARP and NDP to this number plus the decision's (tc only); `None` sets no mark.
     pub tag: Option<u32>,
     /// What the program does with frames that every receiver must discard.
     pub validate: Validate,

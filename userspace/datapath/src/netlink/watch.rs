@@ -51,7 +51,7 @@ impl LinkWatch {
         self.table.borrow_and_update().clone()
     }
 
-    /// Waits until the interfaces differ from what [`Self::table`] last returned. Cancel-safe.
+    /// Waits for a change since [`Self::table`] or this method last returned, even one that was undone. Cancel-safe.
     ///
     /// # Errors
     /// If the background task has ended.

@@ -74,7 +74,7 @@ fn system_roots() -> Option<Vec<Vec<u8>>> {
     None
 }
 
-/// The TLS settings with the client certificate. rustls refuses a client certificate of X.509 version 1, which
+/// The TLS settings with the client certificate, even one of X.509 version 1. rustls alone refuses that version, which
 /// `openssl x509 -req` makes and the API server accepts.
 fn with_identity(mut config: Config) -> Result<ClientConfig, Error> {
     let refusal = match config.rustls_client_config() {

@@ -19,7 +19,8 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Verifies the handshake's signature with at most `max_algorithms` of the algorithms for its scheme.
+    /// Verifies the handshake's signature with at most `max_algorithms` of the algorithms for its scheme. Accepts any
+    /// signature with `insecure-skip-tls-verify`.
     fn verify_handshake(
         &self,
         message: &[u8],

@@ -64,7 +64,8 @@ impl<'a> Search<'a> {
         Err(refusal.unwrap_or(Refusal::UnknownIssuer))
     }
 
-    /// Checks what `issuer`, which has signed the last certificate in `chain`, allows. Goes on to a root if it is none.
+    /// Checks that `issuer`, which has signed the last certificate in `chain`, may issue that chain. Unless
+    /// `is_trusted`, continues the search for a root.
     fn continue_with(
         &mut self,
         chain: &[&'a Certificate<'a>],

@@ -101,7 +101,8 @@ fn is_within(name: Name<'_>, subtree: Name<'_>) -> bool {
     }
 }
 
-/// A `suffix` that begins with a dot has only subdomains. An empty `suffix` has every domain.
+/// Whether `domain` is `suffix` or a subdomain of it, ignoring case. A `suffix` that begins with a dot matches only
+/// subdomains, and an empty one matches every domain.
 fn is_in_domain(domain: &str, suffix: &str) -> bool {
     let parent = suffix
         .strip_prefix('.')

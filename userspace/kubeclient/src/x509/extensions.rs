@@ -38,9 +38,9 @@ pub(super) struct Extensions<'a> {
     pub(super) is_authority: bool,
     /// `pathLenConstraint`: the most intermediate certificates that may be below this one.
     pub(super) max_intermediates: Option<u64>,
-    /// Whether there is a key usage, and it lacks keyCertSign.
+    /// Whether there is a key usage with any bit set, but not `keyCertSign`.
     pub(super) may_not_sign: bool,
-    /// Whether there is an extended key usage, and it lacks serverAuth.
+    /// Whether the extended key usage lists purposes, but neither `serverAuth` nor `anyExtendedKeyUsage`.
     pub(super) may_not_serve: bool,
     pub(super) has_unknown_critical: bool,
 }

@@ -12,7 +12,7 @@ const RSA: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
 const ECDSA: &[u8] = b"\x2a\x86\x48\xce\x3d\x02\x01";
 const ED25519: &[u8] = b"\x2b\x65\x70";
 const NULL: &[u8] = b"\x05\x00";
-/// The OIDs of P-224, P-256, P-384 and P-521, each with the bytes of an uncompressed point.
+/// The OIDs of P-224, P-256, P-384 and P-521, each with the length in bytes of an uncompressed point.
 const CURVES: [(&[u8], usize); 4] = [
     (b"\x2b\x81\x04\x00\x21", 57),
     (b"\x2a\x86\x48\xce\x3d\x03\x01\x07", 65),
