@@ -38,7 +38,7 @@ impl DesiredBridge {
         self.plan.shares_no_flood && !self.has_routers
     }
 
-    /// Whether OVN-Kubernetes may start to steer the bridge at any time.
+    /// Whether OVN-Kubernetes could steer the bridge: it has gateway routers, or is the egress-gateway bridge.
     pub(crate) const fn may_be_taken_over(&self) -> bool {
         self.has_routers || self.is_egress_gateway()
     }
@@ -98,7 +98,7 @@ impl Model {
         bridges
     }
 
-    /// Applies changed rows. Returns whether the groups may have changed.
+    /// Applies changed rows, but does not rebuild the topology. Returns whether `rebuild` is needed.
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut changed = false;
         for change in changes {

@@ -50,7 +50,7 @@ pub struct BridgeState {
     pub no_flood_set: BTreeSet<String>,
     /// Names of ports whose no-flood flag was set before we cleared it.
     pub no_flood_cleared: BTreeSet<String>,
-    /// Static FDB entries that were not there before we added them.
+    /// The static FDB entries that we added, including those that replaced another program's.
     pub static_fdb: BTreeSet<FdbEntry>,
     /// Other programs' static FDB entries that ours replaced, because they led to another port.
     pub static_fdb_replaced: BTreeSet<FdbEntry>,

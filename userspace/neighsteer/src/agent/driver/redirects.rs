@@ -4,7 +4,8 @@ use super::Driver;
 use crate::redirect::{Announcement, Bindings};
 
 impl Driver {
-    /// Enables redirects on the bridges that have our steering flows, and ends them on all others.
+    /// Enables redirects, if configured, on each bridge that this agent mirrors and that does not wait for
+    /// ovnkube-node's flows. Ends them on all other bridges.
     pub(super) fn choose_redirected_bridges(&mut self) {
         let steering = self.steering.borrow();
         let is_steered = |bridge: &str| {
@@ -20,7 +21,8 @@ impl Driver {
         self.update_redirects(None);
     }
 
-    /// Monitors the gateway routers' other routes and their policies, once the node has a group.
+    /// Updates the northbound monitor's conditions for the gateway routers' routes and policies. Does nothing while the
+    /// node has no group.
     fn cover_routing(&mut self) {
         if self.model.topology().groups.is_empty() {
             return;
@@ -33,7 +35,7 @@ impl Driver {
         }
     }
 
-    /// Brings the redirects up to date with the rows, and with the announcements on a bridge.
+    /// Updates the redirects of all bridges from the bindings. `announced` is a bridge with its new announcements.
     pub(super) fn update_redirects(&mut self, announced: Option<(&str, &[Announcement])>) {
         self.cover_routing();
         for group in &self.model.topology().groups {

@@ -66,7 +66,7 @@ impl Driver {
         }
     }
 
-    /// Passes the resolvers what the sources have just learnt, and what the leases depend on.
+    /// Passes the resolvers the sources' new bindings that followers wait for, and updates the resolvers' leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             (self.resolvers).row_event(Some(&bridge), RowEvent::Learnt(ip, mac));

@@ -14,16 +14,18 @@ use crate::{
 pub struct DatapathStatus {
     /// The interface's name.
     pub interface: String,
-    /// The direction of the frames that the program counts.
+    /// The direction under which frames that arrive on the interface are counted: `ingress`, or `egress` for the host's
+    /// representor on a DPU.
     #[serde(deserialize_with = "word::one")]
     pub direction: Word,
     /// How the program is attached; `None` if it is not.
     #[serde(deserialize_with = "or_default")]
     pub mode: Option<Mode>,
-    /// What the program does with frames that every receiver must discard: `off`, `count` or `drop`.
+    /// The agent's `--validate` setting for invalid frames: `off`, `count` or `drop`. Only an uplink's program drops;
+    /// other programs treat `drop` as `count`.
     #[serde(deserialize_with = "word::one")]
     pub validate: Word,
-    /// Why the program is not attached.
+    /// Why the last attempt to attach failed, or that the interface does not exist; `None` if it succeeded.
     pub error: Option<String>,
     /// Warnings from attaching the program, such as frames that its counters miss.
     pub warnings: Vec<String>,

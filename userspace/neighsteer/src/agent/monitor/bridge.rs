@@ -42,7 +42,7 @@ pub(super) struct Bridge {
     pub(super) services: Arc<BTreeSet<IpAddr>>,
     pub(super) next_hops: NextHops,
     pub(super) neighbors: NeighborTable,
-    /// This node's requests; `None` if no eBPF program sees frames leave by the uplink.
+    /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the uplink.
     pub(super) requests: Option<RequestTable>,
     pub(super) destinations: Destinations,
     /// The unanswered attempts in `destinations` that no firewall explains.
@@ -52,7 +52,7 @@ pub(super) struct Bridge {
     pub(super) own: OwnAddresses,
     /// The merged counts of a bond or of a patch port's interfaces; empty for a plain uplink.
     uplink: UplinkCounts,
-    /// The counts of the last reading, by interface.
+    /// The totals at the last reading, by interface. Their `senders` and `events` have been moved out.
     pub(super) counted: BTreeMap<Arc<str>, Counted>,
     pub(super) host: BTreeMap<IpAddr, Mac>,
     pub(super) forwarding: Forwarding,

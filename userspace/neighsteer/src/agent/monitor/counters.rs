@@ -38,15 +38,17 @@ pub(super) struct Interfaces {
 /// One bridge's part of a [`Reading`].
 #[derive(Debug, Default)]
 pub(super) struct BridgeReading {
-    /// The counts of each interface, the uplink first.
+    /// The counts of each interface whose maps could be read, the uplink first.
     pub(super) interfaces: Vec<(Arc<str>, Counted)>,
-    /// The neighbour table of the host's kernel.
+    /// The kernel's neighbours on the bridge's own interface, without `STALE` and unresolved entries.
     pub(super) host: BTreeMap<IpAddr, Mac>,
     /// The addresses of the bridge's own interface.
     pub(super) host_addresses: Vec<IpAddr>,
-    /// The requests that have left by each of the uplink's interfaces; `None` if they cannot be read.
+    /// The counts of requests that have left by the uplink's interfaces, concatenated; `None` if no interface is
+    /// counted, or one cannot be read.
     pub(super) requests: Option<Vec<RequestCounts>>,
-    /// Where TCP SYNs and echo requests have gone by the uplink; `None` if no program sees them all.
+    /// The destinations of TCP SYNs and echo requests that have left by the uplink; `None` unless the uplink has
+    /// exactly one counted interface, and its map can be read.
     pub(super) destinations: Option<Vec<Destination>>,
     /// The carrier state of the uplink's interfaces; empty if the kernel lacks one of them.
     pub(super) links: BTreeMap<Arc<str>, LinkState>,
@@ -62,7 +64,7 @@ pub(super) struct Counted {
 }
 
 impl Counted {
-    /// The number of incoming ARP and NDP frames since the program was attached.
+    /// The total of incoming ARP and NDP frames in the pinned counters, which survive a re-attach.
     pub(super) fn frames(&self) -> u64 {
         let counters = self.counters.iter();
         let incoming = counters.filter(|counter| counter.direction == Direction::Ingress);

@@ -32,10 +32,10 @@ pub struct KeptEvent {
     /// The kind of frame, such as `arp-reply`; or `redirect-start` or `redirect-end`.
     #[serde(deserialize_with = "word::one")]
     pub kind: Word,
-    /// What the steering flows do with the frame.
+    /// The classifier's decision: what steering flows would do with the frame, whether or not they are installed.
     #[serde(deserialize_with = "word::one")]
     pub decision: Word,
-    /// The classifier's notes on what is unusual about the frame.
+    /// The classifier's notes on the frame. Some mark it as invalid, so that `--validate drop` drops it.
     #[serde(deserialize_with = "word::list")]
     pub notes: Vec<Word>,
     /// The frame's length on the wire, in bytes.

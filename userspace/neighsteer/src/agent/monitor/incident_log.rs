@@ -9,7 +9,7 @@ use crate::{
     time::Millis,
 };
 
-/// How many incidents of one cause are reported in a minute: a tenant can cause many.
+/// How many starts and ends of incidents of one cause are reported in a minute: a tenant can cause many.
 const MAX_PER_MINUTE: usize = 5;
 
 /// The rate-limited log of incidents.

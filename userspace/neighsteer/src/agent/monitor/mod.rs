@@ -51,7 +51,7 @@ use crate::{
 
 pub use crate::released::monitor::*;
 
-/// Number of routers below which a fan-out never exceeds the resubmit limit, and is not traced.
+/// The fan-out of a group with fewer followers than this is not traced: it never exceeds the resubmit limit.
 const FEW_ROUTERS: usize = 20;
 /// Age of ovs-vswitchd's last answer from which it, or the agent, counts as stalled, in ms. The agent polls it every 2
 /// s.
@@ -62,9 +62,9 @@ const STALL_MS: u64 = 4_000;
 pub struct Known<'a> {
     /// The bridges with their gateway routers.
     pub topology: &'a Topology,
-    /// The mirrors, if the agent steers.
+    /// The mirrors; `None` if the steering gate is off.
     pub mirrors: Option<&'a Mirrors>,
-    /// The nodes' addresses and MACs, if Node objects are read.
+    /// The nodes' addresses and MACs; `None` if the agent neither reads Node objects nor manages static bindings.
     pub nodes: Option<&'a NodeBindings>,
 }
 
@@ -83,7 +83,7 @@ pub(super) struct Update {
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub listed: Listed,
-    /// How many routers count neither in `routers` nor in `others`, since their rows are not read.
+    /// How many of the bridge's gateway routers are missing from the counts in `listed`, since their rows are not read.
     pub routers_not_read: usize,
     /// The evidence about the neighbour, by kind.
     pub record: Record,
@@ -115,7 +115,7 @@ pub struct Neighbours {
     pub(super) drops_requests: bool,
     /// When ovs-vswitchd last answered.
     switch_answered: Millis,
-    /// When the last stall of the agent or of ovs-vswitchd was noticed.
+    /// When the last stall of the agent or of ovs-vswitchd was noticed; the agent's start if there was none.
     stalled: Millis,
     bridges: BTreeMap<Arc<str>, Bridge>,
     missed: Missed,
@@ -298,7 +298,8 @@ impl Neighbours {
         }
     }
 
-    /// Applies the counters, and updates the incidents. Returns those that were logged.
+    /// Applies the counters, and updates the incidents. Returns those that started or ended, within the log's rate
+    /// limit.
     pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
         let (read_at, now) = (at(reading.now_ns), self.clock.now());
         self.note_stall(now.at);
@@ -440,7 +441,7 @@ impl Neighbours {
             .map(|claim| (claim.mac, claim.last))
     }
 
-    /// The MAC that the host's kernel sent to for an address at the last reading.
+    /// The MAC of `address` in the kernel's neighbour table at the last reading; `None` if it was missing or `STALE`.
     pub(super) fn host_mac(&self, bridge: &str, address: IpAddr) -> Option<Mac> {
         self.bridges.get(bridge)?.host.get(&address).copied()
     }

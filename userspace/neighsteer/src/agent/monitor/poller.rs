@@ -145,7 +145,7 @@ impl Poller {
         });
     }
 
-    /// Traces the fan-out of these groups, if that is due. A failed trace repeats the `last` result.
+    /// Starts a trace of these groups' fan-out, if one is due and none runs. A failed trace yields `last` again.
     pub(super) fn trace<'a>(
         &mut self,
         groups: impl Iterator<Item = &'a BridgeGroup>,

@@ -82,7 +82,8 @@ pub(crate) async fn measure(
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
 pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// Traces sample frames, and returns the gateway routers that a frame misses because of the resubmit limit.
+/// Traces sample frames. Returns for each bridge the external ports of the routers that are cut off by the resubmit
+/// limit, for the first frame that has any.
 pub(crate) async fn missed(
     groups: &[(BridgeGroup, PortNames)],
     run_directory: &Path,

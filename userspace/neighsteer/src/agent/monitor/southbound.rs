@@ -75,7 +75,7 @@ impl Southbound {
         }
     }
 
-    /// The rows; `None` while they may be stale.
+    /// The rows of the monitored routers, which may not be all; `None` while the database is disconnected.
     pub(super) fn table(&self) -> Option<&BindingTable> {
         self.is_connected.then_some(&self.table)
     }
@@ -85,7 +85,7 @@ impl Southbound {
         &self.overflow
     }
 
-    /// Reads the rows of these groups' routers from now on.
+    /// Monitors the rows of these groups' routers instead of the former ones, as far as they fit into `MAX_ROWS`.
     pub(super) fn follow(&mut self, groups: &[&BridgeGroup], remotes: &[Remote], now: Millis) {
         if remotes != self.remotes {
             self.remotes = remotes.to_vec();
@@ -134,7 +134,7 @@ impl Southbound {
         self.cover(now);
     }
 
-    /// Changes the monitor's condition, one change at a time.
+    /// Recomputes the budget, and monitors the ports that fit. Does nothing while a change of the condition is pending.
     fn cover(&mut self, now: Millis) {
         if !self.covered.are_known() {
             return;

@@ -31,9 +31,9 @@ pub struct SwitchStats {
     pub(super) tables: BTreeMap<Arc<str>, (FdbSnapshot, Option<Vec<FdbEntry>>)>,
     /// Each meter's total of dropped packets; `None` if the meters were not read.
     pub(super) dropped: Option<Dropped>,
-    /// The rates of the meters that have dropped packets, by name.
+    /// The configured limit, in packets a second, of each meter that has dropped packets since the last read, by name.
     pub(super) rates: BTreeMap<String, u32>,
-    /// The meters' drops since the last read.
+    /// The meters' drops since the last read; empty at the first read.
     pub(super) drops: Vec<MeterDrops>,
     /// The external and load-balancer IP addresses of Kubernetes services, by bridge. A bridge whose flows were not
     /// read has no entry.
@@ -96,7 +96,7 @@ pub(super) fn named(entries: Vec<FdbEntry>, names: &PortNames) -> BTreeMap<FdbKe
     ports.collect()
 }
 
-/// Reads the output of `fdb/stats-show`.
+/// Parses the current and maximum number of FDB entries from the output of `fdb/stats-show`.
 pub(crate) fn fdb_size(text: &str) -> Option<FdbSnapshot> {
     let value = |title: &str| {
         let mut lines = text.lines().filter(|line| line.contains(title));

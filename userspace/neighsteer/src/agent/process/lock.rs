@@ -115,7 +115,7 @@ pub(crate) fn still_there(ovs_run_directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Locks a file that only this user can open.
+/// Locks the file `name` in `directory` without waiting, and writes this process's PID into it.
 fn take(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
     let path = directory.join(name);
     let refused = |source| LockError::Io {

@@ -33,7 +33,7 @@ struct Slowed {
 }
 
 impl Contention {
-    /// No contention yet; repairs are at most `longest` apart.
+    /// Starts without contention. `longest` caps the pause between two repairs during contention.
     #[must_use]
     pub(super) fn new(longest: Duration) -> Self {
         Self {

@@ -19,7 +19,7 @@ use crate::{
 pub struct BridgeSteering {
     /// The bridge's name.
     pub bridge: String,
-    /// Whether the bridge matched its plan after the last pass.
+    /// Whether the last pass succeeded. Also `true` if the agent stands down, and so has not installed its plan.
     pub converged: bool,
     /// Whether the agent stands down: another program steers the bridge.
     pub standing_down: bool,
@@ -31,11 +31,11 @@ pub struct BridgeSteering {
     pub watched: bool,
     /// How many flows the agent wants on the bridge.
     pub flows: usize,
-    /// For how many service addresses our flows keep ARP requests or NS from the followers.
+    /// How many service addresses have flows of ours that stop their ARP requests or NS from reaching the followers.
     pub service_addresses: usize,
     /// How many service addresses exceed the limit. Their requests reach every gateway router.
     pub service_addresses_over_max: usize,
-    /// Service addresses whose requests reach no gateway router.
+    /// Service addresses whose requests, except gratuitous ARP, reach no gateway router, not even the source.
     #[serde(skip)]
     pub bypassed: Arc<BTreeSet<IpAddr>>,
     /// How many ports should have no-flood set.
@@ -55,9 +55,9 @@ pub struct BridgeSteering {
     /// Other programs' flows with the table, priority and match of one of ours. The agent leaves
     /// them alone.
     pub foreign_flows: Vec<String>,
-    /// Passes that failed since the start.
+    /// Passes that failed since the start. Waiting for ovnkube-node's flows does not count.
     pub failures: u64,
-    /// Why the last pass failed.
+    /// Why the last pass failed, or that it waits for ovnkube-node's flows; `None` after a successful pass.
     pub last_error: Option<String>,
     /// The desired state of the last successful pass.
     #[serde(skip)]
@@ -65,8 +65,8 @@ pub struct BridgeSteering {
 }
 
 impl BridgeSteering {
-    /// Whether there is nothing to report: nothing of ours is wanted or was found on the bridge, as on
-    /// br-int.
+    /// Whether there is nothing to report, as on br-int: the bridge has converged, nobody steers it, and the agent has
+    /// changed no flow, flag or FDB entry since its start.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         let changed = self.flows_added + self.flows_deleted + self.flags_changed + self.fdb_changed;

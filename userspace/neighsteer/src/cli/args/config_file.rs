@@ -48,7 +48,8 @@ impl ConfigFile {
         self.values.contains_key(setting).then_some(&self.path)
     }
 
-    /// Makes each setting of the file the default of the flag with the same name, in all subcommands.
+    /// Makes each setting of the file the default of the flag with the same name, in all subcommands. The exception is
+    /// `--keep-rows` of `cleanup`.
     pub(super) fn as_defaults(&self, command: Command) -> Command {
         // The rows that an observing agent keeps must not survive `cleanup`.
         let is_cleanup = command.get_name() == "cleanup";

@@ -28,8 +28,10 @@ impl GateArgs {
     }
 }
 
-/// The value that `--steer` gives the gate flag `id`; `None` if `id` is no gate, or is itself set by a source of higher
-/// precedence (command line, environment, file).
+/// The value that `--steer` gives the gate flag `id`. `None` if `--steer` is unset, `id` is no gate, or a source of
+/// higher precedence sets `id`.
+///
+/// The order is command line, environment, file. `--steer=false` gives `None` for the segmentation gate.
 pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     let steers = *matches.get_one::<bool>(STEER)?;
     let is_gate = id == STEERING || (steers && id == SEGMENTATION);

@@ -64,7 +64,7 @@ pub(crate) fn validate() -> impl TypedValueParser<Value = Validate> {
     })
 }
 
-/// Parses the number of `--tag`: decimal, or hexadecimal after `0x`.
+/// Parses `--tag`: decimal, or hexadecimal after `0x`. Refuses a mark that would overflow when a decision is added.
 pub(crate) fn parse_tag(text: &str) -> Result<u32, String> {
     let parsed = match text.strip_prefix("0x") {
         Some(digits) => u32::from_str_radix(digits, 16),

@@ -71,7 +71,8 @@ impl Bundle {
         Ok(northbound)
     }
 
-    /// The rows of these ports in one of the parts with `MAC_Binding` rows.
+    /// The `MAC_Binding` rows of these ports in `part`, without unreadable rows and, on a DPU, IPv6 rows. Fails if the
+    /// bundle left out the rows of one of the ports.
     pub(crate) fn binding_rows(
         &self,
         part: &str,
@@ -93,7 +94,7 @@ impl Bundle {
         Ok(rows)
     }
 
-    /// The rows of `Static_MAC_Binding` of these ports.
+    /// The readable `Static_MAC_Binding` rows of these ports. Fails if the bundle left out the rows of one of them.
     pub(crate) fn static_rows(&self, ports: &BTreeSet<Arc<str>>) -> anyhow::Result<Vec<StaticRow>> {
         if let Some(port) = self
             .manifest

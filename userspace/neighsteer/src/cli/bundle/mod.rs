@@ -45,7 +45,8 @@ impl Bundle {
         }
     }
 
-    /// Adds a part, or the reason why there is none.
+    /// Adds a part that was read at `at_ms`. If `content` is an error or would exceed the bundle's size limit, the
+    /// manifest lists the part as missing, with the reason.
     pub(crate) fn add(&mut self, name: &str, at_ms: i64, content: Result<Vec<u8>, String>) {
         let used: usize = self.files.values().map(Vec::len).sum();
         let content = content.and_then(|bytes| {
@@ -148,7 +149,7 @@ impl Bundle {
         self.files.contains_key(name)
     }
 
-    /// When a part was read, ms since the epoch.
+    /// When a part was read, in ms since the epoch; the start of the recording if the bundle lacks the part.
     pub(crate) fn read_at_ms(&self, name: &str) -> i64 {
         *(self.manifest.parts.get(name)).unwrap_or(&self.manifest.at_ms)
     }

@@ -201,7 +201,7 @@ pub(crate) async fn static_rows<'a>(
     Ok(rows.collect())
 }
 
-/// Reads the rows of `MAC_Binding` of these groups' routers.
+/// Reads the `MAC_Binding` rows of these groups' routers, without unreadable rows and, on a DPU, IPv6 rows.
 pub(crate) async fn binding_rows<'a>(
     connection: &Connection,
     model: &Model,

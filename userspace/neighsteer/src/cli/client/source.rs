@@ -48,7 +48,8 @@ pub(crate) struct FromArgs {
 }
 
 impl FromArgs {
-    /// Opens the bundle, if one is named. Prints its node and time to standard error, with `limit`: what a recording cannot show.
+    /// Opens the bundle, if one is named, and makes its node this process's node name. Prints the node and time to
+    /// standard error, with `limit`: a sentence on what a recording cannot show.
     pub(crate) fn open(&self, limit: &str) -> anyhow::Result<Option<Bundle>> {
         let Some(path) = &self.file else {
             return Ok(None);
@@ -167,7 +168,7 @@ impl Source {
         }
     }
 
-    /// The rows of `MAC_Binding` of these groups' routers.
+    /// The `MAC_Binding` rows of these groups' routers, without unreadable rows and, on a DPU, IPv6 rows.
     pub(crate) async fn binding_rows<'a>(
         &self,
         model: &Model,
@@ -217,7 +218,7 @@ impl Source {
         Ok(addresses.remove(interface).unwrap_or_default())
     }
 
-    /// The kernel's interfaces that have no carrier.
+    /// The kernel's interfaces that are down or have no carrier.
     pub(crate) fn without_carrier(&self) -> anyhow::Result<BTreeSet<String>> {
         Ok(match self {
             Self::Live { .. } => without_carrier(),
@@ -225,7 +226,7 @@ impl Source {
         })
     }
 
-    /// Connects to the control socket of ovs-vswitchd.
+    /// Connects to the control socket of ovs-vswitchd; for a bundle, gives access to its recorded replies.
     pub(crate) async fn control(&self) -> anyhow::Result<Control<'_>> {
         Ok(match self {
             Self::Live { connection, .. } => Control::Live(
@@ -237,7 +238,7 @@ impl Source {
     }
 }
 
-/// The kernel's interfaces that have no carrier.
+/// The kernel's interfaces that are down or have no carrier (no `IFF_RUNNING`); empty if they cannot be listed.
 pub(crate) fn without_carrier() -> BTreeSet<String> {
     let all = getifaddrs().into_iter().flatten();
     let down = all.filter(|address| !address.flags.contains(InterfaceFlags::IFF_RUNNING));

@@ -86,8 +86,7 @@ pub struct Attachments {
     validate: Validate,
     bpffs: PathBuf,
     wanted: BTreeMap<String, AttachOptions>,
-    /// The sorted members of each uplink that has several. All members share the first one's maps
-    /// for MAC changes.
+    /// The sorted interfaces of each uplink that has more than one. They share the first one's maps for MAC changes.
     bonds: Vec<Vec<String>>,
     /// The bond of the attempt that is under way.
     attempted_bond: Vec<String>,
@@ -188,7 +187,7 @@ impl Attachments {
         })
     }
 
-    /// Whether any of these interfaces is wanted, or has a program.
+    /// Whether any of these interfaces is wanted, or has a recorded attempt to attach, even a failed one.
     pub fn concern<'a>(&self, mut interfaces: impl Iterator<Item = &'a Arc<str>>) -> bool {
         interfaces
             .any(|name| self.wanted.contains_key(&**name) || self.attempts.contains_key(&**name))

@@ -19,7 +19,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Moves pins to the present names, and removes those of interfaces that are gone and not wanted.
+    /// Moves the pins of renamed interfaces, and moves interfaces without a program from `attached` to `lost`. Removes
+    /// the pins of lost interfaces that are not wanted. Blocks.
     pub(super) fn run(mut self) -> Self {
         let mut renames = mem::take(&mut self.renames).into_iter();
         while let Some((from, to)) = renames.next() {

@@ -36,14 +36,15 @@ pub struct Difference {
     pub flows: FlowChanges,
     /// The no-flood flags to set (`true`) or clear, by port.
     pub no_flood: BTreeMap<OfPort, bool>,
-    /// Our meters to delete, because no wanted flow uses them. Meters remain when a manager removes
+    /// The IDs of our meters to delete; empty while any steering flow is wanted. Meters remain when a manager removes
     /// our flows.
     pub meters: Vec<u32>,
     /// All wanted flows for service addresses, installed or not.
     pub services: ServiceFlows,
     /// The write that adds the wanted static FDB entry, if it is missing.
     pub(super) fdb_missing: Option<FdbWrite>,
-    /// The writes that undo our static FDB entries that are no longer wanted.
+    /// One write for each of our static FDB entries to remove: an `Add` that restores the entry that ours replaced, or
+    /// else a `Delete`.
     pub(super) fdb_undone: Vec<FdbWrite>,
     /// Whether another program steers the bridge.
     pub(super) taken_over: bool,
@@ -56,7 +57,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// Whether the bridge matches its plan.
+    /// Whether there is nothing to write. That can also hold while the agent stands down or waits for ovnkube-node.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.flows.is_empty()
@@ -76,7 +77,8 @@ impl Difference {
         self.awaits_manager
     }
 
-    /// Whether the agent stands down: another program steers the bridge.
+    /// Whether the agent stands down: another program steers the bridge, or has a flow with the table, priority and
+    /// match of one of ours.
     #[must_use]
     pub fn stands_down(&self) -> bool {
         self.taken_over || !self.flows.foreign.is_empty()

@@ -208,8 +208,9 @@ impl Bridge<'_> {
         Ok(flows.cloned().collect())
     }
 
-    /// Whether OVN-Kubernetes steers a bridge for which our plan has no flows. Checks only bridges
-    /// with gateway routers or recorded changes, and dumps only OVN-Kubernetes' flows: br-int has
+    /// Whether OVN-Kubernetes steers the bridge; always `false` if our plan has flows.
+    ///
+    /// Checks only bridges with gateway routers or recorded changes, and dumps only OVN-Kubernetes' flows: br-int has
     /// hundreds of thousands of others.
     async fn is_taken_over(&self, record: &BridgeState) -> anyhow::Result<bool> {
         let is_bare = *record == BridgeState::default() && !self.desired.may_be_taken_over();

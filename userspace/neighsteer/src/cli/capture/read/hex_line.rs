@@ -43,7 +43,7 @@ impl<'a> Row<'a> {
         is_row.then_some(Self { offset, rest })
     }
 
-    /// Whether the row has the 16-bit words that hexdump and od print by default. Their byte order depends on the
+    /// Whether the row has words of several bytes, as hexdump and od print by default. Their byte order depends on the
     /// machine that printed them.
     pub(super) fn has_words(self) -> bool {
         let group = self.rest.split_whitespace().next().unwrap_or_default();

@@ -53,7 +53,8 @@ impl<'a> Records<'a> {
         self.fill(length)
     }
 
-    /// Reads until the current record has `needed` bytes; `false` if the file ends before the record.
+    /// Reads until the current record has `needed` bytes. `false` if the file ends before the record's first byte; an
+    /// error if it ends inside the record.
     fn fill(&mut self, needed: usize) -> Result<bool, CaptureError> {
         let missing = needed.saturating_sub(self.record.len()) as u64;
         let read = (&mut self.input)

@@ -118,7 +118,7 @@ impl Handover {
         tracing::info!("a new agent has passed its checks: handing over");
     }
 
-    /// Whether another agent holds the request. The shared lock of this look is no request.
+    /// Whether another agent has an exclusive lock on the request file. Also releases this agent's own lock on it.
     fn is_requested(&self) -> bool {
         self.requests.as_ref().is_some_and(|requests| {
             let looked = requests.try_lock_shared();
@@ -151,7 +151,8 @@ async fn wait_while(condition: impl Fn() -> bool) {
     }
 }
 
-/// Whether an agent holds the node's lock. Any other error of the lock is left to the start, which reports it or waits.
+/// Whether an agent holds the node's lock; a free lock is taken briefly. Other errors give `false`: the start reports
+/// them or waits.
 fn is_locked(config: &AgentConfig) -> bool {
     let has_switch = config.connection.host.mode != NodeMode::DpuHost;
     let switch = has_switch.then_some(&*config.connection.ovs_run_directory);

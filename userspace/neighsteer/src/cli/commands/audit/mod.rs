@@ -24,8 +24,9 @@ use crate::{
     topology::{BridgeGroup, Topology},
 };
 
-/// Pause between two audits. The audit is repeated until its findings stay the same, because ovnkube-node removes our
-/// flows every 15 s, and a new network gets its flows a moment after its port.
+/// Pause between two audits. An audit with findings is repeated until they stay the same, at most `MAX_REPEATS` times.
+///
+/// ovnkube-node removes our flows every 15 s, and a new network gets its flows a moment after its port.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
 
@@ -82,7 +83,8 @@ impl Report {
     }
 }
 
-/// Audits the bridges; [`Finding::Found`] if one differs from the design.
+/// Audits the bridges; [`Finding::Found`] if one has a finding. While the agent only observes, a fan-out within the
+/// resubmit limit does not count.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit =
         "a bundle cannot tell whether a finding lasted, or the agent was just restoring a flow";
@@ -190,7 +192,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
     Ok(audits)
 }
 
-/// The group of the named bridge, or all of them.
+/// The group of the named bridge, or all groups for `None`. Fails instead of returning an empty list.
 pub(crate) fn chosen<'a>(
     topology: &'a Topology,
     bridge: Option<&str>,

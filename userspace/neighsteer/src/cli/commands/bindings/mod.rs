@@ -39,7 +39,8 @@ use crate::{
 pub(super) const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Compares the followers' rows with the source's; [`Finding::Found`] if a follower lacks something.
+/// Compares the followers' rows with the source's; [`Finding::Found`] if a row stays missing, stale or wrong for 4 s.
+/// If nothing mirrors, only a wrong MAC counts.
 pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     if args.watch {
         return watch_loop::run(args, output).await;
@@ -93,7 +94,8 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     Ok(Finding::if_any(!lasting.is_empty()))
 }
 
-/// Whether a follower's row differs from the source's, so that `bindings` would read the rows a second time.
+/// Whether a follower's row differs from the source's, so that `bindings` would read the rows again. If nothing
+/// mirrors, only a wrong MAC counts. `false` if the rows cannot be read.
 pub(super) async fn has_differences(source: &Source) -> bool {
     let reports = read(source, None, &[]).await.unwrap_or_default();
     !faults(&reports, is_unmirrored(source, &reports).await).is_empty()
@@ -150,7 +152,8 @@ fn differences(reports: &[BindingsReport]) -> BTreeSet<(String, IpAddr, RowState
     rows.collect()
 }
 
-/// Whether nothing mirrors: the running agent only observes, and no other program steers any of the bridges.
+/// Whether nothing mirrors: the running agent only observes, and none of the bridges has steering flows. `false` if the
+/// agent or a bridge does not answer.
 async fn is_unmirrored(source: &Source, reports: &[BindingsReport]) -> bool {
     let status = source.agent::<AgentStatus>(Command::Status).await;
     if !status.is_ok_and(|status| !status.steering_gate) {

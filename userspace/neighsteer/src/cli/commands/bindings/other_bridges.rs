@@ -44,14 +44,16 @@ impl<'a> OtherSources<'a> {
         self
     }
 
-    /// The other bridge on which a follower's row was learned: that bridge's source has the same MAC, in a row that is
-    /// at most 5 s older.
+    /// The other bridge on which a follower's row was learned: that bridge's source has the same address and MAC, in a
+    /// row that is newer than `row`, or at most 5 s older.
     pub(super) fn learned(&self, row: &BindingRow) -> Option<&'a str> {
         self.newest(row, |later| later <= WRITTEN_WITHIN_MS)
     }
 
-    /// The other bridge on which a source's row was learned, if the row is a copy. A fresh copy is up to 5 s newer than
-    /// its original. It is older once the other source has refreshed the original.
+    /// The other bridge from which a source's row was copied: `row` is up to 5 s newer than that bridge's source's row
+    /// (a fresh copy), or more than 5 s older (the original was refreshed).
+    ///
+    /// Always `None` for the default network's router.
     pub(super) fn copied(&self, row: &BindingRow) -> Option<&'a str> {
         let is_copy =
             |later| later < -WRITTEN_WITHIN_MS || (0..=WRITTEN_WITHIN_MS).contains(&later);

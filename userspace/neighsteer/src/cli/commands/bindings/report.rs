@@ -14,7 +14,7 @@ use crate::{
 /// The number of followers' rows in each state, compared with the source's rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Tally {
-    /// Rows with the source's MAC and a fresh timestamp.
+    /// Rows with the source's MAC that are not due for a refresh. They may still be about to expire.
     pub(super) right: usize,
     /// Rows with the source's MAC that are due for a refresh.
     pub(super) stale: usize,
@@ -75,7 +75,7 @@ pub(super) struct SourceBinding {
     pub(super) node: bool,
     /// Always `source`. Earlier releases also had `node`.
     pub(super) origin: &'static str,
-    /// Why the row is not mirrored; `None` if it is.
+    /// Why the row's address or MAC is never mirrored; `None` if it may be mirrored, or if `mac` is `None`.
     pub(super) refused: Option<Skip>,
     /// The other bridge on which the router learned this row before it moved here, if any. See [`report()`].
     pub(super) learned_on: Option<String>,
@@ -83,13 +83,13 @@ pub(super) struct SourceBinding {
     pub(super) followers: Tally,
 }
 
-/// A follower's row that is missing, stale or wrong.
+/// A follower's row that is missing, stale, wrong, or left by a former router with the same port name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Difference {
     pub(super) ip: IpAddr,
     pub(super) state: RowState,
     pub(super) mac: Option<Mac>,
-    /// The time since the row was last refreshed, in ms.
+    /// The time since the row was last refreshed, in ms; `None` if the row is missing or has no timestamp.
     pub(super) age_ms: Option<i64>,
 }
 
@@ -109,7 +109,7 @@ pub struct FollowerBindings {
     pub(super) rows: Tally,
     /// How many rows the follower has for neighbours that the source has no row for. OVN ages them out.
     pub(super) own: usize,
-    /// The follower's rows that are missing, stale or wrong.
+    /// The follower's rows that are missing, stale, wrong, or left by a former router.
     pub(super) differences: Vec<Difference>,
     /// The follower's rows that were learned on another bridge. See [`report()`].
     pub(super) learned_elsewhere: Vec<Elsewhere>,

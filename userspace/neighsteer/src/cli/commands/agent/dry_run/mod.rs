@@ -67,7 +67,8 @@ pub(super) async fn check(config: &AgentConfig) -> anyhow::Result<()> {
     checked_model(config).await.map(drop)
 }
 
-/// Like [`check`], but also fails if the agent would find no bridge, or could not read one.
+/// Like [`check`], but also fails if a bridge or the state file cannot be read, or if a bridge lacks an uplink and no
+/// other has a group. A node without gateway routers passes.
 pub(super) async fn check_with_bridges(config: &AgentConfig) -> anyhow::Result<()> {
     let Some(model) = checked_model(config).await? else {
         return Ok(());
@@ -209,7 +210,8 @@ async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow
     Ok(missing.into_iter().collect())
 }
 
-/// The inputs from which an agent with these settings chooses the mirror mode (`all` or `asked`).
+/// The inputs from which an agent with these settings chooses the mirror mode (`all` or `asked`). Assumes that
+/// packet-ins work, and that OVN's meter drops no requests.
 pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
     Mode {
         setting: config.mirror_to,

@@ -181,7 +181,7 @@ impl Watch {
         Record::new(at, bridge, event, about)
     }
 
-    /// A neighbour's present state on a bridge; `None` if the source has no row for it.
+    /// A neighbour's present state on a bridge; `None` if the source has no row with a valid MAC for it.
     fn neighbour(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
         let members = self.groups.get(bridge)?;
         let rows: Vec<&BindingRow> = self.rows_of(ip).collect();
@@ -234,7 +234,8 @@ impl Watch {
     }
 }
 
-/// The event that leads from one state of a neighbour to the next; `None` if nothing worth a line has changed.
+/// The event between two states of a neighbour; `None` if its MAC and the followers' counts are the same, even if the
+/// source's row was refreshed.
 fn event_of(before: Option<Neighbour>, after: Option<Neighbour>) -> Option<Event> {
     match (before, after) {
         (None, None) => None,
