@@ -39,8 +39,8 @@ impl Masquerade {
         Self::new(self.subnets.iter().copied().chain(subnets))
     }
 
-    /// The masquerade subnet that a static route of a gateway router is for, if any: OVN-Kubernetes routes it
-    /// to a made-up next hop, the subnet's fourth address.
+    /// The route's prefix, if the route looks like OVN-Kubernetes' for the masquerade subnet: it is no default route,
+    /// and its next hop is the prefix's address plus 4.
     #[must_use]
     pub fn of_route(prefix: &str, next_hop: &str) -> Option<Prefix> {
         let (subnet, next_hop): (Prefix, IpAddr) = (prefix.parse().ok()?, next_hop.parse().ok()?);
@@ -51,7 +51,7 @@ impl Masquerade {
         (next_hop == fourth && subnet.length > 0).then_some(subnet)
     }
 
-    /// Whether an address is a masquerade address.
+    /// Whether an address is in a masquerade subnet, and above that subnet's configured address.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
         self.subnets

@@ -67,7 +67,7 @@ pub struct GroupMembers {
     pub followers: Vec<Member>,
     /// The neighbours that the routers can need a binding for; no others are mirrored.
     pub on_link: Arc<OnLink>,
-    /// Addresses of nodes, which have static bindings and are not mirrored.
+    /// The addresses that are never mirrored: this node's own, and those of nodes with static bindings.
     pub node_ips: Arc<BTreeSet<IpAddr>>,
     /// Addresses of nodes without static bindings, which routers resolve themselves.
     pub nodes: Arc<BTreeSet<IpAddr>>,
@@ -103,7 +103,8 @@ impl GroupMembers {
         members.map(|member| &member.port)
     }
 
-    /// Whether every follower gets a row for a neighbour.
+    /// Whether a neighbour is meant for every follower: in mode `asked` only a next hop is, and one of `nodes` never.
+    /// This checks neither `refuse` nor the limit of neighbours.
     #[must_use]
     pub fn is_for_all(&self, ip: IpAddr) -> bool {
         let is_for_all = self.recipients != Recipients::Askers || self.on_link.is_next_hop(ip);

@@ -5,8 +5,10 @@ use crate::mirroring::writer::Retry;
 /// How the mirror behaves. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The most rows in one transaction. ovsdb-server's time for a row grows with the transaction: with 500 followers,
-    /// transactions of 100 rows are a fifth slower than those of 25 to 50, and those of 1,000 half as fast.
+    /// The most rows of followers in one transaction; as many refreshes of the source's rows may be added.
+    ///
+    /// ovsdb-server's time for a row grows with the transaction: with 500 followers, transactions of 100 rows are a
+    /// fifth slower than those of 25 to 50, and those of 1,000 half as fast.
     pub rows: usize,
     /// The most transactions under way at the same time.
     pub in_flight: usize,
@@ -26,8 +28,8 @@ pub struct Settings {
     pub compare_ms: u64,
     /// The time over which the refreshes that are due after a start or a reconnection are spread.
     pub spread_ms: u64,
-    /// How many neighbours are mirrored at most, next hops aside. `None`: 4,000, or as many as
-    /// followers can have 250,000 rows for, but 100 at least.
+    /// The most neighbours that are copied to all followers; next hops are copied beyond it. `None` means 250,000
+    /// divided by the number of followers, but at least 100 and at most 4,000.
     pub neighbours: Option<usize>,
 }
 
@@ -63,7 +65,7 @@ impl Settings {
         self.neighbours.unwrap_or(max)
     }
 
-    /// The cooldown of rows with this age threshold.
+    /// The least time between two refreshes or reinsertions of a row, ms. `age` is its age threshold, if it has one.
     pub(super) fn cooldown(&self, age: Option<u64>) -> u64 {
         let configured = self.cooldown_ms;
         match age {

@@ -23,7 +23,7 @@ pub struct Status {
     pub bindings: usize,
     /// How many neighbours are mirrored at most, next hops aside.
     pub most_neighbours: usize,
-    /// How many neighbours are not mirrored because of that limit.
+    /// How many neighbours are not copied because of `most_neighbours`; 0 in mode `asked`.
     pub left_out: usize,
     /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
     /// late.
@@ -35,10 +35,10 @@ pub struct Status {
     pub recipients: Recipients,
     /// Why these recipients were chosen.
     pub mode: Option<ModeStatus>,
-    /// The number of routers' requests that have not led to a row yet.
+    /// The number of followers' requests that have not led to a row. Expired ones count until the next full comparison.
     pub unanswered: usize,
-    /// Routers that exceed their request budget, with the number of their requests that were
-    /// ignored.
+    /// The external ports of the routers that have exceeded their request budget, each with the number of requests that
+    /// the mirror did not track.
     pub ask_too_much: BTreeMap<Arc<str>, u64>,
     /// The neighbours that wait to be evaluated, by lane.
     pub queued: QueueDepth,

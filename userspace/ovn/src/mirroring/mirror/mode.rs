@@ -25,7 +25,7 @@ const PROBING: [Range<Release>; 3] = [
     (25, 3, 2)..(26, 9, 0),
 ];
 
-/// The newest branch of OVN that is tested, and its first version that is not: patch level 90 is the main branch after it.
+/// The newest branch of OVN that is tested. `UNTESTED` follows it: patch level 90 is the main branch after a release.
 const NEWEST_TESTED: &str = "26.09";
 const UNTESTED: Release = (26, 9, 90);
 
@@ -37,7 +37,8 @@ pub enum MirrorTo {
     All,
     /// None: each resolves it when it needs it. Next hops are for all.
     Asked,
-    /// `all` while that is harmless and small, else `asked`.
+    /// `all` up to `AUTO_MAX_ROWS` rows, if OVN is known not to probe unused rows or its meter drops the routers'
+    /// requests. Otherwise `asked`.
     #[default]
     Auto,
 }
@@ -82,7 +83,8 @@ pub struct ModeStatus {
     pub why: String,
     /// Whether the bridge sends packet-ins.
     pub packet_ins: bool,
-    /// The most probes that OVN sends for the unused rows of the present neighbours; `None` if it sends none.
+    /// The most probes that OVN sends for the unused rows of the present neighbours. `None` unless `--mirror all` is
+    /// set, there are followers, and OVN is known to probe such rows.
     pub expected_probes: Option<usize>,
     /// A warning about [`expected_probes`](Self::expected_probes), as a sentence.
     pub warning: Option<String>,
@@ -90,8 +92,10 @@ pub struct ModeStatus {
 
 impl Mode {
     /// Chooses the recipients. `rows` is the number of rows if every follower got every neighbour, and `before` the
-    /// current choice. `auto` goes back to `all` only at half of [`AUTO_MAX_ROWS`], so that one neighbour more or less
-    /// does not change the mode.
+    /// current choice.
+    ///
+    /// Unless OVN drops requests, `auto` goes back to `all` only at half of [`AUTO_MAX_ROWS`], so that one neighbour
+    /// more or less does not change the mode.
     #[must_use]
     pub fn recipients(&self, rows: usize, before: Recipients) -> Recipients {
         let max_rows = match before {

@@ -59,7 +59,7 @@ impl Cause {
         }
     }
 
-    /// Whether a packet may be waiting for the rows.
+    /// Whether a packet may be waiting for the rows. True for a new binding even if it is queued as backfill.
     pub(super) const fn is_urgent(self) -> bool {
         matches!(self.lane(), Lane::Urgent)
     }
@@ -70,7 +70,7 @@ impl Cause {
 pub(super) enum Lane {
     /// A packet may be waiting for the rows.
     Urgent,
-    /// A follower is new, or the agent has just started.
+    /// A follower is new, the agent has just started, or a binding is new while `requests_go_first` is set.
     Backfill,
     /// A row is missing or wrong.
     Repair,
@@ -93,7 +93,7 @@ pub(super) struct Waiting {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueDepth {
-    /// New neighbours, and those whose MAC has changed.
+    /// Neighbours that a follower has requested, or whose MAC has changed. New ones count only with `Recipients::All`.
     pub urgent: usize,
     /// Neighbours to copy to followers that no packet waits for, such as new followers.
     pub backfill: usize,

@@ -10,15 +10,16 @@ pub enum Reason {
     Asked,
     /// The source has learnt a neighbour.
     NewBinding,
-    /// The source has learnt another MAC.
+    /// The neighbour has a new MAC, according to the source's row or an ARP or NDP frame.
     MacChange,
-    /// The source's row was refreshed.
+    /// The timestamp is renewed: a follower's row would expire before the source's, or the source's row is much older
+    /// than one that a follower uses.
     Refresh,
-    /// The row was missing.
+    /// The row was missing, and no more specific reason applies.
     Fill,
     /// The row went away while the source's stays.
     PutBack,
-    /// The follower is new.
+    /// The row was missing when the follower joined, the agent started, or the mode changed to `all`.
     Backfill,
     /// The follower's row had another MAC than the source's.
     Correction,
@@ -38,11 +39,11 @@ pub enum Skip {
     Newer,
     /// The source's row has reached its age: it is about to be removed or refreshed.
     SourceExpiring,
-    /// The source's row is gone.
+    /// The source has no row for the neighbour, or the group has no source.
     SourceGone,
     /// The follower is gone.
     FollowerGone,
-    /// The neighbour is a node: it has a static binding.
+    /// The address is this node's own, or that of a node with static bindings.
     NodeIp,
     /// The neighbour is not on the external network.
     OffLink,

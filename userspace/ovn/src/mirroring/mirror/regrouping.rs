@@ -25,14 +25,14 @@ pub(super) struct Group {
 pub(super) struct Regrouping {
     /// Former followers, and those whose router was recreated under the same name.
     pub(super) gone: Vec<Slot>,
-    /// The new followers.
+    /// The new followers, including those whose router was recreated.
     pub(super) added: Vec<Slot>,
     /// Followers that stay, but whose age threshold has changed.
     pub(super) aged: Vec<Slot>,
     /// Whether the source, the on-link addresses, the recipients or the nodes without static
     /// bindings have changed.
     pub(super) source: bool,
-    /// The addresses that have become or ceased to be nodes'.
+    /// The addresses that were added to or removed from `GroupMembers::node_ips`.
     pub(super) nodes: Vec<IpAddr>,
 }
 

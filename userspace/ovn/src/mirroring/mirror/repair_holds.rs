@@ -43,7 +43,7 @@ impl Holds {
         (now < until).then_some(until)
     }
 
-    /// Whether any follower's row for a neighbour was lately deleted, inserted again or corrected.
+    /// Whether a deletion, reinsertion or correction of a row for a neighbour is on record, even if its delay is over.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         self.rows.range(all(ip)).next().is_some()
     }
@@ -63,7 +63,7 @@ impl Holds {
         until
     }
 
-    /// Records that a row is about to be written, so that its next repair is delayed.
+    /// Records that a row is about to be written. Only a reinsertion or a correction delays the next one of its kind.
     pub(super) fn taken(&mut self, key: Key, reason: Reason, now: Millis) {
         match reason {
             Reason::PutBack => {

@@ -74,7 +74,7 @@ impl<'a> RouterRows<'a> {
             .collect()
     }
 
-    /// The MAC that the source has for an address, and when it last learnt it, ms since the epoch.
+    /// The MAC and the timestamp (ms since the epoch) of the source's row for an address.
     pub(crate) fn of_source(&self, ip: IpAddr) -> Option<(Mac, i64)> {
         let (_, mac, timestamp) = self
             .bindings(ip)

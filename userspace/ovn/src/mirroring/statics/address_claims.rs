@@ -17,7 +17,7 @@ use crate::ids::Mac;
 pub enum Wanted {
     /// A row with this MAC at every follower.
     Binding(Mac),
-    /// A node has the address, and its MAC is not known now: rows stay as they are.
+    /// A node has the address, but its MAC is unknown, unconfirmed or in conflict: rows stay as they are.
     Keep,
 }
 
@@ -40,8 +40,7 @@ impl Claims {
         claim.claimants.insert(Arc::clone(claimant));
     }
 
-    /// Adds this node's claim to an address that none of its routers has, but only if another node
-    /// claims it too.
+    /// Adds this node's claim, without a MAC, if another node claims the address. Its rows then stay as they are.
     pub(super) fn contest(&mut self, ip: IpAddr, claimant: &Arc<str>) {
         if self.0.contains_key(&ip) {
             self.add(ip, None, claimant);

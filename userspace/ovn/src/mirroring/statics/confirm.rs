@@ -20,7 +20,7 @@ enum State {
     Unknown,
     /// The address has resolved to another MAC than its Node object has, and gets no rows.
     Contradicted,
-    /// A probe has found the address only at a MAC that serves others too. Its rows are deleted.
+    /// A probe has found the address only at a MAC that also serves a next hop or another node. Its rows are deleted.
     Proxied,
     /// The address gets rows because it has some, or because other nodes are confirmed.
     Presumed,

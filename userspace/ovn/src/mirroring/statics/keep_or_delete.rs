@@ -58,7 +58,7 @@ pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<
 pub(super) enum Rule {
     /// Leave the rows as they are.
     Leave,
-    /// Keep one row with this MAC, and delete any others.
+    /// Keep one row of ours with this MAC, and delete our others. If another program has a row, delete all of ours.
     Ensure {
         mac: Mac,
         /// Whether to insert a row if the port has none.
@@ -127,7 +127,7 @@ pub(super) fn decide<'a>(
     writes
 }
 
-/// Whether a port's rows for an address show a write.
+/// Whether the monitored rows already contain the result of a write.
 pub(super) fn shows(table: &Table<PortId, Known>, key: Key, write: &RowWrite) -> bool {
     match write {
         RowWrite::Insert { mac } | RowWrite::Update { mac, .. } => {

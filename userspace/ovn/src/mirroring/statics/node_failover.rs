@@ -32,7 +32,7 @@ type Key = (Arc<str>, IpAddr);
 struct Address {
     /// The MAC in the Node object.
     node: Mac,
-    /// The MAC that answered in its place.
+    /// The MAC that the rows get instead of `node`; `None` if the address has not failed over.
     wire: Option<Mac>,
     /// Whether `wire` is only the MAC that the rows had, and no probe has ended since.
     is_inherited: bool,
@@ -60,7 +60,8 @@ impl Address {
     }
 }
 
-/// Unicast ARP requests or NS for one address, in rounds. The first of `macs` that answers gets the address.
+/// Unicast ARP requests or NS for one address, in rounds. Of the `macs` that reply, the first in the list gets the
+/// address, whichever replies sooner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// The bridge.
@@ -213,8 +214,10 @@ impl Failovers {
         self.addresses.keys()
     }
 
-    /// Records that a frame, received at time `at`, has claimed `ip` for `mac`. Schedules a probe
-    /// if the address is watched and its rows have another MAC.
+    /// Records that a frame, received at time `at`, has claimed `ip` for `mac`. Schedules a probe if the address is
+    /// watched and its rows have another MAC.
+    ///
+    /// Ignores a multicast or zero `mac`, and a frame from before the last probe or change of the Node object's MAC.
     pub fn claim(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac, at: Millis) {
         let key = (Arc::clone(bridge), ip);
         let Some(address) = self.addresses.get_mut(&key) else {

@@ -15,7 +15,7 @@ pub const TABLE: &str = "Static_MAC_Binding";
 /// The columns that [`StaticRow::parse`] reads.
 pub const COLUMNS: [&str; 4] = ["logical_port", "ip", "mac", "override_dynamic_mac"];
 
-/// One row: a MAC that a router port always uses for an address.
+/// A `Static_MAC_Binding` row: a router port's binding for an address, which never expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticRow {
     /// The row's UUID.
@@ -37,7 +37,7 @@ impl StaticRow {
     /// spellings.
     ///
     /// # Errors
-    /// If the row has no port.
+    /// If the column `logical_port` is missing, empty or no string.
     pub fn parse(uuid: Uuid, row: &Row) -> Result<Self, RowSkip> {
         let mac = row.string("mac").ok();
         let overrides = row.boolean("override_dynamic_mac").unwrap_or(false);

@@ -42,9 +42,9 @@ pub enum Mode {
     /// Rows are inserted, corrected and deleted.
     #[default]
     Write,
-    /// Existing rows are corrected and deleted, and none is inserted. The agent uses this until
-    /// it knows the nodes.
+    /// Existing rows are corrected and deleted, but missing ones are not added. The agent uses this until it knows the
+    /// nodes.
     Retain,
-    /// All our rows are deleted.
+    /// All our rows are deleted, except at ports with `Treatment::Paused`.
     Withdraw,
 }

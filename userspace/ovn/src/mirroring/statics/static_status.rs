@@ -20,9 +20,9 @@ pub struct Status {
     /// The number of target ports, by treatment.
     #[serde(deserialize_with = "crate::base::lenient::known_keys")]
     pub targets: BTreeMap<Treatment, usize>,
-    /// The number of known rows, including the gateway's own.
+    /// The number of monitored rows of any owner, without the `unreadable` ones.
     pub rows: usize,
-    /// The number of rows that neighsteer wrote.
+    /// The number of existing rows at target ports that neighsteer wrote.
     pub ours: usize,
     /// Rows of our ports whose address cannot be read: they are left alone.
     pub unreadable: usize,

@@ -48,7 +48,7 @@ pub enum Why {
     FewRows {
         /// How many rows are wanted.
         rows: usize,
-        /// The limit of rows.
+        /// The limit in effect: a fifth below the configured one if the strategy was `asked`.
         bound: usize,
     },
     /// The static rows exceed the limit, and this northd's time may grow with their square.
@@ -59,7 +59,7 @@ pub enum Why {
     ManyRows {
         /// How many rows are wanted.
         rows: usize,
-        /// The limit of rows.
+        /// The limit in effect: a fifth below the configured one if the strategy was `asked`.
         bound: usize,
         /// `northd_internal_version`, if it is known.
         version: Option<String>,

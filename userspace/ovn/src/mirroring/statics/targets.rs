@@ -27,8 +27,8 @@ pub enum Treatment {
     /// The port of the default network's router, which learns by itself: our rows there are
     /// deleted.
     DefaultSource,
-    /// A router that is in no group because of the state of Open vSwitch, as while ovs-vswitchd
-    /// restarts, or for an unknown reason: its rows are updated and deleted, and none is inserted.
+    /// A follower without a datapath yet, or a router that is in no group for an unknown or passing reason, such as a
+    /// restart of ovs-vswitchd: its rows are updated and deleted, and none is added.
     Held,
     /// The router's bridge is left alone, because it is paused or another program steers it: the rows stay as
     /// they are. [`targets()`] never returns this. The driver sets it, so that the port is remembered in case
@@ -60,7 +60,8 @@ pub struct Target {
     pub port: Arc<str>,
     /// The UUID of the port's `Logical_Router_Port` row; `None` if the port is gone.
     pub port_row: Option<Uuid>,
-    /// The bridge for whose nodes the port gets rows; `None` if no bridge mapping names one.
+    /// The bridge for whose nodes the port gets rows; `None` if no bridge mapping names one, or no gateway router of
+    /// this chassis has the port.
     pub bridge: Option<Arc<str>>,
     /// What may be done with the port's rows.
     pub treatment: Treatment,

@@ -173,8 +173,8 @@ pub fn own_node<'a>(
     }
 }
 
-/// The routers to which this node sends traffic that leaves its networks. If several nodes claim to be this
-/// one, the routers of all of them count: a false claim removes none.
+/// The next hops in this node's Node and `UplinkState` objects. If several nodes claim to be this one, the next hops of
+/// all of them count: a false claim removes none.
 fn next_hops(inventory: &Inventory, here: &BTreeSet<&Arc<str>>) -> BTreeSet<IpAddr> {
     let nodes = here.iter().filter_map(|name| inventory.nodes.get(*name));
     let uplinks = inventory.uplinks.values();

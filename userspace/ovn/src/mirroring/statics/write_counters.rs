@@ -13,11 +13,11 @@ pub struct Writes {
     pub inserted: u64,
     /// Rows replaced, because of a wrong MAC or a missing mark.
     pub updated: u64,
-    /// Rows deleted that no node needs any more.
+    /// Rows deleted because no node has the address, as duplicates, or at the default network's router.
     pub deleted: u64,
     /// Rows deleted at once, because their router was no follower any more or their port was gone.
     pub deleted_urgently: u64,
-    /// Rows deleted since static bindings are no longer used.
+    /// Rows deleted because static bindings are no longer used.
     pub withdrawn: u64,
 }
 
@@ -48,7 +48,7 @@ impl Writes {
 pub struct Counters {
     /// Transactions committed.
     pub transactions: u64,
-    /// Committed transactions that did not wait for the gathering window.
+    /// Those of `transactions` that deleted the rows of ports that left, were gone or were recreated.
     pub urgent_transactions: u64,
     /// Gathering windows that ended.
     pub windows: u64,

@@ -12,7 +12,7 @@ pub(crate) const MEMORY_MS: u64 = 600_000;
 pub struct Retry {
     /// The first pause. Each further one is twice as long.
     pub first_ms: u64,
-    /// The longest pause.
+    /// The longest pause, before up to an eighth is added as jitter.
     pub longest_ms: u64,
 }
 
@@ -43,7 +43,7 @@ struct Hold {
     times: u32,
 }
 
-/// Rows in backoff. Each is not written for a while, which grows with each failure in a row.
+/// Rows in backoff. Each is not written for a time that grows with its consecutive failures.
 #[derive(Clone, Debug)]
 pub(crate) struct Holds<K>(BTreeMap<K, Hold>);
 

@@ -162,7 +162,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         self.busy.insert(key, BatchId(self.next));
     }
 
-    /// Makes a transaction of rows; `None` if there are none.
+    /// Builds a transaction and records it as under way; the caller sends it. `None` if `rows` is empty.
     pub(crate) fn send(
         &mut self,
         urgent: bool,
@@ -201,8 +201,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         self.sent.get(&id).map_or(&[], |sent| &sent.rows)
     }
 
-    /// The UUIDs of the rows that the operations at the positions `missed` did not match. UUIDs are
-    /// never reused, so these rows are gone.
+    /// The UUIDs of the rows that the operations at the positions `missed` did not match. Such a row is gone, or is a
+    /// static row that another program has taken over.
     pub(crate) fn missed(&self, id: BatchId, missed: &[usize]) -> Vec<Uuid> {
         let rows = self.rows(id);
         let missed = missed.iter().filter_map(|position| rows.get(*position));

@@ -108,8 +108,8 @@ pub enum FailureKind {
 pub struct Failure {
     /// Why the transaction was refused.
     pub kind: FailureKind,
-    /// The positions of the operations at fault, or of the guards if one does not hold. Empty if
-    /// the server names none: then the batch is halved.
+    /// The positions at fault in `Batch::operations`, or in `Batch::guards` for `GuardFailed`. Empty if the server
+    /// names none: the batch is then halved, unless no row can be the cause.
     pub at_fault: Vec<usize>,
 }
 
@@ -133,7 +133,7 @@ pub struct Errors {
     pub unknown_outcome: u64,
     /// Rows at fault for a refused transaction. They are tried again later.
     pub rows_at_fault: u64,
-    /// Updates and deletions of rows that were gone.
+    /// Updates and deletions that matched no row: it was gone, or another program had taken it over.
     pub rows_missed: u64,
     /// Rows that the monitor did not show in time after their commit.
     pub unseen: u64,
@@ -165,7 +165,7 @@ impl<W: RowChange, R> Batch<W, R> {
         guards.chain(operations).collect()
     }
 
-    /// The positions of the updates and deletions that matched no row.
+    /// The positions in `operations` of the updates and deletions that matched no row. `results` includes the guards'.
     #[must_use]
     pub fn missed(&self, results: &[OperationResult]) -> Vec<usize> {
         let results = results.iter().skip(self.guards.len()).enumerate();

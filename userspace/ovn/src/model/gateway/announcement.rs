@@ -14,7 +14,7 @@ use crate::{
 /// the ICMPv6 header.
 const NS_TARGET: usize = 2 + 40 + 8;
 
-/// A well-formed ARP or NDP frame from outside that names its sender's MAC.
+/// A well-formed ARP frame, NS or NA that names its sender's MAC. It may be any request or reply, gratuitous or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement {
     frame: Received,

@@ -24,7 +24,7 @@ pub struct Received {
     pub destination: Mac,
     /// The kind of ARP or NDP message.
     pub form: Form,
-    /// The IP address that the sender claims.
+    /// The IP address that the sender claims: for an NA, its target address.
     pub address: IpAddr,
     /// The MAC that the message gives for [`address`](Self::address). It may differ from the Ethernet source.
     pub mac: Mac,

@@ -13,7 +13,8 @@ pub enum Role {
     Host,
     /// An address in a masquerade subnet. Every node uses the same masquerade addresses, with made-up MACs.
     Masquerade,
-    /// A host that routes lead through.
+    /// A next hop that the routers depend on. A node that only leads to its own pods, and a next hop that BFD has
+    /// replaced, are a `Neighbor`.
     NextHop,
     /// Another host of the external network.
     Neighbor,
@@ -22,7 +23,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Whether the address is this node's own.
+    /// Whether the address is the host's or the routers' own, including NAT and masquerade addresses.
     #[must_use]
     pub const fn is_own(self) -> bool {
         matches!(self, Self::Node | Self::Nat | Self::Host | Self::Masquerade)

@@ -106,9 +106,9 @@ fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
     object.pointer("/metadata/annotations")?.get(key)
 }
 
-/// A node's `InternalIP` addresses that its gateway has too: only these are known to have the
-/// gateway's MAC. A node may list others, such as the address of a service that moves between
-/// nodes.
+/// A node's `InternalIP` addresses that its gateway has too; without `gateway`, the first `MAX_ENTRIES` of all.
+///
+/// Only the gateway's are known to have its MAC. A node may list others, such as a VIP that moves between nodes.
 fn internal_ips(
     object: &Value,
     gateway: Option<&Gateway>,

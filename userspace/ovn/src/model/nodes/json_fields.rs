@@ -19,7 +19,7 @@ pub enum ObjectError {
     /// No `metadata.name`, or one that no object of Kubernetes can have (RFC 1123).
     #[error("it has no valid metadata.name")]
     NoName,
-    /// A required field is missing.
+    /// A required field is missing or invalid, or the object's `apiVersion` or `kind` is misspelled.
     #[error("{name} has no {field}")]
     Missing {
         /// The object's name.
@@ -34,7 +34,7 @@ pub(super) fn name(object: &Value) -> Result<Arc<str>, ObjectError> {
     name_at(object, "/metadata/name").ok_or(ObjectError::NoName)
 }
 
-/// Reads the name at a JSON pointer; `None` unless it is a valid Kubernetes name, so that it is safe to print.
+/// Reads the name at a JSON pointer; `None` unless it is safe to print: 1 to 253 ASCII letters, digits or `-._`.
 pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
     let name = object.pointer(pointer)?.as_str()?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);

@@ -21,7 +21,7 @@ pub struct Manifest {
     pub bad: Vec<(Kind, ObjectError)>,
     /// How many objects are of other kinds.
     pub others: usize,
-    /// How many documents, or items of lists, have no kind.
+    /// How many documents, or items of lists, lack `kind` or `apiVersion`.
     pub not_objects: usize,
 }
 

@@ -37,8 +37,8 @@ pub struct Inventory {
 pub struct Node {
     /// The annotation `k8s.ovn.org/node-chassis-id`: Open_vSwitch's `external_ids:system-id` there.
     pub chassis: Option<Arc<str>>,
-    /// The `InternalIP` entries of `status.addresses` that the gateway has too. If the gateway is
-    /// unreadable, a bounded number of all such entries.
+    /// The `InternalIP` entries of `status.addresses` that the gateway has too. If `gateway` is an error, the first
+    /// eight `InternalIP` entries.
     pub internal_ips: BTreeSet<IpAddr>,
     /// The default network's gateway, from the annotation `k8s.ovn.org/l3-gateway-config`.
     pub gateway: Result<Gateway, Problem>,

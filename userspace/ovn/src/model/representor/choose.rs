@@ -110,7 +110,7 @@ impl Representors {
         self.readings.get(interface)?.as_ref().ok()?.as_ref()
     }
 
-    /// Whether an interface leads to the host or one of its guests, and so cannot be the uplink.
+    /// Whether an interface is a representor, by configuration or by its port name.
     #[must_use]
     pub fn faces_host(&self, interface: &str) -> bool {
         let mut configured = self.configured.names();
@@ -122,8 +122,8 @@ impl Representors {
     /// by name; `is_default` says whether it is the default network's bridge.
     ///
     /// # Errors
-    /// If no port leads to the host, or several could. The message names the candidates and what to
-    /// do.
+    /// If the configured representor is not in `ports`, no port leads to the host, or the best candidates are several
+    /// VFs or SFs. The message names the candidates and what to do.
     pub fn host_of<'a>(
         &self,
         bridge: &str,

@@ -35,7 +35,8 @@ pub struct Routing {
     conditions: BTreeMap<&'static str, MonitorCondition>,
     /// All next hops, including those whose BFD session is down: they may be back at any time.
     next_hops: BTreeSet<NextHop>,
-    /// For each route or policy with unknown next hops: whether it is for IPv4, and its output port.
+    /// For each route without a next hop: whether it is for IPv4, and its output port. `None` stands for any port, and
+    /// is also the entry for a reroute policy with an `output_port`.
     untraceable: BTreeSet<(bool, Option<Arc<str>>)>,
 }
 

@@ -44,7 +44,7 @@ pub enum Table {
     LogicalRouter,
     /// The ports of logical routers.
     LogicalRouterPort,
-    /// The static routes that have an `output_port`.
+    /// Static routes. `monitored` selects those with an `output_port`; `Routing` then selects the gateway routers'.
     StaticRoute,
     /// Logical switches of the zone.
     LogicalSwitch,
@@ -144,8 +144,7 @@ impl Table {
         }
     }
 
-    /// Whether a column is optional in the schema: a node with a plain uplink can be steered
-    /// without it.
+    /// Whether the server's schema may lack a column: a node with a plain uplink can be steered without it.
     fn may_lack(self, column: &str) -> bool {
         matches!(
             (self, column),

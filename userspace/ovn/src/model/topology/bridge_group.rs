@@ -39,10 +39,11 @@ pub struct BridgeGroup {
     /// interface.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uplink_path: Option<UplinkPath>,
-    /// The ports beside the uplink that lead to hosts outside OVN; none on a DPU.
+    /// Up to 16 untagged ports of type system beside the uplink, such as those of virtual machines. Bonds are left out.
+    /// Empty on a DPU.
     pub other_ports: Vec<Arc<str>>,
-    /// The patch ports of secondary localnet networks, sorted by port number. Only the default
-    /// network's bridge has any.
+    /// The patch ports of secondary localnet networks, sorted by port number. Empty unless the source is the default
+    /// network's router.
     pub secondary: Vec<IngressPort>,
     /// The router that gets steered ARP and NDP, and whose bindings are mirrored.
     pub source: GatewayRouter,
@@ -63,7 +64,7 @@ pub struct BridgeGroup {
 }
 
 impl BridgeGroup {
-    /// The classifier's policy for frames on the bridge.
+    /// The MAC, VLAN and node addresses against which the classifier checks frames on the bridge.
     #[must_use]
     pub fn policy(&self) -> Policy {
         Policy {
@@ -91,8 +92,8 @@ impl BridgeGroup {
         std::iter::once(&self.source).chain(&self.followers)
     }
 
-    /// The ports by which ARP and NDP reach the bridge from outside OVN's gateway routers, the
-    /// uplink first.
+    /// The uplink, then the other members of its bond, then the secondary localnet ports. The host's port and
+    /// `other_ports` are not included.
     pub fn ingress_ports(&self) -> impl Iterator<Item = &IngressPort> {
         let members = self.uplink_path.iter().flat_map(|path| &path.other_members);
         let uplink = std::iter::once(&self.uplink).chain(members);

@@ -44,7 +44,8 @@ pub fn build_on_dpu(rows: &Rows, incumbents: &Incumbents, dpu: &Dpu) -> Topology
     Builder::new(rows, Some(dpu)).build(incumbents)
 }
 
-/// Whether `ovn-bridge-mappings` names a bridge. No other bridge gets a group.
+/// Whether `ovn-bridge-mappings` names this bridge; false while `system-id` is not set. Only such a bridge gets a
+/// group.
 #[must_use]
 pub fn is_mapped(rows: &Rows, bridge: &str) -> bool {
     mappings(rows).any(|pair| {

@@ -27,7 +27,7 @@ impl Mirror {
         )
     }
 
-    /// The MACs that the source and the followers have for a neighbour.
+    /// The MACs in the members' `MAC_Binding` rows for a neighbour. `is_static` is always false: the caller sets it.
     #[must_use]
     pub fn bindings(&self, ip: IpAddr) -> Bindings {
         let source = self.table.source_binding(ip).map(|binding| binding.mac);
@@ -75,7 +75,8 @@ impl Mirror {
         waiting.collect()
     }
 
-    /// The routers that exceed their request budget, and how many of their requests were ignored.
+    /// The external ports of the routers that have exceeded their request budget, each with the number of requests that
+    /// the mirror did not track.
     #[must_use]
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
         let excess = self.requests.excess();
@@ -84,7 +85,7 @@ impl Mirror {
         excess.collect()
     }
 
-    /// The number of neighbours that are not mirrored because of the limit, and that limit.
+    /// The number of neighbours that the limit keeps from being copied (0 in mode `asked`), and that limit.
     #[must_use]
     pub fn left_out(&self) -> (usize, usize) {
         let waiting = match self.group.members.recipients {

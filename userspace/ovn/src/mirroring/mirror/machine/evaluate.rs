@@ -139,8 +139,8 @@ impl Mirror {
         }
     }
 
-    /// The time to which a refresh that a snapshot found due is put off, if the row lives long
-    /// enough.
+    /// The time to which a refresh is put off after a snapshot. `None` means now: `cause` is no snapshot, that time has
+    /// passed, or the wait would take at least half of the row's remaining life.
     fn spread(&self, key: Key, cause: Cause, view: &View) -> Option<Millis> {
         let (Cause::Start(at) | Cause::Resume(at)) = cause else {
             return None;

@@ -13,7 +13,8 @@ impl Mirror {
     /// the reply and OVN makes the row, so the mirror inserts none meanwhile. For a new request,
     /// returns the source's MAC for the neighbour, if it has one.
     ///
-    /// A probe checks a neighbour that the router knows: by unicast, or by broadcast up to OVN 26.03.2.
+    /// A probe is only counted. It checks a neighbour that the router knows: by unicast (`is_probe`), or by broadcast
+    /// up to OVN 26.03.2.
     pub fn request(&mut self, port: &str, ip: IpAddr, is_probe: bool, now: Now) -> Option<Mac> {
         let slot = self.table.slot_of(port);
         let slot = slot.filter(|slot| self.group.followers.contains_key(slot))?;
@@ -40,7 +41,7 @@ impl Mirror {
         known.filter(|_| is_new)
     }
 
-    /// The neighbours that the source has learnt since the last call while followers wait for them.
+    /// Takes up to 64 neighbours that got a new binding or MAC at the source while a follower waited for them.
     pub fn take_resolved(&mut self) -> BTreeMap<IpAddr, Mac> {
         std::mem::take(&mut self.resolved)
     }

@@ -17,12 +17,12 @@ impl Mirror {
         self.settings.in_flight = in_flight;
     }
 
-    /// Whether a neighbour is known and not mirrored, because of the limit.
+    /// Whether a neighbour is not admitted: it is beyond the limit, never mirrored, or unknown.
     pub(in crate::mirroring::mirror) fn is_left_out(&self, ip: IpAddr) -> bool {
         !self.admission.has(ip)
     }
 
-    /// The rows that are held back, as the port and the neighbour.
+    /// The followers' rows whose write is delayed or under way, each as its port and neighbour.
     pub(in crate::mirroring::mirror) fn held_back(&self, now: Now) -> BTreeSet<(Arc<str>, IpAddr)> {
         let followers = self.group.followers.iter();
         let ips = || self.admission.ips();

@@ -56,7 +56,7 @@ use crate::{
 ///             └────────────────────────┘disconnected└────────┘
 /// ```
 ///
-/// Every method takes the time, and none waits: call [`take_batch`](Self::take_batch) until it returns
+/// No method reads the clock or blocks: call [`take_batch`](Self::take_batch) until it returns
 /// `None` after each event, and again at [`next_deadline`](Self::next_deadline). The outcome of a
 /// transaction is best reported after the row changes that it made, which is the order in which an OVSDB
 /// server sends them; if it overtakes them, the rows are left alone for a moment.
@@ -78,7 +78,7 @@ pub struct Mirror {
     resolved: BTreeMap<IpAddr, Mac>,
     pace: Pace,
     queue: Queue,
-    /// Rows that failed before and are to be written again.
+    /// Rows whose write the server has refused, and that wait for a retry in a separate transaction.
     suspects: BTreeMap<Key, Cause>,
     holds: Holds,
     wakes: Wakes<IpAddr>,
@@ -135,7 +135,7 @@ impl Mirror {
         timers.into_iter().flatten().chain([self.compare_at]).min()
     }
 
-    /// Whether nothing is left to write for now.
+    /// Whether the mirror is synced, with nothing queued and no transaction under way. Delayed writes do not count.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.synced && self.writer.under_way().next().is_none() && !self.waits()

@@ -33,7 +33,7 @@ struct Taken {
 }
 
 impl Mirror {
-    /// The next transaction, if there is anything to write and the server has room for it.
+    /// The next transaction. `None` if none can be sent now, even if rows are still queued: see `next_deadline`.
     pub fn take_batch(&mut self, now: Now) -> Option<Batch> {
         if !self.synced {
             return None;

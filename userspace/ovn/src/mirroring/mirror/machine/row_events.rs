@@ -73,7 +73,7 @@ impl Mirror {
         }
     }
 
-    /// The neighbours for which followers have rows, or are to get them.
+    /// The source's neighbours for which followers have rows, or are to get them.
     fn mirrored(&self) -> Vec<IpAddr> {
         self.admission
             .ips()
@@ -234,8 +234,8 @@ impl Mirror {
         self.queue.push(ip, cause, Slot::FIRST);
     }
 
-    /// Handles the deletion of a follower's row. It is inserted again after a delay, unless the
-    /// source's row is gone by then.
+    /// Handles the deletion of a follower's row. If all followers get this neighbour, the row is inserted again after a
+    /// delay, unless the source's row is gone by then.
     pub(super) fn follower_row_gone(&mut self, key: Key, now: Now) {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;

@@ -165,7 +165,7 @@ impl ServerClock {
     }
 }
 
-/// The timestamp if it is plausible, else 0, which stands for none.
+/// The timestamp, or 0 for none if it is negative or more than `MAX_AHEAD_MS` ahead of the node's clock.
 pub(super) fn plausible_timestamp(timestamp: i64, now: Now) -> i64 {
     if timestamp > 0 && timestamp <= now.wall_ms.saturating_add(MAX_AHEAD_MS) {
         timestamp

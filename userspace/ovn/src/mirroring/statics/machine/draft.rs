@@ -76,8 +76,8 @@ impl StaticBindings {
         self.send(draft, false)
     }
 
-    /// The next urgent transaction, which waits for no gathering window and no other transaction.
-    /// It deletes the rows of ports that leave or are gone.
+    /// The next urgent transaction, which deletes the rows of ports that leave, are gone or were recreated. It waits
+    /// only for the previous urgent one, and for the pause after a refusal.
     pub fn take_urgent_batch(&mut self, now: Millis) -> Option<Batch> {
         if !self.synced || !self.targets_known {
             return None;

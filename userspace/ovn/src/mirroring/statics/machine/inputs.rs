@@ -66,8 +66,8 @@ impl StaticBindings {
         }
     }
 
-    /// Replaces the wanted bindings. With `None` the nodes are not known, and only the rows of
-    /// ports that leave or are gone are changed.
+    /// Replaces the wanted bindings. With `None` the nodes are not known: rows are then only deleted, at ports that
+    /// leave, are gone or were recreated, or by `Mode::Withdraw`.
     pub fn set_wanted(&mut self, wanted: Option<&WantedBindings>, now: Millis) {
         let Some(wanted) = wanted else {
             self.wanted = None;
@@ -197,7 +197,7 @@ impl StaticBindings {
         self.urgent.clear();
     }
 
-    /// Whether an address may have a row of ours.
+    /// Whether an address may have a row of ours: any but a masquerade address.
     pub(super) fn may_bind(&self, ip: IpAddr) -> bool {
         !self.settings.masquerade.contains(ip)
     }

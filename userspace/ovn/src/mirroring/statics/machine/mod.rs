@@ -44,7 +44,7 @@ struct Window {
 ///        └──────────▶ urgent, at once ──────▶ one more transaction       └─ refused, not seen ─┘
 /// ```
 ///
-/// Every method takes the time, and none waits: call [`take_batch`](Self::take_batch) until it returns `None`
+/// No method reads the clock or blocks: call [`take_batch`](Self::take_batch) until it returns `None`
 /// after each event, and again at [`next_deadline`](Self::next_deadline). A batch is decided from the rows at
 /// the moment when it is taken: a change that was undone by then writes nothing. northd recomputes everything
 /// for each northbound transaction. So the next one waits until the monitor has shown the changes of the
@@ -119,8 +119,7 @@ impl StaticBindings {
         Some(quiet.min(window.first.after(self.settings.most_gather_ms)))
     }
 
-    /// Whether nothing is left to write for now. Rows that are held back and ports that are barred do not
-    /// count.
+    /// Whether rows and targets are known, and no write is pending. Rows in backoff and barred ports do not count.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.synced && self.targets_known && !self.waits() && self.writer.is_empty()
@@ -141,7 +140,8 @@ impl StaticBindings {
         next.is_some_and(|key| key.port == port)
     }
 
-    /// The addresses for which every follower on a bridge has a row.
+    /// The addresses for which every follower on a bridge has a static row, whatever its owner and MAC. For a bridge
+    /// without followers, all addresses that have a row at any port.
     #[must_use]
     pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
         let on_bridge = |port: &Port| {
@@ -199,7 +199,7 @@ impl StaticBindings {
         ports.map(|(_, port)| Arc::clone(&port.name)).collect()
     }
 
-    /// Who wrote a row; `None` if the row is not known.
+    /// Who wrote a row; `None` if the row is not known, or its `ip` cannot be parsed.
     #[must_use]
     pub fn owner(&self, row: Uuid) -> Option<Owner> {
         self.table.find(row).map(|(_, _, row)| row.owner)

@@ -30,7 +30,8 @@ pub enum Path {
     Internal(Prefix),
     /// The destination is the address of a Service, named here as `namespace/name`.
     Service(Arc<str>),
-    /// The packet is rerouted to this address of another node, such as the node that has the pod's EgressIP.
+    /// A route or policy sends the packet to this next hop inside OVN, which is taken to be on another node, such as
+    /// the one that has the pod's `EgressIP`.
     OtherNode(IpAddr),
     /// The router with this name has no route for the packet.
     NoRoute(Arc<str>),
@@ -41,7 +42,8 @@ pub enum Path {
         /// A description of the route or policy, for messages.
         rule: String,
     },
-    /// The path is unknown, because it depends on a policy that matches on more than addresses.
+    /// The path is unknown, because it depends on a policy whose match or action is not evaluated, such as a match on
+    /// TCP ports or a `jump`.
     Undecided {
         /// The name of the router that has the rule.
         router: Arc<str>,

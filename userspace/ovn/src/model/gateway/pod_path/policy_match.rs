@@ -17,7 +17,8 @@ pub(super) struct Packet<'a> {
 }
 
 impl Packet<'_> {
-    /// Whether the packet matches the expression `text`; `None` if that depends on fields which [`Packet`] lacks.
+    /// Whether the packet matches the expression `text`; `None` if that depends on fields which [`Packet`] lacks, an
+    /// unknown address set, or unsupported syntax.
     pub(super) fn matches(&self, text: &str, sets: &AddressSets) -> Option<bool> {
         let mut parts = text.split("/*");
         let first = parts.next().unwrap_or_default();
