@@ -8,7 +8,7 @@ use std::{
 
 use neighsteer_tests::lab::{
     BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, NODE_IPV6,
-    Namespace, Network, wait_until,
+    Namespace, Network, binary, wait_until,
 };
 use serde_json::json;
 
@@ -171,6 +171,15 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
     let expected = |words| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), words));
     provoke(&rig, expected("nothing comes from"), send);
     assert_eq!(open(&rig), expected("").map(|(key, _)| key));
+    // Without NET_RAW, `why` sends no probe, and must not claim that ARP is answered.
+    let mut unprivileged = rig.lab.node_netns().command("setpriv");
+    unprivileged.args(["--bounding-set=-net_raw", "--inh-caps=-all", "--"]);
+    unprivileged.arg(binary().unwrap());
+    unprivileged.args(["why", "tenant-1", &ipv4.to_string()]);
+    let why = unprivileged.args(rig.lab.agent_flags()).output().unwrap();
+    let text = String::from_utf8_lossy(&why.stdout);
+    assert!(text.contains("silent-host is open: "), "{text}");
+    assert!(!text.contains("packets are not: "), "{text}");
     for (address, protocol) in [(ipv4, "ARP"), (ipv6, "NDP")] {
         send();
         let why = rig.run(&["why", "tenant-1", &address.to_string()]);

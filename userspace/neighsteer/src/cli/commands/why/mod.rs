@@ -154,6 +154,7 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
         steps.push(Part::Route.note(found.to_owned()));
     }
     let mut subjects = vec![address.to_string()];
+    let mut has_probed = true;
     for &neighbor in &route.neighbors {
         let wire = if route.is_by_host {
             let (wire, _) = examiner.wire(neighbor, None).await?;
@@ -164,6 +165,7 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
             steps.extend(checks);
             wire
         };
+        has_probed &= matches!(wire, OnWire::Probed(_));
         subjects.push(neighbor.to_string());
         subjects.extend(wire.mac(gateway).map(|mac| mac.to_string()));
         if verdict(&steps) == Outcome::Wrong {
@@ -179,7 +181,6 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
         }
     }
     steps.extend(running::redirects(source, group, &route.neighbors).await);
-    let has_probed = !args.passive && source.bundle().is_none();
     steps.extend(running::incidents(source, group, router, &subjects, has_probed).await);
     let report = Report {
         network: network_name(router.network.as_deref()),
