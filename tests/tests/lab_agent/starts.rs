@@ -317,6 +317,23 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
 }
 
 #[test]
+fn cleanup_removes_our_flows_although_a_full_file_system_keeps_the_record_of_a_deleted_bridge() {
+    let rig = Rig::unmanaged(1, &[]);
+    let small = Small::mount(&rig, "size=64k");
+    assert!(rig.steering_agent().terminate(TIMEOUT).unwrap().success());
+    assert_ne!(rig.our_flows(), Vec::<String>::new());
+    let file = rig.lab.state_directory().join("state.json");
+    let state = serde_json::json!({ "format": 2, "bridges": { "br-gone": {
+        "no_flood_set": ["patch-x"], "no_flood_cleared": [], "static_fdb": []
+    }}});
+    fs::write(file, state.to_string()).unwrap();
+    small.fill();
+    let cleaned = rig.run(&["cleanup"]);
+    assert_eq!(cleaned.status.code(), Some(2), "{cleaned:?}");
+    assert_eq!(rig.our_flows(), Vec::<String>::new());
+}
+
+#[test]
 fn a_database_whose_socket_comes_late_is_waited_for() {
     let mut rig = Rig::start(1, &[]);
     for daemon in [Daemon::Northbound, Daemon::Southbound] {

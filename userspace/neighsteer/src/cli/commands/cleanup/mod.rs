@@ -107,7 +107,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     for gone in state.state().bridges.keys() {
         // A later bridge of the same name has nothing of ours.
         if !args.dry_run && !bridges.contains_key(gone.as_str()) {
-            state.record(gone, BridgeState::default())?;
+            report.step(state.record(gone, BridgeState::default()));
         }
     }
     for (name, desired) in &bridges {
