@@ -185,11 +185,7 @@ impl View {
 
     fn head(&self) -> String {
         let status = &self.status;
-        let doing = match (!status.steering_gate, status.paused) {
-            (true, _) => "observing",
-            (false, true) => "paused",
-            (false, false) => "steering and mirroring",
-        };
+        let doing = super::status::activity(status);
         let lag = status
             .mirror
             .values()
@@ -227,7 +223,7 @@ mod tests {
     fn everything_has_room_on_a_small_terminal_without_colour() {
         let claim = serde_json::json!({ "mac": "52:00:00:00:00:0a", "asked": 1, "answered": 2, "announced": 0, "first_ms": 0, "last_ms": 1_000 });
         let status = serde_json::json!({
-            "steering_gate": true, "mirror": { "br-ex": { "lag_ms": 12 } },
+            "steering_gate": true, "settled": true, "groups": [{}], "mirror": { "br-ex": { "lag_ms": 12 } },
             "incidents": [{ "what": "172.18.0.9 is claimed in turn by \u{1b}[31m two hosts" }],
         });
         let neighbour = serde_json::json!({
@@ -254,6 +250,16 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part}\n{text}");
         }
+    }
+
+    #[test]
+    fn an_agent_without_a_bridge_is_not_said_to_steer() {
+        let mut view = View::default();
+        view.status.steering_gate = true;
+        assert_eq!(
+            view.head(),
+            "neighsteer: idle: there is nothing to steer; q ends"
+        );
     }
 
     #[test]
