@@ -24,8 +24,12 @@ impl BridgeTask {
     /// Reads `first` and the events that are already queued behind it, and sums up their damage.
     pub(super) async fn read_events(&mut self, first: Event) -> Damage {
         let mut damage = Damage::default();
-        let mut next = Some(first);
+        let mut first = Some(first);
         for _ in 0..MAX_EVENTS_AT_ONCE {
+            let next = match first.take() {
+                None => self.watches.try_next().await,
+                first => first,
+            };
             let Some(event) = next else { break };
             match event {
                 Event::Flow(FlowEvent::Deleted(flow))
@@ -46,7 +50,6 @@ impl BridgeTask {
                     }
                 }
             }
-            next = self.watches.try_next().await;
         }
         damage
     }
