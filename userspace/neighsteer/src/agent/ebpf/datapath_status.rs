@@ -21,8 +21,7 @@ pub struct DatapathStatus {
     /// How the program is attached; `None` if it is not.
     #[serde(deserialize_with = "or_default")]
     pub mode: Option<Mode>,
-    /// The agent's `--validate` setting for invalid frames: `off`, `count` or `drop`. Only an uplink's program drops;
-    /// other programs treat `drop` as `count`.
+    /// What this interface's program does with invalid frames: `off`, `count`, or, only on an uplink, `drop`.
     #[serde(deserialize_with = "word::one")]
     pub validate: Word,
     /// Why the last attempt to attach failed, or that the interface does not exist; `None` if it succeeded.

@@ -132,8 +132,8 @@ impl Attachments {
     }
 
     /// Sets the wanted interfaces from the topology: each group's uplink with its policy, its other
-    /// ports, and on a DPU the host's representor. A former uplink keeps its program, which only
-    /// counts, until `cleanup` detaches it.
+    /// ports, and on a DPU the host's representor. A former uplink keeps its program and
+    /// that program's settings until `cleanup` detaches it.
     pub fn want(&mut self, topology: &Topology) {
         let groups = topology.groups.iter();
         self.has_hardware_offload = topology.hardware_offload;
@@ -400,6 +400,7 @@ impl Attachments {
         };
         let known = self.attempts.iter().map(|(interface, attempt)| {
             let mut status = status(interface, attempt.options.direction);
+            status.validate = attempt.options.validate.name();
             match &attempt.result {
                 Ok(attached) => {
                     status.mode = Some(attached.mode);
@@ -536,6 +537,21 @@ mod tests {
         let warning = crate::datapath::Warning::RxVlanOffload { interface };
         attempt.result.as_mut().unwrap().warnings.push(warning);
         assert_eq!(reporting(&attachments), None);
+    }
+
+    #[test]
+    fn only_an_uplink_is_said_to_drop_invalid_frames() {
+        let mut attachments = attachments("eth0");
+        attachments.validate = Validate::Drop;
+        for (behind, expected) in [
+            (Behind::Network(POLICY), "drop"),
+            (Behind::Hosts, "count"),
+            (Behind::Host, "count"),
+        ] {
+            attachments.want_only([("eth0".into(), behind)].into_iter());
+            note_attached(&mut attachments, "eth0", 1, 2);
+            assert_eq!(attachments.status(&[])[0].validate, expected);
+        }
     }
 
     #[test]
