@@ -156,6 +156,20 @@ fn cleanup_takes_our_flows_off_although_the_state_file_is_damaged() {
 }
 
 #[test]
+fn a_dry_run_lists_the_bridges_other_ports_among_those_that_get_a_program() {
+    let rig = Rig::start(1, &[]);
+    let mut ip = rig.lab.node_netns().command("ip");
+    ip.args("link add guest0 up type veth peer name guest1".split(' '));
+    assert!(ip.status().unwrap().success());
+    rig.lab.vsctl(["add-port", "br-ex", "guest0"]).unwrap();
+    let report = rig.json(&["agent", "--dry-run"]);
+    assert_eq!(
+        report["attach"],
+        serde_json::json!([rig.lab.uplink(), "guest0"])
+    );
+}
+
+#[test]
 fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
     let rig = Rig::unmanaged(2, &[]);
     for network in rig.lab.udns() {

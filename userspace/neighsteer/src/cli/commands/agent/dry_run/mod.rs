@@ -158,7 +158,9 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     for group in &model.topology().groups {
         if config.hook.is_some() {
             let interfaces = group.counted_interfaces().chain(group.host.representor());
-            report.attach.extend(texts(interfaces));
+            report
+                .attach
+                .extend(texts(interfaces.chain(&group.other_ports)));
         }
         if !steering || left_to_others.contains(&group.bridge) {
             continue;
