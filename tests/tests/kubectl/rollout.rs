@@ -261,6 +261,7 @@ fn tab_completes_commands_flags_and_what_the_cluster_has() {
         ("status --output=w", "wide :4"),
         ("--context ", "tested :4"),
         ("why -n bank ", "web :4"),
+        ("why --context= -n bank ", "web :4"),
         ("why --passive bank/w", "bank/web :4"),
         ("why --context gone ", ":4"),
         ("incidents --from ", ":0"),

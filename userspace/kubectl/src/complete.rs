@@ -150,7 +150,8 @@ async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<S
     let words = ["", "status"]
         .into_iter()
         .chain(globals.iter().map(String::as_str));
-    let args = Args::try_parse_from(words).ok()?;
+    let mut args = Args::try_parse_from(words).ok()?;
+    args.access.unset_empty();
     let file = || kubeconfig::read(&args.access).ok();
     let api = || Api::new(&args.access, TIMEOUT).ok();
     let names: Vec<String> = match argument.get_id().as_str() {
