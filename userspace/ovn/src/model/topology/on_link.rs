@@ -40,7 +40,15 @@ impl OnLink {
     ) -> Self {
         routes.fold(Self::new(networks, []), |mut on_link, route| {
             on_link.next_hops.extend(route.next_hop);
-            on_link.with_masquerade(route.masquerade)
+            // A route through a real neighbour can look like the masquerade route: 10.0.0.0/8 via 10.0.0.4. On a node
+            // without an uplink, the masquerade subnet itself is a network of the port.
+            let subnet = route.masquerade.filter(|subnet| {
+                !on_link.networks().any(|network| {
+                    network.length != subnet.length
+                        && route.next_hop.is_some_and(|hop| network.contains(hop))
+                })
+            });
+            on_link.with_masquerade(subnet)
         })
     }
 
@@ -100,6 +108,7 @@ impl OnLink {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::rows::StaticRoute;
 
     /// As OVN-Kubernetes sets up the router of a user-defined network.
     fn on_link(networks: &[&str], next_hops: &[&str]) -> OnLink {
@@ -136,6 +145,26 @@ mod tests {
             ("ff02::1", false),
         ] {
             assert_eq!(on_link.contains(ip.parse().unwrap()), expected, "{ip}");
+        }
+    }
+
+    #[test]
+    fn a_route_through_the_fourth_host_of_the_external_network_names_no_masquerade_subnet() {
+        for (network, prefix, next_hop, is_masquerade) in [
+            ("10.0.0.9/24", "10.0.0.0/8", "10.0.0.4", false),
+            ("fd00::9/64", "fd00::/48", "fd00::4", false),
+            ("10.0.0.9/24", "100.254.0.0/17", "100.254.0.4", true),
+            ("100.254.0.1/17", "100.254.0.0/17", "100.254.0.4", true),
+        ] {
+            let route = Route::of(&StaticRoute {
+                prefix: prefix.into(),
+                next_hop: next_hop.into(),
+                output_port: None,
+                is_by_source: false,
+            });
+            let on_link = OnLink::of_routes([network.parse().unwrap()], route.into_iter());
+            let found = on_link.is_masquerade(next_hop.parse().unwrap());
+            assert_eq!(found, is_masquerade, "{prefix} on {network}");
         }
     }
 
