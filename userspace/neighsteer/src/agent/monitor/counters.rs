@@ -26,7 +26,8 @@ pub struct Reading {
     pub(super) kernel: Vec<KernelTableUse>,
 }
 
-/// The interfaces whose programs count for one bridge.
+/// The interfaces that the monitor reads for one bridge: the uplink and other ports for their eBPF counters, and
+/// `links` for their carrier.
 #[derive(Debug, Default)]
 pub(super) struct Interfaces {
     pub(super) uplink: Vec<Arc<str>>,

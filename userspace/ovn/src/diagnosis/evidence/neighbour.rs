@@ -50,7 +50,8 @@ pub struct Neighbour {
     senders: [Option<Mac>; 2],
     /// The MAC that `senders` last changed to, and the time of that reading.
     moved: Option<(Mac, Millis)>,
-    /// The times of the recent changes in `senders`.
+    /// The times of the MAC changes within [`DISPUTE_MS`]. A reading that shows a duplicate address counts as at least
+    /// one change.
     turns: VecDeque<Millis>,
     /// The times of the recent changes at which the former MAC kept sending.
     overlaps: VecDeque<Millis>,

@@ -88,7 +88,7 @@ pub struct StaticBinding {
     pub is_ours: bool,
 }
 
-/// What the bridge does with the router's packets.
+/// What the bridge does with the router's IP packet to the neighbor, and with its ARP request or NS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Egress {
     /// The external ports that an IP packet leaves by.

@@ -98,7 +98,8 @@ impl Admission {
         admitted.map(|(ip, _)| ip).collect()
     }
 
-    /// Whether there is room for one more address of a MAC.
+    /// Whether the total limit allows one more address with this MAC. The last quarter of `max` is reserved for MACs
+    /// that have few addresses.
     fn has_room_for(&self, mac: Mac) -> bool {
         let of_mac = self.by_mac.get(&mac).copied().unwrap_or(0);
         let max = if of_mac < (self.max / 32).max(8) {

@@ -22,7 +22,7 @@ use crate::{
 pub(crate) enum Gate {
     /// OVN-Kubernetes steers the bridge.
     On,
-    /// The bridge has OVN-Kubernetes' flows or ours, and OVN-Kubernetes does not steer it.
+    /// OVN-Kubernetes' own ARP and NDP steering is off: the bridge has its flows or ours, but not its steering flows.
     Off,
     /// The bridge has neither OVN-Kubernetes' flows nor ours, as after a restart of ovs-vswitchd;
     /// or that daemon does not run.

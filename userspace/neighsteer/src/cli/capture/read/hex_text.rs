@@ -345,7 +345,8 @@ fn without_formatting(line: String) -> String {
     line.replace('\u{a0}', " ")
 }
 
-/// Whether a line is one that tcpdump or `xxd -i` prints after the last frame.
+/// Whether a line is empty, or a summary that tcpdump or `xxd -i` prints after the last frame. A leading `^C` is
+/// ignored.
 fn is_summary(line: &str) -> bool {
     let line = line.trim_start_matches("^C");
     let counted = line.trim_start_matches(|c: char| c.is_ascii_digit());
