@@ -20,6 +20,8 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     chart.values_reach_the_pod()?;
     chart.own_values_of_a_kind_go_first()?;
     chart.empty_keys_have_their_defaults()?;
+    chart.null_removes_the_limits()?;
+    chart.an_ipv6_address_needs_no_brackets()?;
     chart.steer_is_the_one_switch()?;
     chart.an_upgrade_surges()?;
     chart.notes_have_the_next_command(&scratch.join("with-notes"))
@@ -152,14 +154,17 @@ impl Chart<'_> {
         let render = |mut values: Value| {
             if let Some(values) = values.as_object_mut() {
                 values.insert("monitoring".into(), json!({ "enableServiceMonitor": true }));
-                values.insert("networkPolicy".into(), json!({ "enabled": true }));
+                values
+                    .entry("networkPolicy")
+                    .or_insert(json!({ "enabled": true }));
             }
             self.helm.template(self.path, &[Values::Json(values)], "")
         };
         let shared = json!({ "settings": null, "metricsAddress": null, "metricsPort": null, "localPort": null });
         let empty = json!({
             "global": { "neighsteer": shared },
-            "neighsteer-node": { "settings": null },
+            "neighsteer-node": { "settings": null, "updateStrategy": null, "maxUnavailable": null },
+            "networkPolicy": { "enabled": true, "from": null },
             "securityContext": { "capabilities": { "add": null } },
         });
         ensure!(
@@ -172,6 +177,31 @@ impl Chart<'_> {
             render(empty)? == render(json!({}))?,
             "an empty section does not have its defaults"
         );
+        Ok(())
+    }
+
+    fn null_removes_the_limits(&self) -> anyhow::Result<()> {
+        let values = json!({ "resources": { "limits": null } });
+        let fields = [
+            ("limits/memory", Value::Null),
+            ("requests/memory", json!("40Mi")),
+        ];
+        self.expect(
+            &values,
+            "/spec/template/spec/containers/0/resources",
+            &fields,
+        )
+    }
+
+    fn an_ipv6_address_needs_no_brackets(&self) -> anyhow::Result<()> {
+        for address in ["::", "[::]"] {
+            let values = json!({ "global": { "neighsteer": { "metricsAddress": address } } });
+            let manifest = self.helm.template(self.path, &[Values::Json(values)], "")?;
+            ensure!(
+                manifest.contains(r#"metrics = "[::]:9478""#),
+                "metricsAddress {address} gives no socket address"
+            );
+        }
         Ok(())
     }
 
@@ -253,6 +283,11 @@ impl Chart<'_> {
                 "helm uninstall neighsteer",
             ),
             (json!({ "global": { "neighster": {} } }), "global.neighster"),
+            (json!({ "tags": null }), "tags is empty"),
+            (
+                json!({ "image": { "repository": "registry.example/agent:7" } }),
+                "as image.tag",
+            ),
             (
                 json!({ "podSecurityContext": { "runAsNonRoot": true } }),
                 "as root",

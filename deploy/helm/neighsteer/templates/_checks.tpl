@@ -30,6 +30,12 @@
 {{- $warnings = append $warnings (printf "%q is no value of this chart, and is ignored" (print "global.image." $key)) }}
 {{- end }}
 {{- end }}
+{{- if and .Chart.IsRoot (not .Values.tags) }}
+{{- $warnings = append $warnings "tags is empty, so DPUs and their hosts get agents too: remove the key to get the default" }}
+{{- end }}
+{{- if regexMatch ":[^/]*$" (include "neighsteer.image" . | fromJson).repository }}
+{{- $warnings = append $warnings "the image's repository has a tag or a digest, so no pod can start: give that part as image.tag, in the form TAG or TAG@DIGEST" }}
+{{- end }}
 {{- range $key, $value := .Values.image }}
 {{- range $path, $other := dict "global.image" ($.Chart.IsRoot | ternary $global.image nil) "global.neighsteer.image" $global.neighsteer.image }}
 {{- $overridden := get ($other | default dict) $key }}

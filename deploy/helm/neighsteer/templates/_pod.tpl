@@ -13,6 +13,19 @@
 {{- $_ := set $shared $key $default }}
 {{- end }}
 {{- end }}
+{{- range $agent := .Subcharts }}
+{{- range $key, $default := dict "updateStrategy" "RollingUpdate" "maxUnavailable" "5%" }}
+{{- if kindIs "invalid" (index $agent.Values $key) }}
+{{- $_ := set $agent.Values $key $default }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* A NetworkPolicy without `from` would allow all sources. */}}
+{{- $monitoring := dict "namespaceSelector" (dict "matchLabels" (dict "kubernetes.io/metadata.name" "monitoring")) }}
+{{- $_ := set .Values.networkPolicy "from" (.Values.networkPolicy.from | default (list $monitoring)) }}
+{{- if and .Chart.IsRoot (not (kindIs "map" (.Values.global.image | default dict))) }}
+{{- fail "global.image is not a map: use image.repository and image.tag" }}
+{{- end }}
 {{- end }}
 
 {{- /* The image, as JSON. Below another chart, `global.image` is that chart's program. */}}
@@ -43,7 +56,8 @@
 {{- /* The agent's configuration file. `steer` becomes the two gates, which the agents of all releases know. */}}
 {{- define "neighsteer.settings" }}
 {{- $shared := .top.global.neighsteer }}
-{{- $ports := dict "http" (printf "127.0.0.1:%v" $shared.localPort) "metrics" (printf "%s:%v" $shared.metricsAddress $shared.metricsPort) }}
+{{- $address := regexReplaceAll "^[^\\[]*:.*$" $shared.metricsAddress "[${0}]" }}
+{{- $ports := dict "http" (printf "127.0.0.1:%v" $shared.localPort) "metrics" (printf "%s:%v" $address $shared.metricsPort) }}
 {{- with $shared.metricsFrom }}
 {{- $_ := set $ports "metrics-from" . }}
 {{- end }}
@@ -87,7 +101,8 @@
 {{- $resources := .kind.resources | default dict | deepCopy }}
 {{- range $section, $quantities := .top.resources }}
 {{- $own := get $resources $section | default dict }}
-{{- range $name, $quantity := $quantities }}
+{{- /* A section that is null removes its defaults. */}}
+{{- range $name, $quantity := kindIs "invalid" $quantities | ternary (dict "cpu" nil "memory" nil) $quantities }}
 {{- if has (toString (get $own $name)) (list "" (dig $section $name "" $defaults)) }}
 {{- $_ := set $own $name $quantity }}
 {{- if kindIs "invalid" $quantity }}
