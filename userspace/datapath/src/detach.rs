@@ -20,8 +20,9 @@ use super::{
 /// The clsact qdisc stays: others may use it.
 ///
 /// # Errors
-/// If the process lacks a permission, or a pin or filter cannot be removed. The others are removed first;
-/// the first error is returned.
+/// If the process lacks a permission, a pin or filter cannot be removed, or another process holds the link open, so
+/// that the program stays attached. After a failed removal, the other parts are still removed; the first error is
+/// returned.
 pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     crate::requirements::check_capabilities()?;
     let interface_index = if_nametoindex(interface).ok();

@@ -116,7 +116,7 @@ fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region
     traffic
 }
 
-/// A flow, with the ports and tables that its actions send frames to.
+/// A flow, with its number of output ports, and the routers and tables that it sends frames to.
 struct Entry<'a> {
     /// The flow's index, in the order of tables and priorities.
     position: usize,

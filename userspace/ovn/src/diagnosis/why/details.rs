@@ -9,7 +9,8 @@ pub struct Details {
     pub port_before: Option<Arc<str>>,
     /// Whether the neighbor's reply to the probe came in by the uplink.
     pub is_behind_uplink: bool,
-    /// The flow that forwards the neighbor's replies, as `ovs-ofctl` prints it.
+    /// The first flow that outputs the neighbor's traced reply, or else the last flow that matches the reply. In `ovs-
+    /// ofctl` syntax, with a long action list cut short.
     pub reply_flow: Option<String>,
     /// Whether the trace of the router's request shows that no agent holds the resolver's lease.
     pub lacks_lease: bool,

@@ -20,7 +20,8 @@ const REORDER_MS: u64 = 50;
 const MAX_RECENT: usize = 64;
 /// The most announcements per second to all followers together: each one is a pass through a router's pipeline.
 const MAX_FORWARDS: usize = 1_000;
-/// Half of what the meter lets pass in a second.
+/// This many unicast packet-ins within a second count as a flood, in which our packet-in meter may drop replies. It is
+/// half the meter's rate.
 const HALF_RATE: usize = PACKET_IN_RATE as usize / 2;
 
 /// A frame, from the Ethernet header on.

@@ -273,8 +273,9 @@ impl StaticBindings {
         self.settle(port);
     }
 
-    /// Forgets a port that is gone, once it has no row of ours any more. If it comes back on another chassis,
-    /// its rows belong to another agent.
+    /// Ends a port's urgent deletion once it has no row of ours and no write in flight. A port that is gone also stops
+    /// being a target: if it comes back on another chassis, its rows belong to another agent. Forgets a port that is no
+    /// target and has no rows.
     pub(super) fn settle(&mut self, id: PortId) {
         let is_empty = |port: &Port| port.ours == 0 && port.is_urgent();
         if self.synced && self.ports.by_id.get(&id).is_some_and(is_empty) && !self.is_port_busy(id)
