@@ -52,6 +52,25 @@ fn unset_fields_of_unused_entries_do_no_harm() {
 }
 
 #[test]
+fn a_key_without_a_certificate_is_ignored() {
+    let (network, port) = network();
+    write_config(
+        &network,
+        port,
+        "token: invented-token, client-key: ca.crt",
+        ["", ""],
+    );
+    network.expect(&[], &[SERVED]);
+}
+
+#[test]
+fn the_last_of_two_equal_flags_wins() {
+    let (network, port) = network();
+    write_config(&network, port, "token: invented-token", ["", ""]);
+    network.expect_of_plugin("--context gone --context c", &[], &[SERVED]);
+}
+
+#[test]
 fn the_last_of_two_equal_keys_wins() {
     let (network, port) = network();
     write_config(

@@ -142,6 +142,10 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
     ] {
         secret.take_if(|secret| secret.expose_secret().is_empty());
     }
+    // kubectl ignores a key without a certificate.
+    if user.client_certificate.is_none() && user.client_certificate_data.is_none() {
+        (user.client_key, user.client_key_data) = (None, None);
+    }
     // Go's base64 skips the line breaks that the program `base64` writes.
     let unwrapped = |data: &str| data.replace(['\r', '\n'], "");
     let data = [

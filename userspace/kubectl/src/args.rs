@@ -14,6 +14,7 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24);
     name = "kubectl-neighsteer",
     bin_name = "kubectl neighsteer",
     version,
+    args_override_self = true,
     after_help = "\
 Examples:
   kubectl neighsteer incidents
@@ -207,22 +208,10 @@ pub(crate) struct Access {
     )]
     pub(crate) as_user: Option<String>,
     /// A group to impersonate. Repeatable
-    #[arg(
-        long,
-        global = true,
-        hide_short_help = true,
-        value_name = "GROUP",
-        requires = "as_user"
-    )]
+    #[arg(long, global = true, hide_short_help = true, value_name = "GROUP")]
     pub(crate) as_group: Vec<String>,
     /// The UID to impersonate
-    #[arg(
-        long,
-        global = true,
-        hide_short_help = true,
-        value_name = "UID",
-        requires = "as_user"
-    )]
+    #[arg(long, global = true, hide_short_help = true, value_name = "UID")]
     pub(crate) as_uid: Option<String>,
     /// The API server's URL
     #[arg(short, long, global = true, hide_short_help = true, value_name = "URL")]

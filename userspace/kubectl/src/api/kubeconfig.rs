@@ -32,11 +32,7 @@ pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
         error => anyhow!(error.to_string()),
     });
     let mut config = config.context("cannot use the kubeconfig")?;
-    if let Some(user) = &access.as_user {
-        config.auth_info.impersonate = Some(user.clone());
-        config.auth_info.impersonate_groups = Some(access.as_group.clone());
-        config.auth_info.impersonate_uid.clone_from(&access.as_uid);
-    }
+    impersonate(access, &mut config.auth_info)?;
     trim_token(&mut config.auth_info)?;
     neighsteer_kubeclient::client(config).map_err(|error| match error {
         ClientError::Setting(text) => anyhow!(text),
@@ -162,6 +158,20 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
     }
 }
 
+/// Applies `--as`, `--as-group` and `--as-uid`. Each flag overrides only its own field of the kubeconfig.
+fn impersonate(access: &Access, user: &mut AuthInfo) -> anyhow::Result<()> {
+    user.impersonate = access.as_user.clone().or(user.impersonate.take());
+    user.impersonate_uid = access.as_uid.clone().or(user.impersonate_uid.take());
+    if !access.as_group.is_empty() {
+        user.impersonate_groups = Some(access.as_group.clone());
+    }
+    ensure!(
+        user.impersonate.is_some() || (access.as_group.is_empty() && access.as_uid.is_none()),
+        "--as-group and --as-uid need a user to impersonate: add --as"
+    );
+    Ok(())
+}
+
 /// Sets `user.token` to the trimmed token, read from the token file if none is inline. Fails if the token is no valid
 /// HTTP header value, at which kube would panic.
 fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
@@ -194,5 +204,32 @@ fn describe(error: &KubeconfigError) -> String {
         KubeconfigError::ReadConfig(error, path) => format!("{}: {error}", path.display()),
         KubeconfigError::FindPath => "none was found, or it is empty: set KUBECONFIG".to_owned(),
         _ => neighsteer_kubeclient::describe(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::Args;
+
+    #[test]
+    fn each_flag_for_impersonation_overrides_only_its_own_field() {
+        let access = |flag| Args::parse_from(["", "status", flag]).access;
+        for (flag, name, group) in [
+            ("--as=admin", "admin", "ops"),
+            ("--as-group=net", "viewer", "net"),
+        ] {
+            let mut user = AuthInfo {
+                impersonate: Some("viewer".into()),
+                impersonate_groups: Some(vec!["ops".into()]),
+                ..AuthInfo::default()
+            };
+            impersonate(&access(flag), &mut user).unwrap();
+            assert_eq!(user.impersonate.unwrap(), name);
+            assert_eq!(user.impersonate_groups.unwrap(), [group]);
+        }
+        assert!(impersonate(&access("--as-group=net"), &mut AuthInfo::default()).is_err());
     }
 }

@@ -40,7 +40,9 @@ pub(crate) enum Error {
         resource: Text,
         scope: Text,
     },
-    #[error("the API server does not accept your credentials: log in again")]
+    #[error(
+        "the API server does not accept your credentials: log in again, or run any kubectl command to refresh an OIDC token"
+    )]
     Unauthorized,
     #[error("{0}")]
     NotFound(Text),
