@@ -95,6 +95,30 @@ fn a_bundle_gives_its_own_answer_in_every_form_in_which_it_arrives() {
     }
 }
 
+#[test]
+fn the_path_of_each_listed_bundle_can_be_pasted_into_a_shell() {
+    let folder = tempfile::tempdir().unwrap();
+    let shell = |script: &str, argument: &Path| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(argument);
+        let output = shell.current_dir(&folder).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+    };
+    let two_nodes = r#"mkdir "it's (1)" && cd "it's (1)" && cp "$0" '$node.tgz' && tar xzf "$0" --no-same-owner &&
+                       sed -i s/worker-7/worker-8/ */manifest.json"#;
+    shell(two_nodes, &fixture());
+    let listed = command("topology", folder.path()).output().unwrap();
+    let listed = String::from_utf8(listed.stderr).unwrap();
+    let paths = Vec::from_iter(listed.lines().filter_map(|line| line.split_once("--from=")));
+    assert_eq!(paths.len(), 2, "{listed}");
+    for (_, path) in paths {
+        shell(
+            &format!("\"$0\" topology --from={path}"),
+            &binary().unwrap(),
+        );
+    }
+}
+
 /// Runs a command on the fixture after `tar` has packed it again, with a text replaced in these parts.
 fn changed(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
     let folder = tempfile::tempdir().unwrap();

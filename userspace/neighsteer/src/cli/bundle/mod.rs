@@ -100,7 +100,9 @@ impl Bundle {
         let [found] = &*search.bundles else {
             for found in &search.bundles {
                 let time = Timestamp::from_millisecond(found.at_ms).unwrap_or_default();
-                let (node, path) = (&found.node, found.path.display());
+                let (node, path) = (&found.node, found.path.to_string_lossy());
+                // A path with a NUL cannot be quoted, nor given as an argument.
+                let path = shlex::try_quote(&path).unwrap_or_default();
                 let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
                 let damaged = if found.is_damaged { " (damaged)" } else { "" };
                 let is_inside =
