@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::steering::plan::{Gates, Install};
 
-/// Which program steers a bridge, as its flows show.
+/// Whether another program steers a bridge, according to the last check of its flows, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Steerer {
     /// The bridge has not been compared with its plan yet.

@@ -171,7 +171,7 @@ impl Poller {
         });
     }
 
-    /// Schedules the next trace.
+    /// Schedules the next fan-out trace after 20 times the last one's duration, clamped to [`TRACE_PAUSES`].
     pub(super) fn trace_ended(&mut self) {
         let [shortest, longest] = TRACE_PAUSES;
         let pause = (self.trace_began.elapsed() * 20).clamp(shortest, longest);

@@ -93,8 +93,8 @@ fn switch_name(ovs_run_directory: &Path) -> Option<String> {
     metadata.is_dir().then_some(name)
 }
 
-/// The path of the lock file for the switch with this run directory; `None` if there is no such
-/// directory.
+/// The path of a switch's lock file in [`SWITCH_LOCKS`], named after the device and inode of `ovs_run_directory`;
+/// `None` if that is not a directory.
 #[must_use]
 pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {
     Some(Path::new(SWITCH_LOCKS).join(switch_name(ovs_run_directory)?))

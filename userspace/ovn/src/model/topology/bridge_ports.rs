@@ -186,7 +186,7 @@ impl<'a> BridgeView<'a> {
         Ok(name)
     }
 
-    /// Whether all interfaces of a port have the type `system`, which an empty `type` means too.
+    /// Whether the port has interfaces, and the `type` of each is `system` or empty.
     fn is_system(&self, name: &str) -> bool {
         let interfaces = self.ports.get(name).map_or(&[][..], Vec::as_slice);
         let is_system = |interface: &&Interface| matches!(&*interface.kind, "" | "system");

@@ -56,7 +56,8 @@ type Requests = BTreeMap<Arc<str>, Vec<Ipv4Addr>>;
 pub struct Scanners {
     /// The requests since the last tick.
     current: Requests,
-    /// The requests of routers without a limit that are still unanswered, and how long each tick took; newest first.
+    /// For each recent tick, newest first: the still unanswered requests of routers without a limit, and the time since
+    /// the previous tick.
     history: VecDeque<(Requests, Duration)>,
     /// The limited routers, each with the seconds that its limit still lasts.
     limited: BTreeMap<Arc<str>, u32>,

@@ -22,7 +22,8 @@ use crate::{
 pub(crate) enum Gate {
     /// OVN-Kubernetes steers the bridge.
     On,
-    /// OVN-Kubernetes' own ARP and NDP steering is off: the bridge has its flows or ours, but not its steering flows.
+    /// OVN-Kubernetes does not steer: the bridge has flows from OVN-Kubernetes or the agent, but no steering flows from
+    /// OVN-Kubernetes.
     Off,
     /// The bridge has neither OVN-Kubernetes' flows nor ours, as after a restart of ovs-vswitchd;
     /// or that daemon does not run.

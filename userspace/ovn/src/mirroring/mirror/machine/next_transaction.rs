@@ -53,8 +53,8 @@ impl Mirror {
             .send(taken.urgent, Vec::new(), taken.rows, now.at)
     }
 
-    /// Handles the timers that are due: wakes, commits that the monitor has not shown, and the full
-    /// comparison.
+    /// Queues for another evaluation: addresses whose timer is due, committed rows that the OVSDB monitor has not
+    /// reported in time, and, every `compare_ms`, all addresses.
     fn advance(&mut self, now: Now) {
         while let Some(ip) = self.wakes.pop(now.at) {
             let cause = if self.requests.wait_for(ip, now.at) {
