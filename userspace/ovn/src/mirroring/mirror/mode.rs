@@ -33,9 +33,9 @@ const UNTESTED: Release = (26, 9, 90);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum MirrorTo {
-    /// All.
+    /// Every follower gets every neighbour.
     All,
-    /// None: each resolves it when it needs it. Next hops are for all.
+    /// Followers get next hops, and resolve other neighbours on demand.
     Asked,
     /// `all` up to `AUTO_MAX_ROWS` rows, if OVN is known not to probe unused rows or its meter drops the routers'
     /// requests. Otherwise `asked`.
