@@ -1,11 +1,12 @@
 //! The shared rig, and what the agent's tests add to it. The suite `released` includes this file too.
 
+use neighsteer_tests::lab::BRIDGE;
 pub use neighsteer_tests::rig::*;
 
 /// Waits until bridges are steered, and a binding is mirrored.
 pub fn steers_and_mirrors(rig: &Rig, neighbour: &str) {
-    rig.wait_for_bridge("steering", |bridge| {
-        bridge["converged"] == true && bridge["flows"] == FLOWS
+    rig.wait_for_status("steering", |status| {
+        is_steered(status, bridge(status, BRIDGE)?).then_some(())
     });
     rig.source_learns(neighbour);
     rig.wait_for_bindings(neighbour.parse().unwrap(), &[0, 1]);

@@ -104,6 +104,22 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
 }
 
 #[test]
+fn a_router_that_gets_a_frame_by_output_and_by_the_flood_counts_once() {
+    let rig = node();
+    // Like ovnkube-node's flow for broadcast ARP, which names the default network's port too.
+    let ports = rig
+        .lab
+        .networks()
+        .map(|network| format!("output:{},", rig.lab.ofport(&network.patch_port()).unwrap()));
+    let outputs = String::from_iter(ports);
+    let flow = format!("priority=13,arp,dl_dst=ff:ff:ff:ff:ff:ff,actions={outputs}NORMAL");
+    ofctl(&rig, "add-flow", &flow);
+    let broadcast = &rig.json(&["audit"])[0]["lookups"][1];
+    assert_eq!(broadcast["frame"], "broadcast-arp");
+    assert_eq!(broadcast["routers"], UDNS + 1, "{broadcast}");
+}
+
+#[test]
 fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names_it_if_it_does() {
     let rig = node();
     let resubmits = |arguments: &[&str]| {

@@ -196,6 +196,25 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
 }
 
 #[test]
+fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let stopped = rig.lab.add_peer_node(1).unwrap();
+    keep_entries(stopped.namespace(), "eth0");
+    let address = stopped.ipv4().into();
+    answered_pings(&rig, &[address]);
+    ignore_pings(stopped.namespace());
+    let key = format!("silent-host {address}");
+    provoke(&rig, [(key.clone(), "nothing comes from")], || {
+        ping_each(&rig, &[address])
+    });
+    let why = rig.run(&["why", "tenant-1", &address.to_string()]);
+    assert_eq!(why.status.code(), Some(1), "{why:?}");
+    provoke(&rig, [(key, "is answered, packets are not")], || {
+        ping_each(&rig, &[address])
+    });
+}
+
+#[test]
 fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
     let (rig, _agent) = node(Lab::builder(), Mode::Steering);
     let known = rig.lab.add_peer_node(1).unwrap().addresses();
@@ -233,11 +252,21 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
 fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why() {
     let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
     let peer = rig.lab.add_peer_node(1).unwrap();
+    keep_entries(peer.namespace(), "eth0");
     answered_pings(&rig, &peer.addresses());
     let offload = ["set", "open", ".", "other_config:hw-offload=true"];
     rig.lab
         .vsctl(["--no-wait"].into_iter().chain(offload))
         .unwrap();
+    wait_for_reading(&rig, 3);
+
+    // To the program, an offloaded answer is none.
+    ignore_pings(peer.namespace());
+    for number in 4..11 {
+        ping_each(&rig, &peer.addresses());
+        wait_for_reading(&rig, number);
+    }
+    assert_eq!(addresses(&rig), [].into());
     eventually("the note", || {
         let (report, _) = rig.query_json(&["incidents"]);
         let note = report["not_seen"]["br-ex"].as_str().unwrap_or_default();
@@ -245,14 +274,6 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
             .then_some(())
             .ok_or(report)
     });
-
-    // To the program, an offloaded answer is none.
-    ignore_pings(peer.namespace());
-    for number in 3..10 {
-        ping_each(&rig, &peer.addresses());
-        wait_for_reading(&rig, number);
-    }
-    assert_eq!(addresses(&rig), [].into());
     let doctor = rig.run(&["doctor"]);
     let doctor = String::from_utf8_lossy(&doctor.stdout);
     for line in [

@@ -105,12 +105,6 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
             &[&format!("through {first}, {second} on")],
         );
     }
-    why(
-        &rig,
-        "default 192.0.2.1",
-        0,
-        &["checked only if it is named"],
-    );
 
     // The first gateway dies.
     drop(first_daemon);
@@ -131,6 +125,12 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
         );
         ping(&rig, 0, remote, true);
     }
+    why(
+        &rig,
+        "default 192.0.2.1",
+        0,
+        &["checked only if it is named"],
+    );
 
     // The second one still answers ARP and NDP.
     drop(second_daemon);

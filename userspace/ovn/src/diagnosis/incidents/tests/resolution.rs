@@ -31,6 +31,24 @@ fn a_dead_next_hop_is_named_as_such_within_six_seconds_without_a_packet_in() {
 }
 
 #[test]
+fn the_advice_for_a_next_hop_that_may_have_a_new_mac_fits_its_address_family() {
+    for (hop, command) in [(HOST, "`arping -U"), ("fd00:18::9", "`ndptool -t na")] {
+        let mut segment = Segment::new();
+        segment.group.on_link = Arc::new(OnLink::new([], [ip(hop)]));
+        segment.answer(hop, A, 1);
+        segment.learn(hop, A, 2);
+        let mut changes = segment.pass(1);
+        for _ in 0..4 {
+            segment.request(ip(hop), 2);
+            changes.extend(segment.pass(1));
+        }
+        let issue = &changes[0].issue;
+        assert_eq!(issue.cause, Cause::NoAnswer);
+        assert!(issue.advice.contains(command), "{issue:?}");
+    }
+}
+
+#[test]
 fn probes_of_unused_rows_for_a_host_that_is_gone_are_no_incident_and_a_pods_requests_are() {
     let mut segment = aging();
     segment.learn(HOST, A, 3);
