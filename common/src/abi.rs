@@ -390,7 +390,10 @@ pub const fn answered_slot(id: u64) -> u32 {
 #[must_use]
 pub const fn attempts_slot(address: [u8; 16]) -> u32 {
     let [.., a, b, c, d] = address;
-    slot(u32::from_be_bytes([a, b, c, d]), ATTEMPTS_SLOTS)
+    // Many IPv6 servers end in `::1`, so the prefix counts too. An IPv4-mapped address has the prefix 0.
+    let prefix = u128::from_le_bytes(address) as u64;
+    let prefix = (prefix.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32;
+    slot(u32::from_be_bytes([a, b, c, d]) ^ prefix, ATTEMPTS_SLOTS)
 }
 
 /// The index of a MAC in [`SILENT`].

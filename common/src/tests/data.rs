@@ -109,3 +109,16 @@ fn the_fast_path_takes_tcp_and_udp_data_and_nothing_that_is_needed() {
         }
     }
 }
+
+#[test]
+fn the_first_hosts_of_different_ipv6_networks_rarely_share_a_slot() {
+    for segment in 1..4 {
+        let slots = (0..64).map(|network| {
+            let mut address = [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1];
+            address[segment] = network;
+            crate::abi::attempts_slot(std::net::Ipv6Addr::from(address).octets())
+        });
+        let slots = std::collections::BTreeSet::from_iter(slots).len();
+        assert!(slots >= 56, "{slots} slots for segment {segment}");
+    }
+}
