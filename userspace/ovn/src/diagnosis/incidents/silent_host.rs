@@ -85,16 +85,21 @@ impl Inspection<'_> {
         attempts: &Attempts,
         rows: Option<&BindingIndex<'_>>,
     ) -> Option<IpAddr> {
-        if !is_mac_silent(attempts) {
-            return None;
-        }
         let has_mac = |hop: &IpAddr| {
             let rows = rows.map(|rows| rows.macs(*hop)).unwrap_or_default();
             hop.is_ipv4() == attempts.address.is_ipv4()
                 && rows.iter().any(|(_, mac)| *mac == attempts.mac)
         };
-        let hop = self.gateway.next_hops().find(has_mac)?;
-        (attempts.has_answered || self.is_unresolved(hop)).then_some(hop)
+        // One router may have several next hops' addresses.
+        let hops = self.gateway.next_hops().filter(has_mac);
+        let hop = hops.min_by_key(|hop| !self.is_unresolved(*hop))?;
+        let is_silent = if is_mac_silent(attempts) {
+            attempts.has_answered || self.is_unresolved(hop)
+        } else {
+            // The MAC may still forward the other address family, or for another next hop.
+            attempts.has_answered && self.is_unresolved(hop)
+        };
+        is_silent.then_some(hop)
     }
 
     /// Whether ARP or NDP has shown the neighbour at another MAC since the last attempt.
@@ -144,14 +149,12 @@ impl Inspection<'_> {
         } else {
             ("NDP", "an unsolicited neighbor advertisement")
         };
+        let other_reason = if destination == address {
+            "a new firewall rule looks the same".to_owned()
+        } else {
+            format!("if this node sends to no other remote address, only {destination} may be down")
+        };
         let (what, effect, advice) = if self.is_resolved_meanwhile(address, attempts) {
-            let other_reason = if destination == address {
-                "a new firewall rule looks the same".to_owned()
-            } else {
-                format!(
-                    "if this node sends to no other remote address, only {destination} may be down"
-                )
-            };
             (
                 format!(
                     "{protocol} for {name} is answered, packets are not; nothing comes from {mac}{known}: {sent}"
@@ -166,7 +169,7 @@ impl Inspection<'_> {
                 format!("nothing comes from {name} at {mac}{known}: {sent}"),
                 format!("if the host is down or has another MAC, {effect}"),
                 format!(
-                    "`neighsteer why NETWORK {destination}` sends a probe, which shows whether {protocol} is answered, and with which MAC; a host with a new MAC should send {announce}"
+                    "`neighsteer why NETWORK {destination}` sends a probe, which shows whether {protocol} is answered, and with which MAC; a host with a new MAC should send {announce}; {other_reason}"
                 ),
             )
         };

@@ -201,6 +201,28 @@ fn a_next_hop_is_named_only_if_it_forwards_nothing_any_more() {
     }
 }
 
+#[test]
+fn a_gateway_that_has_lost_one_address_family_is_named_once_its_probe_fails() {
+    let still_sends = |read: &mut Destination| read.all.silent_since = None;
+    for [_, gateway, remote] in FAMILIES {
+        let mut segment = Segment::with_resolved(gateway);
+        segment.request(ip(gateway), 1);
+        assert_eq!(segment.attempt(remote, still_sends), [gateway]);
+    }
+}
+
+#[test]
+fn of_two_next_hops_with_one_mac_the_one_whose_probe_fails_is_named() {
+    for [second, first, remote] in FAMILIES {
+        let mut segment = Segment::with_resolved(first);
+        let on_link = OnLink::new(segment.group.on_link.networks(), [first, second].map(ip));
+        segment.group.on_link = Arc::new(on_link);
+        segment.learn(second, A, 2);
+        segment.request(ip(second), 1);
+        assert_eq!(segment.attempt(remote, as_before), [second]);
+    }
+}
+
 /// A VRRP master that does not own the address drops pings to it (RFC 5798, `Accept_Mode`), and forwards from a MAC of
 /// its own.
 #[test]
