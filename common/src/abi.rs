@@ -29,8 +29,8 @@ pub const ATTEMPTS: &str = "ATTEMPTS";
 pub const ATTEMPTS_SLOTS: usize = 1_024;
 /// Nanoseconds without a SYN or echo request to an address, after which its [`Attempts`] count from zero again.
 pub const ATTEMPT_PAUSE_NS: u64 = 15_000_000_000;
-/// Name of the array, by [`silent_slot`] of a MAC, with the time of the first attempt since that MAC's last packet: ns
-/// since boot, 0 for none. An attempt counts for its `Attempts::answered_by`.
+/// Name of the array, by [`silent_slot`] of a MAC, with the time (ns since boot, 0 for none) of the first TCP SYN or
+/// echo request since that MAC's last packet, to an address that the MAC answered for.
 pub const SILENT: &str = "SILENT";
 /// Number of slots in [`SILENT`].
 pub const SILENT_SLOTS: usize = 8_192;
@@ -55,9 +55,9 @@ pub const XDP_INGRESS: &str = "xdp_ingress";
 /// How many keys the counters' map has room for: one interface needs at most twice [`KEYS_PER_INTERFACE`], and an
 /// object that plain bpftool or tc loaded may serve several.
 pub const COUNTERS_MAX_ENTRIES: usize = 512;
-/// The maximum number of keys that one interface can have in each direction.
+/// The maximum number of keys in `COUNTERS` that one interface can have in each direction.
 pub const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len();
-/// How many interfaces and directions the map of failed checks has room for.
+/// Capacity of `CHECKS`, in pairs of interface and direction.
 pub const CHECKS_MAX_ENTRIES: usize = 64;
 /// Name of the ring buffer of [`FrameEvent`]s.
 pub const EVENTS: &str = "EVENTS";
@@ -203,7 +203,7 @@ pub struct CheckCounts {
     pub odd_sender: u64,
     /// Frames with [`Notes::NODE_ADDRESS_ANNOUNCED`].
     pub node_address_announced: u64,
-    /// Frames that were dropped, each once.
+    /// Invalid frames that `--validate drop` has dropped. A frame counts once, however many checks it failed.
     pub dropped: u64,
 }
 
@@ -278,17 +278,17 @@ pub struct NeighbourKey {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct NeighbourCounts {
-    /// Requests and solicitations.
+    /// Number of ARP requests (including probes), NS and RS.
     pub asked: u64,
-    /// Unicast replies and advertisements.
+    /// Number of unicast ARP replies, NAs and RAs.
     pub answered: u64,
-    /// Gratuitous ARP, and multicast replies and advertisements.
+    /// Number of gratuitous ARP frames, and of broadcast or multicast ARP replies, NAs and RAs.
     pub announced: u64,
     /// Time of the neighbour's first frame, in ns since boot.
     pub first_seen_ns: u64,
     /// Time of the neighbour's last frame, in ns since boot.
     pub last_seen_ns: u64,
-    /// Time of the neighbour's last unicast reply or advertisement, in ns since boot; 0 for never.
+    /// Time of the neighbour's last unicast ARP reply, NA or RA, in ns since boot; 0 for never.
     pub last_answer_ns: u64,
 }
 
@@ -351,7 +351,7 @@ pub struct Attempts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Expected {
-    /// Number of unanswered attempts to ports or an echo that have answered before.
+    /// Number of unanswered TCP SYNs and echo requests to services (a port, or ICMP echo) that have answered before.
     pub count: u32,
     /// Number of echo requests among all unanswered attempts to the address.
     pub echoes: u32,
@@ -361,11 +361,11 @@ pub struct Expected {
     pub last_ns: u64,
     /// When a packet from the address last reset its count of attempts, in ns since boot; 0 for never.
     pub packet_ns: u64,
-    /// How many more answers from the address may add a service to [`ANSWERED`].
+    /// How many more answers from the address may add a service to [`ANSWERED`]. Each SYN or ping adds one, up to 16.
     pub awaited: u64,
 }
 
-/// A [`Service`](crate::data::Service) that has answered.
+/// A remote TCP port or ICMP echo [`Service`](crate::data::Service) that has answered this node, even with an RST.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
@@ -385,7 +385,7 @@ pub const fn answered_slot(id: u64) -> u32 {
     (id >> (64 - ANSWERED_SLOTS.ilog2())) as u32
 }
 
-/// The index of an address in [`ATTEMPTS`].
+/// The index of an address in [`ATTEMPTS`] and `EXPECTED`: a hash of its last four bytes, so addresses can collide.
 #[inline(always)]
 #[must_use]
 pub const fn attempts_slot(address: [u8; 16]) -> u32 {
@@ -396,7 +396,7 @@ pub const fn attempts_slot(address: [u8; 16]) -> u32 {
     slot(u32::from_be_bytes([a, b, c, d]) ^ prefix, ATTEMPTS_SLOTS)
 }
 
-/// The index of a MAC in [`SILENT`].
+/// The index of a MAC in [`SILENT`]: a hash of its last four bytes, so MACs can collide.
 #[inline(always)]
 #[must_use]
 pub const fn silent_slot([_, _, a, b, c, d]: [u8; 6]) -> u32 {
@@ -455,7 +455,7 @@ pub struct Settings {
     pub bridge_mac: [u8; 6],
     /// [`Policy::gateway_vlan`], host order; 0 for none.
     pub gateway_vlan: u16,
-    /// 1 if `bridge_mac` and `gateway_vlan` are valid; 0 if the program is to decide nothing.
+    /// 1 on an uplink: `bridge_mac`, `gateway_vlan` and `node_addresses` are valid. With 0, every frame is `Undecided`.
     pub policy_set: u8,
     /// 1 when `skb->mark` is to be set to `tag` + decision.
     pub tag_set: u8,

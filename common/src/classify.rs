@@ -115,7 +115,7 @@ impl Recognised {
         self.notes.contains(Notes::FRAGMENTED_NDP)
     }
 
-    /// Completes the verdict. `frame` must be the frame that [`Self::in_frame`] parsed.
+    /// Predicts what the flows do with the frame, and checks its sender. `frame` must be that of [`Self::in_frame`].
     #[inline(always)]
     pub fn judge<F: Frame>(self, frame: &F, policy: Option<&Policy>) -> Verdict {
         let mut notes = self.notes;

@@ -24,7 +24,7 @@ const TCP_SYN: u8 = 0x02;
 const TCP_RST: u8 = 0x04;
 const TCP_ACK: u8 = 0x10;
 
-/// What a firewall accepts or drops as a whole: a TCP port or the echo of one host, for one address of this node.
+/// A remote host's TCP port or ICMP echo, as reached from one address of this node: the unit that a firewall filters.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {

@@ -8,8 +8,8 @@ pub(crate) struct Ethernet {
     pub(crate) ethertype: u16,
     /// The offset of the payload in the frame.
     pub(crate) body: usize,
-    /// The VLAN ID of the outermost tag in the frame: 0 for a priority tag, [`NO_VLAN`] without a
-    /// tag.
+    /// The VLAN ID of the outermost tag that the kernel has not stripped: 0 for a priority tag, [`NO_VLAN`] without
+    /// such a tag.
     pub(crate) vlan_in_frame: u16,
 }
 

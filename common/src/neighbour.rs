@@ -20,9 +20,9 @@ pub struct Sender {
 pub enum Act {
     /// An ARP request, or a Neighbor or Router Solicitation.
     Asks,
-    /// A unicast reply or advertisement.
+    /// A unicast ARP reply, NA or RA.
     Answers,
-    /// A gratuitous ARP, or a multicast reply or advertisement.
+    /// A gratuitous ARP, or a broadcast or multicast ARP reply, NA or RA.
     Announces,
 }
 

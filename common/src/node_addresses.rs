@@ -17,7 +17,7 @@ pub struct NodeAddresses {
 }
 
 impl NodeAddresses {
-    /// No addresses, so no announcement gets a note.
+    /// No addresses, which turns off the check for other MACs that announce the node's addresses.
     pub const NONE: Self = Self {
         ipv4: 0,
         ipv6: [[0; 4]; Self::IPV6],

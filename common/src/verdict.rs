@@ -103,9 +103,9 @@ impl fmt::Display for Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Decision {
-    /// The program has no policy, or the frame leaves by the interface.
+    /// No prediction: the frame is outgoing, or the classifier has no `Policy`, as on a port that is not an uplink.
     Undecided = 0,
-    /// The frame is neither steered nor flooded as ARP or NDP.
+    /// Neither steered nor flooded: not ARP or NDP, unicast for another MAC or VLAN, or a unicast RS or Redirect.
     Normal = 1,
     /// Broadcast or multicast ARP/NDP: the catch-all NORMAL flood.
     Flood = 2,

@@ -16,8 +16,8 @@ use neighsteer_common::{
 
 use crate::mac_number;
 
-/// Packets from a MAC that are inspected after a repeated attempt. One is not enough: other addresses may send from
-/// that MAC too.
+/// How many packets from a MAC are inspected after a second or later unanswered SYN or echo request. One is not enough:
+/// other addresses may send from that MAC too.
 const SAMPLES: u16 = u16::MAX;
 /// The upper limit of `Expected::awaited`. Further attempts are still counted.
 const MAX_AWAITED: u64 = 16;
@@ -46,7 +46,7 @@ fn samples([.., low, high]: [u8; 6]) -> *mut u16 {
     (&raw mut AWAITED).cast::<u16>().wrapping_add(index)
 }
 
-/// Whether [`received`] needs the next packet from a MAC.
+/// Whether packets from `mac` must take the slow path to [`received`], to show that a SYN's or ping's target is alive.
 #[inline(always)]
 #[must_use]
 pub fn is_awaited(mac: [u8; 6]) -> bool {
@@ -54,8 +54,8 @@ pub fn is_awaited(mac: [u8; 6]) -> bool {
     unsafe { samples(mac).read_volatile() != 0 }
 }
 
-/// Records an outgoing TCP SYN or echo request; the caller checks the interface and the source MAC. `None` for any
-/// other frame, and if another address with recent unanswered attempts has the slot.
+/// Records an outgoing SYN or echo request; the caller checks the interface and source MAC. `None` for other
+/// frames, or if the slot has another address's unanswered attempt within `ATTEMPT_PAUSE_NS`.
 #[inline(always)]
 pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     let (address, service) = data::attempted(frame)?;

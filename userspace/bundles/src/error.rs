@@ -10,7 +10,7 @@ use crate::{
     },
 };
 
-/// Why a bundle cannot be found or read. Each text follows the name of a file.
+/// Why a support bundle cannot be found or read. Each message is worded to be printed after the file's name.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant has its message")]
 pub enum Error {
@@ -79,7 +79,7 @@ impl Error {
 }
 
 impl From<io::Error> for Error {
-    /// The text of a decoder's error is left out: `tar` quotes the bytes that it could not read.
+    /// Keeps an OS error, and turns any other into `Damaged` without its text: `tar` quotes the bytes it cannot read.
     fn from(error: io::Error) -> Self {
         if error.raw_os_error().is_some() {
             Self::Io(error)

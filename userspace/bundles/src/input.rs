@@ -68,7 +68,7 @@ impl Input {
         self.bytes.as_deref()
     }
 
-    /// The path by which the user can name a place of this input again. A pipe such as `<(…)` has no lasting name, and becomes `-`.
+    /// The input's path joined with `place`, a path inside the input. Any pipe, even `<(…)`, is written as `-`.
     pub(crate) fn path(&self, place: &str) -> PathBuf {
         let mut path = if self.bytes.is_some() {
             PathBuf::from("-")

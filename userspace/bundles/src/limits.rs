@@ -12,12 +12,12 @@ pub(crate) const MAX_BUNDLES: usize = 10_000;
 pub(crate) const MAX_LAYERS: usize = 8;
 /// The longest path of an entry in an archive or below a folder.
 pub(crate) const MAX_PATH_BYTES: usize = 1_024;
-/// How many times its size a file may unpack to. All files of an input share [`MAX_UNPACKED_BYTES`] more.
-/// A must-gather is far larger than a bundle; its logs reach a tenth of this ratio, and zeros five times as much.
+/// The highest ratio of an archive's unpacked to packed size. An input's archives may together exceed it by
+/// [`MAX_UNPACKED_BYTES`]. A must-gather's logs have a ratio of about 20, and zeros of 1,000.
 pub(crate) const MAX_RATIO: u64 = 200;
 /// A file may have one gzip member or zip entry for this many bytes of its size: each takes time, even an empty one.
 pub(crate) const BYTES_PER_STREAM: u64 = 128;
-/// The further gzip members and zip entries that all files of an input share.
+/// How many gzip members and zip entries an input's archives may together have beyond what their sizes allow.
 pub(crate) const SHARED_STREAMS: u64 = 2 * MAX_ENTRIES as u64;
 /// The most compressed bytes in a row that may unpack to nothing.
 pub(crate) const MAX_BYTES_WITHOUT_OUTPUT: usize = 32 << 10;

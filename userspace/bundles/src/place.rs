@@ -27,7 +27,7 @@ pub(crate) fn split(place: &str) -> (&str, &str) {
     place.rsplit_once('/').unwrap_or(("", place))
 }
 
-/// The folders around `place`, the innermost first.
+/// The ancestors of the path `place`, from its parent up to the input's root, `""`.
 pub(crate) fn folders(place: &str) -> impl Iterator<Item = &str> {
     let places = std::iter::successors(Some(place), |inner| {
         (!inner.is_empty()).then(|| split(inner).0)

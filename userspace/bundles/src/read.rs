@@ -19,7 +19,7 @@ use crate::{
 pub type Files = BTreeMap<String, Vec<u8>>;
 
 impl Input {
-    /// Reads all files of a bundle.
+    /// Reads all files of a bundle. A file that the manifest lists but the bundle lacks is no error.
     ///
     /// # Errors
     /// If the bundle is damaged, exceeds a limit, or has anything but files and folders.
@@ -32,8 +32,8 @@ impl Input {
         whole.tally.refusal.map_or(Ok(whole.files), Err)
     }
 
-    /// Hands `take` the file `name` of each of these bundles, or the reason why that bundle is refused. The limits are
-    /// those of [`read`](Self::read), but only one file is in memory at a time. A sound bundle without this file is left out.
+    /// Calls `take` with each bundle's file `name`, one at a time, or an error if the bundle exceeds the limits of
+    /// [`read`](Self::read) or lacks a file in its manifest. Skips other bundles without `name`.
     pub fn read_part<'a>(
         &self,
         bundles: impl IntoIterator<Item = &'a Found>,
@@ -108,7 +108,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Counts an entry inside the bundle, unless the bundle is refused already.
+    /// Counts a file or folder, unless `refusal` is set. Sets it for an exceeded limit, a repeated file name, or any
+    /// other kind of entry.
     fn count(&mut self, place: &str, kind: Kind) {
         if self.refusal.is_some() {
             return;
@@ -206,7 +207,7 @@ impl Visitor for Check<'_> {
         Ok(())
     }
 
-    /// The search has reported the failure, and a bundle that loses a part by it is refused as incomplete.
+    /// Ignores the error: the search has reported it, and a bundle that loses a file by it is refused as incomplete.
     fn failed(&mut self, _: &str, _: Error) {}
 
     fn is_done(&self) -> bool {

@@ -40,7 +40,7 @@ pub struct Found {
     /// Whether an archive around the bundle is damaged, or is cut off within the bundle.
     pub is_damaged: bool,
     pub(crate) place: String,
-    /// The fingerprints of the names of the parts that the manifest lists.
+    /// The hashes of the file paths that the manifest lists, to detect missing files.
     pub(crate) parts: Vec<u64>,
     /// The fingerprint of the manifest, which has the time of each part and so identifies a recording.
     recording: u64,

@@ -55,7 +55,7 @@ impl Allowance {
     }
 }
 
-/// What unpacking the files of one input may still cost.
+/// How many more bytes and compressed streams may be unpacked from one input: the guard against decompression bombs.
 #[derive(Debug)]
 pub(crate) struct Budget {
     /// Unpacked bytes, in all layers together.
@@ -72,7 +72,8 @@ impl Budget {
         }
     }
 
-    /// Runs `unpack` with the share of a file of `size` bytes added, which no other file can use up.
+    /// Runs `unpack` with the budget raised in proportion to the archive's packed `size`, and fails if it exceeds that
+    /// budget. The unused part of the raise does not carry over to other archives.
     pub(crate) fn for_file(
         &self,
         size: u64,
@@ -119,7 +120,7 @@ pub(crate) struct Limited<'a, R> {
     allowance: &'a Allowance,
     /// The number of bytes that were read.
     pub(crate) position: u64,
-    /// How the reader has ended. A decoder reports its error once, but the archive around an inner one must get it too.
+    /// `Ok` after EOF, or the first error. Later reads repeat the error, so that an enclosing archive gets it too.
     ending: Option<Result<(), ErrorKind>>,
 }
 

@@ -92,7 +92,7 @@ struct Walk<'a> {
     root: PathBuf,
 }
 
-/// The limits that are left for the archives inside the present one.
+/// How many more layers of nesting, and how much memory, the archives inside the current archive may use.
 #[derive(Clone, Copy)]
 struct Room {
     layers: usize,

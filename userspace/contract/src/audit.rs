@@ -14,7 +14,7 @@ pub struct Audit<T = Text, F = Finding> {
     pub bridge: T,
     /// Whether the bridge has a steering flow.
     pub steered: bool,
-    /// The bridge's differences from the design.
+    /// The deviations that the audit has found on the bridge, such as a fan-out.
     #[serde(default)]
     pub findings: First<F>,
     pub lookups: List<Lookups<T>>,

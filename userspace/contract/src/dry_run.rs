@@ -16,7 +16,7 @@ pub struct DryRun<Bridge = BridgeChanges, Rows = Count, Nodes = NodeChanges, Ski
     pub bindings: Rows,
     /// What would be done about node IPs; `None` if nothing is known of nodes.
     pub nodes: Option<Nodes>,
-    /// The bridges, routers and ports that are in no group.
+    /// The bridges, routers and ports that the agent would ignore, such as a router of another chassis.
     pub left_out: Skipped,
 }
 
@@ -62,7 +62,7 @@ pub struct BridgeChanges<T = Text, Flows = Count> {
     pub static_fdb: Vec<String>,
     /// How many neighbours exceed `--mirror-neighbours`, and would not be mirrored.
     pub neighbours_left_out: usize,
-    /// Which followers would get rows; `None` if nothing would be mirrored.
+    /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if nothing would be mirrored.
     pub mirror: Option<MirrorMode<T>>,
 }
 

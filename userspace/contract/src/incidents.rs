@@ -16,7 +16,7 @@ pub struct Incidents<T = Text, I = Incident> {
     pub over: List<I>,
     /// How many incidents are not tracked, because too many are open.
     pub left_out: u64,
-    /// Which incidents the agent cannot find and why, by bridge.
+    /// By bridge, a sentence that says which kinds of incident the agent cannot detect there, and why.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub not_seen: BTreeMap<T, T>,
 }
@@ -66,7 +66,8 @@ pub struct Figures<T = Text, Networks = First<Text>> {
     /// The period that `count` covers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
-    /// A table's size, a meter's rate in packets a second, or the number of all routers.
+    /// What `count` is compared with: a table's capacity, the incident's threshold, the rate of OVN's meter in packets
+    /// a second, or a total of routers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
     /// The MACs that are involved in the incident.

@@ -19,15 +19,15 @@ pub struct Manifest {
     pub at_ms: i64,
     /// The versions of the node's programs, by program.
     pub versions: BTreeMap<String, String>,
-    /// When each part was read, ms since the epoch, by the part's path.
+    /// The bundle's files by path, each with the time when its content was read on the node, in ms since the epoch.
     pub parts: BTreeMap<String, i64>,
-    /// Why a part could not be read, by the part's path.
+    /// The files that could not be recorded, by path, each with the reason.
     pub missing: BTreeMap<String, String>,
     /// The router ports whose `MAC_Binding` rows did not fit into the bundle.
     pub bindings_left_out: BTreeSet<Arc<str>>,
     /// The router ports whose `Static_MAC_Binding` rows did not fit into the bundle.
     pub static_bindings_left_out: BTreeSet<Arc<str>>,
-    /// Why not all frames were traced; `None` if all were.
+    /// Why the bundle lacks some `ofproto/trace` results; `None` if it has all, or if `missing` lists their file.
     pub traces_left_out: Option<String>,
 }
 

@@ -61,7 +61,7 @@ pub struct Claim<T = Text> {
     pub mac: Mac,
     /// The port by which the frames come in; `None` if they come from this node.
     pub port: Option<T>,
-    /// How many ARP requests and NS the MAC has sent.
+    /// How many ARP requests, NS and RS the MAC has sent.
     #[serde(default)]
     pub asked: u64,
     /// How many unicast ARP replies, NAs and RAs the MAC has sent.
@@ -77,14 +77,15 @@ pub struct Claim<T = Text> {
     pub last_ms: i64,
 }
 
-/// The evidence about a neighbour. An announcement shows that a host wants the address, and a reply that something
-/// answers for it; only an answer to a packet shows that traffic works.
+/// The evidence about one neighbour: its ARP and NDP frames, the routers' bindings, and its answers to TCP SYNs and
+/// echo requests. Only those answers show that traffic works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
-    /// When a host last sent a gratuitous ARP or unsolicited NA for the address, in ms since the epoch.
+    /// When another host last sent a gratuitous ARP, or a broadcast or multicast ARP reply, NA or RA, for the address,
+    /// in ms since the epoch.
     pub announced_ms: Option<i64>,
-    /// When a host last sent this node an ARP reply or NA for the address, in ms since the epoch.
+    /// When another host last sent this node a unicast ARP reply, NA or RA for the address, in ms since the epoch.
     pub replied_ms: Option<i64>,
     /// When the last answered TCP SYN or echo request to the address was sent, in ms since the epoch. For a next hop,
     /// packets to remote hosts behind it count too.
@@ -93,7 +94,7 @@ pub struct Record {
     pub unanswered_packets: u64,
     /// The MACs that the gateway routers' bindings have for the address.
     pub sent_to: BTreeSet<Mac>,
-    /// The MACs that unicast ARP replies and advertisements from other hosts have claimed for the address.
+    /// The MACs that unicast ARP replies, NAs and RAs from other hosts have claimed for the address.
     pub replied_from: BTreeSet<Mac>,
     /// The source MACs of the answers to TCP SYNs and echo requests to the address. For a next hop, the answers of
     /// remote hosts behind it count too.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Text;
 
-/// The state of a node after `pause` or `resume` has waited for the change.
+/// The output of `pause` or `resume`: whether the agent is paused, and how far the change has taken effect.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Pause<T = Text> {
     pub paused: bool,
@@ -15,7 +15,7 @@ pub struct Pause<T = Text> {
     /// How many of our static bindings of node IPs the pause has yet to delete; 0 if the agent is set to keep them.
     #[serde(default)]
     pub static_bindings_left: usize,
-    /// How many scan limits still exist although the agent is paused.
+    /// How many of our northbound rate limits for scanning networks the pause has yet to delete; 0 unless paused.
     #[serde(default)]
     pub scan_limits_left: usize,
     /// Why the northbound database is disconnected, so that no binding or limit can be deleted. `None` if it is

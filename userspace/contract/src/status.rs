@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Count, First, List, Text, incidents::Incident};
 
-/// The state of an agent.
+/// The part of `neighsteer status` and `/status` that is read outside the node.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(
     deserialize = "T: Deserialize<'de> + Default + Ord, G: Deserialize<'de>, \
@@ -35,7 +35,8 @@ pub struct Status<T = Text, G = Group, I = Incident, Skipped = Count> {
     /// The mirrors, by bridge.
     #[serde(default)]
     pub mirror: BTreeMap<T, Mirror<T>>,
-    /// The routers, ports and bridges that are left out because they are incomplete or foreign.
+    /// The routers, ports and bridges that the agent ignores, such as a router of another chassis or a bridge without
+    /// an uplink.
     #[serde(default)]
     pub skipped: Skipped,
 }
@@ -74,7 +75,7 @@ pub struct Steering {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct Mirror<T = Text> {
-    /// Which followers get rows; `None` if the agent is too old to report that.
+    /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if the agent is too old to report that.
     pub mode: Option<MirrorMode<T>>,
 }
 
@@ -88,7 +89,7 @@ pub struct MirrorMode<T = Text> {
     pub in_use: T,
     /// The reason for the mode in use.
     pub why: T,
-    /// Whether the bridge sends packet-ins to the agent.
+    /// Whether the resolver is connected to the bridge, and so can receive packet-ins.
     pub packet_ins: bool,
     /// The most ARP requests and NS with which OVN probes the unused rows of the present neighbours. `None` unless
     /// `--mirror all` is set, the bridge has followers, and the OVN version is known to probe.
@@ -104,7 +105,7 @@ pub struct Problem<T = Text> {
     pub found: T,
     /// What to do, if that is known.
     pub advice: Option<T>,
-    /// Whether the problem repeats an open incident.
+    /// Whether the problem is also listed as an open incident.
     #[serde(default)]
     pub is_incident: bool,
 }

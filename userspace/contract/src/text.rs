@@ -59,7 +59,7 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// Reads an enum's word, or `None` for null and for a word that only a newer agent knows.
+/// Deserializes an enum variant from its name; `None` for null and for an unknown name, as from a newer agent.
 pub(crate) fn known_word<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,

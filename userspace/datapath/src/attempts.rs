@@ -19,7 +19,8 @@ pub struct Destination {
     pub silent_ns: Option<u64>,
 }
 
-/// The destinations that the program on an interface remembers. Empty with XDP.
+/// The addresses that the eBPF program on `interface` has seen this node send TCP SYNs or echo requests to, answered or
+/// not. Only one address for each hash slot is kept. Empty with XDP.
 ///
 /// # Errors
 /// If nothing is attached, the program is of a release without these maps, or they cannot be read.

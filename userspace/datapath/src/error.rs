@@ -40,7 +40,7 @@ impl Display for MapShape {
     }
 }
 
-/// Why the datapath could not be attached, detached or read. A failed attachment leaves nothing behind.
+/// Why the eBPF program could not be attached or detached, or its maps read. A failed attachment leaves nothing behind.
 #[derive(Debug, thiserror::Error)]
 pub enum DatapathError {
     /// No such interface.
@@ -80,7 +80,7 @@ pub enum DatapathError {
         /// The shape that the program needs.
         wanted: MapShape,
     },
-    /// The pinned link holds a program on an interface other than the one of that name.
+    /// The BPF link in an interface's pin directory is attached to a different interface.
     #[error(
         "{} is attached to another interface (index {interface_index}): detach it first, or name \
          another bpffs",
@@ -98,7 +98,7 @@ pub enum DatapathError {
         /// The interface.
         interface: String,
     },
-    /// The kernel attached the program without a link.
+    /// The kernel has no BPF links for XDP, so the attachment could not be pinned and was undone.
     #[error("the kernel has no BPF links for XDP: the XDP program needs Linux 5.18 or newer")]
     NoLinks,
     /// Nothing is attached.

@@ -200,7 +200,7 @@ pub(crate) fn verified(
     load().map_err(explained)
 }
 
-/// Converts a program's error that is not the verifier's refusal.
+/// Converts an error into "cannot load the program", or into `Permission`. Not for rejections by the verifier.
 pub(crate) fn refused(source: ProgramError) -> DatapathError {
     cannot("load the program")(source)
 }

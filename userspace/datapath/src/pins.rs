@@ -59,7 +59,7 @@ impl Pins {
         self.directory.join(name.to_ascii_lowercase())
     }
 
-    /// The maps that outlive a program, with their pins. [`crate::mac_changes::MAPS`] have rules of their own.
+    /// The names and pin paths of the maps that the next attachment reuses, except [`crate::mac_changes::MAPS`].
     pub(crate) fn maps(&self) -> [(&'static str, PathBuf); 9] {
         [
             abi::COUNTERS,

@@ -166,22 +166,22 @@ pub struct Sender {
     pub mac: Mac,
     /// Whether the frames' Ethernet source differs from `mac`, as with VRRP or proxy ARP.
     pub is_proxied: bool,
-    /// Number of ARP requests and solicitations.
+    /// Number of ARP requests (including probes), NS and RS.
     pub asked: u64,
-    /// Number of unicast replies and advertisements.
+    /// Number of unicast ARP replies, NAs and RAs.
     pub answered: u64,
-    /// Number of gratuitous ARP frames, and of multicast replies and advertisements.
+    /// Number of gratuitous ARP frames, and of broadcast or multicast ARP replies, NAs and RAs.
     pub announced: u64,
     /// Time of the sender's first frame, on the clock of [`now_ns`].
     pub first_seen_ns: u64,
     /// Time of the sender's last frame, on the clock of [`now_ns`].
     pub last_seen_ns: u64,
-    /// Time of the last unicast reply or advertisement, on the clock of [`now_ns`]; 0 for never.
+    /// Time of the last unicast ARP reply, NA or RA, on the clock of [`now_ns`]; 0 for never.
     pub last_answer_ns: u64,
 }
 
-/// The senders of ARP and NDP on an interface, in no order. Beyond [`abi::NEIGHBOURS_MAX_ENTRIES`], the least recently
-/// seen senders are forgotten.
+/// The senders of valid ARP and NDP on an interface, in no order; an eviction during the read can cause duplicates.
+/// Beyond [`abi::NEIGHBOURS_MAX_ENTRIES`], the least recently seen are evicted.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -371,8 +371,8 @@ pub struct Attachment {
     pub renamed: Option<String>,
 }
 
-/// The attachments that are pinned in a bpffs, sorted by interface. A directory with neither a program nor a link is
-/// skipped.
+/// The pinned attachments of our ABI version, sorted by interface. Skips a directory that has neither a program nor a
+/// link, or is set aside during a rename.
 ///
 /// # Errors
 /// If the pins cannot be listed.

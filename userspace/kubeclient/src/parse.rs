@@ -18,8 +18,8 @@ pub fn parse(text: &str, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     Ok(kubeconfig)
 }
 
-/// Go reads `null` and a missing field as an empty value, and kubectl writes both. Of two equal keys, Go takes
-/// the last. kube refuses these files.
+/// Parses a kubeconfig that kube refuses but kubectl accepts: `null` and missing fields count as empty, and the last of
+/// two equal keys wins.
 fn parse_leniently(text: &str) -> Option<Kubeconfig> {
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
     let mut value: Value = serde_saphyr::from_str_with_options(text, options).ok()?;
@@ -27,7 +27,8 @@ fn parse_leniently(text: &str) -> Option<Kubeconfig> {
     serde_json::from_value(value).ok()
 }
 
-/// Removes the unset fields below the field `key`, and adds those that kube requires.
+/// Recursively removes `null` fields and an empty `interactiveMode` from `value`, and adds the missing fields that kube
+/// requires as `""`. `key` is the name of the field that holds `value`.
 fn fill_in(value: &mut Value, key: &str) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| fill_in(item, key)),

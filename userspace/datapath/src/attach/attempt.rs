@@ -49,7 +49,7 @@ impl Drop for Attempt<'_> {
 }
 
 impl Attempt<'_> {
-    /// Ends the attempt as a success.
+    /// Cancels the rollback, so that the new pins stay, and returns the attachment's warnings.
     pub(super) fn keep(mut self) -> Vec<Warning> {
         self.made.clear();
         std::mem::take(&mut self.warnings)

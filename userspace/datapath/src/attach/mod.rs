@@ -33,7 +33,7 @@ pub struct Attached {
     pub interface: String,
     /// The interface's index.
     pub interface_index: u32,
-    /// How the program runs.
+    /// How the program is attached: by TCX, clsact, native XDP or generic XDP.
     pub mode: Mode,
     /// The program's ID.
     pub program_id: u32,

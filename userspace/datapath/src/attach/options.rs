@@ -16,8 +16,8 @@ pub struct AttachOptions {
     /// The direction that the interface's received frames count for. Frames that a DPU's representor of the host
     /// receives are leaving the node.
     pub direction: Direction,
-    /// The bridge's settings, for an uplink. With `None` the program decides nothing, and records no requests, attempts
-    /// or MAC changes.
+    /// The bridge's MAC, VLAN and addresses, for an uplink. With `None` every frame counts as `Undecided`, and the
+    /// program tracks no ARP or NS targets, TCP SYNs, echo requests or MAC changes.
     pub policy: Option<Policy>,
     /// Sets `skb->mark` of received ARP and NDP to this number plus the decision's (tc only); `None` sets no mark.
     pub tag: Option<u32>,

@@ -21,7 +21,7 @@ pub enum Warning {
         /// The error message.
         reason: String,
     },
-    /// The program that ran at the other hook before could not be taken off.
+    /// Our previous program still runs beside the new one, because another process holds its BPF link open.
     #[error(
         "another process holds the link of the program that ran on {interface} before: every frame \
          counts twice until that process ends (`bpftool link` names it)"

@@ -91,7 +91,8 @@ impl<'a> Certificate<'a> {
         hosts.collect()
     }
 
-    /// Checks what Go demands of each certificate in a server's chain, the trusted one included, at `now_s` since the epoch.
+    /// Checks that the certificate is valid at Unix time `now_s`, allows server authentication, and has no unknown
+    /// critical extension. Go demands this of the whole chain, including the root.
     pub(super) fn check(&self, now_s: i64) -> Result<(), Refusal> {
         let (not_before, not_after) = self.validity;
         if self.extensions.has_unknown_critical {

@@ -92,7 +92,8 @@ impl<'a> Extensions<'a> {
         parsed.ok_or(Refusal::Malformed(name))
     }
 
-    /// Whether every release of Go understands all of an extension that was read.
+    /// Whether the extension with OID `id` may be marked critical: every Go release from 1.23 on fully supports it.
+    /// Call this after `read` has parsed the extension.
     fn may_be_critical(&self, id: &[u8]) -> bool {
         match id {
             KEY_USAGE | BASIC_CONSTRAINTS | EXTENDED_KEY_USAGE => true,
