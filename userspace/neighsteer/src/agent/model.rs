@@ -25,8 +25,8 @@ pub struct DesiredBridge {
     pub plan: BridgePlan,
     /// The number of each port of the bridge except LOCAL, by its untruncated name.
     pub ports: BTreeMap<Arc<str>, OfPort>,
-    /// Whether the plan is a complete set of flows, and so only for a bridge that OVN-Kubernetes
-    /// does not manage.
+    /// Whether `--flows complete` is set: the plan has all ARP and NDP flows, so OVN-Kubernetes must not manage the
+    /// bridge.
     pub alone: bool,
     /// Whether gateway routers have their first external port on the bridge.
     pub has_routers: bool,
@@ -49,9 +49,9 @@ impl DesiredBridge {
 pub struct Model {
     rows: Rows,
     topology: Topology,
-    /// Computed on first use.
+    /// This chassis' gateway routers, cached until the rows change.
     local_routers: OnceLock<Vec<LocalRouter>>,
-    /// On a DPU, what is known of the host. The next [`Model::rebuild`] uses it.
+    /// On a DPU, the host's representors and address; `None` on other nodes. The next [`Model::rebuild`] uses it.
     pub(crate) dpu: Option<Dpu>,
     /// The last source of each bridge's group. A group that disappears for a while, as during a
     /// restart of the switch, comes back with the same source.
@@ -65,7 +65,7 @@ impl Model {
         &self.rows
     }
 
-    /// The groups as of the last [`Model::rebuild`].
+    /// The gateway routers, grouped by bridge, as of the last [`Model::rebuild`].
     #[must_use]
     pub const fn topology(&self) -> &Topology {
         &self.topology

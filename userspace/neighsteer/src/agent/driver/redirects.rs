@@ -21,8 +21,8 @@ impl Driver {
         self.update_redirects(None);
     }
 
-    /// Updates the northbound monitor's conditions for the gateway routers' routes and policies. Does nothing while the
-    /// node has no group.
+    /// Updates the conditions of the northbound OVSDB monitor, so that it covers the gateway routers' routes and
+    /// policies. Does nothing while the topology has no bridge group.
     fn cover_routing(&mut self) {
         if self.model.topology().groups.is_empty() {
             return;
@@ -35,7 +35,8 @@ impl Driver {
         }
     }
 
-    /// Updates the redirects of all bridges from the bindings. `announced` is a bridge with its new announcements.
+    /// Starts and ends redirects on all bridges from the routers' bindings, and records that for `neighsteer events`.
+    /// `announced` is a bridge's name and the MAC announcements that just arrived there.
     pub(super) fn update_redirects(&mut self, announced: Option<(&str, &[Announcement])>) {
         self.cover_routing();
         for group in &self.model.topology().groups {

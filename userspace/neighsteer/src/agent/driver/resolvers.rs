@@ -40,8 +40,8 @@ impl Driver {
         Some(())
     }
 
-    /// Corrects the routers' rows from the MACs that the eBPF program has counted, in place of
-    /// missed announcements.
+    /// Passes each mirror the MACs that the eBPF program has seen for its neighbours, so that `MAC_Binding` rows are
+    /// corrected even if the announcement of a new MAC was missed.
     pub(super) fn claim_counted(&mut self) {
         let Some(mirrors) = &mut self.mirrors else {
             return;

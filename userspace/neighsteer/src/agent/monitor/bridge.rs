@@ -27,7 +27,7 @@ use crate::{
 /// Maximum number of stored rates: one for each reading of the last hour.
 const MAX_RATES: usize = 1_800;
 
-/// A history of incoming frames a second, each with its time in ms since the epoch.
+/// A history of pairs: a time in ms since the epoch, and the incoming ARP and NDP frames a second at that time.
 pub(super) type Rates = VecDeque<(i64, u64)>;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Bridge {
     /// The routers' MAC, VLAN, addresses and next hops as the databases have them. Each reading builds `gateway` from
     /// this value.
     configured: Gateway,
-    /// The gateway model with the host's addresses, the services and the routes of the last reading.
+    /// `configured`, plus the host's addresses, the service addresses and the routes' next hops as of the last reading.
     pub(super) gateway: Gateway,
     /// The addresses of services, as last read.
     pub(super) services: Arc<BTreeSet<IpAddr>>,
@@ -45,7 +45,7 @@ pub(super) struct Bridge {
     /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the uplink.
     pub(super) requests: Option<RequestTable>,
     pub(super) destinations: Destinations,
-    /// The unanswered attempts in `destinations` that no firewall explains.
+    /// The unanswered TCP SYNs and echo requests in `destinations` that no firewall explains.
     pub(super) attempts: Vec<Attempts>,
     pub(super) blind_spot: Option<BlindSpot>,
     pub(super) carrier: Carrier,
@@ -88,7 +88,8 @@ impl Bridge {
         self.growth = BindingGrowth::of(group, rows);
     }
 
-    /// Applies the counters that were read at `read_at`.
+    /// Updates the bridge's neighbours, unanswered requests and carrier from a reading taken at `read_at`, and moves
+    /// its frame events to `events`. `nodes` has the cluster's nodes and this node's name.
     pub(super) fn apply(
         &mut self,
         group: &BridgeGroup,
@@ -180,7 +181,7 @@ impl Bridge {
         self.counted = counted;
     }
 
-    /// Appends the rate of the last reading.
+    /// Appends the last reading's rate of incoming ARP and NDP frames to `rates`, and keeps the last `MAX_RATES`.
     pub(super) fn record_rate(&self, rates: &mut Rates, now: Now) {
         rates.push_back((now.wall_ms, self.neighbors.rate().frames));
         if rates.len() > MAX_RATES {

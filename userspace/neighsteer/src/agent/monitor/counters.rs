@@ -21,7 +21,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Reading {
     pub(super) bridges: BTreeMap<Arc<str>, BridgeReading>,
-    /// The time of the reading, by the eBPF programs' clock.
+    /// The time of the reading in ns, by `CLOCK_MONOTONIC_COARSE`.
     pub(super) now_ns: u64,
     pub(super) kernel: Vec<KernelTableUse>,
 }

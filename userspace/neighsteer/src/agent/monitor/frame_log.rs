@@ -14,7 +14,8 @@ use crate::{
 /// Maximum number of stored events.
 const MAX_EVENTS: usize = 2_000;
 
-/// An event, as `neighsteer events --output json` prints it.
+/// An ARP or NDP frame that the eBPF program has reported, or a redirect's start or end, as `neighsteer events --output
+/// json` prints it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptEvent {
@@ -40,7 +41,7 @@ pub struct KeptEvent {
     pub notes: Vec<Word>,
     /// The frame's length on the wire, in bytes.
     pub length: u32,
-    /// The number of events that were dropped before this one, because there were too many.
+    /// The number of events that the eBPF program dropped just before this one, by its rate limit or a full buffer.
     pub lost: u32,
     /// The frame's first bytes in hex, from the destination MAC on.
     pub frame: String,
@@ -49,7 +50,7 @@ pub struct KeptEvent {
     pub redirect: Option<redirect::Event>,
 }
 
-/// The most recent events, at most [`MAX_EVENTS`].
+/// The last [`MAX_EVENTS`] entries of `neighsteer events`: reported frames, and starts and ends of redirects.
 #[derive(Debug, Default)]
 pub(super) struct Events {
     kept: VecDeque<KeptEvent>,

@@ -48,7 +48,7 @@ fn sentence(incident: &Incident) -> String {
     on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
 }
 
-/// An incident that begins or ends, as an event of a node.
+/// The Kubernetes event on the Node `node` for an incident's start (a warning) or end.
 #[must_use]
 pub fn event_of(incident: &Incident, node: &str) -> NodeEvent {
     let (issue, is_warning) = (&incident.issue, !incident.is_over);

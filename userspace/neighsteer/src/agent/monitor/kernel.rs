@@ -79,7 +79,7 @@ fn host_entries(family: AddressFamily) -> Option<HostEntries> {
     })
 }
 
-/// Each family's overflows since the boot, as of the last reading.
+/// How often the kernel's neighbour table of each IP family has overflowed since the boot, as of the last reading.
 #[derive(Debug, Default)]
 pub(super) struct Overflows(BTreeMap<&'static str, u64>);
 
@@ -117,7 +117,7 @@ pub(crate) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
     addresses
 }
 
-/// The values below a title in a file of `/proc/net/stat`: one for each CPU, in hex.
+/// Parses the column `title` of a file in `/proc/net/stat`, which has one hex value for each CPU.
 fn column(text: &str, title: &str) -> impl Iterator<Item = u64> {
     let mut lines = text.lines().map(str::split_whitespace);
     let position = lines

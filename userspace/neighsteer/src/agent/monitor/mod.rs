@@ -53,16 +53,16 @@ pub use crate::released::monitor::*;
 
 /// The fan-out of a group with fewer followers than this is not traced: it never exceeds the resubmit limit.
 const FEW_ROUTERS: usize = 20;
-/// Age of ovs-vswitchd's last answer from which it, or the agent, counts as stalled, in ms. The agent polls it every 2
-/// s.
+/// The time without a successful FDB read after which ovs-vswitchd or the agent counts as stalled, in ms. The FDBs are
+/// read every 2 s.
 const STALL_MS: u64 = 4_000;
 
-/// The driver's state that the monitor reads.
+/// The topology, mirrors and node addresses that incident detection borrows from the agent's main loop.
 #[derive(Clone, Copy, Debug)]
 pub struct Known<'a> {
     /// The bridges with their gateway routers.
     pub topology: &'a Topology,
-    /// The mirrors; `None` if the steering gate is off.
+    /// The mirror of each bridge; `None` if the agent runs without steering (`--steer` or its feature gate).
     pub mirrors: Option<&'a Mirrors>,
     /// The nodes' addresses and MACs; `None` if the agent neither reads Node objects nor manages static bindings.
     pub nodes: Option<&'a NodeBindings>,
@@ -73,7 +73,7 @@ pub struct Known<'a> {
 pub(super) struct Update {
     /// Whether the counters were read anew.
     pub has_new_counters: bool,
-    /// The incidents that have started or ended, within the rate limit.
+    /// The incidents that have started or ended, except those that the log's rate limit suppressed.
     pub incidents: Vec<Incident>,
     /// Whether [`Neighbours::drops_requests`] has changed.
     pub have_drops_changed: bool,
@@ -85,7 +85,7 @@ pub(crate) struct Entry {
     pub listed: Listed,
     /// How many of the bridge's gateway routers are missing from the counts in `listed`, since their rows are not read.
     pub routers_not_read: usize,
-    /// The evidence about the neighbour, by kind.
+    /// The neighbour's ARP and NDP frames, the MACs in its bindings, and its answers to TCP SYNs and echo requests.
     pub record: Record,
 }
 
@@ -102,7 +102,7 @@ pub struct Neighbours {
     clock: Clock,
     pub(crate) poller: Poller,
     pending: Option<Pending>,
-    /// The connection for read-only bindings. It exists while any bridge has no mirror.
+    /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any group is not steered.
     southbound: Option<Southbound>,
     tls: Option<TlsFiles>,
     /// Whether the programs see frames leave: XDP does not.
@@ -111,7 +111,7 @@ pub struct Neighbours {
     meters: MeterHistory,
     overflows: kernel::Overflows,
     request_drops: RequestDrops,
-    /// Whether OVN's shared meter keeps dropping ARP requests.
+    /// Whether OVN's `arp-resolve` meter has dropped requests in two readings in a row within the last minute.
     pub(super) drops_requests: bool,
     /// When ovs-vswitchd last answered.
     switch_answered: Millis,
@@ -129,7 +129,7 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    /// A monitor that has read nothing yet.
+    /// Starts with no bridges, neighbours or incidents.
     #[must_use]
     pub fn new(config: &AgentConfig, clock: Clock) -> Self {
         let now = clock.now().at;
@@ -423,7 +423,8 @@ impl Neighbours {
             .collect()
     }
 
-    /// The MACs that have claimed an address from outside, each with the time of its last frame; the latest last.
+    /// The MACs that incoming ARP and NDP frames on the gateway VLAN have claimed for `address`, each with the time of
+    /// its last frame; the latest last.
     pub(super) fn claims(
         &self,
         group: &BridgeGroup,

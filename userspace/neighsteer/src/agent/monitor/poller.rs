@@ -23,7 +23,7 @@ use crate::{
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
-/// A read that takes this many periods is logged.
+/// A warning is logged once a read of the eBPF counters has run for this many periods.
 const MAX_SKIPPED: u32 = 15;
 /// Minimum and maximum pause between two traces of the fan-out. Within them, the pause is 20 times the last trace's
 /// duration, because ovs-vswitchd does nothing else while it traces.
@@ -121,7 +121,8 @@ impl Poller {
             .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));
     }
 
-    /// Starts a read of the FDBs and the meters. `dropped` has the meters' drop counts of the last read.
+    /// Starts a read of the FDBs, ovn-controller's meters and the service addresses after half a period, unless one is
+    /// pending. `dropped` has the meters' drop counts of the last read.
     pub(super) fn read_switch(
         &mut self,
         bridges: Vec<Arc<str>>,

@@ -24,10 +24,10 @@ use crate::{
 
 /// Maximum number of stored rows. Beyond it, the rows of fewer routers are read.
 const MAX_ROWS: usize = 20_000;
-/// After too many rows, no further routers are added for this long, ms: the time in which rows age out.
+/// How long no further router's rows are monitored after `MAX_ROWS` was exceeded, in ms: the time until rows age out.
 const BACKOFF_MS: u64 = 300_000;
 
-/// A read-only copy of the routers' rows.
+/// A southbound connection with a read-only copy of the `MAC_Binding` rows of routers on bridges that have no mirror.
 #[derive(Debug)]
 pub(super) struct Southbound {
     client: Client,
@@ -39,7 +39,7 @@ pub(super) struct Southbound {
     /// The external ports of all routers whose rows are wanted, the sources' ports first. If the rows of all ports do
     /// not fit into [`MAX_ROWS`], only the first ports are monitored.
     ports: Vec<Arc<str>>,
-    /// The external ports that the monitor's condition names.
+    /// The external ports in the OVSDB monitor condition that was last requested. Their rows may not have arrived yet.
     requested: BTreeSet<Arc<str>>,
     budget: Budget,
     table: BindingTable,
@@ -134,7 +134,8 @@ impl Southbound {
         self.cover(now);
     }
 
-    /// Recomputes the budget, and monitors the ports that fit. Does nothing while a change of the condition is pending.
+    /// Recomputes how many routers' rows fit into `MAX_ROWS`, and sets the OVSDB monitor condition to their ports. Does
+    /// nothing while a change of the condition is pending.
     fn cover(&mut self, now: Millis) {
         if !self.covered.are_known() {
             return;
@@ -169,7 +170,8 @@ struct Budget {
 }
 
 impl Budget {
-    /// Recomputes the budget, given that `read` routers have `rows` rows for `addresses` addresses.
+    /// Recomputes how many routers to monitor, given that `read` routers have `rows` rows for `addresses` addresses.
+    /// Above `MAX_ROWS`, that is at most half of `read`, and does not grow for `BACKOFF_MS`.
     fn adjust(&mut self, read: usize, rows: usize, addresses: usize, now: Millis) {
         // Each further router may have a row for each address. Half of the room is left for new neighbours.
         let fitting = MAX_ROWS / 2 / addresses.max(1);

@@ -18,10 +18,10 @@ use crate::{
     rows::Rows,
 };
 
-/// Maximum size of an FDB whose entries are listed.
+/// The maximum number of entries of an FDB that is dumped with `fdb/show`. Of a larger FDB, only the size is read.
 const MAX_LISTED: u64 = 20_000;
 
-/// How many packets each meter has dropped, by its number.
+/// The total of packets that each of ovn-controller's meters has dropped, by OpenFlow meter ID.
 pub(super) type Dropped = BTreeMap<u32, u64>;
 
 /// One read of the bridges' FDBs and of ovn-controller's meters.

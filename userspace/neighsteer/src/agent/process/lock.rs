@@ -60,7 +60,8 @@ impl NodeLock {
     /// agents with different state directories could still write to one switch.
     ///
     /// # Errors
-    /// If another process holds one of them or the file system refuses.
+    /// If another process holds either lock, or `directory` cannot be locked. An I/O error on the switch's lock is only
+    /// logged.
     pub fn acquire(directory: &Path, ovs_run_directory: Option<&Path>) -> Result<Self, LockError> {
         Self::acquire_in(Path::new(SWITCH_LOCKS), directory, ovs_run_directory)
     }

@@ -3,12 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-/// A second with more disturbances than this counts as busy.
+/// A second counts as busy if other programs undo our flows or port flags more than this many times in it.
 const MAX_PER_SECOND: u32 = 5;
-/// This many busy seconds in a row start contention.
+/// Repairs are slowed down after this many seconds in a row that each exceed `MAX_PER_SECOND`.
 const MAX_BUSY_SECONDS: u32 = 10;
 const SECOND: Duration = Duration::from_secs(1);
-/// Contention ends after this long without a disturbance.
+/// Repairs are immediate again once no program has undone our flows or port flags for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// Watches how often other programs undo our changes. More than five times a second for ten seconds is
@@ -20,7 +20,7 @@ pub(super) struct Contention {
     /// The start of the second whose disturbances `count` holds.
     second: Option<Instant>,
     count: u32,
-    /// How many seconds in a row were busy.
+    /// How many seconds in a row other programs have undone our changes more than `MAX_PER_SECOND` times.
     streak: u32,
     slowed: Option<Slowed>,
 }

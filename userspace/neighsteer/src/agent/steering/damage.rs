@@ -7,7 +7,7 @@ use crate::{
     plan::{BridgePlan, COOKIE, StaticFdb},
 };
 
-/// What the events since the last repair have done to our flows and flags.
+/// The repairs that a batch of a bridge's flow and port events requires: flows to restore, or a full comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Damage {
     /// Flows of ours that were deleted or changed and did not come back.

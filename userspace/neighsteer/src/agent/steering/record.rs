@@ -33,7 +33,8 @@ pub struct BridgeSteering {
     pub flows: usize,
     /// How many service addresses have flows of ours that stop their ARP requests or NS from reaching the followers.
     pub service_addresses: usize,
-    /// How many service addresses exceed the limit. Their requests reach every gateway router.
+    /// How many service addresses exceed `MAX_SERVICE_ADDRESSES`. ARP requests and NS for them reach every gateway
+    /// router.
     pub service_addresses_over_max: usize,
     /// Service addresses whose requests, except gratuitous ARP, reach no gateway router, not even the source.
     #[serde(skip)]
@@ -73,7 +74,7 @@ impl BridgeSteering {
         self.converged && !self.standing_down && self.flows == 0 && changed == 0
     }
 
-    /// Counts the result of a pass, and logs what changed.
+    /// Updates this status and its counters from the result of reconciling the bridge, and logs what changed.
     pub fn note(&mut self, desired: &DesiredBridge, result: anyhow::Result<Difference>) {
         self.checks += 1;
         self.converged = result.is_ok();

@@ -13,7 +13,7 @@ use crate::{
 /// The steering status of every bridge, by name.
 pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;
 
-/// The shared parts of all bridges' tasks.
+/// Keeps each bridge's flows, no-flood flags and static FDB entry as planned, with one task for each bridge.
 #[derive(Debug)]
 pub struct Steering {
     /// The OpenFlow client for the bridges' flows and ports.

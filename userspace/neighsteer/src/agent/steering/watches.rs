@@ -9,7 +9,7 @@ use crate::{
     ovsdb::Backoff,
 };
 
-/// How long a bridge may take to accept a watch.
+/// The timeout for starting a bridge's OpenFlow flow monitor or port monitor.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The backoff between reconnects. It is short because a restarting switch is back within about a
 /// second.
@@ -18,7 +18,7 @@ const BACKOFF: Backoff = Backoff {
     longest: Duration::from_secs(1),
 };
 
-/// An event of a watch.
+/// An event of a bridge's OpenFlow flow monitor or port monitor.
 #[derive(Debug)]
 pub(super) enum Event {
     /// The watches have connected or reconnected. Earlier events may have been missed.
@@ -31,7 +31,7 @@ pub(super) enum Event {
     Port(PortEvent),
 }
 
-/// A bridge's flow watch and port watch, with their reconnect state.
+/// A bridge's OpenFlow flow monitor and port monitor, which reconnect together with a backoff.
 #[derive(Debug)]
 pub(super) struct Watches {
     switch: Switch,

@@ -95,7 +95,7 @@ fn parse(text: &str, agent: &Command) -> anyhow::Result<BTreeMap<String, Vec<Str
     Ok(values)
 }
 
-/// Describes a TOML error in one line. The file is not quoted: `--config` may name a file with secrets by mistake.
+/// Describes a TOML error in one line, without the file's content: `--config` may name a file with secrets by mistake.
 fn syntax_error(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let before = error.span().and_then(|span| text.get(..span.start));
     let before = before.unwrap_or_default();

@@ -49,8 +49,8 @@ fn flags(command: &Command) -> Vec<&Arg> {
     command.get_arguments().chain(below).collect()
 }
 
-/// A warning for each `NEIGHSTEER_` variable that no command reads, or that ends with a carriage return. Values are
-/// never quoted.
+/// A warning for each `NEIGHSTEER_` variable that no command reads, or whose value ends with a carriage return. No
+/// warning contains a value.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
     let known = flags(command).into_iter().filter_map(name).flat_map(names);
     let known: BTreeSet<String> = known.collect();

@@ -38,8 +38,8 @@ pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     (is_gate && matches.value_source(STEER) >= matches.value_source(id)).then_some(steers)
 }
 
-/// The default of `--node-bindings` is the chart's `asked`. Only settings that steer by the gates and have no `steer`, as
-/// released ones do, get `static`: an upgrade would otherwise delete their static rows.
+/// The default of `--node-bindings`: `static` if `--disable-udn-arp-ndp-flood` is on and `--steer` is unset, so that an
+/// upgrade keeps an earlier release's static rows. Otherwise `asked`.
 pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {
     if matches.contains_id(STEER) || !matches.get_flag(STEERING) {
         Strategy::Asked

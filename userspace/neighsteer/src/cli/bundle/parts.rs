@@ -82,7 +82,7 @@ pub(super) fn file_name(name: &str) -> String {
     encoded
 }
 
-/// What the kernel and the flags say about the node.
+/// A bundle's `host.json`: the node's mode, addresses, interfaces without carrier and, on a DPU, representors.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Host {

@@ -27,7 +27,7 @@ use crate::{
     statics::StaticRow,
 };
 
-/// The context of an error of a database: the flags that set the databases' addresses.
+/// The hint that is added to database errors. It names the flags that set the databases' addresses.
 const ADDRESS_FLAGS: &str = "--ovs-db, --ovn-nb and --ovn-sb say where this node's databases are";
 
 /// Reads all three databases, and groups this chassis' gateway routers by bridge.

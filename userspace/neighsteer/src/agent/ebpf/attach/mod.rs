@@ -41,7 +41,7 @@ const RETRY: Backoff = Backoff {
 /// Slower attempts continue in the background.
 const FIRST_ATTEMPTS: Duration = Duration::from_secs(5);
 
-/// The most renames that are queued. A survey detects further ones itself.
+/// The maximum number of queued interface renames. Further ones are found when the eBPF pins are next listed.
 const MAX_RENAMES: usize = 256;
 
 /// What an interface connects the bridge to, which decides its program's direction and policy.
@@ -60,11 +60,11 @@ pub enum Behind {
 pub enum Outcome {
     /// An attempt to attach.
     Attempted(AttachOptions, Result<Attached, DatapathError>),
-    /// A survey of the attached programs.
+    /// The result of checking in the kernel which programs are still attached.
     Surveyed(Survey),
 }
 
-/// The last attempt on an interface.
+/// The last attempt to attach the eBPF program to an interface, with its result.
 #[derive(Debug)]
 struct Attempt {
     options: AttachOptions,
@@ -78,7 +78,7 @@ struct Attempt {
     again: Instant,
 }
 
-/// The programs that interfaces should have, and those that they have.
+/// Keeps the eBPF program attached to each wanted interface, and retries failed attempts.
 #[derive(Debug)]
 pub struct Attachments {
     hook: Option<Hook>,
@@ -100,7 +100,8 @@ pub struct Attachments {
     /// wanted.
     lost: BTreeSet<String>,
     is_survey_due: bool,
-    /// At most one job: each attempt loads the kernel's BTF, which briefly takes about 10 MB.
+    /// The running attempt to attach, or survey. At most one: an attempt briefly takes about 10 MB for the kernel's
+    /// BTF.
     tasks: JoinSet<Outcome>,
     /// The task that drains each program's log, by interface.
     #[cfg(feature = "log")]
@@ -204,9 +205,8 @@ impl Attachments {
         }
     }
 
-    /// Surveys the attached programs, then attaches to each wanted interface that lacks its
-    /// program, with a backoff after failures. A changed policy leaves no gap, because the program
-    /// is replaced and not detached.
+    /// Schedules background jobs that find lost programs, and attach to each wanted interface whose program is missing
+    /// or outdated. An outdated program is replaced without a gap.
     pub fn check(&mut self) {
         self.is_survey_due = true;
         self.start_next();

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, mem, path::PathBuf};
 
 use crate::datapath::{self, State};
 
-/// The agent's view of the attached programs, which [`Survey::run`] corrects against the kernel.
+/// The input and result of [`Survey::run`], which checks in the kernel which interfaces still have their eBPF program.
 #[derive(Debug)]
 pub struct Survey {
     pub(super) bpffs: PathBuf,

@@ -5,7 +5,7 @@ use crate::{
     openflow::Switch,
 };
 
-/// Everything that one pass over one bridge needs.
+/// The inputs for reconciling one bridge's flows, no-flood flags and static FDB entry with its plan.
 pub struct Bridge<'a> {
     /// The bridge's name.
     pub name: &'a str,

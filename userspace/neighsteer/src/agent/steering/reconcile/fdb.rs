@@ -80,8 +80,10 @@ impl Bridge<'_> {
         Ok(())
     }
 
-    /// Whether OVN-Kubernetes needs the same entry. ovnkube-node writes it at its start only, on each of its bridges but
-    /// the egress-gateway bridge. Nothing shows whether it did so after we did, and it would not restore a deleted one.
+    /// Whether ovnkube-node needs our static FDB entry too: it has flows on the bridge, which is not the egress-gateway
+    /// bridge.
+    ///
+    /// ovnkube-node writes the entry only at its start, maybe after we did, and would not restore a deleted one.
     async fn manager_writes_entry(&self) -> anyhow::Result<bool> {
         if self.desired.is_egress_gateway() {
             return Ok(false);

@@ -44,7 +44,7 @@ impl Bridge<'_> {
         Ok(())
     }
 
-    /// Writes those of `flags` whose wanted value is `value`.
+    /// Sets no-flood to `value` on the ports that `flags` maps to `value`, and skips the other ports.
     pub(super) async fn write_flags(
         &self,
         flags: &BTreeMap<OfPort, bool>,

@@ -172,14 +172,14 @@ impl Bridge<'_> {
         }
     }
 
-    /// Whether a starting ovnkube-node counts this bridge's flows: it is the default network's
-    /// bridge, and our flows are an overlay.
+    /// Whether our flows must wait for ovnkube-node's, which counts the flows at its start: ours are an overlay, and
+    /// the default network's router is on the bridge.
     const fn is_bootstrapped_by_manager(&self) -> bool {
         self.desired.plan.shares_no_flood && !self.desired.alone
     }
 
-    /// A cheap pre-check for [`awaits_manager`] that dumps only the flows from the source's port. A
-    /// manager installs several of those, so `false` is certain.
+    /// A cheap pre-check for [`awaits_manager`] that dumps only the flows from the source's port. `false` means that
+    /// the agent need not wait for ovnkube-node; `true` needs a full dump to confirm.
     async fn may_await_manager(&self) -> anyhow::Result<bool> {
         if !self.is_bootstrapped_by_manager() {
             return Ok(false);

@@ -24,7 +24,7 @@ use crate::{
 /// covers. A pass is cheap then: the bridge has one flow.
 const MANAGER_POLL: Duration = Duration::from_millis(250);
 
-/// A bridge's task, with the bridge's desired state and present state.
+/// The task that keeps one bridge's flows, no-flood flags and static FDB entry as planned.
 #[derive(Debug)]
 pub(super) struct BridgeTask {
     steering: Arc<Steering>,
@@ -65,8 +65,8 @@ impl BridgeTask {
         }
     }
 
-    /// Compares the bridge with its plan when the plan changes, when the bridge reports a difference, after a
-    /// failed pass, and after each check interval. Ends when the sender of the desired state is gone.
+    /// Repairs the bridge and publishes its status: after a new plan, a flow or port event that departs from it, a
+    /// failed pass, and each check interval. Ends when the desired state's sender is dropped.
     pub(super) async fn run(mut self) {
         self.take_desired();
         loop {

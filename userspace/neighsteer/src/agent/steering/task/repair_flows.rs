@@ -17,11 +17,12 @@ use crate::{
 /// The delay of the full comparison after a quick repair or a change of services. Further ones
 /// within it share that comparison.
 const VERIFY_AFTER: Duration = Duration::from_millis(250);
-/// How many events are read before the task acts on them.
+/// The maximum number of queued flow and port events that are read before a repair.
 const MAX_EVENTS_AT_ONCE: usize = 4096;
 
 impl BridgeTask {
-    /// Reads `first` and the events that are already queued behind it, and sums up their damage.
+    /// Reads `first` and the queued flow and port events, and returns the repairs that they require. A reconnect also
+    /// schedules a full comparison of the bridge.
     pub(super) async fn read_events(&mut self, first: Event) -> Damage {
         let mut damage = Damage::default();
         let mut first = Some(first);
@@ -54,7 +55,8 @@ impl BridgeTask {
         damage
     }
 
-    /// Restores exactly the lost flows, or schedules a full comparison of the bridge.
+    /// Adds the lost flows again at once, and schedules a full comparison. Only schedules it during contention, if
+    /// `damage.compare` is set, after a failed pass, or while standing down.
     pub(super) async fn repair(&mut self, damage: Damage) {
         self.record.flows_lost += damage.losses;
         let time = Instant::now();

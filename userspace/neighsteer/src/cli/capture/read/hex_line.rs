@@ -118,8 +118,8 @@ pub(super) enum Wrapped {
 }
 
 impl Wrapped {
-    /// The format of a line that has a tool's full width, so that the frame may continue on the next line. No whole ARP
-    /// or NDP frame is that short.
+    /// The format of a line that is as wide as a full line of `xxd -p` or `od -An -tx1`; otherwise `None`. No ARP or
+    /// NDP frame is that short, so the frame may continue on the next line.
     pub(super) fn of_full(line: &str) -> Option<Self> {
         let digits = line.bytes().filter(u8::is_ascii_hexdigit).count();
         let shape = match digits {

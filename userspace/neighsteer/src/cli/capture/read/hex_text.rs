@@ -290,7 +290,8 @@ impl Dump {
         true
     }
 
-    /// The bytes of a row, after checking that it continues the rows before.
+    /// Parses a row's bytes, and fails unless its offset equals the frame's length so far. After a `*` line, first
+    /// appends copies of the last row up to `offset`.
     fn row(&mut self, row: Row<'_>, offset: Option<usize>) -> Result<Vec<u8>, String> {
         if row.has_words() {
             let problem = "it has words of several bytes, whose order is unknown: use `hexdump -C` or `od -Ax -tx1`";

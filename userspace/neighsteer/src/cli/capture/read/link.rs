@@ -33,7 +33,7 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// The header for a pcap link type. The error is a predicate, to follow "the record …".
+    /// The header for a pcap link type. The error, for an unsupported type, is text that completes "the record …".
     pub(super) fn of(link_type: Linktype) -> Result<Self, String> {
         // The upper bits describe a frame check sequence.
         match link_type.0 & 0xffff {
@@ -85,8 +85,8 @@ impl Link {
         }
     }
 
-    /// Converts captured bytes to an Ethernet frame. `length` is the length on the wire in bytes. The error is a
-    /// predicate, to follow "the record …".
+    /// Converts captured bytes to an Ethernet frame. `length` is the length on the wire in bytes. The error, for a
+    /// truncated SLL or SLL2 header, is text that completes "the record …".
     pub(super) fn frame(self, captured: &[u8], length: usize) -> Result<CapturedFrame, String> {
         let mac = |at: usize| captured.get(at..)?.first_chunk().copied().map(Mac);
         let missing = length.saturating_sub(captured.len());

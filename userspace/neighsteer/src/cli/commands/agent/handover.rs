@@ -37,20 +37,21 @@ use crate::{
     datapath::load,
 };
 
-/// How long the checks may take.
+/// The timeout for a new agent's checks that it could replace the running one.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
 /// How often the lock is tried. The node has no agent for up to this time.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a running agent looks for a request.
+/// How often a running agent checks whether a new agent requests the node's lock.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an agent in standby leaves its HTTP port free, so that the new agent gets the port if both have the same.
 const PORT_GRACE: Duration = Duration::from_secs(5);
 /// The file in the state directory that a new agent locks to request the node's lock.
 const REQUEST_FILE: &str = "handover.lock";
-/// The variable that marks a process that has restarted after a request. Variables with `NEIGHSTEER_` are settings.
+/// The environment variable that marks an agent that has handed over, and re-executed itself to stand by. The leading
+/// `_` keeps it apart from the `NEIGHSTEER_` settings.
 pub(super) const STANDBY_VARIABLE: &str = "_NEIGHSTEER_STANDBY";
 
-/// One agent's side of a handover.
+/// The handover of the node's lock from a running agent to a new one (`--wait-for-lock`). Both agents use this type.
 pub(super) struct Handover {
     config: AgentConfig,
     /// The open [`REQUEST_FILE`]. Without this file, the agent makes no request and sees none.
@@ -66,7 +67,8 @@ impl Handover {
         Self { config, requests }
     }
 
-    /// Returns once no other agent has the node's lock.
+    /// Waits until the node's lock is free, without keeping it. If it is held, a new agent first checks that it could
+    /// take over, and requests a handover; an agent in standby only waits.
     ///
     /// # Errors
     /// If another agent runs, and this one could not take its place.

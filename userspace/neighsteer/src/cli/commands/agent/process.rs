@@ -31,8 +31,8 @@ use crate::{
     },
 };
 
-/// Runs the daemon until SIGTERM or SIGINT. At SIGHUP the daemon restarts with the current settings, unless these are
-/// invalid.
+/// Runs the daemon until SIGTERM or SIGINT. SIGHUP restarts it with the current settings, if they are valid. With
+/// `waits_for_lock`, it takes over from a running agent, and hands over to a new one.
 pub(super) async fn run(
     config: AgentConfig,
     waits_for_lock: bool,

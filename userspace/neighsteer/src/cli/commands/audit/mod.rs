@@ -77,7 +77,7 @@ impl Report {
         self.resolver_lease == Some(false)
     }
 
-    /// The results that must be equal in two consecutive audits.
+    /// The findings, and whether the resolver's lease is missing. The audit is not repeated once these stay the same.
     fn faults(&self) -> (&[audit::Finding], bool) {
         (&self.audit.findings, self.lacks_lease())
     }
@@ -124,7 +124,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     Ok(Finding::if_any(has_findings(&audits) && !is_expected))
 }
 
-/// Whether a bridge has only the findings of a working bridge that is not steered yet.
+/// Whether a bridge has no findings, or is not steered and has only `NotSteered` and `FanOut` findings.
 fn is_as_without_steering(Report { audit, .. }: &Report) -> bool {
     audit.findings.iter().all(|finding| {
         !audit.steered

@@ -213,7 +213,7 @@ async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow
 }
 
 /// The inputs from which an agent with these settings chooses the mirror mode (`all` or `asked`). Assumes that
-/// packet-ins work, and that OVN's meter drops no requests.
+/// packet-ins work, and that OVN's `arp-resolve` meter drops no requests.
 pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
     Mode {
         setting: config.mirror_to,

@@ -181,7 +181,8 @@ impl Watch {
         Record::new(at, bridge, event, about)
     }
 
-    /// A neighbour's present state on a bridge; `None` if the source has no row with a valid MAC for it.
+    /// The source's newest row for `ip`, with the tally of the followers' copies; `None` if the source has no row with
+    /// a valid MAC for it.
     fn neighbour(&self, bridge: &str, ip: IpAddr, now: Now) -> Option<Neighbour> {
         let members = self.groups.get(bridge)?;
         let rows: Vec<&BindingRow> = self.rows_of(ip).collect();
