@@ -172,7 +172,7 @@ impl Bridge<'_> {
         }
     }
 
-    /// Whether our flows must wait for ovnkube-node's, which counts the flows at its start: ours are an overlay, and
+    /// Whether our flows must wait until ovnkube-node has installed its own: ours are an overlay, and
     /// the default network's router is on the bridge.
     const fn is_bootstrapped_by_manager(&self) -> bool {
         self.desired.plan.shares_no_flood && !self.desired.alone
