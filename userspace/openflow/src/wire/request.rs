@@ -22,7 +22,7 @@ const BUNDLE_ADD: u32 = 2301;
 /// Bundle flags: all messages apply or none, and in order.
 const ATOMIC_AND_ORDERED: u16 = 0b11;
 
-/// Commands of a flow-mod.
+/// The flow-mod command `OFPFC_ADD`.
 const ADD: u8 = 0;
 const DELETE: u8 = 3;
 const DELETE_STRICT: u8 = 4;
@@ -30,7 +30,7 @@ const DELETE_STRICT: u8 = 4;
 const ALL_TABLES: u8 = 0xff;
 /// The wildcard for a port or group, and the buffer ID for "no buffered frame".
 const ANY: u32 = u32::MAX;
-/// Reserved ports of OpenFlow 1.0.
+/// The reserved port `OFPP_NORMAL` of OpenFlow 1.0.
 const NORMAL: u16 = 0xfffa;
 const CONTROLLER: u16 = 0xfffd;
 
@@ -65,9 +65,9 @@ pub(crate) enum Request<'a> {
     Meters,
     /// List the meters' settings (1.3).
     MeterConfigs,
-    /// Add a meter for packet-ins (1.3).
+    /// Add a meter with this ID, which limits packet-ins to `PACKET_IN_RATE` a second (1.3).
     AddMeter(u32),
-    /// Delete a meter (1.3).
+    /// Delete the meter with this ID (1.3).
     DeleteMeter(u32),
     /// List the flows with this cookie, or all flows for `None` (1.3).
     Flows(Option<Cookie>),
@@ -75,7 +75,7 @@ pub(crate) enum Request<'a> {
     FlowsMatching(&'a Match),
     /// List the flows with one of these matches or a narrower one, then report their updates (1.3).
     FlowEvents(&'a [Match]),
-    /// List the flows of a table, then report their events (1.3).
+    /// Start a flow monitor: list this table's flows, then report each addition, deletion and modification (1.3).
     TableEvents(u8),
     /// Delete the flows with this cookie from all tables (1.3).
     DeleteByCookie(Cookie),

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::{Rewrite, RewriteFlow};
 
-/// The last of Nicira's registers. OVN-Kubernetes uses only the first, and a patch port clears all.
+/// The NXM header of `reg15`, which marks a packet that has passed a `Rewrite::Once` flow. OVN-Kubernetes uses only
+/// `reg0`, and a patch port clears all registers.
 const REG15: u32 = 0x0001 << 16 | 15 << 9 | 4;
 const HAS_MASK: u32 = 1 << 8;
 const IPV4_DST_MASKED: u32 = basic(12, 8) | HAS_MASK;

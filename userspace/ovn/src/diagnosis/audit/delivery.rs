@@ -93,7 +93,7 @@ pub fn unrequested<'a>(
     })
 }
 
-/// A difference between the classifier and the flow table.
+/// A difference between what steering should do with a frame (the classifier's `Decision`) and the frame's trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "disagreement", rename_all = "kebab-case")]
 pub enum Disagreement {
@@ -132,14 +132,14 @@ fn taken_by(priority: Option<u16>, none_installed: bool) -> String {
     }
 }
 
-/// A traced frame's ingress port and classification, and the state of its bridge.
+/// A traced frame's ingress port and classification, its bridge, and whether that bridge has steering flows.
 #[derive(Clone, Copy, Debug)]
 pub struct TracedFrame<'a> {
     /// The bridge's group.
     pub group: &'a BridgeGroup,
     /// The port that the frame comes in by.
     pub in_port: Port,
-    /// The classifier's decision.
+    /// The classifier's decision: what the steering flows should do with the frame.
     pub decision: Decision,
     /// Whether the frame has a VLAN tag.
     pub is_tagged: bool,

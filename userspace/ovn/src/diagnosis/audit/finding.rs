@@ -11,7 +11,7 @@ use crate::{
     openflow::Flow,
 };
 
-/// A difference from the design.
+/// A difference between a bridge and the steering design (OKEP-6691), as `neighsteer audit` reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "finding", rename_all = "kebab-case")]
 pub enum Finding {
@@ -169,7 +169,7 @@ pub enum Finding {
         /// The number of followers that get the frame.
         followers: usize,
     },
-    /// The translation of a frame runs into the limit of resubmits.
+    /// Open vSwitch reaches its resubmit limit in the trace of a frame, and skips the remaining actions.
     #[error(
         "{frame} reaches the limit: Open vSwitch drops the rest of its actions after {lookups} resubmits"
     )]
@@ -202,7 +202,7 @@ pub struct FanOut {
     pub in_ports: BTreeSet<Arc<str>>,
 }
 
-/// The rows of one follower that are not what the design wants.
+/// The neighbours for which one follower's MAC binding is missing, expires too early, or has a wrong MAC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{router} {}", self.text())]
 pub struct RouterRows {
@@ -246,7 +246,7 @@ pub struct Lookups {
     pub frame: TrafficKind,
     /// The number of flow table lookups. Open vSwitch stops at [`RESUBMIT_LIMIT`](super::RESUBMIT_LIMIT).
     pub lookups: usize,
-    /// Whether the limit was reached.
+    /// Whether Open vSwitch reached its resubmit limit.
     pub over_limit: bool,
     /// The number of gateway routers that get the frame.
     pub routers: usize,

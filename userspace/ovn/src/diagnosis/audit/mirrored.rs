@@ -88,7 +88,8 @@ pub fn mirrored(
     wrong.map(Finding::Rows).collect()
 }
 
-/// The MACs that static rows of followers give to nodes, by address and port.
+/// The MACs in the followers' static rows, by address and port. Every address but the default masquerade addresses
+/// counts as a node's.
 fn nodes<'a>(
     group: &BridgeGroup,
     statics: &'a [StaticRow],

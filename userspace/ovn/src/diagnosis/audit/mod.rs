@@ -47,11 +47,11 @@ const PROBE_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 pub struct BridgeAudit {
     /// The bridge.
     pub bridge: Arc<str>,
-    /// Whether a flow of priority 52 is installed.
+    /// Whether a steering flow (table 0, priority 52) is installed, by any program.
     pub steered: bool,
     /// The bridge's differences from the design.
     pub findings: Vec<Finding>,
-    /// The cost of each measured frame.
+    /// For each traced frame, its number of flow table lookups and of routers reached.
     pub lookups: Vec<Lookups>,
 }
 
@@ -133,8 +133,8 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     has_resolver.then(|| flows().any(|flow| flow.cookie == RESOLVER_LEASE.cookie))
 }
 
-/// The frames to measure, of the families that the group has: a unicast ARP reply, a unicast
-/// Neighbor Advertisement, an ARP announcement to all, a Neighbor Advertisement to all nodes.
+/// The frames that an audit traces, for the node's address families: a unicast ARP reply, a gratuitous ARP request, a
+/// unicast NA, and an NA to all nodes. They are never sent.
 #[must_use]
 pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     let mut probes = Vec::new();

@@ -17,7 +17,8 @@ const RESOLVER_PRIORITIES: RangeInclusive<u16> = 14..=16;
 /// The tables of the leases, and of the flows that depend on them.
 const RESOLVER_TABLES: RangeInclusive<u8> = 54..=58;
 
-/// Whether a flow of ours serves the agent's resolver, and is no part of the design.
+/// Whether a flow's table and priority are those of the resolver's flows, which OKEP-6691 does not have. The cookie is
+/// not checked.
 pub(super) fn is_for_resolver(flow: &Flow) -> bool {
     match flow.table {
         0 => RESOLVER_PRIORITIES.contains(&flow.priority),
@@ -25,8 +26,8 @@ pub(super) fn is_for_resolver(flow: &Flow) -> bool {
     }
 }
 
-/// Findings for flows of the plan that are missing or have other actions, and for stray flows. The cookie is not
-/// compared, because a manager may install the design's flows itself.
+/// Findings for flows of the plan that are missing or have other actions, and for stray flows. A planned flow may have
+/// any cookie, because another program may install the steering flows.
 pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed) -> Vec<Finding> {
     let installed = observed
         .flows
@@ -115,7 +116,8 @@ fn wrong_source(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> Findin
     }
 }
 
-/// Checks that no-flood is set on every follower's port, and neither on the source's nor on a secondary network's.
+/// Checks that no-flood is set on every follower's port, and neither on the source's nor on a secondary network's. Also
+/// reports these ports and the uplink if the bridge lacks them.
 pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Finding> {
     let no_flood = |ofport| {
         let mut ports = observed.ports.iter();

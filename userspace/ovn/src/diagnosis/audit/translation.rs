@@ -16,7 +16,7 @@ pub const RESUBMIT_LIMIT: usize = neighsteer_contract::audit::RESUBMIT_LIMIT as 
 pub struct Translation {
     /// The highest number of flow table lookups in one translation. Conntrack starts a new translation.
     pub lookups: usize,
-    /// Whether a translation ran into the limit, so that the rest of its actions was lost.
+    /// Whether Open vSwitch reached its resubmit limit, and skipped the remaining actions.
     pub over_limit: bool,
     /// The rest of each `Translation failed` line, including one for the resubmit limit.
     pub failures: Vec<String>,

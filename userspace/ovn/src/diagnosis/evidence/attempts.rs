@@ -43,8 +43,8 @@ pub struct Attempts {
 pub struct Destination {
     /// All attempts since the last packet from the address. The count is 0 if the last attempt was answered.
     pub all: Attempts,
-    /// The attempts for a port or an echo that has answered this sender before: their number, and the times of the
-    /// first and the last.
+    /// The unanswered SYNs and pings whose sender got an answer before, from the same TCP port or to a ping: their
+    /// number, and the times of the first and the last.
     pub expected: (u64, Millis, Millis),
     /// Whether any of the attempts in `all` is an echo request.
     pub has_echoes: bool,
@@ -61,7 +61,7 @@ pub(crate) struct Answers {
     forwarded: BTreeMap<(Mac, bool), Answer>,
 }
 
-/// The answers to the attempts for one neighbour, or through one.
+/// The answers to this node's TCP SYNs and pings that one neighbour has sent or forwarded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
     /// The time of the latest attempt that was answered.
@@ -83,7 +83,7 @@ impl Answers {
     }
 }
 
-/// The attempts on one uplink, by destination. The eBPF program keeps a bounded number of destinations.
+/// The outgoing TCP SYNs and pings on one uplink, by destination. The eBPF program bounds the number of destinations.
 #[derive(Clone, Debug, Default)]
 pub struct Destinations {
     read: Vec<Destination>,

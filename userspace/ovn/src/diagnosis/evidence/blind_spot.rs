@@ -4,12 +4,12 @@ use std::fmt;
 
 use crate::model::topology::{BridgeGroup, Topology};
 
-/// Why answers may pass an uplink unseen.
+/// Why the eBPF program on an uplink may miss the answers to this node's TCP SYNs, pings, ARP requests or NS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlindSpot {
-    /// The NIC forwards packets past tc.
+    /// Open vSwitch has hardware offload on, so packets can bypass the eBPF program.
     Offload,
-    /// An answer may come in by another member than the one whose program has seen the attempt.
+    /// The uplink is an Open vSwitch bond: a TCP SYN or ping and its answer may use different members.
     Bond,
     /// No tc program runs on the uplink: by the settings, or since the kernel has refused it.
     NoProgram,

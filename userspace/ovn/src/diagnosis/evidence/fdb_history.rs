@@ -30,7 +30,7 @@ pub struct FdbSnapshot {
 #[derive(Clone, Debug, Default)]
 pub struct Forwarding {
     last: FdbSnapshot,
-    /// Whether the ports in `last` are as new as its size.
+    /// Whether the latest FDB read listed the entries. If not, `last.ports` is left from an earlier read.
     is_listed: bool,
     /// The MACs that have sent frames and are not in the table. Each has the time at which it was first missing, and
     /// whether it had sent since then, as of the last listing and of the one before.
@@ -50,7 +50,7 @@ struct Moves {
 }
 
 impl Forwarding {
-    /// Compares the next snapshot of the table with the last one, and with the frames that hosts have sent.
+    /// Stores a new FDB snapshot, and updates which MACs move between ports, and which send frames but have no entry.
     pub fn take(&mut self, mut snapshot: FdbSnapshot, neighbors: &NeighborTable, now: Millis) {
         self.moving
             .retain(|_, moves| now.since(moves.last) <= MOVE_TIMEOUT_MS);

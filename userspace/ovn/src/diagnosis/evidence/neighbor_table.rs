@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{base::time::Millis, ids::Mac};
 
-/// Maximum number of neighbours in the table. Beyond it, the neighbours with the shortest lifetime are evicted.
+/// Maximum number of neighbours. Beyond it, those with the least time from first frame to last are evicted.
 pub(crate) const MAX_NEIGHBOURS: usize = 10_000;
 /// Two frames of a MAC within this time count as simultaneous, in ms. It is no longer than two FDB reads, so a single
 /// move counts at most twice.
@@ -101,7 +101,8 @@ impl NeighborTable {
         self.make_room();
     }
 
-    /// Evicts neighbours beyond the maximum, the shortest-lived first, so that forged ones do not displace real ones.
+    /// If the table exceeds `MAX_NEIGHBOURS`, shrinks it to 90 % of that. The neighbours with the least time from first
+    /// frame to last go first, so that forged ones do not displace real ones.
     fn make_room(&mut self) {
         if self.neighbours.len() <= MAX_NEIGHBOURS {
             return;
@@ -166,8 +167,8 @@ impl NeighborTable {
         })
     }
 
-    /// The MACs that have claimed one address at two ports within the last 4 s, each with both ports and the older of
-    /// the two ports' last frame times.
+    /// For each address, the MAC of its latest incoming frame, if that MAC claimed it at two ports in the last 4 s.
+    /// Each comes with both ports, and the older of their last frame times.
     pub fn at_two_ports(
         &self,
         now: Millis,

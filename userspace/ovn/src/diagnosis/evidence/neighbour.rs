@@ -37,7 +37,7 @@ const SHARING_CHANGES: usize = 3;
 /// How long a reply counts as evidence, in ms: twice the time after which OVN-Kubernetes lets a row expire.
 const REPLY_VALID_MS: u64 = 600_000;
 
-/// A neighbour on the wire.
+/// The MACs that have claimed one IP address in ARP or NDP frames, and whether they share the address or conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
     /// The claims of the address, the latest first. One MAC can have several, such as one for each port.
@@ -53,7 +53,7 @@ pub struct Neighbour {
     /// The times of the MAC changes within [`DISPUTE_MS`]. A reading that shows a duplicate address counts as at least
     /// one change.
     turns: VecDeque<Millis>,
-    /// The times of the recent changes at which the former MAC kept sending.
+    /// The times of the MAC changes within `RECENT_MS` at which the former MAC kept sending.
     overlaps: VecDeque<Millis>,
     /// The current series of replies from changing MACs, with one reply for each request.
     sharing: Option<Sharing>,
@@ -76,7 +76,7 @@ struct Sharing {
 /// How the sender of one kind of frames has changed within a reading.
 #[derive(Clone, Copy, Debug, Default)]
 struct Changes {
-    /// The minimum number of changes.
+    /// A lower bound for how often the sending MAC has changed.
     count: usize,
     /// Whether the former host went on sending.
     is_overlap: bool,
@@ -101,7 +101,7 @@ impl Neighbour {
         self.is_disputed(now) && self.duplicated.is_some_and(is_recent)
     }
 
-    /// The MACs that have claimed the address recently enough to be part of a dispute.
+    /// The MACs that have claimed the address within `DISPUTE_MS + SETTLED_MS`, even if it is not disputed.
     pub(crate) fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
         self.macs(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }
@@ -248,7 +248,8 @@ impl Neighbour {
         claimed.frames
     }
 
-    /// Updates the move, load-sharing and dispute state from the frames since the last reading, `before`.
+    /// Detects MAC changes, load sharing and disputes in the frames since the last reading, `before`. Also sorts
+    /// `claims`, and resets their counts of new frames.
     pub(crate) fn follow(&mut self, replies: Replies, before: Option<Millis>, now: Millis) {
         let former = self.mac();
         self.claims

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// During a failover both nodes may have the address for this long, ms.
+/// How long this node and another host may both claim a VIP or EgressIP, as in a failover, without an incident, in ms.
 const FAILOVER_MS: u64 = 6_000;
 
 /// This node's own MACs and addresses on one bridge, and the conflicts about them.
@@ -28,13 +28,13 @@ pub struct OwnAddresses {
     /// The MACs that the host or a router has had within the last 20 s, each with the last reading that showed it.
     macs: BTreeMap<Mac, Millis>,
     pub(crate) objects: NodeObjects,
-    /// Since which reading the host, the routers and the Node object have disagreed.
+    /// Since when the host, a follower or the Node object has differed from the source router in MAC or addresses.
     pub(crate) disagreed: Option<Millis>,
 }
 
 impl OwnAddresses {
-    /// Updates this node's MACs from the host, the routers and the Node objects. `nodes` includes this node's name if
-    /// that is known. Call this before [`read`](Self::read).
+    /// Updates this node's MACs from the host and the routers, stores the Node objects, and notes whether they
+    /// disagree. `nodes` includes this node's name if known. Call this before [`read`](Self::read).
     #[doc(hidden)]
     pub fn read_identity(
         &mut self,
@@ -76,7 +76,7 @@ impl OwnAddresses {
         self.macs.contains_key(&mac)
     }
 
-    /// A recent claim of the neighbour's address by a MAC that is not this node's. `mac` is the routers' MAC.
+    /// A claim of the neighbour's address in the last 10 s by a MAC that is not this node's. `mac` is the routers' MAC.
     pub(crate) fn rival<'a>(
         &self,
         neighbour: &'a Neighbour,

@@ -23,7 +23,7 @@ const MAX_REPLIERS: usize = 16;
 /// The prefixes of the virtual MACs of Cisco's GLBP, and of H3C's and HPE's VRRP with load balancing.
 const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2, 0xff]];
 
-/// What the replies of one reading show.
+/// How the new ARP replies or NAs for one address compare with this node's requests, in one reading of the eBPF maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
     /// There are no more replies than requests, apart from the surplus that `REQUESTS_PER_SURPLUS` tolerates. If
@@ -57,7 +57,7 @@ struct Balance {
 /// This node's requests that may still get a reply, by address. The eBPF program's map bounds the addresses.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenRequests {
-    /// `None` if no program sees requests leave.
+    /// The request counts by address; `None` if no eBPF program counts outgoing requests.
     balances: Option<BTreeMap<VlanAddress, Balance>>,
 }
 
@@ -168,7 +168,8 @@ impl ProbeReplies {
         self.replies.keys().map(|(mac, _)| *mac).collect()
     }
 
-    /// The number of replies minus the number of requests.
+    /// The number of replies minus the number of requests. Each MAC counts only on the interface with most of its
+    /// replies, because the others get copies.
     #[must_use]
     pub fn surplus(&self) -> isize {
         let of_mac = |mac: &Mac| {

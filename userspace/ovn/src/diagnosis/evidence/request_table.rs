@@ -149,7 +149,7 @@ impl RequestTable {
         });
     }
 
-    /// Whether requests for an address have been without a reply for longer than a retry takes.
+    /// Whether the ARP requests or NS for an address have had no reply for at least `RETRY_MS`.
     pub(crate) fn is_unanswered(&self, address: IpAddr, now: Millis) -> bool {
         let series = self.target(address).and_then(|target| target.unanswered);
         series.is_some_and(|series| now.since(series.since) >= RETRY_MS)

@@ -11,10 +11,12 @@ use std::{
 use super::{RequestCounts, SenderCounts, VlanAddress};
 use crate::{base::time::Millis, ids::Mac, model::topology::BridgeGroup};
 
-/// A frame that the switch floods back arrives within this time, ms.
+/// On a bond, an incoming frame within this time after an outgoing one with the same MAC and address counts as a copy
+/// that the physical switch has flooded back, in ms.
 const REFLECTION_MS: u64 = 1_000;
 
-/// Whether the frames leave, the claimed address and MAC, and whether another MAC sends them.
+/// Identifies a sender: whether its frames are outgoing, the claimed address and MAC, and whether the Ethernet source
+/// differs from that MAC.
 type Key = (bool, VlanAddress, Mac, bool);
 
 /// An interface's name, and the senders that its eBPF program has counted.

@@ -23,7 +23,7 @@ const PROXY_ADDRESSES: usize = 3;
 enum Sign {
     /// Several MACs reply to one request.
     TwoReplies,
-    /// The minimum number of times that the address changed its MAC, and the time span in seconds.
+    /// A lower bound for how often the address changed its MAC, and the time span in seconds.
     Changes((usize, u64)),
     /// The MAC in the source's row keeps changing.
     Row,

@@ -14,8 +14,10 @@ const REROUTED: &str =
     "these packets take a less specific route, such as the default one, or are dropped";
 
 impl Inspection<'_> {
-    /// Adds the `bfd-down` findings. Removes `no-answer` and `silent-host` for other nodes and withdrawn next hops, and
-    /// rewords them for ECMP and lost next hops.
+    /// Adds the `bfd-down` findings, and adjusts `no-answer` and `silent-host` to the routes.
+    ///
+    /// Removes these two for other nodes, and for next hops that BFD has withdrawn. Rewords them for ECMP next hops,
+    /// and if BFD has left a route without any next hop.
     pub(super) fn routes(&self, found: &mut Vec<Finding>) {
         let mut dead = BTreeSet::new();
         found.retain_mut(|Finding { diagnosis, .. }| {

@@ -17,7 +17,8 @@ use crate::{
 };
 
 const ALWAYS_LEARN: &str = "always_learn_from_arp_request";
-/// Number of rows, summed over all routers with one wrong option, from which that is an incident. OVN has no limit.
+/// Total `MAC_Binding` rows of the routers with the same wrong option from which `binding-table-grows` is reported. OVN
+/// has no limit.
 const MANY_ROWS: usize = 1_000;
 
 /// The number of `MAC_Binding` rows of each gateway router.
@@ -40,7 +41,8 @@ impl RowCounts {
     }
 }
 
-/// The routers of one bridge whose options differ from OVN-Kubernetes' so that they collect rows.
+/// The routers of one bridge whose `MAC_Binding` rows accumulate, because `always_learn_from_arp_request` is on, or no
+/// `mac_binding_age_threshold` applies.
 #[derive(Clone, Debug, Default)]
 pub struct BindingGrowth {
     /// The names of the routers that have an option wrong, by option. No set is empty.

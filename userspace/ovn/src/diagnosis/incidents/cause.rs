@@ -128,7 +128,7 @@ impl AnyCause {
         }
     }
 
-    /// Splits the cause into the two fields that released structs store it in.
+    /// Splits the cause for `Diagnosis::cause` and `Figures::cause`. An added cause gives `Cause::Unknown` and `Some`.
     pub(super) const fn split(self) -> (Cause, Option<AddedCause>) {
         match self {
             Self::Added(added) => (Cause::Unknown, Some(added)),

@@ -5,7 +5,7 @@ use crate::base::{text::names, time::Millis};
 
 /// Usage of the FDB from which `forwarding-table-full` is reported, in percent.
 const FULL_PERCENT: u64 = 90;
-/// After a stall, the FDB has caught up and was read again within this time, ms.
+/// How long `not-learnt` is suppressed after the agent or ovs-vswitchd has stalled, so that the FDB catches up, in ms.
 const SETTLE_MS: u64 = 4_000;
 
 impl FdbSnapshot {

@@ -11,7 +11,7 @@ use crate::ids::Mac;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Diagnosis {
-    /// The cause of the fault.
+    /// The cause of the fault; `Unknown` for an `AddedCause`, which `Finding::cause` and `Incident::cause` return.
     pub cause: Cause,
     /// The affected bridge; `None` if the fault concerns the whole node.
     pub bridge: Option<Arc<str>>,
@@ -90,7 +90,7 @@ impl Finding {
         AnyCause::of(self.diagnosis.cause, added)
     }
 
-    /// Sets the finding's cause.
+    /// Sets the finding's cause. Adds empty figures if there are none, because they store an `AddedCause`.
     pub(crate) fn caused_by(mut self, cause: impl Into<AnyCause>) -> Self {
         let (released, added) = cause.into().split();
         self.diagnosis.cause = released;

@@ -90,7 +90,7 @@ pub struct Inspection<'a> {
     pub gateway: &'a Gateway,
     /// The routers' MAC bindings; `None` while they are not known.
     pub bindings: Option<Bindings<'a>>,
-    /// The requests that have left by the uplink; `None` if no program sees them.
+    /// The ARP requests and NS that have left by the uplink; `None` if no eBPF program counts them.
     pub requests: Option<&'a RequestTable>,
     /// The TCP SYNs and echo requests that have left by the uplink, and have no answer.
     pub attempts: &'a [Attempts],
@@ -132,7 +132,7 @@ impl Inspection<'_> {
         }
     }
 
-    /// What is known of an address on the routers' VLAN.
+    /// The MACs that have claimed an address in ARP or NDP frames on the routers' VLAN.
     pub(super) fn neighbour(&self, address: IpAddr) -> Option<&Neighbour> {
         let vlan = self.gateway.vlan();
         self.evidence.book.get(VlanAddress { vlan, address })
@@ -164,7 +164,7 @@ impl Inspection<'_> {
             .collect()
     }
 
-    /// Whether `ms` milliseconds have passed since `since` and since the last stall.
+    /// Whether `ms` milliseconds have passed both since `since` and since the agent or ovs-vswitchd last stalled.
     pub(super) fn has_lasted(&self, since: Millis, ms: u64) -> bool {
         self.now.at.since(since.max(self.stalled)) >= ms
     }

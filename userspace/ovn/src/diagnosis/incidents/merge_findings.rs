@@ -8,7 +8,8 @@ use crate::base::text::names;
 /// More findings than this with the same cause are merged into one incident.
 const MANY: usize = 8;
 
-/// Marks the findings about next hops, and merges the others if their cause has many.
+/// Replaces more than `MANY` findings of one cause by one. Findings about next hops are never merged: they come first,
+/// with `Figures::is_next_hop` set.
 pub(super) fn merge_by_cause(
     mut found: Vec<Finding>,
     is_next_hop: impl Fn(IpAddr) -> bool,

@@ -8,7 +8,8 @@ use super::{Inspection, Listed};
 use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, VlanAddress};
 
 impl Inspection<'_> {
-    /// Like [`list`](Self::list), with each neighbour's record.
+    /// Like [`list`](Self::list), with more evidence for each neighbour: when and from which MACs it has answered ARP,
+    /// NDP, TCP SYNs and pings.
     #[doc(hidden)]
     #[must_use]
     pub fn records(&self, destinations: &Destinations) -> Vec<(Listed, Record)> {

@@ -17,7 +17,8 @@ const MIN_DOWN_MS: u64 = 1_000;
 /// Number of carrier losses within [`FLAP_MS`] that is an incident, however short each loss is.
 const MIN_FLAPS: u64 = 3;
 const FLAP_MS: u64 = 10_000;
-/// A switch port without an edge setting forwards only after twice the delay of spanning tree (IEEE 802.1D: 15 s), ms.
+/// How long after the carrier returns the switch port may still block, in ms. Spanning tree takes twice its forward
+/// delay (IEEE 802.1D: 15 s), except on an edge port.
 const BLOCKING_MS: u64 = 35_000;
 /// The incidents that a lost carrier causes, and that `no-carrier` replaces.
 const EFFECTS: [AnyCause; 5] = [
@@ -104,8 +105,10 @@ impl Carrier {
         changes.min().unwrap_or(0).into()
     }
 
-    /// Removes the findings that a lost carrier explains, and adds `no-carrier` if the loss lasts or repeats. If
-    /// `sees_requests` is false, they stay hidden until the routers' buffered packets time out.
+    /// Removes the findings that a lost carrier explains, and adds `no-carrier` if the loss lasts or repeats.
+    ///
+    /// `sees_requests` is whether an eBPF program counts outgoing requests. If not, those findings are also removed for
+    /// `BUFFER_TIMEOUT_MS` after frames come in again.
     pub fn explain(
         &self,
         group: &BridgeGroup,

@@ -27,7 +27,8 @@ struct Clones {
 }
 
 impl Inspection<'_> {
-    /// Adds what is wrong with this node's identity, and removes the findings that only follow from it.
+    /// Adds `node-address-taken` if another host has this node's MAC, in place of other findings about that host. Adds
+    /// `old-mac` if this node's host, routers and Node object differ in MAC or addresses.
     pub(super) fn identity(&self, found: &mut Vec<Finding>) {
         let group = self.evidence.group;
         for mac in group.other_mac.into_iter().chain([group.bridge_mac]) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{AgentMode, Cause, Diagnosis, Figures, Finding, NeighborTable, finding::counted};
 use crate::{base::time::Millis, model::constants::METER_RATE};
 
-/// A pause of this length ends a series of drops, in ms. An incident stays open as long.
+/// Time without drops after which an OVN meter's drop count restarts, in ms. An incident stays open as long.
 const PAUSE_MS: u64 = 10_000;
 /// Minimum number of drops for an incident. Fewer happen on any busy node, and cost one retry at most.
 const MIN_DROPS: u64 = 5;
@@ -23,7 +23,7 @@ pub struct MeterDrops {
     pub packets: u64,
 }
 
-/// The recent drops of the meters for ARP and NDP, summed up by name.
+/// The drops of OVN's meters for ARP and NDP, summed by meter name. A sum restarts after 10 s without drops.
 #[derive(Clone, Debug, Default)]
 pub struct MeterHistory {
     meters: BTreeMap<String, Drops>,

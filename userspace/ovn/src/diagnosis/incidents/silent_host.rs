@@ -11,7 +11,7 @@ use crate::{
     model::gateway::Role,
 };
 
-/// Minimum number of unanswered attempts for an incident. Fewer may have been lost on the way.
+/// Minimum number of unanswered TCP SYNs and pings for `silent-host`. Fewer may have been lost on the way.
 const MIN_ATTEMPTS: u64 = 3;
 /// Minimum time from the first unanswered attempt to the last, in ms.
 const MIN_SPAN_MS: u64 = 2_900;
@@ -23,7 +23,7 @@ const IDLE_MS: u64 = 12_000;
 pub(super) const QUIET_MS: u64 = 3_000;
 
 impl Inspection<'_> {
-    /// Adds a finding for each silent neighbour that has no other one.
+    /// Adds `silent-host` for each neighbour that leaves TCP SYNs or pings unanswered, and has no finding in `found`.
     pub(super) fn silent_hosts(&self, found: &mut Vec<Finding>) {
         let lasting = self.attempts.iter().filter(|attempts| {
             attempts.count >= MIN_ATTEMPTS
@@ -188,8 +188,9 @@ impl Inspection<'_> {
     }
 }
 
-/// Whether nothing has come from the MAC of the last answer during the attempts. The silence is timed from an attempt:
-/// from the second one, if the MAC's last frame crossed the first.
+/// Whether the MAC of the last answer has sent nothing for at least `MIN_SPAN_MS` up to the last SYN or ping.
+///
+/// The silence must begin within `RETRY_MS` after the first one, since a frame may have been in flight then.
 fn is_mac_silent(attempts: &Attempts) -> bool {
     attempts.silent_since.is_some_and(|since| {
         since.since(attempts.first) <= RETRY_MS && attempts.last.since(since) >= MIN_SPAN_MS

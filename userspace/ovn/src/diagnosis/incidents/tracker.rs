@@ -49,7 +49,7 @@ impl Incident {
     }
 }
 
-/// An [`Incident`] as it is serialized: flat, and with one field for the causes of both lists.
+/// An [`Incident`] as it is serialized: flat, and with one `cause` field for both `Cause` and `AddedCause`.
 type Json = contract::Incident<String, Vec<String>>;
 
 impl From<Incident> for Json {
@@ -194,7 +194,7 @@ impl Incidents {
         self.open.values()
     }
 
-    /// The most recent incidents that have ended, the latest first.
+    /// The last 20 ended incidents of each cause, the latest first.
     pub fn over(&self) -> impl Iterator<Item = &Incident> {
         self.over.iter().rev()
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// One check on the path.
+/// The result of one check that `neighsteer why` makes on the path from a pod to a neighbor and back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
     /// The part of the path that was checked.

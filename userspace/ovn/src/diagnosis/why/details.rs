@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// More evidence about one neighbor. The default means that nothing more is known.
+/// The inputs of `why` for one neighbor that `Evidence` has no field for. The default means that none is known.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
     /// The port of the FDB entry for the neighbor's MAC before the probe; `None` without an entry or without a probe.

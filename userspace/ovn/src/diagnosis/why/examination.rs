@@ -8,7 +8,8 @@ use super::{
 use crate::ids::Mac;
 
 impl Evidence<'_> {
-    /// Runs the checks up to the first that fails, and adds notes on what the probe has changed.
+    /// Checks the probe's replies, the binding, the FDB, the flows and the reply path, up to the first failure. Adds a
+    /// note on the rows and the FDB entry that the probe has changed.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         self.checks_with(&Details::default())

@@ -32,7 +32,7 @@ pub struct Facts<'a> {
     pub source_mac: Option<Mac>,
     /// The neighbour's MAC and its port in the bridge's FDB, if there is an entry.
     pub port: Option<(Mac, Arc<str>)>,
-    /// Whether a packet of the router for the neighbour leaves by an external port.
+    /// Whether the router's packet for the neighbour leaves the bridge towards it, such as by the uplink.
     pub leaves: bool,
     /// The routers that an answer of the neighbour reaches.
     pub answer: Answer,

@@ -20,13 +20,13 @@ use crate::{
 pub struct Evidence<'a> {
     /// The bridge's gateway routers.
     pub group: &'a BridgeGroup,
-    /// The model of the gateway routers.
+    /// The model of the gateway routers: which frames they learn from, and which addresses are this node's.
     pub gateway: &'a Gateway,
     /// The name of the gateway router to check.
     pub router: Arc<str>,
-    /// The address itself, or a next hop towards it.
+    /// The neighbor to check: the pod's destination if that is on-link, or else a next hop towards it.
     pub neighbor: IpAddr,
-    /// The state of this node's agent.
+    /// Whether this node's agent is unreachable, observes, is paused or steers.
     pub agent: Agent,
     /// The result of the probe.
     pub wire: OnWire,
@@ -46,7 +46,7 @@ pub struct Evidence<'a> {
     pub reply: ReplyPath,
 }
 
-/// The state of the agent, which advice depends on.
+/// Whether this node's agent is unreachable, observes, is paused or steers. The advice of `why` depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agent {
     /// No agent is reachable.
@@ -91,13 +91,13 @@ pub struct StaticBinding {
 /// What the bridge does with the router's IP packet to the neighbor, and with its ARP request or NS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Egress {
-    /// The external ports that an IP packet leaves by.
+    /// The ports, such as the uplink, by which the router's IP packet leaves the bridge.
     pub ports: Vec<Arc<str>>,
     /// Whether the IP packet takes the action `NORMAL`.
     pub is_switched: bool,
     /// The packet's masquerade source address, if no flow translates that address.
     pub untranslated: Option<IpAddr>,
-    /// The external ports that an ARP request or neighbor solicitation leaves by.
+    /// The ports, such as the uplink, by which the router's ARP request or NS leaves the bridge; empty if not traced.
     pub request_ports: Vec<Arc<str>>,
 }
 
@@ -116,7 +116,7 @@ pub struct ReplyPath {
     pub is_over_limit: bool,
     /// Whether the reply takes the action `NORMAL`, which learns the sender's MAC.
     pub is_switched: bool,
-    /// Whether the shared MAC has a static forwarding entry.
+    /// Whether the MAC that the host and the routers share has a static FDB entry.
     pub is_pinned: bool,
     /// Whose steering flow takes the reply.
     pub steering: Steering,

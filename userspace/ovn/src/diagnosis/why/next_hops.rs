@@ -25,7 +25,7 @@ pub(super) fn check_outage(unused: &[Unused], instead: &str) -> Option<Check> {
     ))
 }
 
-/// Clauses about the next hops that get no packets.
+/// Text to append to a route check: the next hops whose BFD is down, and the first that no router port leads to.
 pub(super) fn describe(unused: &[Unused]) -> String {
     let down = unused.iter().filter(|hop| hop.is_bfd_down);
     let down = names(down.map(|hop| hop.next_hop));

@@ -14,11 +14,11 @@ use crate::{base::time::Millis, ids::Mac};
 #[derive(Clone, Copy, Debug)]
 struct Admitted {
     mac: Mac,
-    /// Set once the source has lost its row: until this time, followers may still have theirs.
+    /// When the neighbour stops counting against the limit; `None` while the source has a row that is mirrored.
     until: Option<Millis>,
 }
 
-/// The admitted neighbours, and those that wait for admission.
+/// Limits the number of mirrored neighbours. Those within the limit are *admitted*; the others wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admission {
     /// The limit for admitted neighbours. Next hops are admitted beyond it.
@@ -29,7 +29,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Whether a neighbour is admitted.
+    /// Whether a neighbour is admitted, so that the mirror may give every follower a row for it.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         self.held.contains_key(&ip)
     }
@@ -45,13 +45,13 @@ impl Admission {
         self.held.len() + self.waiting.len()
     }
 
-    /// How many neighbours wait for admission.
+    /// How many neighbours are not mirrored because of the limit `max`.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Admits a neighbour that the source knows if there is room, else lets it wait. Returns
-    /// whether it is admitted. A next hop always is.
+    /// Admits a neighbour for mirroring if the limit `max` allows, or else lets it wait. Returns whether it is
+    /// admitted. A next hop always is.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
         let is_admitted = is_next_hop || self.has(ip) || self.has_room_for(mac);
         if is_admitted {
@@ -65,8 +65,8 @@ impl Admission {
         is_admitted
     }
 
-    /// Records that the source has lost its row for a neighbour. An admitted one keeps its place
-    /// until `until`.
+    /// Records that the source has lost its row for a neighbour. A waiting one is removed. An admitted one counts
+    /// against the limit until `until`, which a repeated call does not extend.
     pub(super) fn forget(&mut self, ip: IpAddr, until: Millis) {
         self.waiting.remove(&ip);
         if let Some(entry) = self.held.get_mut(&ip) {
@@ -74,8 +74,8 @@ impl Admission {
         }
     }
 
-    /// Removes the entries that have expired, and those beyond a lowered limit. Then admits waiting
-    /// neighbours as far as there is room, and returns them.
+    /// Removes the entries that have expired, and makes those beyond a lowered limit wait. Then admits waiting
+    /// neighbours up to the limit, and returns them.
     pub(super) fn expire_and_admit(
         &mut self,
         is_next_hop: impl Fn(IpAddr) -> bool,

@@ -10,11 +10,11 @@ use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// How long OVN may take to make a row of a reply, ms.
 const LEARNING_MS: u64 = 2_000;
-/// The burst and the rate of new addresses for which one router's requests are tracked.
+/// The size of a router's token bucket: for how many new addresses in a burst its requests are tracked.
 const REQUEST_BURST: u64 = 200;
 const REQUESTS_PER_SECOND: u64 = 20;
 
-/// A router's token bucket. A tenant that scans the network uses up only its own.
+/// A token bucket that limits how many of one router's requests are tracked. A tenant that scans uses up only its own.
 #[derive(Clone, Copy, Debug)]
 struct Budget {
     /// The tokens left, in thousandths of a request.
@@ -39,8 +39,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Records a router's request. Returns the time by which OVN should have made the row; `None`
-    /// if the router is over its budget.
+    /// Records a router's ARP request or NS. Returns the time by which OVN should have made the row, which a retry does
+    /// not extend; `None` if the router has requested too many new addresses.
     pub(super) fn request(&mut self, key: Key, now: Millis) -> Option<Millis> {
         if let Some(request) = self.waiting.get_mut(&key)
             && now.since(request.last) < BUFFER_TIMEOUT_MS
@@ -117,7 +117,8 @@ impl Requests {
         self.waiting.len()
     }
 
-    /// The routers that have exceeded their budget since `purge` last dropped it, each with its ignored requests.
+    /// The routers that have run out of tokens, each with its number of untracked requests since `purge` last removed
+    /// its token bucket.
     pub(super) fn excess(&self) -> impl Iterator<Item = (Slot, u64)> {
         let budgets = self.budgets.iter();
         let excess = budgets.map(|(slot, budget)| (*slot, budget.excess));

@@ -18,7 +18,7 @@ use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     rows: writer::Table<Slot, StoredRow>,
-    /// The slots of the ports that have rows or are members. Other ports stay until `tidy`.
+    /// The number that stands for each router port, by name. `tidy` removes the ports that are no longer needed.
     ports: HashMap<Arc<str>, Slot>,
     next_slot: Slot,
     /// The column `ip` of the rows that do not spell their address canonically, by the row's UUID.
@@ -28,7 +28,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// A port's slot. An unknown port gets a new one.
+    /// The number that stands for a router port in this table. An unknown port gets a new one.
     pub(super) fn slot(&mut self, port: &Arc<str>) -> Slot {
         if let Some(slot) = self.slot_of(port) {
             return slot;
@@ -39,12 +39,12 @@ impl Table {
         slot
     }
 
-    /// A port's slot; `None` if the port is unknown.
+    /// The number that stands for a router port in this table; `None` if the port is unknown.
     pub(super) fn slot_of(&self, port: &str) -> Option<Slot> {
         self.ports.get(port).copied()
     }
 
-    /// Forgets the ports that are no members and have no rows.
+    /// Forgets the ports without rows, except those for which `is_member` is true.
     pub(super) fn tidy(&mut self, is_member: impl Fn(Slot) -> bool) {
         let with_rows: BTreeSet<Slot> = self.slots().collect();
         self.ports

@@ -167,7 +167,7 @@ pub(super) fn with_clock(
 }
 
 impl ServerClock {
-    /// Estimates the server's clock from the timestamps in the rows of a group's members.
+    /// Estimates the southbound server's clock from the timestamps in the source's and the followers' rows.
     #[must_use]
     pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
         let mut clock = Self::default();

@@ -61,7 +61,7 @@ pub struct Counters {
     pub writes: Counts<Reason>,
     /// Rows not written, by reason. An unchanged row is counted each time that it is evaluated.
     pub skips: Counts<Skip>,
-    /// Unusable rows.
+    /// How often a row of the source was received without a readable MAC.
     pub bad_rows: BadRows,
     /// Failed transactions and rows, by kind.
     pub errors: Errors,

@@ -11,8 +11,8 @@ const STEADY_MS: u64 = 60_000;
 /// A neighbour with more MAC changes than this in a minute is listed as moving. This many allow for
 /// a failover and its way back.
 const FREE_MOVES: u32 = 3;
-/// How many rapid MAC changes of a neighbour are written at once. Beyond that, during a pause, a MAC other than
-/// `Mover::meanwhile` must last for [`SETTLED_MS`] first.
+/// How many rapid MAC changes of a neighbour are mirrored without delay. Beyond that, during a back-off, a MAC other
+/// than `Mover::meanwhile` must last for [`SETTLED_MS`] first.
 const BURST: u64 = 10;
 /// A dispute is over if the MAC has not changed for this long, ms. Followers then get the last MAC.
 const SETTLED_MS: u64 = 500;
@@ -29,15 +29,16 @@ struct Mover {
     begun: Millis,
     of_minute: u32,
     last: Millis,
-    /// Until when the neighbour's changes have used up the rate of one in each [`SETTLED_MS`].
+    /// A leaky bucket: each MAC change adds [`SETTLED_MS`]. Writes are delayed only if it is over `BURST` changes
+    /// ahead.
     rate_used_until: Millis,
-    /// How many pauses the neighbour has had.
+    /// The number of back-offs since the neighbour was last steady. During one, rapid MAC changes are mirrored late.
     pauses: u32,
-    /// The end of the current pause.
+    /// The end of the latest back-off for this neighbour's MAC changes.
     until: Millis,
-    /// The MAC that followers may get during a pause: the one that the source had longest. An
-    /// occasional forged frame, which the neighbour corrects at once, must not decide the
-    /// followers' MAC for a minute.
+    /// The MAC that followers get without delay during a back-off: the one that the source had longest.
+    ///
+    /// A forged frame that the neighbour corrects at once must not decide the followers' MAC for a minute.
     meanwhile: Mac,
     /// For how long the source had each MAC, ms. The sums are halved each minute.
     had: Vec<(Mac, u64)>,
@@ -50,7 +51,7 @@ pub struct Moving {
     pub ip: IpAddr,
     /// The previous MAC and the current one.
     pub macs: [Mac; 2],
-    /// How often the MAC has changed since the neighbour was last steady.
+    /// How often the MAC has changed. The count restarts after a minute without a change, once any back-off has ended.
     pub moves: u32,
 }
 
@@ -61,8 +62,8 @@ pub(super) struct Moves {
 }
 
 impl Moves {
-    /// Records a neighbour's change from `macs[0]` to `macs[1]`. Returns whether a new pause begins, whose length
-    /// `wait` gives. A pause delays only the changes beyond `BURST`.
+    /// Records a neighbour's change from `macs[0]` to `macs[1]`. Returns whether a new back-off begins, whose length
+    /// `wait` gives. A back-off delays mirroring only for the changes beyond `BURST`.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], wait: Retry, now: Millis) -> bool {
         let [former, last] = macs;
         let new = || Mover {
@@ -102,7 +103,7 @@ impl Moves {
         true
     }
 
-    /// The end of a neighbour's current pause, if it has one.
+    /// The end of the back-off for a neighbour whose MAC keeps changing; `None` if it is not in one.
     pub(super) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let until = self.movers.get(&ip)?.until;
         (now < until).then_some(until)
@@ -116,7 +117,7 @@ impl Moves {
         (is_too_fast && now < until && mac != mover.meanwhile).then_some(until)
     }
 
-    /// The neighbours that have had a pause and are not steady yet.
+    /// The neighbours that have had more than `FREE_MOVES` MAC changes in a minute, and that `purge` would still keep.
     pub(super) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
         let moving = self.movers.iter();
         let moving = moving.filter(move |(_, mover)| mover.pauses > 0 && !mover.is_steady(now));
@@ -127,7 +128,7 @@ impl Moves {
         })
     }
 
-    /// Forgets the neighbours that are steady.
+    /// Forgets the neighbours whose MAC has not changed for `STEADY_MS`, and whose back-off has ended.
     pub(super) fn purge(&mut self, now: Millis) {
         self.movers.retain(|_, mover| !mover.is_steady(now));
     }

@@ -16,7 +16,7 @@ const SCTP: u8 = 132;
 const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
 
-/// `nw_frag`: whether a packet is a fragment, and whether the first one.
+/// The value of `nw_frag` for a packet that is not a fragment.
 const WHOLE: &str = "no";
 const FIRST: &str = "first";
 const LATER: &str = "later";
@@ -152,8 +152,9 @@ impl Fields {
         Some(unsaid.unwrap_or(rest.len()))
     }
 
-    /// Adds the target of an NS or NA, and as field `name` the MAC in the option of type `kind`. Reading stops at a
-    /// broken option. With two such options it returns `None`, and flows see neither field.
+    /// Adds the target of an NS or NA, and as field `name` the MAC in the option of type `kind`, up to a broken option.
+    ///
+    /// Returns the number of bytes that no field covers. With two such options it adds nothing, and returns `None`.
     fn neighbour(&mut self, body: &[u8], kind: u8, name: &str) -> Option<usize> {
         let (target, mut options) = body.split_first_chunk::<16>()?;
         let mut address = None;

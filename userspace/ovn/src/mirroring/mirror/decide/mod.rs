@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{base::time::Now, ovsdb::Uuid};
 
-/// The clocks of one decision.
+/// The current time on this node, and bounds for the time on the southbound server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Times {
     pub(super) now: Now,
@@ -54,7 +54,7 @@ pub(super) enum Need {
     Nothing(Skip, Option<i64>),
 }
 
-/// Decides what the row of the follower with this datapath needs.
+/// Decides whether to insert, correct, refresh or leave a follower's row. `datapath` is that of the follower's router.
 pub(super) fn decide(
     source_binding: &SourceBinding,
     row: Option<&StoredRow>,

@@ -15,7 +15,8 @@ use crate::{
     },
 };
 
-/// The lifetime that admission assumes for rows that do not age, ms.
+/// How long a neighbour still counts against the mirror's limit after the source lost its row, if rows never age, in
+/// ms.
 const LIFE_WITHOUT_AGING_MS: u64 = 300_000;
 /// The most neighbours that [`Mirror::moving`] returns.
 const MAX_LISTED_MOVERS: usize = 10;
@@ -28,8 +29,9 @@ impl Mirror {
         std::mem::take(&mut self.next_hop_moves)
     }
 
-    /// Tries to admit a neighbour that the source knows. Returns `false` only if it is never mirrored. One that finds
-    /// no room gives `true`, because its existing rows are still corrected.
+    /// Admits a neighbour for mirroring if the neighbour limit allows, and re-evaluates the mode `auto`.
+    ///
+    /// Returns `false` only if it is never mirrored. One over the limit gives `true`: its rows are still corrected.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let refused = self.group.members.refuse(ip, mac);
@@ -49,8 +51,8 @@ impl Mirror {
         refused.is_none()
     }
 
-    /// Starts the expiry of a neighbour's admission, because the source has lost its row or it is
-    /// no longer mirrored.
+    /// Lets a neighbour stop counting against the mirror's limit after one age threshold, because the source has lost
+    /// its row or it is no longer mirrored.
     pub(super) fn dismiss(&mut self, ip: IpAddr, now: Now) {
         let until = now.at.after(life(self.group.members.source.as_ref(), ip));
         self.admission.forget(ip, until);
@@ -74,7 +76,7 @@ impl Mirror {
         }
     }
 
-    /// Admits waiting neighbours instead of those that have expired.
+    /// Admits waiting neighbours in place of expired ones, queues their rows, and re-evaluates the mode `auto`.
     pub(super) fn admit_waiting(&mut self, now: Now) {
         let on_link = &self.group.members.on_link;
         for ip in self
@@ -86,8 +88,8 @@ impl Mirror {
         self.choose_recipients();
     }
 
-    /// Records a neighbour's MAC change. That of a next hop is reported, unless its MAC keeps
-    /// changing.
+    /// Records a neighbour's change from `macs[0]` to `macs[1]`. That of a next hop is queued for
+    /// `take_next_hop_moves`, unless its MAC keeps changing.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], now: Now) {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
         let is_held_back = self.moves.moved(ip, macs, self.settings.moving, now.at);
