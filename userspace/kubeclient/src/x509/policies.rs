@@ -6,7 +6,7 @@ use super::der::{Der, INTEGER, SEQUENCE, primitive, require};
 
 const ANY_POLICY: &[u8] = b"\x55\x1d\x20\x00";
 
-/// What the four extensions about policies say in one certificate.
+/// One certificate's `certificatePolicies`, `policyConstraints`, `policyMappings` and `inhibitAnyPolicy`.
 #[derive(Debug, Default)]
 pub(super) struct Policies<'a> {
     asserted: BTreeSet<&'a [u8]>,

@@ -11,7 +11,7 @@ use super::{Api, Container, Error, websocket::connection_lost};
 // The channels of the port-forward protocol.
 const DATA: u8 = 0;
 const ERROR: u8 = 1;
-/// The bytes of the port number with which each channel begins.
+/// The length in bytes of the port number with which each port-forward channel begins.
 const PREFIX: usize = 2;
 /// The most bytes of a response's status line and headers.
 const MAX_HEAD: usize = 8 << 10;

@@ -232,7 +232,8 @@ impl Recorded {
     }
 }
 
-/// Runs the program `neighsteer` on one bundle: only that program can conclude from a bundle's rows and flows.
+/// Runs the local program `neighsteer` with `--from` on one bundle, and returns its JSON output and how it exited. The
+/// plugin itself cannot analyse rows and flows.
 fn neighsteer(
     arguments: &[&str],
     input: &Input,

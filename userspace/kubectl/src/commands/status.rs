@@ -36,7 +36,8 @@ async fn by_port(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
     Ok(by_exec(fleet, agent).await.unwrap_or(status))
 }
 
-/// The status from a command in the agent's pod. An agent of release 0.1.0 or before has its problems only in its text.
+/// Gets the status by exec. If the JSON lacks the problems (release 0.1.0 or before) and the exit code is not 0, runs
+/// `status` again and parses them from its text.
 async fn by_exec(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
     let (mut status, code): (Status, _) = fleet.json(agent, &["status"]).await?;
     if status.problems.is_none() {

@@ -80,7 +80,7 @@ impl Agent {
         }
     }
 
-    /// The preference among the two pods that a node may have during an update: the pod with the higher rank is queried.
+    /// Running, not terminating, ready. Of the pods that a node has during an update, the highest rank is queried.
     const fn rank(&self) -> [bool; 3] {
         [self.obstacle.is_none(), !self.is_terminating, self.is_ready]
     }

@@ -99,7 +99,8 @@ impl Fleet {
         Some(nodes.filter(|node| self.agent(node).is_none()).collect())
     }
 
-    /// Runs `query` for one agent, within the timeout and the deadline.
+    /// Runs `query` within the per-node timeout and the overall deadline. Fails at once if the agent's container is not
+    /// running.
     pub(crate) async fn one<T>(
         &self,
         agent: &Agent,

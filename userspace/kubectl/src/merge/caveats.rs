@@ -6,7 +6,8 @@ use neighsteer_contract::{
 
 use crate::text::{Text, count};
 
-/// What `neighsteer status` warns of beside the problems.
+/// The caveats of a status: an agent too old to list problems, bridges whose frames are not counted, warnings about the
+/// mirror's mode, and objects left out of the topology.
 pub(crate) fn of_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {

@@ -241,9 +241,9 @@ pub(crate) struct NeighborsReport {
     wanted: Wanted,
     belongs_to: Vec<Owner>,
     neighbors: Vec<Merged>,
-    /// Addresses of the MAC that were not compared.
+    /// The queried MAC's addresses beyond `MAX_ADDRESSES`. They are listed, but not compared across nodes.
     pub(crate) more_addresses: Vec<IpAddr>,
-    /// Which kinds of objects could not be searched, and why.
+    /// Which of Nodes, `EgressIP` objects and services could not be searched for owners, and why.
     pub(crate) notes: Vec<Text>,
     #[serde(skip)]
     now_ms: i64,

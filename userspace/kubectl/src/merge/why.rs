@@ -38,7 +38,7 @@ impl From<contract::Step> for Step {
     }
 }
 
-/// The checks of one node.
+/// The result of `neighsteer why` on one node: its checks, and their worst outcome as the verdict.
 #[derive(Debug, Serialize)]
 pub(crate) struct Path {
     /// The network that was checked; `None` if the agent is too old to name it.
@@ -78,7 +78,7 @@ impl Path {
         step.map(|step| &*step.part)
     }
 
-    /// Whether all `wire` steps (the probes) passed, or one failed; `None` without a conclusive probe.
+    /// `Some(true)` if the `wire` steps (ARP or NS probes) passed, `Some(false)` if one failed, else `None`.
     fn is_answered(&self) -> Option<bool> {
         let wires = self.steps.iter().filter(|step| *step.part == *"wire");
         match wires.map(|step| step.outcome).max()? {

@@ -26,7 +26,7 @@ use crate::{
 pub struct AgentConfig {
     /// Where the databases and the switch are.
     pub connection: Connection,
-    /// The feature gates of OKEP-6691.
+    /// The feature gates of OKEP-6691, of which `disable-udn-arp-ndp-flood` enables steering and mirroring.
     pub gates: Gates,
     /// Whether the flows overlay those of ovnkube-node, or are a complete set.
     pub install: Install,
@@ -36,7 +36,7 @@ pub struct AgentConfig {
     pub bpffs: PathBuf,
     /// The hook at which the eBPF program attaches; `None` attaches no program.
     pub hook: Option<Hook>,
-    /// The skb mark's base value, if frames are tagged.
+    /// `--tag`: ARP and NDP frames get this plus the eBPF decision's number as their skb mark; `None` sets no mark.
     pub tag: Option<u32>,
     /// Whether the eBPF program ignores, counts or drops invalid ARP and NDP frames.
     pub validate: Validate,
@@ -46,7 +46,7 @@ pub struct AgentConfig {
     pub metrics: Option<SocketAddr>,
     /// The client networks that may read from `metrics`. An empty list allows all.
     pub metrics_from: Vec<Prefix>,
-    /// How often each bridge is compared with its plan, even without an event.
+    /// The interval of the periodic checks, such as those of each bridge's flows, the eBPF programs and scan limits.
     pub check_interval: Duration,
     /// Which followers get a row for a new neighbour.
     pub mirror_to: MirrorTo,
@@ -58,11 +58,11 @@ pub struct AgentConfig {
     pub limit_scans: bool,
     /// Addresses that are never mirrored.
     pub node_addresses: BTreeSet<IpAddr>,
-    /// How node IPs are treated.
+    /// The source of Node objects, and whether and how node IPs get static rows.
     pub nodes: NodeConfig,
 }
 
-/// How node IPs are treated.
+/// The source of Node objects, and whether and how node IPs get static rows.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// Where the agent reads Node objects; `None` if it reads none.
@@ -74,7 +74,7 @@ pub struct NodeConfig {
     /// The limit of static rows if OVN is older than 25.03 or unknown. If more are needed, none are written, and
     /// followers resolve node IPs themselves.
     pub static_rows: usize,
-    /// How static rows are written.
+    /// The batching and retries of static row writes, and the masquerade addresses whose rows are never touched.
     pub settings: statics::Settings,
     /// Whether our static rows are left as they are: `--keep-rows` is given and the steering gate is off.
     pub keep_rows: bool,
@@ -111,7 +111,7 @@ pub struct Connection {
     pub tls: Option<TlsFiles>,
     /// ovs-vswitchd's run directory: `<bridge>.mgmt` and its control socket.
     pub ovs_run_directory: PathBuf,
-    /// What kind of node this is.
+    /// The node's mode (ordinary node, DPU or DPU's host), and the settings for the two DPU modes.
     pub host: HostConfig,
     /// How long the agent waits at start for each database's first snapshot, and for the chassis to be configured.
     pub startup_timeout: Duration,

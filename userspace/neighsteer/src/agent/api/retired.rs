@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::mirror::Histogram;
 
-/// Adds the retired fields to the JSON of the agent's status.
+/// Adds the first release's obsolete fields to the status JSON, as null or 0, for scripts that still read them.
 pub(super) fn add_to_status(status: &mut Value) {
     for (list, fields) in [
         ("groups", json!({ "steering_mark": null, "no_mark": null })),
@@ -20,7 +20,7 @@ pub(super) fn add_to_status(status: &mut Value) {
     }
 }
 
-/// Adds the retired fields to the JSON of one mirror's status.
+/// Adds the first release's obsolete counters to one mirror's status JSON, as 0. Existing values stay.
 pub(crate) fn add_to_mirror(mirror: &mut Value) {
     let writes = json!({
         "new_binding": 0, "mac_change": 0, "refresh": 0, "fill": 0, "put_back": 0, "backfill": 0,

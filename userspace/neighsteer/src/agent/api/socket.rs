@@ -39,7 +39,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The most clients that are served at once; further clients wait in the listen queue.
 const MAX_CLIENTS: usize = 128;
-/// How many commands may be queued for the driver.
+/// How many commands may be queued for the agent's event loop.
 const MAX_CALLS: usize = 16;
 /// The wait before a write to a full file system is retried.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ pub enum Command {
     Metrics,
     /// The rate of incoming ARP and NDP frames over the last hour.
     Rates,
-    /// The recent ARP and NDP events with a sequence number above the given number.
+    /// Those of the last 2,000 ARP, NDP and redirect events whose sequence number is above the given one.
     Events(u64),
     /// Only the node's name.
     NodeName,
@@ -76,7 +76,7 @@ pub enum Command {
 pub(crate) struct PauseAnswer {
     pub(crate) paused: bool,
     pub(crate) changed: bool,
-    /// Why the new state could not be saved for the next start.
+    /// Why the pause or resume could not be saved in the state file. It still applies until the agent restarts.
     pub(crate) warning: Option<String>,
 }
 
@@ -110,7 +110,7 @@ impl Call {
     }
 }
 
-/// Sends commands to the driver, for clients of the socket and of the HTTP ports.
+/// Sends commands to the driver (the agent's event loop), for clients of the socket and of the HTTP ports.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller(mpsc::Sender<Call>);
 

@@ -43,7 +43,7 @@ pub struct AgentStatus {
     pub node: String,
     /// The version of the ovn-northd that was last active, such as `26.03.1`; `None` if it is not known.
     pub ovn_version: Option<String>,
-    /// What kind of node this is.
+    /// Whether this is an ordinary node, a DPU or a DPU's host.
     #[serde(deserialize_with = "or_default")]
     pub mode: NodeMode,
     /// The agent's process ID.
@@ -60,7 +60,7 @@ pub struct AgentStatus {
     pub databases: BTreeMap<Word, DatabaseStatus>,
     /// Groups of gateway routers by bridge.
     pub groups: Vec<GroupStatus>,
-    /// Objects that are left out because they are incomplete or foreign, with the reason.
+    /// The routers, ports, bridges and settings that are left out of the topology, each with the reason.
     pub skipped: Vec<Skipped>,
     /// The state of the eBPF program on each interface.
     pub datapath: Vec<DatapathStatus>,
@@ -75,12 +75,12 @@ pub struct AgentStatus {
     pub mirror: BTreeMap<String, mirror::Status>,
     /// The redirects by bridge; no bridge has an entry with `--no-redirect`.
     pub redirects: BTreeMap<String, redirect::Status>,
-    /// The followers that have their own rate limit, because they scan.
+    /// The followers whose ARP requests have a rate limit of their own, because too many were unanswered.
     pub limited_routers: Routers,
     /// Whether a scan limit is still to be written or deleted.
     pub scan_limits_pending: bool,
-    /// The state of the bindings for node IPs; `None` if the steering gate is off, with no source of nodes,
-    /// `--keep-rows` or static rows of an earlier run.
+    /// The status of the bindings for node IPs. `None` if the agent started with none of these: steering enabled, a
+    /// source of Node objects, `--keep-rows`, static rows of an earlier run.
     pub nodes: Option<NodeBindingsStatus>,
     /// The open incidents.
     pub incidents: Vec<Incident>,

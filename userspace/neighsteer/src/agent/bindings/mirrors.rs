@@ -89,8 +89,7 @@ impl Mirrors {
         self.connected && self.writing.may_write()
     }
 
-    /// Sets the groups to mirror, by bridge. The mirrors get them once the monitor covers their
-    /// ports.
+    /// Sets the groups to mirror, by bridge. They take effect once their ports' `MAC_Binding` rows have arrived.
     pub fn regroup(&mut self, wanted: BTreeMap<Arc<str>, GroupMembers>) {
         if wanted == self.wanted && self.grouped {
             return;
@@ -104,7 +103,8 @@ impl Mirrors {
         }
     }
 
-    /// Sets the input from which each bridge's mirror chooses its recipients.
+    /// Sets, by bridge, what decides between the modes `all` and `asked`: `--mirror`, OVN's version, whether packet-ins
+    /// work, and whether OVN's meter drops ARP requests.
     pub(crate) fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
         self.modes = modes;
         self.apply_modes();
@@ -138,8 +138,8 @@ impl Mirrors {
         self.grouped = true;
     }
 
-    /// Applies changes of `MAC_Binding` rows. `conditions` is the condition number of the
-    /// monitor's batch, which shows whether the rows of new ports are included.
+    /// Applies changes of `MAC_Binding` rows. `conditions` is the batch's generation of OVSDB monitor conditions; if it
+    /// includes the ports of the last `regroup`, those groups take effect.
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.clock.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
@@ -168,7 +168,7 @@ impl Mirrors {
         }
     }
 
-    /// Handles a complete snapshot: the connection is up, and every row is known.
+    /// Records that the southbound connection is up and its snapshot is applied, so that writing can resume.
     pub fn synced(&mut self) {
         self.connected = true;
         let now = self.clock.now();
@@ -179,7 +179,7 @@ impl Mirrors {
         }
     }
 
-    /// Handles the loss of the southbound connection.
+    /// Records that the southbound connection is lost. Cached rows stay, and nothing is written until `synced`.
     pub fn disconnected(&mut self) {
         self.connected = false;
         for mirror in self.set.mirrors.values_mut() {
@@ -220,7 +220,7 @@ impl Mirrors {
         self.writing.finished().await
     }
 
-    /// Passes a transaction's outcome to its mirror, or records a change of the lock.
+    /// Passes a transaction's outcome to its mirror, or logs a change of the OVSDB lock.
     pub fn settle(&mut self, done: Done) {
         let now = self.clock.now();
         let (bridge, batch, result) = match done {

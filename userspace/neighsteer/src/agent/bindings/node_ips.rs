@@ -42,7 +42,7 @@ use crate::{
 /// The most new warnings about nodes that are logged at once; `status` has them all.
 const MAX_LOGGED_WARNINGS: usize = 10;
 
-/// The node IPs, and their static rows.
+/// Watches the Node objects, and maintains the followers' `Static_MAC_Binding` rows for the nodes' IPs.
 #[derive(Debug)]
 pub struct NodeBindings {
     config: NodeConfig,
@@ -86,14 +86,14 @@ pub struct NodeIps {
 pub struct NodeBindingsStatus {
     /// The state of the source of nodes; `None` if none is configured.
     pub source: Option<SourceStatus>,
-    /// How followers know node IPs; `None` while nodes are not known.
+    /// Whether followers get static rows for node IPs or resolve them; `None` until the Node objects are read.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub strategy: Option<Strategy>,
     /// Why this strategy is in force.
     pub why: Option<String>,
     /// What is wrong with the Node and `UplinkState` objects, and the first rows of other programs that block ours.
     pub warnings: Vec<String>,
-    /// Whether our rows stay although the gate is off.
+    /// Whether `--keep-rows` preserves our static rows although steering is disabled.
     pub keep_rows: bool,
     /// Whether rows of an earlier run are deleted, because no source of nodes is configured.
     pub withdraws: bool,
@@ -109,7 +109,7 @@ pub struct NodeBindingsStatus {
 }
 
 impl NodeBindings {
-    /// Starts the source of nodes. If none is configured, the rows of earlier runs are withdrawn.
+    /// Starts watching the Node objects. If no source for them is configured, `plan` deletes earlier runs' static rows.
     pub(crate) fn start(
         config: &AgentConfig,
         databases: &Databases,
@@ -139,8 +139,8 @@ impl NodeBindings {
         })
     }
 
-    /// Starts a survey of the rows at the `recorded` ports of an earlier release, unless there are no such ports, or a
-    /// survey is running or was conclusive.
+    /// Rereads in the background which static rows at the `recorded` ports an earlier release wrote. Does nothing
+    /// without such ports, or if a read is running or was conclusive.
     pub(crate) fn survey_again(
         &mut self,
         connection: &Connection,
@@ -181,8 +181,8 @@ impl NodeBindings {
         }
     }
 
-    /// Waits for the next event of the nodes, their probes or their static rows, and handles it.
-    /// Returns whether the rows have to be planned again. Cancel-safe.
+    /// Waits for a change of the Node objects or the lock, a due probe, or the end of a transaction, probe or survey,
+    /// whose result it applies. Returns whether to call `plan` again. Cancel-safe.
     ///
     /// # Errors
     /// If the source's task has ended.
@@ -313,7 +313,8 @@ impl NodeBindings {
         self.wanted.as_ref()?.bridges.get(bridge)
     }
 
-    /// Like [`of_bridge`](Self::of_bridge), but without the MACs that are not confirmed.
+    /// Like [`of_bridge`](Self::of_bridge), but with bindings only for the addresses that may have static rows, judged
+    /// by whether nodes resolve to the MACs in their Node objects.
     pub(crate) fn confirmed(&self, bridge: &str) -> Option<&BridgeBindings> {
         self.confirmed.as_ref()?.bridges.get(bridge)
     }
@@ -330,8 +331,8 @@ impl NodeBindings {
         own_node(&inventory, topology, self.config.name.as_deref()).cloned()
     }
 
-    /// Passes the existing rows' MACs to the confirmations and failovers. Returns whether to plan rows and mirrors
-    /// again: if that or `observe` changed something, or `rows.can_write()` has changed.
+    /// Adopts the addresses and MACs of an earlier run's static rows. Returns whether to plan rows and mirrors again:
+    /// if that or `observe` changed something, or the northbound connection went up or down.
     pub fn follow_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
         let has_other_macs = self

@@ -52,7 +52,8 @@ impl Probes {
         }
     }
 
-    /// Calls [`Failovers::plan`]. Without an eBPF program, no address is watched.
+    /// Returns `wanted` with the probed MAC for each node IP that has failed over. Watches for failovers on the bridges
+    /// for which `has_rows` is true; on none without an eBPF program.
     pub(crate) fn plan(
         &mut self,
         wanted: &WantedBindings,
@@ -109,7 +110,8 @@ impl Probes {
     }
 }
 
-/// How requests for one address leave, and where their replies are counted.
+/// What probing one address needs: the ARP request or NS, the uplink to send it on, and the interfaces whose eBPF
+/// programs count the replies.
 struct Wire {
     uplink: OfPort,
     interfaces: Vec<Arc<str>>,

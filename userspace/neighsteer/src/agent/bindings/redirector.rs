@@ -181,7 +181,7 @@ fn of(bridge: &Arc<str>, events: Vec<Event>) -> impl Iterator<Item = (Arc<str>, 
     events.into_iter().map(|event| (Arc::clone(bridge), event))
 }
 
-/// Writes the flows of one bridge.
+/// The task that writes and renews the redirect flows of one bridge.
 struct Writer {
     switch: Switch,
     bridge: Arc<str>,
@@ -190,7 +190,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// Connects again whenever the connection ends. Ends when the sender of the wanted flows is gone.
+    /// Maintains the flows until the sender of `wanted` is dropped. After an OpenFlow error it reconnects, and reports
+    /// the current redirects as failed instead of retrying them.
     async fn run(mut self) {
         let mut failures = 0;
         while self.wanted.has_changed().is_ok() {
@@ -216,7 +217,8 @@ impl Writer {
         }
     }
 
-    /// Writes the flows when they change, when one is deleted, and before they time out.
+    /// Writes the flows when they change, when one is deleted, and before they time out; reports the old MACs in use.
+    /// Deletes the flows and returns once the sender of `wanted` is dropped.
     async fn keep(&mut self, mut table: RewriteTable) -> Result<(), SwitchError> {
         let mut packets = BTreeMap::new();
         let (mut renewal, mut paid_until) = (Instant::now(), Instant::now());

@@ -37,7 +37,7 @@ const RETRY: Backoff = Backoff {
     longest: Duration::from_secs(30),
 };
 
-/// The followers that scan, and the task that limits them.
+/// Detects followers with too many unanswered ARP requests, and runs the task that rate-limits them in OVN.
 #[derive(Debug)]
 pub(crate) struct Scans {
     pub(crate) scanners: Scanners,
@@ -55,8 +55,8 @@ pub(crate) struct Scans {
 }
 
 impl Scans {
-    /// Starts the task that writes limits. It first removes those of an earlier run. It finds them
-    /// by a monitor, so it sends no transaction if there are none.
+    /// Starts the task that writes scan limits to the northbound database. It first removes those of an earlier run,
+    /// and sends no transaction if there are none.
     pub(crate) fn start(config: &AgentConfig, chassis: &str) -> Self {
         let (wanted, written) = (watch::Sender::default(), watch::Sender::default());
         let mut scans = Self {

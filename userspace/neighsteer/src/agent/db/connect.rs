@@ -94,7 +94,7 @@ impl Followed {
         }
     }
 
-    /// The next event. Cancel-safe.
+    /// Waits for the OVSDB monitor's next snapshot, row changes or disconnect. Cancel-safe.
     ///
     /// # Errors
     /// If the connection's task has ended.

@@ -136,8 +136,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Those of `interfaces` that exist, each with a policy for its own MAC, which the gateway routers
-/// share.
+/// Those of `interfaces` that exist and have a MAC, each with an eBPF policy that has this MAC as the gateway routers'
+/// shared MAC.
 fn present(interfaces: &[Arc<str>], links: &LinkTable) -> impl Iterator<Item = (Arc<str>, Behind)> {
     let there = links
         .values()

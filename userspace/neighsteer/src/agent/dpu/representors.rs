@@ -112,7 +112,7 @@ fn external_interfaces(rows: &Rows) -> BTreeSet<Arc<str>> {
 }
 
 impl HostSide {
-    /// An empty state in DPU mode; `None` in any other mode.
+    /// In DPU mode, starts with the configured representors and reads no sysfs yet; `None` in any other mode.
     #[must_use]
     pub fn of(config: &HostConfig) -> Option<Self> {
         (config.mode == NodeMode::Dpu).then(|| Self {

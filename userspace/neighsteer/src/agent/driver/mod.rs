@@ -61,9 +61,10 @@ struct Driver {
     host: Option<HostSide>,
     /// Netlink events of interfaces, for `host`.
     links: Option<LinkWatch>,
-    /// `None` while the gate is off: then nothing is written to the southbound database.
+    /// `None` if `disable-udn-arp-ndp-flood` is off: then nothing is written to the southbound database.
     mirrors: Option<Mirrors>,
-    /// `None` if the steering gate is off, with no source of nodes, `--keep-rows` or static rows of an earlier run.
+    /// The bindings for node IPs. `None` if the agent started with none of these: steering enabled, a source of Node
+    /// objects, `--keep-rows`, static rows of an earlier run.
     nodes: Option<NodeBindings>,
     neighbours: Neighbours,
     /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
@@ -81,7 +82,7 @@ struct Driver {
     sources: Sources,
     control: Control,
     state: StateFile,
-    /// The duties as of the last reconciliation.
+    /// On which bridges the agent steers, mirrors and writes static rows, as of the last `reconcile`.
     duties: Duties,
 }
 
@@ -158,7 +159,8 @@ impl Driver {
         }
     }
 
-    /// Updates the resolvers, and sends the transactions and probes that are due.
+    /// Runs after each event: updates the resolvers, reconciles if the static rows need a new plan, and sends the
+    /// transactions and node probes that are due.
     fn pump(&mut self) {
         let _activity = Activity::begin("making transactions");
         self.update_resolvers();

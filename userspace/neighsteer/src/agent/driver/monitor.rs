@@ -10,7 +10,8 @@ use crate::{
 };
 
 impl Driver {
-    /// Updates the monitor, and acts on what it has found.
+    /// Looks for incidents, and posts them as Kubernetes events. Passes MACs seen by eBPF to the node probes and
+    /// mirrors, and reconciles if OVN's meter starts or stops dropping ARP requests.
     pub(super) fn update_monitor(&mut self) {
         let _activity = Activity::begin("looking for incidents");
         self.neighbours.redirects = self.redirector.status();

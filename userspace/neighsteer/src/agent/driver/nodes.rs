@@ -22,7 +22,7 @@ use crate::{
 };
 
 impl Driver {
-    /// Repeats the survey of an earlier release's rows, if the last one was not conclusive.
+    /// Rereads in the background which static rows an earlier release wrote, if the last read was not conclusive.
     pub(super) fn survey_again(&mut self) {
         if let Some(nodes) = &mut self.nodes {
             nodes.survey_again(
@@ -33,9 +33,8 @@ impl Driver {
         }
     }
 
-    /// Checks the nodes' MACs against what the host and the source have resolved, and against the
-    /// neighbour table. That table also has the frames that made no packet-in: those of a flood,
-    /// and those from before the agent's start.
+    /// Checks the nodes' MACs against the host's kernel, the source's bindings, and the senders counted by eBPF. Those
+    /// include frames without a packet-in: in a flood, or before the agent's start.
     pub(super) fn check_node_macs(&mut self) {
         let Some(nodes) = &mut self.nodes else { return };
         for group in &self.model.topology().groups {

@@ -56,7 +56,8 @@ impl Driver {
         self.reconcile();
     }
 
-    /// Hands the desired state to mirrors, static rows and bridges.
+    /// Recomputes what static rows, resolvers, mirrors, steering and redirects should do on each bridge, and passes
+    /// that to them. The writes happen later.
     pub(super) fn reconcile(&mut self) {
         let duties = self.duties();
         if let Some(nodes) = &mut self.nodes {
@@ -98,7 +99,8 @@ impl Driver {
         self.choose_redirected_bridges();
     }
 
-    /// The agent's duties, computed from the bridges' latest statuses.
+    /// On which bridges the agent steers, mirrors and writes static rows, given the feature gates, a pause, and which
+    /// bridges another program steers.
     pub(super) fn duties(&self) -> Duties {
         duties_of(
             &self.model,

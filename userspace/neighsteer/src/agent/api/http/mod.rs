@@ -166,7 +166,7 @@ async fn serve(listener: TcpListener, from: &[Prefix], port: Arc<Port>) {
     }
 }
 
-/// The state that all connections of one HTTP port share.
+/// What the connections of one HTTP port share: its audience, the channel to the event loop, and concurrency limits.
 struct Port {
     audience: Audience,
     caller: Caller,
@@ -335,7 +335,7 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
     }
 }
 
-/// Whether a neighbour's JSON has `wanted` as its address, as the source's MAC, or as the MAC of a claim.
+/// Whether `wanted` is the neighbour's IP, its MAC in the source router's binding, or a MAC that has claimed the IP.
 fn has_address_or_mac(neighbor: &Value, wanted: &str) -> bool {
     let claims = neighbor.get("claims").and_then(Value::as_array);
     let macs = claims.into_iter().flatten().map(|claim| claim.get("mac"));

@@ -11,7 +11,8 @@ use tokio::{
 
 use super::{BIND_INTERVAL, MAX_REQUEST_BYTES, REQUEST_TIMEOUT, response};
 
-/// Answers `/healthz` and `/readyz` with 200 if `address` can be bound at the first attempt; else does nothing.
+/// While this agent waits for the node's lock, answers `/healthz` and `/readyz` with 200. Serves nothing if the first
+/// attempt to bind `address` fails.
 ///
 /// Without this, a new pod with another port than the running agent's would never become ready, and Kubernetes would
 /// never delete the old pod.

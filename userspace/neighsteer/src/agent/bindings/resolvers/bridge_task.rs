@@ -196,7 +196,8 @@ impl Task {
         }
     }
 
-    /// Applies the setup, and keeps the leases that it calls for.
+    /// Applies `Setup`, and renews or releases both leases. The resolver's is held while the mirror can write and
+    /// ovs-vswitchd keeps up; that for broadcast packet-ins while no eBPF ring buffer is open.
     async fn renew(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);

@@ -11,7 +11,7 @@ use crate::{agent::ebpf::attach::Reporting, topology::BridgeGroup};
 /// What the resolvers report.
 #[derive(Debug)]
 pub(crate) enum ResolverEvent {
-    /// The requests and senders on a bridge since its last report.
+    /// The followers' requests and the neighbours' MAC claims on the named bridge since its last report.
     Report(Arc<str>, Report),
     /// A bridge's OpenFlow connections have been down for `OUTAGE`, or are up again after that.
     Connection,

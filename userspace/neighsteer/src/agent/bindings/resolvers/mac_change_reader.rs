@@ -12,7 +12,7 @@ use crate::{
 /// The most reports that are read before packet-ins get their turn.
 const MAX_AT_ONCE: usize = 64;
 
-/// The ring buffer of one uplink, if it has one.
+/// Reads neighbours' MAC changes from the ring buffer of one uplink's eBPF program, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     reporting: Option<Reporting>,

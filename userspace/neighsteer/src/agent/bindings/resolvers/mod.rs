@@ -30,7 +30,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-/// The most row events that can wait for one bridge's resolver.
+/// The most `MAC_Binding` events that are queued for one bridge's resolver; further ones are dropped.
 const MAX_ROW_EVENTS: usize = 4_096;
 /// How long a bridge may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -152,7 +152,7 @@ impl Resolvers {
         statuses.collect()
     }
 
-    /// The next event. Cancel-safe.
+    /// Waits for a resolver's report, or for the start or end of an OpenFlow outage. Cancel-safe.
     pub(crate) async fn next(&mut self) -> ResolverEvent {
         loop {
             tokio::select! {

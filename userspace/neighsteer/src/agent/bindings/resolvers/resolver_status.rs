@@ -12,13 +12,13 @@ pub(crate) struct Status {
     pub(crate) broadcast_packet_ins: bool,
     #[serde(flatten)]
     pub(crate) counters: Counters,
-    /// Packet-ins that the bridge's meters have dropped.
+    /// Packet-ins that the agent's own OpenFlow meters on the bridge have dropped.
     pub(crate) metered_packet_ins: u64,
     /// Changed MACs that found the eBPF program's ring buffer full.
     pub(crate) lost_mac_changes: u64,
     /// Packet-outs that were dropped because ovs-vswitchd had not read the earlier ones.
     pub(crate) dropped_packet_outs: u64,
-    /// Row events that found the resolver's queue full.
+    /// `MAC_Binding` events that were dropped because the resolver's queue was full.
     pub(crate) dropped_row_events: u64,
     /// Whether the bridge has accepted no OpenFlow connection for at least `OUTAGE`.
     #[serde(skip)]

@@ -13,8 +13,8 @@ use crate::{
     rows::Table,
 };
 
-/// External ports of gateway routers that northbound static rows name, but that no router has. Such a row is
-/// of no use, and stops northd before OVN 25.03.
+/// External ports of gateway routers that northbound static rows name, but that no router has. Such a row is of no use,
+/// and stops an ovn-northd older than 25.03.
 ///
 /// # Errors
 /// If the northbound database does not answer.

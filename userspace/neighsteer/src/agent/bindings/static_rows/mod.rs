@@ -41,9 +41,9 @@ pub type Done = transact::Done<(), RowWrite, Reason>;
 pub(crate) struct Inherited {
     /// The ports with rows of ours. Emptied once the state machine has got its targets.
     pub(crate) ports: BTreeSet<Arc<str>>,
-    /// The rows that an earlier release wrote without a mark, with their MACs.
+    /// The static rows that an earlier release wrote without our mark in their UUID, with their MACs.
     pub(crate) earlier: BTreeMap<Uuid, Option<Mac>>,
-    /// Whether that release's port list in the state file can be emptied once these rows are gone.
+    /// Whether an earlier release's port list in the state file can be emptied once the rows in `earlier` are gone.
     pub(crate) ends_record: bool,
     /// The bridges on which the state of OVN-Kubernetes' own steering was not known; `None` if no
     /// survey has succeeded.
@@ -159,8 +159,8 @@ impl StaticRows {
         self.is_changed = true;
     }
 
-    /// Sets the target ports, their wanted bindings and the mode. The state machine gets new ports
-    /// once the monitor covers them.
+    /// Sets the router ports, their wanted bindings, and whether rows are written, retained or deleted. New `targets`
+    /// take effect once the OVSDB monitor has delivered their rows.
     pub fn plan(&mut self, targets: Vec<Target>, wanted: Option<&WantedBindings>, mode: Mode) {
         let now = self.now();
         self.machine.set_wanted(wanted, now);
@@ -186,8 +186,8 @@ impl StaticRows {
         self.machine.expedite(ip);
     }
 
-    /// Calls [`Confirmations::inherit`] and [`Failovers::inherit`], if the rows of all targets are
-    /// known. Returns whether to plan again.
+    /// Lets `confirmations` and `failovers` adopt the addresses and MACs of an earlier run's static rows, if the rows
+    /// of all target ports have arrived. Returns whether to plan again.
     pub(crate) fn pass_macs_to(
         &self,
         confirmations: &mut Confirmations,
@@ -213,8 +213,8 @@ impl StaticRows {
         }
     }
 
-    /// Applies changes of `Static_MAC_Binding` rows. `conditions` is the condition number of the
-    /// monitor's batch, which shows whether the rows of new ports are included.
+    /// Applies changes of `Static_MAC_Binding` rows. `conditions` is the batch's generation of OVSDB monitor
+    /// conditions; if it includes the ports of the last `plan`, those targets take effect.
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
@@ -244,7 +244,7 @@ impl StaticRows {
         }
     }
 
-    /// Handles a complete snapshot: the connection is up, and every row is known.
+    /// Records that the northbound connection is up and its snapshot is applied, so that writing can resume.
     pub fn synced(&mut self) {
         self.connected = true;
         if self.targeted {
@@ -252,7 +252,7 @@ impl StaticRows {
         }
     }
 
-    /// Handles the loss of the northbound connection.
+    /// Records that the northbound connection is lost. Cached rows stay, and nothing is written until `synced`.
     pub fn disconnected(&mut self) {
         self.connected = false;
         self.machine.disconnected();
@@ -275,8 +275,8 @@ impl StaticRows {
         self.machine.written(bridge)
     }
 
-    /// Requests the lock when it is first needed, and sends every transaction that is due. Sends none without the
-    /// lock, or while the rows of some target are unknown.
+    /// Requests the lock when first needed, and sends the due transactions once it is held and all rows are known. When
+    /// idle, logs conflicting rows, and clears an obsolete port list in the state file.
     pub fn pump(&mut self) {
         if let Some(lock) = &self.lock_to_request
             && self.machine.may_transact()
@@ -345,7 +345,7 @@ impl StaticRows {
         self.writing.finished().await
     }
 
-    /// Passes a transaction's outcome to the state machine, or records a change of the lock.
+    /// Passes a transaction's outcome to the state machine, or logs a change of the OVSDB lock.
     pub fn settle(&mut self, done: Done) {
         let now = self.now();
         let ((), batch, result) = match done {
@@ -384,7 +384,7 @@ impl StaticRows {
         self.targeted && self.writing.covered.are_known() && self.machine.is_idle()
     }
 
-    /// A summary of the state.
+    /// The mode, and the counts of target ports, static rows and transactions, for `neighsteer status`.
     #[must_use]
     pub fn status(&self) -> Status {
         self.machine.status(self.now())

@@ -33,7 +33,7 @@ pub(crate) enum Gate {
 }
 
 impl Gate {
-    /// Whether the flows show that the gate is on or off.
+    /// True if the bridge's flows show whether OVN-Kubernetes itself steers it.
     pub(crate) const fn is_known(&self) -> bool {
         matches!(self, Self::On | Self::Off)
     }
@@ -50,14 +50,14 @@ impl Gate {
     }
 }
 
-/// The state of OVN-Kubernetes' gate on each bridge that has gateway routers, including bridges
+/// Reads from the flows whether OVN-Kubernetes itself steers each bridge that has gateway routers, including bridges
 /// without a group.
 pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
     let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
     gates_of(connection, bridges).await
 }
 
-/// The state of OVN-Kubernetes' gate on each of these bridges.
+/// Reads from the flows whether OVN-Kubernetes itself steers each of these bridges.
 pub(crate) async fn gates_of(
     connection: &Connection,
     bridges: Vec<Arc<str>>,
@@ -76,7 +76,7 @@ pub(crate) async fn gates_of(
     gates
 }
 
-/// The bridges whose gate the flows have not shown.
+/// The bridges for which it is unknown whether OVN-Kubernetes itself steers them.
 pub(crate) fn unknown(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
     let unknown = gates.iter().filter(|(_, gate)| !gate.is_known());
     unknown.map(|(bridge, _)| Arc::clone(bridge)).collect()
@@ -89,7 +89,7 @@ pub(crate) struct Survey {
     pub(crate) rows: Vec<StaticRow>,
     /// The ports of these rows that no router has.
     pub(crate) gone: BTreeSet<Arc<str>>,
-    /// The state of OVN-Kubernetes' gate, by bridge.
+    /// Whether OVN-Kubernetes itself steers, by bridge.
     pub(crate) gates: BTreeMap<Arc<str>, Gate>,
     /// The configured masquerade subnets, and those that the routers have routes for.
     pub(crate) masquerade: Masquerade,
@@ -98,7 +98,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Reads the rows. `recorded` are the ports in the state file of an earlier release.
+    /// Reads the static rows, and determines which are ours. `recorded` are the ports that an earlier release listed in
+    /// the state file.
     ///
     /// # Errors
     /// If the northbound database does not answer.
@@ -147,7 +148,8 @@ impl Survey {
         ours.map(|row| Arc::clone(&row.port)).collect()
     }
 
-    /// Whether the gate of each bridge is known, so that a later survey would claim no further row.
+    /// True if it is known for each bridge whether OVN-Kubernetes steers it. A later survey would then identify no
+    /// further row as ours.
     pub(crate) fn is_conclusive(&self) -> bool {
         self.gates.values().all(Gate::is_known)
     }
