@@ -20,7 +20,8 @@ use super::{
     },
 };
 
-/// Sends transactions. Cheap to clone; the driver ends when every clone and the monitor are gone.
+/// A handle to send OVSDB transactions, request locks and change monitor conditions. Cheap to clone. The `Driver` ends
+/// when every clone and the `Monitor` are dropped.
 #[derive(Clone, Debug)]
 pub struct Client {
     transactions: mpsc::Sender<Transaction>,

@@ -17,7 +17,7 @@ use super::{
     session::{Session, Transaction},
 };
 
-/// The task behind a [`super::Client`].
+/// The task that owns a [`super::Client`]'s connection: it reconnects, sends transactions and receives row updates.
 #[must_use = "nothing happens until it runs"]
 #[derive(Debug)]
 pub struct Driver {
@@ -27,7 +27,7 @@ pub struct Driver {
 }
 
 impl Drop for Driver {
-    /// Notifies the consumer that the driver has ended, whatever ended it.
+    /// Makes `Monitor::next` return `None` after the queued events, and resets all locks to `Unknown`.
     fn drop(&mut self) {
         self.shared.close();
     }

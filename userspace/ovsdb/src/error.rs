@@ -18,7 +18,7 @@ pub enum SessionError {
     /// The connection could not be made.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The server responds but must not be used now; another server may be fit.
+    /// The server responds, but is cut off from its cluster or relay source, is behind, or is not the required leader.
     #[error(transparent)]
     Unfit(#[from] UnfitServer),
     /// The server closed the connection.

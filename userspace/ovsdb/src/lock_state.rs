@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::{sync::watch, time::Instant};
 
-/// The last known state of a lock.
+/// Whether this client holds an OVSDB lock, according to the server's last reply or notification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockState {
@@ -71,8 +71,8 @@ impl WantedLocks {
     }
 }
 
-/// The locks requested on one connection. Until the reply arrives, each has its request's ID and
-/// send time.
+/// The OVSDB locks requested on one connection, whether granted or not. Until the reply arrives, each has its request's
+/// ID and send time.
 #[derive(Debug, Default)]
 pub(crate) struct HeldLocks(BTreeMap<Arc<str>, Option<(u64, Instant)>>);
 

@@ -34,7 +34,7 @@ pub(crate) struct Transaction {
     pub(crate) reply: oneshot::Sender<Result<Vec<OperationResult>, TransactError>>,
 }
 
-/// Serves one connection.
+/// Runs one established OVSDB connection: applies row updates, and sends transactions, conditions and lock requests.
 pub(crate) struct Session<'a> {
     connection: Connection,
     /// The second connection, for transactions and locks, if `Options::dedicated_writer` is set.
@@ -243,7 +243,8 @@ impl<'a> Session<'a> {
         let _gone = sent.reply.send(outcome);
     }
 
-    /// Handles the reply to `monitor_cond_change`, and requests any conditions that were set since.
+    /// Puts `conditions` in force after the reply to `monitor_cond_change`, and requests any that were set since. Fails
+    /// if the reply is an error.
     fn changed_conditions(
         &mut self,
         conditions: Conditions,

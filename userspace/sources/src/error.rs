@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-/// A source's configuration is invalid.
+/// The configuration for reading Node objects is unusable: the kubeconfig, the service account or the manifests' path.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct SourceError {

@@ -38,7 +38,8 @@ pub enum SourceConfig {
     Files(PathBuf),
 }
 
-/// Starts to follow a source. An unreachable source is no error; the feed's status reports it.
+/// Starts a task that watches Node and `UplinkState` objects on an API server or in files. An unreachable server is no
+/// error; the feed's status reports it.
 ///
 /// Must be called on a tokio runtime; the work ends when the feed is dropped.
 ///

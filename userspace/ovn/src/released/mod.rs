@@ -72,7 +72,7 @@ pub(crate) mod incidents {
     }
 
     impl Incidents {
-        /// Takes everything that is wrong at this moment. Returns the incidents that have begun or ended.
+        /// Updates the incidents from `issues`, which must be all current faults. Returns those that began or ended.
         #[deprecated = "use `update`"]
         pub fn take(&mut self, issues: Vec<Issue>, now: Now) -> Vec<Incident> {
             self.update(issues.into_iter().map(Finding::from), now)
@@ -80,7 +80,7 @@ pub(crate) mod incidents {
     }
 
     impl KernelTable {
-        /// The table, if it is nearly full.
+        /// An issue if this kernel neighbour table is nearly full.
         #[deprecated = "use `finding`"]
         #[must_use]
         pub fn issue(&self) -> Option<Issue> {
@@ -89,7 +89,7 @@ pub(crate) mod incidents {
     }
 
     impl MeterDrops {
-        /// What is wrong, if the meter is one of ARP or NDP.
+        /// An issue for these drops, if the OVN meter limits ARP or NDP.
         #[deprecated = "use `MeterHistory`"]
         #[must_use]
         pub fn issue(&self) -> Option<Issue> {

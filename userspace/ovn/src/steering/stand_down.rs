@@ -44,7 +44,7 @@ pub struct Duties {
 }
 
 impl Duties {
-    /// Whether the agent is to steer at all. If not, its static rows are deleted.
+    /// Whether the feature gate for steering is on and the agent is not paused. If not, its static rows are deleted.
     #[must_use]
     pub const fn is_steering(&self) -> bool {
         self.gates.steering() && !self.paused
@@ -62,7 +62,7 @@ impl Duties {
     }
 
     /// Whether the rows of a bridge's routers may be written or deleted: false if its steerer is `Other` or `Unknown`.
-    /// True for a bridge that is not in `steerers`. The gate and a pause have no effect.
+    /// True for a bridge that is not in `steerers`. `gates` and `paused` have no effect.
     #[must_use]
     pub fn may_change_rows(&self, bridge: &str) -> bool {
         self.steerers

@@ -31,7 +31,8 @@ pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Transport>>,
     writer: WriteHalf<Box<dyn Transport>>,
     framer: Framer,
-    /// `None` until `_Server` is monitored, or if the server refuses that database or lacks it (before OVS 2.9).
+    /// Checks by `_Server` that the server stays usable. `None` until that database is monitored, or if the server
+    /// refuses or lacks it (before OVS 2.9).
     served: Option<Served>,
     input: BytesMut,
     output: BytesMut,
@@ -184,7 +185,7 @@ impl Connection {
         }
     }
 
-    /// Handles the server's requests and the updates of `_Server`; returns other messages.
+    /// Answers the server's requests, applies updates of `_Server` and drops echo replies. Returns any other message.
     fn handle_internal(&mut self, message: Incoming) -> Result<Option<Incoming>, SessionError> {
         if let Incoming::Notification { method, params } = &message
             && method == "update3"
@@ -215,7 +216,8 @@ impl Connection {
         }
     }
 
-    /// Waits until something was read or written, or a probe is due.
+    /// Does one write or read on the socket or, at the inactivity deadline, queues an echo request. Fails if the
+    /// connection has ended, or the previous echo request got no response.
     async fn exchange(&mut self) -> Result<(), SessionError> {
         if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
             self.input.reserve(READ_BYTES);

@@ -18,7 +18,7 @@ use super::{
     wire::monitor::MonitorCondition,
 };
 
-/// An event of the monitored tables.
+/// What `Monitor::next` returns: the rows are in sync after connecting, rows have changed, or the connection failed.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A connection is up and all monitored rows have arrived. Before the first such event, a
@@ -48,13 +48,14 @@ pub struct Batch {
     pub conditions: u64,
 }
 
-/// What the driver and the handles share. Locked for moments only, never across an await.
+/// The unread events and the wanted monitor conditions, OVSDB locks and servers, shared by the `Driver` with `Client`,
+/// `Monitor` and `Lock`. The mutex is never held across an await.
 #[derive(Debug)]
 pub(crate) struct Shared {
     state: Mutex<State>,
-    /// Wakes the consumer: an event waits.
+    /// Signals to `Monitor::next` that an event may be queued, or that the `Driver` has ended.
     consumer: Notify,
-    /// Wakes the driver: other conditions, locks or servers are wanted.
+    /// Signals to the `Driver` that the wanted monitor conditions, OVSDB locks or servers may have changed.
     driver: Notify,
 }
 
@@ -72,7 +73,7 @@ struct State {
     monitor_dropped: bool,
 }
 
-/// The events that the consumer has not read yet.
+/// The events that `Monitor::next` has not returned yet, merged to one change per row.
 #[derive(Debug, Default)]
 struct Queue {
     changes: Vec<Change>,

@@ -29,7 +29,8 @@ pub(crate) struct Newest {
     index: i64,
 }
 
-/// Monitors our database's row in `_Server`, and checks that the server stays fit.
+/// Monitors our database's row in `_Server`, to detect a server that is cut off from its cluster or relay source, is
+/// behind, or is not the required leader.
 #[derive(Debug)]
 pub(crate) struct Served {
     remote: Remote,

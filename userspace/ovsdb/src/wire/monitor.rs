@@ -94,7 +94,7 @@ impl Serialize for MonitorCondition {
     }
 }
 
-/// The `<monitor-cond-update-requests>` of `monitor_cond_change`.
+/// Builds the `<monitor-cond-update-requests>` of `monitor_cond_change` from table names and their new conditions.
 pub(crate) fn condition_changes<'a>(
     changes: impl Iterator<Item = (&'a str, &'a MonitorCondition)>,
 ) -> BTreeMap<&'a str, [BTreeMap<&'static str, &'a MonitorCondition>; 1]> {

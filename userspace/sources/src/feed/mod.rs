@@ -17,7 +17,8 @@ mod tests;
 /// How many skipped files and objects are listed individually in the warnings.
 const MAX_WARNINGS: usize = 20;
 
-/// The newest inventory of a source, and the state of the source. Dropping it ends the source.
+/// Receives the newest Node and `UplinkState` objects, and the read status, from the task that watches an API server or
+/// manifest files. Dropping the feed aborts that task.
 #[derive(Debug)]
 pub struct NodeFeed {
     inventory: watch::Receiver<Option<Arc<Inventory>>>,
@@ -31,7 +32,7 @@ pub struct NodeFeed {
 #[error("the task that watches Node objects has ended")]
 pub struct SourceEnded;
 
-/// The state of a source.
+/// Whether the objects from the API server or manifest files are up to date, with the last error and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SourceStatus {
@@ -48,7 +49,7 @@ pub struct SourceStatus {
     pub uplink_states: KindStatus,
 }
 
-/// A source's status for one kind of object.
+/// The read status and counters of one kind of object: Node or `UplinkState`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KindStatus {
@@ -93,7 +94,7 @@ impl NodeFeed {
         }
     }
 
-    /// The state of the source.
+    /// Whether the objects are up to date, with the last error and counters.
     #[must_use]
     pub fn status(&self) -> SourceStatus {
         self.status.borrow().clone()
@@ -148,7 +149,7 @@ pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<(
 #[error("no Node was found; any nodes that were known before are kept")]
 pub(super) struct NoNodes;
 
-/// The writing end of a feed.
+/// The writing end of a `NodeFeed`: publishes Node and `UplinkState` objects, the read status and warnings.
 #[derive(Debug)]
 pub(super) struct Publisher {
     inventory: watch::Sender<Option<Arc<Inventory>>>,
@@ -202,7 +203,7 @@ impl Object for UplinkState {
 }
 
 impl Publisher {
-    /// Publishes all objects of a kind.
+    /// Replaces all objects of a kind. Publishes the inventory if they differ, and both kinds have been listed.
     pub(super) fn replace<T: Object>(&self, all: BTreeMap<Arc<str>, T>) -> Result<(), NoNodes> {
         self.edit(|draft| draft.replace(all))
     }

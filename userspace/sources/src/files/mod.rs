@@ -34,7 +34,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Creates a source for a path, which need not exist yet.
+    /// Prepares to read manifests at `path`, which need not exist yet. Fails if it is a special file, such as a FIFO.
     pub(super) fn new(path: PathBuf) -> Result<Self, SourceError> {
         // An unreadable path is no error here: it may be temporary, and shows in the feed's status.
         if fs::metadata(&path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {

@@ -28,12 +28,12 @@ use crate::{
 const SHORTEST_WATCH: Duration = Duration::from_secs(1);
 /// Consecutive failures after which the last `resourceVersion` is dropped, and the objects are listed again.
 const RELIST_AFTER_FAILURES: u32 = 5;
-/// Consecutive responses without objects that it takes to drop the known objects of an optional kind.
+/// The known `UplinkState` objects are dropped only after this many lists in a row were empty, or got a 403 or 404.
 const CONFIRMATIONS: u32 = 3;
 /// The upper limit for a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Follows the objects of type `T`.
+/// Lists and watches the Kubernetes objects of type `T`. Unrelated to follower routers.
 pub(super) struct Follower<'a, T> {
     access: &'a Access,
     timeouts: Timeouts,
@@ -118,7 +118,8 @@ impl<'a, T: Object> Follower<'a, T> {
         }
     }
 
-    /// Handles the failure of an attempt that began at `since`. Returns the delay before the next attempt.
+    /// Records the failure of an attempt that began at `since`, and returns the delay before the next one. After
+    /// `Failure::Lost` or a 401, drops the API client, so that the credentials are read again.
     fn recover(&mut self, failure: &Failure, since: Instant) -> Duration {
         if since.elapsed() >= self.timeouts.backoff.longest {
             self.failures = 0;
@@ -268,8 +269,8 @@ impl<'a, T: Object> Follower<'a, T> {
         T::read(object).map_err(refuse).ok()
     }
 
-    /// Handles a 403 or 404 for the list of an optional kind, and returns the delay before the next request. Known
-    /// objects are dropped only after [`CONFIRMATIONS`] such responses.
+    /// Counts a 403 or 404 for the list of an optional kind, and returns the delay before the next request. Publishes
+    /// the kind as empty if no objects are known, or after [`CONFIRMATIONS`] such responses.
     fn absent(&mut self, failure: &Failure) -> Duration {
         self.denials = self.denials.saturating_add(1);
         self.failures = 0;
@@ -286,7 +287,8 @@ impl<'a, T: Object> Follower<'a, T> {
         self.timeouts.absent.mul_f64(1.0 - fastrand::f64() / 5.0)
     }
 
-    /// Reports a failure; returns how long to wait.
+    /// Records a failure, and returns the delay before the next attempt. After a 410, or `RELIST_AFTER_FAILURES`
+    /// failures in a row, that attempt is a list.
     fn failed(&mut self, failure: &Failure) -> Duration {
         self.failures = self.failures.saturating_add(1);
         // The server has forgotten the changes since that version.

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use super::{IngressPort, SkipReason, bridge_ports::BridgeView, host_endpoint::HostEndpoint};
 use crate::model::representor::Representors;
 
-/// What a DPU knows of its host.
+/// The settings by which an agent on a DPU finds its host's bridge ports and IP address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dpu {
     /// The interfaces that lead to the host.

@@ -3,8 +3,7 @@
 use super::BridgeGroup;
 
 impl BridgeGroup {
-    /// A description of the problem and an advice, if the bridge's own port has another MAC than
-    /// the gateway routers.
+    /// If the bridge's own port has another MAC than the gateway routers: a description of that problem, and its fix.
     #[must_use]
     pub fn mac_trouble(&self) -> Option<(String, String)> {
         let (other, routers) = (self.other_mac?, self.bridge_mac);

@@ -101,9 +101,8 @@ fn behind_patch(
     })
 }
 
-/// Sets `not_counted` for the groups whose frames no eBPF program can count. An interface has one
-/// program, which knows one bridge's MAC. The bridge that has the interface as a port goes first,
-/// then the default network's.
+/// Sets `not_counted` for each group whose VLAN on the wire is unknown, or whose interface counts for another bridge.
+/// The bridge with the interface as a port goes first, then the default network's.
 pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
     let mut groups: Vec<_> = groups.iter_mut().collect();
     groups.sort_by_key(|group| {
@@ -178,7 +177,7 @@ impl BridgeGroup {
         }
     }
 
-    /// The classifier's policy for frames on the uplink's interfaces.
+    /// The group's settings for the eBPF frame classifier, with the VLAN that frames have on the uplink's interfaces.
     #[must_use]
     pub fn wire_policy(&self) -> Policy {
         Policy {

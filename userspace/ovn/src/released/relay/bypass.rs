@@ -36,7 +36,7 @@ struct Correction {
     is_contested: bool,
 }
 
-/// The last corrections, by bridge and address.
+/// The replies in flight that the agent has sent to fix a MAC in the source router's rows, by bridge and address.
 #[derive(Debug, Default)]
 pub struct SourceCorrections(BTreeMap<(Arc<str>, IpAddr), Correction>);
 

@@ -50,7 +50,8 @@ pub fn resolved(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Offer> {
     Some(Offer::Resolved(ip, reply(group, ip, mac)?))
 }
 
-/// The frames that would have corrected a follower's row without steering, and that the source ignores.
+/// Offers each frame of `claims` to the followers whose row for its sender has another MAC, if the source has no row
+/// for that sender.
 pub fn corrections(
     group: &BridgeGroup,
     mirror: &Mirror,

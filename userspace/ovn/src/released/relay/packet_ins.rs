@@ -17,9 +17,9 @@ use crate::{
     openflow::{FrameCopy, Port},
 };
 
-/// The most requests of one port that are queued for the driver, which takes them within milliseconds.
+/// The most requests of one port that an `Inbox` holds until `take_requests`. Further ones still get their replies.
 pub(super) const MAX_REQUESTS_PER_PORT: usize = 64;
-/// The most claims, and the most announcements, that are queued for the driver.
+/// The capacity of an `Inbox` for sender addresses (`Claims`) and, separately, for frames that OVN learns from.
 pub(super) const MAX_CLAIMS: usize = 1_024;
 
 /// A gateway router's ARP request or NS.
@@ -52,7 +52,7 @@ pub enum Offer {
     Forward(Vec<OfPort>, Frame),
 }
 
-/// The packet-ins of one bridge since its connections came up.
+/// Relays replies to the waiting followers of one bridge, and queues requests and senders' MACs for the mirror.
 #[derive(Debug, Default)]
 pub struct Inbox {
     relay: Relay,
@@ -77,7 +77,8 @@ impl Inbox {
         Some((vec![port], self.relay.request(port, ip, now)?))
     }
 
-    /// Takes a frame from outside. Unless it is a request, it goes to the followers that wait for its sender.
+    /// Queues a frame from outside for `take_announcements` and `take_claims`. Unless it is a request, returns its
+    /// packet-out to the followers that wait for its sender; the port list may be empty.
     pub fn ingress(&mut self, copy: FrameCopy, now: Millis) -> Option<PacketOut> {
         if is_unicast(&copy) {
             self.relay.count_unicast(now);
@@ -133,7 +134,7 @@ impl Inbox {
         mem::take(&mut self.announcements).into()
     }
 
-    /// The claims since the last call.
+    /// Removes and returns each sender's last MAC and frame since the previous call. Unicast replies do not count.
     pub fn take_claims(&mut self) -> Claims {
         mem::take(&mut self.claims)
     }

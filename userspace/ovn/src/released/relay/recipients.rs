@@ -43,7 +43,7 @@ struct Reply {
     sent_to: Vec<OfPort>,
 }
 
-/// The requests of one bridge's followers.
+/// Tracks which followers of one bridge wait for which address, to choose the ports that get each reply.
 #[derive(Debug, Default)]
 pub struct Relay {
     requests: BTreeMap<IpAddr, BTreeMap<OfPort, Request>>,
@@ -153,7 +153,7 @@ impl Relay {
         self.unicasts.push_back(now);
     }
 
-    /// Whether so many frames come that the meter may drop the packet-in of a reply.
+    /// Whether the unicast packet-ins of the last second reach half the rate of our meter, which may then drop replies.
     #[must_use]
     pub fn is_flooded(&self, now: Millis) -> bool {
         let oldest = self.unicasts.front();

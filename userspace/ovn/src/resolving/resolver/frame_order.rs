@@ -11,7 +11,8 @@ use crate::{base::time::Millis, ids::Mac};
 
 /// By how much two packet-ins can be out of order, ms.
 const REORDER_MS: u64 = 10;
-/// By how much a packet-in can follow the program's report of a later frame, if ovs-vswitchd stalls, ms.
+/// For how long the eBPF program's report of a MAC overrides packet-ins with another MAC, ms. If ovs-vswitchd stalls,
+/// the packet-in of an older frame can be that late.
 const STALL_MS: u64 = 10_000;
 /// The most addresses whose last frame is kept.
 const MAX_ADDRESSES: usize = 16_384;
@@ -50,7 +51,7 @@ struct Last {
     until: Millis,
 }
 
-/// The last frame of each address, while a packet-in of an earlier one may still come.
+/// The last accepted MAC of each IP address, kept to reject packet-ins of older frames that arrive out of order.
 #[derive(Debug, Default)]
 pub(super) struct Order(BTreeMap<IpAddr, Last>);
 

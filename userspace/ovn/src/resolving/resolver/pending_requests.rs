@@ -17,7 +17,7 @@ pub(super) const MAX_PER_PORT: usize = 256;
 const MAX_FORMS: usize = 4;
 /// The longest request that others are merged with, in bytes. An NS with a VLAN tag and its option has 90.
 const MAX_REQUEST_BYTES: usize = 128;
-/// The most replies that OVN may discard which a follower gets for one request.
+/// For one request, a follower gets at most this many replies that OVN may not learn from.
 const MAX_DOUBTFUL_REPLIES: u8 = 3;
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ struct Address {
     sent: Vec<Sent>,
 }
 
-/// The pending addresses of a bridge.
+/// The unresolved addresses of a bridge, each with the followers that wait for it and the requests that were sent.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     addresses: BTreeMap<IpAddr, Address>,
@@ -149,7 +149,7 @@ impl Pending {
         served.collect()
     }
 
-    /// Forgets the requests for which OVN buffers no packet any more.
+    /// Ends each wait whose last request is `BUFFER_TIMEOUT_MS` old: OVN has dropped the buffered packet by then.
     pub(super) fn purge(&mut self, now: Millis) {
         self.addresses.retain(|_, address| {
             address.waiters.retain(|_, waiter| waiter.waits(now));

@@ -34,7 +34,8 @@ impl Report {
         self.requests.is_empty() && self.claims.is_empty() && self.solicitors.is_empty()
     }
 
-    /// Adds a follower's request. Returns whether there was room.
+    /// Adds a follower's request. Returns `false`, and adds nothing, if the port has `MAX_REQUESTS_PER_PORT` other
+    /// targets.
     pub(super) fn add_request(&mut self, port: OfPort, ip: IpAddr, is_unicast: bool) -> bool {
         let requests = self.requests.entry(port).or_default();
         let has_room = requests.len() < MAX_REQUESTS_PER_PORT || requests.contains_key(&ip);
@@ -44,8 +45,8 @@ impl Report {
         has_room
     }
 
-    /// Adds a frame that OVN learns from, in place of its sender's earlier one. Returns whether
-    /// there was room.
+    /// Adds a frame that OVN learns from, in place of its sender's earlier one. Returns `false`, and adds nothing, if
+    /// `claims` has `MAX_CLAIMS` other senders.
     pub(super) fn add_claim(&mut self, claim: Announcement) -> bool {
         let (ip, _) = claim.sender();
         let has_room = self.claims.len() < MAX_CLAIMS || self.claims.contains_key(&ip);
@@ -56,7 +57,7 @@ impl Report {
         has_room
     }
 
-    /// Adds the sender of a multicast NS. Returns whether there was room.
+    /// Adds the sender of a multicast NS. Returns `false`, and changes nothing, if `MAX_CLAIMS` are listed already.
     pub(super) fn add_solicitor(&mut self, ip: IpAddr, mac: Mac) -> bool {
         let has_room = self.solicitors.len() < MAX_CLAIMS;
         if has_room {

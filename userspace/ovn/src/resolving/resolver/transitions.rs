@@ -32,7 +32,7 @@ pub(super) const FRESH_MS: u64 = 5_000;
 /// For how long after its arrival a cached reply can go to the same router again, ms. OVN's probes
 /// are further apart, so each one reaches the wire.
 pub(super) const REPEAT_MS: u64 = 500;
-/// The most cached replies: more than the meters let pass within [`FRESH_MS`].
+/// The most cached replies: more than our packet-in meters let pass within [`FRESH_MS`].
 pub(super) const MAX_FRESH: usize = 8_192;
 const SECOND_MS: u64 = 1_000;
 
@@ -56,12 +56,12 @@ pub enum RowEvent {
     Deleted(IpAddr),
 }
 
-/// What became of the followers' requests, and what the resolver had no room for.
+/// Counts the followers' requests by outcome, and the entries that the resolver dropped at its size limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counters {
     /// Requests that the agent has forwarded, including gratuitous and unreadable ones. Resends do not count.
     pub sent: u64,
-    /// Requests that went out by themselves, because the agent had no lease.
+    /// Requests that the bridge forwarded itself, because the agent had no lease. The agent got only a copy.
     pub bypassed: u64,
     /// Requests that were not sent, because an equal one had just gone out.
     pub merged: u64,
@@ -72,13 +72,13 @@ pub struct Counters {
     /// Requests that were forgotten before their reply, because their router had requested too many
     /// other addresses.
     pub displaced: u64,
-    /// Requests that were served, but that the report to the mirror had no room for.
+    /// Requests that were served but not reported to the mirror, because the report was full for their port.
     pub unreported_requests: u64,
-    /// Senders' MACs that the report to the mirror had no room for.
+    /// Senders' MACs that were not reported to the mirror, because the report was full.
     pub unreported_claims: u64,
 }
 
-/// A neighbour's recent reply, which answers further requests for that neighbour.
+/// A neighbour's cached reply, which answers further requests for that neighbour for up to `FRESH_MS`.
 #[derive(Debug)]
 struct Fresh {
     frame: Frame,
@@ -88,7 +88,7 @@ struct Fresh {
     served: BTreeMap<OfPort, Millis>,
 }
 
-/// When a follower's request gets its reply.
+/// The result of looking up a follower's request in the reply cache: reply now, ignore a repeat, or wait for a reply.
 enum Served {
     Now(Frame),
     Already,
@@ -137,8 +137,8 @@ impl Resolver {
         self.group = group;
     }
 
-    /// Handles a follower's ARP request or NS that the bridge has sent to the agent alone. Returns
-    /// the request to send or a cached reply, if either is due.
+    /// Serves a follower's ARP request or NS that only the agent got: returns a cached reply, or the request to send.
+    /// `None` if the request was merged with an equal one, or `port` just got the reply.
     pub fn request(&mut self, port: OfPort, frame: Frame, now: Millis) -> Option<PacketOut> {
         // An announcement, or a frame that cannot be read, goes out as it is.
         if let Some(ip) = self.target(port, &frame) {
@@ -162,8 +162,8 @@ impl Resolver {
         Some(PacketOut::Request(port, frame))
     }
 
-    /// Handles the copy of a follower's ARP request or NS that the bridge has sent itself. Returns
-    /// a cached reply, if one is due.
+    /// Serves a follower's ARP request or NS that the bridge has already forwarded, as it does without the lease.
+    /// Returns a cached reply, if one is due, and never the request.
     pub fn request_copy(&mut self, port: OfPort, frame: &[u8], now: Millis) -> Option<PacketOut> {
         self.counters.bypassed += 1;
         let ip = self.target(port, frame)?;
@@ -182,7 +182,8 @@ impl Resolver {
         Some(ip)
     }
 
-    /// Answers a port's request from the cache, or records that the port waits for a reply.
+    /// Answers a port's request from the cache. If that is not possible, drops any cached reply for `ip` and records
+    /// that the port waits.
     fn serve(&mut self, port: OfPort, ip: IpAddr, request: &[u8], now: Millis) -> Served {
         self.purge(now);
         if let Some(fresh) = self.fresh.get_mut(&ip)
@@ -203,8 +204,8 @@ impl Resolver {
         Served::Later
     }
 
-    /// Handles the packet-in of a frame to the routers, from outside or from the host. Returns its
-    /// copies for the followers that wait for its sender.
+    /// Returns copies of a frame from outside or from the host for the followers that wait for its sender. If OVN would
+    /// learn from the frame, also reports the sender's MAC to the mirror, and caches a reply.
     pub fn ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
         let [_, unicasts] = &mut self.unicasts;
@@ -240,7 +241,8 @@ impl Resolver {
         replies(ports, &frame)
     }
 
-    /// Handles a frame that the eBPF program has reported because its sender has a new MAC.
+    /// Adds a sender's new MAC, seen by the eBPF program, to the report for the mirror if OVN would learn from `frame`.
+    /// Then also drops a cached reply with another MAC, unless `frame` is a multicast NS.
     pub fn mac_change(&mut self, frame: &[u8], now: Millis) {
         self.purge(now);
         if let Some(claim) =
@@ -289,8 +291,8 @@ impl Resolver {
         }
     }
 
-    /// Returns replies made from the source's row for the waiting followers, in case the meter dropped the real reply's
-    /// packet-in.
+    /// Returns replies made from the source's row for the waiting followers, in case our packet-in meter dropped the
+    /// real reply.
     ///
     /// `Known` gives replies only while unicast packet-ins reach half the meter's rate. `Deleted` gives none, and drops
     /// the cached reply.

@@ -22,8 +22,8 @@ pub use next_hop_requests::next_hop_requests;
 
 /// ARP requests a second that a limited router may send.
 pub const RATE: u8 = 5;
-/// Unanswered requests per second, of all routers without a limit together, that leave too little
-/// of the shared meter to the others.
+/// The rate of unanswered ARP requests per second, of all unlimited routers together, from which routers can get a
+/// limit: too little of OVN's shared ARP meter is left then.
 const TOO_MANY: usize = 15;
 /// Unanswered requests per second that exhaust a limited router's meter.
 const USED_UP: usize = RATE as usize - 1;
@@ -56,8 +56,8 @@ type Requests = BTreeMap<Arc<str>, Vec<Ipv4Addr>>;
 pub struct Scanners {
     /// The requests since the last tick.
     current: Requests,
-    /// For each recent tick, newest first: the still unanswered requests of routers without a limit, and the time since
-    /// the previous tick.
+    /// For the last `REPLY_TIMEOUT_S + WINDOW_S` ticks, newest first: the still unanswered requests of routers without
+    /// a limit, and the time since the previous tick.
     history: VecDeque<(Requests, Duration)>,
     /// The limited routers, each with the seconds that its limit still lasts.
     limited: BTreeMap<Arc<str>, u32>,

@@ -18,12 +18,12 @@ use crate::{
 const ROUTER: &str = Table::LogicalRouter.name();
 const POLICY: &str = "Copp";
 const METER: &str = "Meter";
-/// The keys of `external_ids`.
+/// The `external_ids` key that names the chassis whose agent owns a `Copp` or `Meter` row.
 const CHASSIS: &str = "neighsteer-chassis";
 const LIMITED: &str = "neighsteer-router";
 const FORMER: &str = "neighsteer-former-copp";
 
-/// The monitor request for the northbound rows that [`difference`] needs.
+/// The OVSDB monitor request for the northbound routers, `Copp` and `Meter` rows that [`difference`] needs.
 #[must_use]
 pub fn request() -> MonitorRequest {
     let policy = ["name", "meters", "external_ids"];
@@ -33,7 +33,7 @@ pub fn request() -> MonitorRequest {
         .table(TableRequest::new(METER, ["name", "external_ids"]))
 }
 
-/// The next transaction towards the wanted limits.
+/// The next northbound transaction that adds or removes ARP rate limits of routers.
 #[derive(Debug, Default)]
 pub struct Difference {
     /// The transaction's operations; empty if the limits are as wanted.
@@ -142,7 +142,7 @@ fn limit(
     ]
 }
 
-/// The routers of a chassis that have a limit.
+/// The routers that use a `Copp` row written for `chassis`, and so have an ARP rate limit of their own.
 #[must_use]
 pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
     let policies = rows.rows(POLICY);
@@ -156,7 +156,7 @@ pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
     routers.map(|(_, row)| name(row)).collect()
 }
 
-/// The meters of a policy, by protocol.
+/// The meter names of a `Copp` row, by protocol.
 fn meters(policy: &Row) -> BTreeMap<Arc<str>, Arc<str>> {
     policy.string_map("meters").unwrap_or_default()
 }

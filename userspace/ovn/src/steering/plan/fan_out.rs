@@ -21,8 +21,8 @@ const FAN_OUT_PRIORITY: u16 = 10;
 const ANNOUNCEMENT_PRIORITY: u16 = 11;
 /// The priority of the flows that keep requests for the node's addresses from the followers.
 const NODE_ADDRESS_PRIORITY: u16 = 12;
-/// The priority of the flows that send RA and NA, which conntrack cannot track, to every router.
-/// They are in table 1, where the manager's flow of priority 50 sends IPv6.
+/// The priority of the flows that send RA and NA, which conntrack cannot track, to every router. They are in table 1,
+/// to which ovnkube-node's flow of priority 50 sends IPv6.
 const UNTRACKED_PRIORITY: u16 = 14;
 
 /// The flows that copy ARP, NDP and all other frames for the shared MAC to every router.
@@ -75,7 +75,7 @@ fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<
         .map(move |matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))
 }
 
-/// The flows for requests for the node's addresses, from any port and to any MAC.
+/// The flows that send ARP requests and NS for the node's addresses, from any port, only to the source and `NORMAL`.
 fn node_addresses(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
     let addresses: BTreeSet<IpAddr> = group.node_addresses.iter().copied().collect();
     let in_gateway_vlan = Match {

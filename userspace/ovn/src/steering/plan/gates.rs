@@ -5,7 +5,7 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// Which feature gates are on, named as OVN-Kubernetes names them.
+/// The validated OVN-Kubernetes feature gates. Only `disable-udn-arp-ndp-flood`, which turns steering on, is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
@@ -40,7 +40,7 @@ impl Gates {
     }
 }
 
-/// Which flows are installed, always under our own cookie.
+/// The value of `--flows`: whether the agent adds its flows to ovnkube-node's, or installs all ARP and NDP flows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Install {

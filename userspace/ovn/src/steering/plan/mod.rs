@@ -46,7 +46,7 @@ use crate::{
 
 /// Plans one bridge. The result does not depend on the order of the group's ports and addresses.
 ///
-/// With the gate off and [`Install::Overlay`], the plan is empty.
+/// With steering off in `gates` and [`Install::Overlay`], the plan is empty.
 #[must_use]
 pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     let is_default = fan_out::is_default(group);
@@ -95,8 +95,8 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     }
 }
 
-/// The static FDB entry for the shared MAC, with the gate on or off. Without it, `NORMAL` would
-/// learn that MAC on a router's port, and the host would not get its frames.
+/// The static FDB entry for the shared MAC, with or without steering. Without the entry, `NORMAL` would learn that MAC
+/// on a router's port, and the host would not get its frames.
 fn static_fdb(group: &BridgeGroup) -> StaticFdb {
     StaticFdb {
         port: Arc::clone(group.host.representor().unwrap_or(&group.bridge)),

@@ -3,8 +3,8 @@
 
 use crate::openflow::Action;
 
-/// Controller ID for packet-ins of frames that the bridge also forwards. With an ID of their own, no host outside can
-/// fill the queue of the followers' requests.
+/// Controller ID for packet-ins of frames to the routers, which the bridge also forwards. The ID is separate, so that
+/// no host outside can fill the queue of the followers' requests.
 pub const INGRESS_CONTROLLER_ID: u16 = 0x6e74;
 
 /// The `max_len` of packet-ins: a whole Ethernet frame, so that it can be handed on with all its

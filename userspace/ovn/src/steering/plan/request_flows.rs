@@ -106,7 +106,7 @@ fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow
     flows
 }
 
-/// The ports whose requests never depend on the agent.
+/// The ports whose ARP requests and NS bypass the resolver: the source's, the host's, `LOCAL` and the ingress ports.
 fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
     let ingress = group.ingress_ports().map(|port| port.ofport.into());
     let node = [

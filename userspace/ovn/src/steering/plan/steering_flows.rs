@@ -100,9 +100,8 @@ pub(crate) const fn is_for_followers(action: &Action) -> bool {
     )
 }
 
-/// The steering flows of one ingress port, for the group's IP families. They send unicast ARP and
-/// NDP for the shared MAC to the followers that wait for it, to the source, and to `NORMAL`, which
-/// learns the sender and delivers to the host.
+/// The flows that send one ingress port's ARP, NS, NA and RA for the shared MAC to the source, to `NORMAL` (which
+/// learns the sender and delivers to the host) and, except RAs, to the waiting followers.
 pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
     let to_bridge = arriving(group, ingress, group.bridge_mac);
     let source = Action::Output(group.source.ofport.into());
@@ -120,8 +119,8 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
     })
 }
 
-/// Steers ARP to the shared address from all other ports than the ingress ports: above all the host's replies to a router.
-/// NDP needs no such flow, because the manager sends the host's NAs to `NORMAL`.
+/// Steers ARP to the shared MAC from all ports but the ingress ports, mainly the host's replies; `None` without IPv4.
+/// NDP needs no such flow: ovnkube-node sends the host's NAs to `NORMAL`.
 pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
     let to_bridge = Match {
         dl_vlan: group.gateway_vlan,

@@ -19,12 +19,11 @@ use crate::{
 
 /// The most redirects that a bridge has at once.
 pub(super) const MAX_REDIRECTS: usize = 64;
-/// The most redirects of other addresses than next hops, so that hosts cannot use up the room for
-/// gateways.
+/// The most redirects of addresses that are not next hops. The rest of `MAX_REDIRECTS` is reserved for next hops.
 pub(super) const MAX_HOST_REDIRECTS: usize = 48;
 /// The most old MACs that one redirect rewrites.
 const MAX_OLD_MACS: usize = 4;
-/// The most addresses whose moves are counted. Next hops are counted beyond this limit.
+/// The most addresses whose MAC changes are tracked. Further addresses get no redirect, unless they are next hops.
 pub(super) const MAX_MOVERS: usize = 1_024;
 /// The most moves of one address within [`WINDOW_MS`] that get a redirect.
 const MAX_MOVES: usize = 3;
@@ -42,7 +41,7 @@ struct Active {
     redirect: Redirect,
     started: Millis,
     announced: Millis,
-    /// The source's MAC at the last update.
+    /// The neighbour's MAC in the source router's row at the last update.
     source: Option<Mac>,
     /// MACs that were announced before the present one, and that the source may still learn first.
     overtaken: BTreeSet<Mac>,
@@ -112,7 +111,7 @@ impl Moves {
     }
 }
 
-/// The active redirects of one bridge, and the recent MAC changes that limit new ones.
+/// The active redirects of one bridge, and the MAC changes of the last minute, by which flapping is detected.
 #[derive(Debug, Default)]
 pub struct Redirects {
     active: BTreeMap<IpAddr, Active>,

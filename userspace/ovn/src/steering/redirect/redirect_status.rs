@@ -42,7 +42,7 @@ pub enum End {
     Followed,
     /// OVN did not learn the new MAC within 10 s of its last announcement, or the redirect has lasted 60 s.
     Timeout,
-    /// The address has got a MAC, or a static binding, that the redirect does not lead to.
+    /// The address has got another MAC than the redirect's new one, or a static binding.
     Superseded,
     /// The address changes its MAC too often.
     Flapping,

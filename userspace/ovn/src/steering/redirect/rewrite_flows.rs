@@ -26,7 +26,7 @@ use crate::{
 pub const COOKIE: Cookie = own_cookie(*b"rdir");
 /// The OpenFlow table whose flows rewrite the destination MAC.
 pub const TABLE: u8 = 53;
-/// The interval at which the agent rewrites redirect flows so that they do not time out, ms.
+/// The interval at which the agent installs redirect flows again so that they do not time out, ms.
 pub const RENEW_MS: u64 = 1_000;
 /// The hard timeout of a redirect's flows, s. It is short, because a dead agent would not notice
 /// that the address moves back.

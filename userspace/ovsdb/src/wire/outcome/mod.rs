@@ -189,7 +189,7 @@ pub fn parse_outcome(
 struct Element {
     error: Option<String>,
     details: Option<String>,
-    /// `["uuid", …]`.
+    /// An inserted row's UUID, in its JSON form `["uuid", …]`.
     uuid: Option<(String, Uuid)>,
     count: Option<u64>,
     rows: Option<Vec<BTreeMap<Arc<str>, Datum>>>,

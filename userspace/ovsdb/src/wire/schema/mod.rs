@@ -209,7 +209,7 @@ struct WrittenColumn<'a> {
     kind: &'a RawValue,
 }
 
-/// `<type>`.
+/// A column's type as the schema's JSON gives it (`<type>` in RFC 7047, 3.2).
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum WrittenType {
@@ -222,7 +222,7 @@ enum WrittenType {
     },
 }
 
-/// `<base-type>`.
+/// The type of a column's keys or values in the schema's JSON (`<base-type>`). Its constraints are ignored.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum WrittenBase {
