@@ -25,7 +25,7 @@ pub enum Message {
     RouterAdvertisement,
 }
 
-/// An ARP or NDP message with its sender and receiver.
+/// The fields from which `to_frame` builds an ARP or NDP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Neighbour {
     /// The kind of message.

@@ -8,7 +8,7 @@ use crate::model::prefix::Prefix;
 /// (`fd69::/125` is inside the larger one).
 const DEFAULTS: [&str; 3] = ["169.254.0.0/17", "169.254.169.0/29", "fd69::/112"];
 
-/// The masquerade addresses, present and former.
+/// OVN-Kubernetes' masquerade addresses: those of the configured subnets and of the default ones.
 ///
 /// OVN-Kubernetes counts them from the address of the configured subnet: 1 to 9 for itself (its rows are
 /// those of 2, the host, and of 4, the dummy next hop), then two for each user-defined network. The agent

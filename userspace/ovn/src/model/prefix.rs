@@ -37,8 +37,8 @@ impl Prefix {
         self.address.is_ipv4() == address.is_ipv4() && (own ^ other) & !self.host_mask(width) == 0
     }
 
-    /// Whether an address is in the network, but reserved: the network address, the IPv4 broadcast
-    /// address (RFC 919, 7), or the IPv6 subnet-router anycast address (RFC 4291, 2.6.1).
+    /// Whether `address` is this network's first address (IPv6: subnet-router anycast, RFC 4291) or its IPv4 broadcast
+    /// address (RFC 919). Always false for IPv4 /31 and /32, and IPv6 /127 and /128.
     #[must_use]
     pub fn is_reserved(self, address: IpAddr) -> bool {
         let (bits, width) = bits(address);

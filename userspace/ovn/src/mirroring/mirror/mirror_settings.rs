@@ -2,7 +2,7 @@
 
 use crate::mirroring::writer::Retry;
 
-/// How the mirror behaves. All times in ms.
+/// The mirror's limits on transactions and neighbours, and its delays. All times in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The most rows of followers in one transaction; as many refreshes of the source's rows may be added.
@@ -16,7 +16,7 @@ pub struct Settings {
     pub correction_ms: u64,
     /// The backoff after the server has refused a write.
     pub retry: Retry,
-    /// The pauses for a neighbour that keeps moving between MACs.
+    /// The backoff for mirroring the MAC changes of a neighbour whose MAC keeps changing.
     pub moving: Retry,
     /// A correct row is refreshed no sooner than this after its timestamp. `None` means half of the
     /// follower's age threshold. It is capped at three quarters of that threshold.

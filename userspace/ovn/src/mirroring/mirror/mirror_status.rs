@@ -9,7 +9,7 @@ use super::{
     queue::QueueDepth, server_clock::ClockState,
 };
 
-/// The state of the mirror, for people and metrics.
+/// One mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -37,10 +37,10 @@ pub struct Status {
     pub mode: Option<ModeStatus>,
     /// The number of followers' requests that have not led to a row. Expired ones count until the next full comparison.
     pub unanswered: usize,
-    /// The external ports of the routers that have exceeded their request budget, each with the number of requests that
-    /// the mirror did not track.
+    /// By external port, the number of a router's ARP requests and NS that the mirror did not track, because the router
+    /// requested too many new addresses.
     pub ask_too_much: BTreeMap<Arc<str>, u64>,
-    /// The neighbours that wait to be evaluated, by lane.
+    /// The number of neighbours whose rows wait to be evaluated, by urgency.
     pub queued: QueueDepth,
     /// Transactions under way.
     pub in_flight: usize,

@@ -10,7 +10,7 @@ use crate::model::constants::PROBE_INTERVAL_SIXTEENTHS;
 /// The most rows for which `--mirror auto` gives every follower a row for every neighbour.
 pub const AUTO_MAX_ROWS: usize = 5_000;
 
-/// How often OVN probes a row that no packet uses, until the row expires.
+/// The most ARP requests or NS that OVN sends for an unused row before the row expires.
 const PROBES_FOR_A_ROW: usize = 16 / PROBE_INTERVAL_SIXTEENTHS as usize;
 
 /// An OVN release as year, month and patch level.
@@ -56,7 +56,7 @@ impl MirrorTo {
     }
 }
 
-/// What the choice of recipients depends on, besides the number of rows.
+/// The inputs for choosing between the modes `all` and `asked`, besides the number of rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mode {
     /// The value of `--mirror`.
@@ -65,7 +65,7 @@ pub struct Mode {
     pub ovn_version: Option<Arc<str>>,
     /// Whether the bridge sends packet-ins.
     pub has_packet_ins: bool,
-    /// Whether OVN's shared meter drops ARP requests, so that followers cannot resolve neighbours themselves.
+    /// Whether OVN's `arp-resolve` meter drops ARP requests, so that followers cannot resolve neighbours themselves.
     pub drops_requests: bool,
 }
 

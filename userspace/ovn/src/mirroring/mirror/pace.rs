@@ -12,7 +12,7 @@ const MAX_PAUSE_MS: u64 = 1_000;
 /// were written just before.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
-    /// The end of the quiet time after the last request.
+    /// When the last ARP request or NS of a follower stops delaying writes: `QUIET_MS` after it.
     quiet_from: Millis,
     /// The start of the current pause.
     held_since: Option<Millis>,
@@ -21,7 +21,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Records a follower's request.
+    /// Records a follower's ARP request or NS, which delays writes that are not urgent for `QUIET_MS`.
     pub(super) const fn request(&mut self, now: Millis) {
         self.quiet_from = now.after(QUIET_MS);
     }

@@ -19,13 +19,13 @@ pub(super) enum Cause {
     NewBinding,
     /// The neighbour's MAC has changed.
     MacChange,
-    /// The group has new followers.
+    /// The group has new followers, or the mode has changed to `all`.
     Backfill,
     /// A row is missing or wrong.
     Repair,
     /// A timer has fired, or a row or an age threshold has changed. A refresh may be due.
     Settle,
-    /// The periodic comparison.
+    /// The periodic comparison of all followers' rows with the source's is due.
     Compare,
     /// The first snapshot has arrived. Refreshes that are due may wait until the given instant.
     Start(Millis),
@@ -65,7 +65,7 @@ impl Cause {
     }
 }
 
-/// How urgent a neighbour is.
+/// A priority class of the mirror's queue of neighbours, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     /// A packet may be waiting for the rows.
@@ -216,7 +216,8 @@ impl Turns {
         true
     }
 
-    /// The order in which to try the other lanes. It rotates, so that each is first at times.
+    /// The order in which to try the three lanes that are not urgent. Backfill is first in every second call, repair
+    /// and refresh each in every fourth.
     pub(super) const fn next_order(&mut self) -> [Lane; 3] {
         self.others = self.others.wrapping_add(1);
         match self.others % 4 {

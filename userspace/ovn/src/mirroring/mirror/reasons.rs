@@ -33,7 +33,7 @@ pub enum Reason {
 pub enum Skip {
     /// The row is right, and does not expire before the source's.
     Fresh,
-    /// The row is right, and was written too recently for a refresh.
+    /// The row is right, and too young for a refresh: see `Settings::cooldown_ms`.
     Cooldown,
     /// A refresh would write no newer timestamp than the row has.
     Newer,
@@ -58,7 +58,7 @@ pub enum Skip {
     OtherDatapath,
     /// A write of the row is under way.
     InFlight,
-    /// The write is delayed: after a recent deletion, correction or refusal, while OVN may be
-    /// making the row, or while the neighbour's MAC keeps changing.
+    /// The write is delayed: by the backoff after a deletion, correction or refusal of the row, while OVN may be making
+    /// the row, or while the neighbour's MAC keeps changing.
     HeldBack,
 }

@@ -24,7 +24,7 @@ struct Hold {
     corrected: Option<Millis>,
 }
 
-/// The held rows, few at any time.
+/// The delays before the mirror repairs rows that another client has deleted or changed. Few rows have one at a time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holds {
     rows: BTreeMap<Key, Hold>,
@@ -92,7 +92,7 @@ impl Holds {
         self.rows.extract_if(all(ip), |_, _| true).for_each(drop);
     }
 
-    /// How many rows are held.
+    /// The number of rows with a deletion or repair on record, even if their delay is over.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.rows.len()

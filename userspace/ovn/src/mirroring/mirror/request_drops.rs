@@ -8,7 +8,7 @@ const DROPS_HOLD_MS: u64 = 60_000;
 /// Distinguishes a lasting overload of OVN's `arp-resolve` meter, as in a scan, from a burst.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestDrops {
-    /// Whether the last reading had drops.
+    /// Whether OVN's `arp-resolve` meter had new drops at the last call of `read`.
     had_drops: bool,
     until: Millis,
 }

@@ -58,7 +58,7 @@ impl<'a> RouterRows<'a> {
         })
     }
 
-    /// The addresses that a router has a binding for, in order.
+    /// The addresses for which at least one of the routers has a binding, sorted.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let addresses = self.table.ips();
         addresses.filter(|ip| self.bindings(*ip).next().is_some())

@@ -21,7 +21,7 @@ pub enum Wanted {
     Keep,
 }
 
-/// The claims to the addresses of one bridge's network.
+/// For each address on one bridge's network, the nodes whose Node or `UplinkState` object lists it, and their MACs.
 #[derive(Debug, Default)]
 pub(super) struct Claims(BTreeMap<IpAddr, Claim>);
 
@@ -40,7 +40,8 @@ impl Claims {
         claim.claimants.insert(Arc::clone(claimant));
     }
 
-    /// Adds this node's claim, without a MAC, if another node claims the address. Its rows then stay as they are.
+    /// Records that this node, `claimant`, also reports `ip`, so that the static rows for `ip` stay as they are. Does
+    /// nothing unless another node has reported `ip`.
     pub(super) fn contest(&mut self, ip: IpAddr, claimant: &Arc<str>) {
         if self.0.contains_key(&ip) {
             self.add(ip, None, claimant);

@@ -15,7 +15,7 @@ use crate::ids::Mac;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// Nothing has resolved the address.
+    /// Neither the host nor the source has resolved the address. It gets no new static rows.
     #[default]
     Unknown,
     /// The address has resolved to another MAC than its Node object has, and gets no rows.
@@ -35,10 +35,11 @@ impl State {
     }
 }
 
-/// The addresses of one bridge's nodes, each with the MAC of its Node object and its state.
+/// The addresses of one bridge's nodes, each with the MAC of its Node object and whether ARP or NDP has confirmed it.
 type Addresses = BTreeMap<IpAddr, (Option<Mac>, State)>;
 
-/// Which addresses of nodes may have static rows. Its size is bounded by these addresses.
+/// Withholds static rows until ARP or NDP confirms the MACs in the Node objects: some fabrics answer with their own
+/// MAC. Has one entry for each node address.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Confirmations {
@@ -48,7 +49,7 @@ pub struct Confirmations {
 }
 
 impl Confirmations {
-    /// Returns `wanted` with bindings only for the addresses that may have rows.
+    /// Returns `wanted` with `Wanted::Keep` for unconfirmed addresses, and without those that a proxy answers for.
     ///
     /// On a bridge for which `has_rows` is true, one confirmed node lets the unknown ones of its IP
     /// family have rows too. That does not hold if any is contradicted: a fabric may answer only
@@ -89,7 +90,8 @@ impl Confirmations {
         planned
     }
 
-    /// Lets addresses keep the rows of an earlier run; call it once rows are known. Returns whether to plan again.
+    /// Presumes unconfirmed addresses to be right if they already have a static row of ours. Call it once rows are
+    /// known. Returns whether to call `plan` again.
     pub fn inherit(&mut self, rows: &StaticBindings) -> bool {
         if !std::mem::take(&mut self.is_unchecked) {
             return false;
@@ -105,8 +107,8 @@ impl Confirmations {
         is_changed
     }
 
-    /// Updates the states of a bridge's addresses. `resolved` returns the MACs that the host and
-    /// the source have for an address. Returns whether to plan again.
+    /// Checks the Node objects' MACs on a bridge against `resolved`, which returns the MACs that the host and the
+    /// source have for an address. Returns whether to call `plan` again.
     ///
     /// Any host can forge a reply, so an address loses its rows only after a probe: if it is among the `failovers`, and
     /// the MAC that answers for it also serves a next hop or another node.

@@ -14,7 +14,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The columns that are kept of a static row.
+/// What the agent stores of a `Static_MAC_Binding` row: its UUID, its MAC and who wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Known {
     pub(crate) uuid: Uuid,
@@ -45,7 +45,7 @@ impl From<&StaticRow> for Known {
     }
 }
 
-/// The wanted state of an address's rows on a bridge; `None` if no node has the address. If the
+/// Whether an address's static rows on a bridge get a MAC or stay as they are; `None` if they are to be deleted. If the
 /// bridge's nodes are not known, it is [`Wanted::Keep`].
 pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<Wanted> {
     bridge.map_or(Some(Wanted::Keep), |bridge| {
@@ -68,7 +68,7 @@ pub(super) enum Rule {
     Remove(Reason),
 }
 
-/// The rule for a port's rows for one address. `node` is the wanted state of that address;
+/// Whether to leave, write or delete a port's static rows for one address. `node` is the result of `wanted_for`;
 /// `nodes_known` is false while no Node object has been read.
 pub(super) const fn rule(
     treatment: Treatment,

@@ -16,11 +16,11 @@ pub(super) struct Key {
     pub(super) ip: IpAddr,
 }
 
-/// A port that is a target or has rows.
+/// A router port that has static rows, or whose static rows the agent manages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     pub(super) name: Arc<str>,
-    /// The port as a target; `None` if it is none.
+    /// The port's bridge, and which writes are allowed there; `None` if the agent does not manage its static rows.
     pub(super) role: Option<Target>,
     /// The number of the port's rows that neighsteer wrote.
     pub(super) ours: usize,
@@ -28,14 +28,15 @@ pub(super) struct Port {
     pub(super) foreign: usize,
     /// The number of all rows of the port.
     pub(super) rows: usize,
-    /// No row is inserted before this time, because the port's guard has failed.
+    /// No row is inserted before this time, because a transaction found the `Logical_Router_Port` row gone or renamed.
     pub(super) barred_until: Option<Millis>,
-    /// How many times in a row the port's guard has failed.
+    /// How many consecutive transactions found the `Logical_Router_Port` row gone or renamed.
     pub(super) barred: u32,
 }
 
 impl Port {
-    /// The counter for an owner's rows; `None` for rows that count for no owner.
+    /// The port's count of rows for `owner`: `ours`, also for an earlier release, or `foreign`. `None` without an
+    /// owner.
     pub(super) fn rows_of(&mut self, owner: Option<Owner>) -> Option<&mut usize> {
         Some(match owner? {
             Owner::Ours | Owner::Earlier => &mut self.ours,

@@ -9,21 +9,21 @@
 
 use crate::{ids::Mac, ovsdb::Uuid};
 
-/// The part of the mark in bytes 6 to 9 of the UUID.
+/// Bytes 6 to 9 of the UUID of each static row that neighsteer inserts. They mark the row as ours.
 const TAG: [u8; 4] = [0x8e, 0x65, 0xa9, 0x67];
 
 /// Who wrote a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
-    /// neighsteer: the row has the mark.
+    /// neighsteer: the row's UUID is from `marked_uuid`, and its MAC and `override_dynamic_mac` are unchanged.
     Ours,
-    /// A release that marked no rows, as [`claim_earlier`](super::claim_earlier) has shown.
+    /// An earlier neighsteer release, which did not mark its rows: see [`claim_earlier`](super::claim_earlier).
     Earlier,
     /// Another program, or an unknown one. Such a row is never changed or deleted.
     Foreign,
 }
 
-/// A new UUID for a row of ours with this MAC.
+/// A new UUID that marks a static row as neighsteer's: six random bytes, a fixed tag, then `mac`.
 #[must_use]
 pub fn marked_uuid(mac: Mac) -> Uuid {
     let mut bytes = Uuid::random().0.into_bytes();
@@ -40,7 +40,7 @@ pub fn marked_mac(uuid: Uuid) -> Option<String> {
     head.ends_with(&TAG).then(|| spelling(Mac(*mac)))
 }
 
-/// A MAC as our rows spell it.
+/// A MAC in upper case, as in our static rows. OVN-Kubernetes writes lower case, so its updates can be detected.
 pub(super) fn spelling(mac: Mac) -> String {
     mac.to_string().to_ascii_uppercase()
 }

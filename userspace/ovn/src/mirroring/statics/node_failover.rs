@@ -16,7 +16,7 @@ use crate::{base::time::Millis, ids::Mac};
 const HOLD_OFF_MS: u64 = 2_000;
 /// The most probes that run at the same time.
 const MAX_PROBES: usize = 16;
-/// A MAC loses its address after this many rounds without an answer.
+/// After this many probe rounds without a reply from a node's MAC, another MAC that replies may replace it.
 const SILENT_ROUNDS: u32 = 3;
 /// Rounds after which a probe ends without a result.
 const MAX_ROUNDS: u32 = 5;
@@ -27,14 +27,14 @@ const RETRIES_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
 /// A bridge, and a node's address on its network.
 type Key = (Arc<str>, IpAddr);
 
-/// What is known of a node's address.
+/// A node address's MAC in its Node object, its MAC after a failover, and the schedule of its probes.
 #[derive(Clone, Debug)]
 struct Address {
     /// The MAC in the Node object.
     node: Mac,
     /// The MAC that the rows get instead of `node`; `None` if the address has not failed over.
     wire: Option<Mac>,
-    /// Whether `wire` is only the MAC that the rows had, and no probe has ended since.
+    /// Whether `wire` was taken from the static rows of an earlier run, and no probe has ended since.
     is_inherited: bool,
     /// The last other MAC that has claimed the address, until a probe starts.
     claimant: Option<Mac>,
@@ -49,7 +49,7 @@ struct Address {
 }
 
 impl Address {
-    /// Queues a probe for a claimant. One that is queued for an earlier time keeps that time.
+    /// Schedules a probe at time `at` for `mac`, which has claimed the address. An earlier scheduled time is kept.
     fn queue(&mut self, key: Key, mac: Mac, at: Millis, waiting: &mut BTreeSet<(Millis, Key)>) {
         let due = self.due.map_or(at, |due| due.min(at));
         if let Some(former) = self.due.replace(due) {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{mirroring::writer::Retry, model::masquerade::Masquerade};
 
-/// How static bindings are written. All times in ms.
+/// The delays, the transaction size and the excluded addresses for writing static rows. All times in ms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Changes are written once no further one has come for this long.
@@ -13,8 +13,8 @@ pub struct Settings {
     pub most_gather_ms: u64,
     /// The most rows in one transaction.
     pub chunk_rows: usize,
-    /// How long to wait for the monitor to show a commit before its rows are evaluated again. A
-    /// little is added for each row.
+    /// How long to wait for the OVSDB monitor to show a commit before its rows are evaluated again. A little is added
+    /// for each row.
     pub unseen_ms: u64,
     /// The backoff after the server has refused a write.
     pub retry: Retry,
@@ -35,7 +35,7 @@ impl Default for Settings {
     }
 }
 
-/// How static bindings are treated.
+/// Whether the agent writes all needed static rows, only maintains the existing ones, or deletes its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {

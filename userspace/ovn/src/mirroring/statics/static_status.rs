@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Treatment, static_settings::Mode, write_counters::Counters};
 
-/// The state of static rows, for `status` and the metrics.
+/// The mode, the numbers of ports and static rows, and the counters, for `neighsteer status` and the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -14,10 +14,10 @@ pub struct Status {
     pub synced: bool,
     /// Whether the nodes are known.
     pub nodes_known: bool,
-    /// How static bindings are treated.
+    /// Whether the agent writes all needed static rows, only maintains the existing ones, or deletes its rows.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub mode: Mode,
-    /// The number of target ports, by treatment.
+    /// The number of router ports whose static rows the agent manages, by `Treatment`, such as follower or paused.
     #[serde(deserialize_with = "crate::base::lenient::known_keys")]
     pub targets: BTreeMap<Treatment, usize>,
     /// The number of monitored rows of any owner, without the `unreadable` ones.
@@ -28,7 +28,7 @@ pub struct Status {
     pub unreadable: usize,
     /// Rows of other programs that give a follower another MAC for a node: they stay.
     pub in_the_way: usize,
-    /// Whether changes wait for their window to end, or to be written.
+    /// Whether any changes are still being collected, or are queued for a transaction.
     pub waiting: bool,
     /// Transactions under way.
     pub in_flight: usize,

@@ -26,7 +26,7 @@ pub enum Reason {
     NoOverride,
     /// Another row is for the same address, spelt differently.
     Double,
-    /// No node has the address.
+    /// The address is to have no static row: for example, no node has it, or a proxy answers for it.
     NoNode,
     /// The port belongs to the default network's router, which learns by itself.
     DefaultSource,
@@ -78,7 +78,7 @@ impl RowWrite {
 
 /// One static row to insert or delete, with its port, its address and the reason.
 pub type RowOperation = writer::RowOperation<RowWrite, Reason>;
-/// The rows of one transaction, with a guard for each port that gets new ones.
+/// The static rows of one transaction, which commits only if each router port that gets a new row still exists.
 pub type Batch = writer::Batch<RowWrite, Reason>;
 
 impl RowChange for RowWrite {

@@ -30,7 +30,7 @@ impl fmt::Display for Strategy {
 /// takes four seconds; with 50,000, a hundred.
 pub const BOUND: usize = 5_000;
 
-/// Why a strategy is in force.
+/// Why followers get static rows for node IPs, or resolve nodes themselves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "why")]
 pub enum Why {
@@ -81,7 +81,7 @@ pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
     roots.find_map(|root| root.options.get("northd_internal_version"))
 }
 
-/// Which strategy to follow, and why.
+/// Whether followers get static rows for node IPs or resolve nodes themselves, and why.
 ///
 /// `wanted` is the configured strategy, `rows` the number of static rows that it needs, and `bound`
 /// their limit before OVN 25.03. A missing or unreadable `version` counts as old: routers can

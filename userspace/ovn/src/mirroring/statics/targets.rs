@@ -15,7 +15,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// What may be done with the rows of a port.
+/// A router port's role, which decides whether our static rows there are inserted, only maintained, left or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Treatment {
@@ -53,7 +53,7 @@ impl Treatment {
     }
 }
 
-/// A port that holds, or may hold, rows of ours.
+/// A gateway router's external port that has, or may get, static rows from neighsteer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The router port's name, `logical_port` of its rows.
@@ -63,7 +63,7 @@ pub struct Target {
     /// The bridge for whose nodes the port gets rows; `None` if no bridge mapping names one, or no gateway router of
     /// this chassis has the port.
     pub bridge: Option<Arc<str>>,
-    /// What may be done with the port's rows.
+    /// Whether our static rows at the port are inserted, only maintained, left or deleted.
     pub treatment: Treatment,
 }
 
@@ -112,7 +112,8 @@ pub fn targets(
     targets.into_values().collect()
 }
 
-/// The target for a remembered port that no gateway router of this chassis has.
+/// The target for a port that may have our rows, but is on no gateway router of this chassis: `Gone`, or `Held` if
+/// unreadable rows or an unknown chassis leave that in doubt.
 fn missing(port: &Arc<str>, rows: &Rows, topology: &Topology) -> Target {
     let row = rows.router_ports.iter().find(|(_, row)| row.name == *port);
     // A port does not count as gone if a router's row is merely unreadable, or if the agent does

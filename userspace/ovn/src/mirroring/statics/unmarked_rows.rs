@@ -15,8 +15,9 @@ use crate::{
 /// Gives [`Owner::Earlier`] to the unmarked rows that an earlier release wrote. All of this must hold:
 ///
 /// * the port is `recorded`. Such a release deleted other programs' rows there while it ran;
-/// * `is_gate_off` is true for the port's bridge: OVN-Kubernetes' own gate writes similar rows;
-/// * the row overrides, and its address is on the external network and no masquerade address;
+/// * `is_gate_off` is true for the port's bridge: with its feature gate `disable-udn-arp-ndp-flood` on,
+///   OVN-Kubernetes writes similar rows;
+/// * the row has `override_dynamic_mac`, and its address is on the external network and no masquerade address;
 /// * most recorded ports of the bridge have the same row, since every follower got it.
 ///
 /// The caller must ensure that a recorded port which is not among `local_routers` belongs to no

@@ -184,8 +184,8 @@ fn next_hops(inventory: &Inventory, here: &BTreeSet<&Arc<str>>) -> BTreeSet<IpAd
     next_hops.copied().collect()
 }
 
-/// The network behind a bridge, as the northbound database describes it: it does not change when the
-/// switch restarts.
+/// The subnets and this node's addresses on a bridge's external network. The subnets come from the northbound database,
+/// so they do not change when ovs-vswitchd restarts.
 struct ExternalNetwork {
     /// Whether this is the default network's bridge, and not an uplink's.
     is_default: bool,

@@ -50,7 +50,7 @@ pub struct Counters {
     pub transactions: u64,
     /// Those of `transactions` that deleted the rows of ports that left, were gone or were recreated.
     pub urgent_transactions: u64,
-    /// Gathering windows that ended.
+    /// How often the delay for collecting changes (`Settings::gather_ms`) has ended, whether or not a write followed.
     pub windows: u64,
     /// Rows written.
     pub writes: Writes,

@@ -70,7 +70,7 @@ impl<K: Ord> Holds<K> {
         self.0.values().filter(|hold| now < hold.until).count()
     }
 
-    /// How many rows are remembered.
+    /// The number of rows with a backoff on record, even if it has ended.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }

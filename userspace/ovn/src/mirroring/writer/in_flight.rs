@@ -24,7 +24,7 @@ struct Sent<K, W, R> {
     guards: usize,
     /// One entry for each operation; empty once the transaction is committed.
     rows: Vec<Row<K, W, R>>,
-    /// After the commit: the changes that the monitor has not shown yet, and until when to wait for them.
+    /// The committed changes that the OVSDB monitor has not reported yet, by row.
     unseen: BTreeMap<K, Vec<W>>,
     unseen_until: Option<Millis>,
 }
@@ -37,8 +37,7 @@ pub(crate) struct Committed<K, W, R> {
     pub(crate) took_ms: u64,
     /// The operations, except those that matched no row.
     pub(crate) written: Vec<Row<K, W, R>>,
-    /// The rows that wait for nothing more: the monitor has shown their write, or it matched no
-    /// row.
+    /// The rows that wait for nothing more: the OVSDB monitor has shown their write, or it matched no row.
     pub(crate) settled: BTreeSet<K>,
 }
 
@@ -52,7 +51,7 @@ pub(crate) struct Refused<K, R> {
     pub(crate) others: Vec<(K, R)>,
 }
 
-/// How a change that the monitor shows relates to the transactions under way.
+/// How a change that the OVSDB monitor shows relates to the transactions under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// No write of ours is under way for the row, so another client changed it.
@@ -64,12 +63,12 @@ pub(crate) enum Origin {
     Ours,
 }
 
-/// Knows the rows that are being written, and those that the server refuses.
+/// Tracks each transaction until the OVSDB monitor reports its changes, and the backoff of refused rows. Does no I/O.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer<K, W, R> {
     next: u64,
     sent: BTreeMap<BatchId, Sent<K, W, R>>,
-    /// The rows that are being written, or whose committed write the monitor has not shown yet.
+    /// The rows that are being written, or whose committed write the OVSDB monitor has not shown yet.
     busy: BTreeMap<K, BatchId>,
     /// Parts of refused transactions in which the row at fault is not found yet.
     halves: VecDeque<Vec<(K, R)>>,
@@ -96,7 +95,7 @@ impl<K, W, R> Default for Writer<K, W, R> {
 }
 
 impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
-    /// Whether all transactions have an outcome, and the monitor has shown all their changes.
+    /// Whether all transactions have an outcome, and the OVSDB monitor has shown all their changes.
     pub(crate) fn is_empty(&self) -> bool {
         self.sent.is_empty()
     }
@@ -108,20 +107,18 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .map(|sent| sent.urgent)
     }
 
-    /// Whether a transaction of this urgency has no outcome yet, or has changes that the monitor
-    /// has not shown.
+    /// Whether a transaction of this urgency has no outcome yet, or has changes that the OVSDB monitor has not shown.
     pub(crate) fn has(&self, urgent: bool) -> bool {
         self.sent.values().any(|sent| sent.urgent == urgent)
     }
 
-    /// Whether a row is being written, or the monitor is still expected to show its write.
+    /// Whether a row is being written, or the OVSDB monitor is still expected to show its write.
     pub(crate) fn is_busy(&self, key: K, now: Millis) -> bool {
         let id = self.busy.get(&key);
         id.is_some_and(|id| self.unseen_until(*id).is_none_or(|until| now < until))
     }
 
-    /// Until when the monitor is expected to show a transaction's changes; `None` before the
-    /// commit.
+    /// Until when the OVSDB monitor is expected to show a transaction's changes; `None` before the commit.
     fn unseen_until(&self, id: BatchId) -> Option<Millis> {
         self.sent.get(&id)?.unseen_until
     }
@@ -135,7 +132,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             || halves.any(|(key, _)| keys.contains(key))
     }
 
-    /// The first busy row whose key is at least `from`.
+    /// The first key, from `from` on, whose row is being written or whose commit the OVSDB monitor has not reported.
     pub(crate) fn first_busy(&self, from: K) -> Option<K> {
         self.busy.range(from..).next().map(|(key, _)| *key)
     }
@@ -211,9 +208,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .collect()
     }
 
-    /// Handles a commit; `None` if the transaction is not under way. `shows` says whether the known
-    /// rows already show a write. `until` gives the deadline for the monitor, from the number of
-    /// rows that do not.
+    /// Records a commit; `None` if `id` is not under way. `shows` checks whether the known rows contain a write.
+    /// `until` maps the number of unreported rows to the deadline for the OVSDB monitor.
     pub(crate) fn committed(
         &mut self,
         id: BatchId,
@@ -255,8 +251,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         Some(committed)
     }
 
-    /// Handles a change of a row that the monitor shows, and returns its origin. `shows` says
-    /// whether the row now shows a write.
+    /// Returns whether a change from the OVSDB monitor is our own write, and stops waiting for that write if it is
+    /// complete. `shows` checks whether the row now contains a write.
     pub(crate) fn observed(&mut self, key: K, shows: impl Fn(&W) -> bool) -> Origin {
         let Some(id) = self.busy.get(&key).copied() else {
             return Origin::Others;
@@ -276,8 +272,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         Origin::Ours
     }
 
-    /// Stops waiting for committed changes that the monitor has not shown in time, and returns
-    /// their rows.
+    /// Stops waiting for committed changes that the OVSDB monitor has not shown in time, and returns their rows.
     pub(crate) fn expire(&mut self, errors: &mut Errors, now: Millis) -> Vec<K> {
         let is_over = |_: &BatchId, sent: &mut Sent<K, W, R>| {
             sent.unseen_until.is_some_and(|until| until <= now)
@@ -291,7 +286,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         keys
     }
 
-    /// Handles a refused transaction, of which nothing was written. `None` if it is not under way.
+    /// Records a refusal: backs off the rows at fault, halves the transaction to find them, or pauses all writes if the
+    /// server is the cause. `None` if `id` is not under way.
     pub(crate) fn failed(
         &mut self,
         id: BatchId,
@@ -359,8 +355,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         self.refusals = 0;
     }
 
-    /// Handles a lost connection. Returns the rows whose write has no known outcome; the next
-    /// snapshot shows it.
+    /// Forgets all transactions after a lost connection. Returns the rows whose write is not known to be committed.
     pub(crate) fn disconnected(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
         let mut rows = Vec::new();
         for sent in std::mem::take(&mut self.sent).into_values() {

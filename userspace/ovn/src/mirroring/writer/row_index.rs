@@ -23,7 +23,7 @@ struct Address<P, R> {
     rows: Vec<(P, R)>,
 }
 
-/// The rows of all ports. `P` names a port, `R` is what is kept of a row.
+/// MAC binding rows, indexed by IP address and by UUID. `P` identifies a router port, `R` holds a row's stored columns.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<P, R> {
     by_ip: BTreeMap<IpAddr, AddressId>,

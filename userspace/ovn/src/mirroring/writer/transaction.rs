@@ -71,8 +71,8 @@ pub struct Guard {
     pub port: Arc<str>,
 }
 
-/// The rows of one transaction. The machine must get the outcome of each batch once: that it was committed, that
-/// it failed, or that the connection was lost.
+/// The rows of one transaction. Report its outcome once to the `Mirror` or `StaticBindings` that made it: committed,
+/// failed, or connection lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch<W, R> {
     /// The transaction's number, by which its outcome is reported.
@@ -91,9 +91,9 @@ pub enum FailureKind {
     DuplicateIndex,
     /// A row refers to one that is gone.
     MissingReference,
-    /// A guard does not hold.
+    /// A router port in `Batch::guards` is gone, or was recreated or renamed.
     GuardFailed,
-    /// Another constraint or type of the schema.
+    /// A value violates the schema in another way, or a new row's UUID is already in use.
     Constraint,
     /// The server does not accept the transaction from this client, because of role-based access or
     /// a lock.
@@ -135,7 +135,7 @@ pub struct Errors {
     pub rows_at_fault: u64,
     /// Updates and deletions that matched no row: it was gone, or another program had taken it over.
     pub rows_missed: u64,
-    /// Rows that the monitor did not show in time after their commit.
+    /// Rows that the OVSDB monitor did not show in time after their commit.
     pub unseen: u64,
 }
 

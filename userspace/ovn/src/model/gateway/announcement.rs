@@ -72,8 +72,8 @@ impl Announcement {
         self.frame.form == Form::Solicitation && self.frame.destination.is_multicast()
     }
 
-    /// Whether the frame is a reply from which a router of this group makes a binding, after a
-    /// request for the sender.
+    /// Whether the frame is an ARP reply or NA that would resolve its sender for the group's routers: in their VLAN,
+    /// and to their MAC or multicast. Does not check that a request was sent.
     pub(crate) fn resolves(&self, group: &BridgeGroup) -> bool {
         let frame = &self.frame;
         frame.form == Form::Reply

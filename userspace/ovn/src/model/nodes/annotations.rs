@@ -106,7 +106,8 @@ fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
     object.pointer("/metadata/annotations")?.get(key)
 }
 
-/// A node's `InternalIP` addresses that its gateway has too; without `gateway`, the first `MAX_ENTRIES` of all.
+/// A node's `InternalIP` addresses that are also in its `l3-gateway-config`; without `gateway`, the first `MAX_ENTRIES`
+/// of all.
 ///
 /// Only the gateway's are known to have its MAC. A node may list others, such as a VIP that moves between nodes.
 fn internal_ips(
@@ -183,7 +184,7 @@ fn masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Pr
     subnets.collect()
 }
 
-/// The next hops of all networks.
+/// The next hops in the annotation `k8s.ovn.org/l3-gateway-config`, of up to `MAX_ENTRIES` networks.
 fn next_hops(config: Option<&Value>, problems: &mut Vec<Problem>) -> BTreeSet<IpAddr> {
     const NEXT_HOPS: &str = "next-hops of k8s.ovn.org/l3-gateway-config";
     let by_network = config.and_then(Value::as_object).into_iter().flatten();

@@ -53,7 +53,7 @@ pub struct Node {
     pub problems: Vec<Problem>,
 }
 
-/// A node's gateway of the default network.
+/// A node's own MAC and addresses on the default network's bridge, from `k8s.ovn.org/l3-gateway-config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gateway {
     /// The MAC that the host and every gateway router of the node share.
@@ -87,7 +87,7 @@ pub enum Problem {
     /// A missing annotation or field.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// `mode` is empty: the node has no gateway.
+    /// `mode` in `k8s.ovn.org/l3-gateway-config` is empty or missing: the node has no gateway.
     #[error("its gateway is disabled")]
     GatewayDisabled,
     /// An unreadable annotation or field.
@@ -98,7 +98,7 @@ pub enum Problem {
         /// What is wrong with the annotation or field.
         problem: String,
     },
-    /// A MAC that no node can have.
+    /// A node's MAC is zero or multicast.
     #[error("{0} cannot be the MAC of a node")]
     UnusableMac(Mac),
     /// Any other problem, such as a list with too many entries.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Configured, LeadsTo, PortName};
 
-/// A port of an embedded switch.
+/// A port of a NIC's embedded switch (eswitch): a physical port or a representor.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SwitchPort {
     /// `phys_switch_id`; a simulator's ports have none.
@@ -38,7 +38,7 @@ impl SwitchPort {
     }
 }
 
-/// The node's interfaces, and the configured representors.
+/// The inputs for finding the host's port on a DPU: each interface's eswitch port, and `--host-representor`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Representors {
     configured: Configured,
@@ -82,7 +82,7 @@ impl Representors {
         self.readings.iter()
     }
 
-    /// Stores what was read of an interface.
+    /// Stores an interface's eswitch port, the absence of one, or the error from reading it.
     pub fn learn(&mut self, interface: &Arc<str>, reading: Reading) {
         self.readings.insert(Arc::clone(interface), reading);
     }

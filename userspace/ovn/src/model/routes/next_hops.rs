@@ -47,7 +47,7 @@ pub struct NextHops {
     outages: BTreeMap<BTreeSet<IpAddr>, Outage>,
 }
 
-/// The next hops that share the packets of equal routes, or of a policy.
+/// One ECMP group, which may have a single member: the next hops of a router's equal routes, or of one policy.
 struct Choice<'a> {
     rule: &'a dyn ToString,
     /// Whether a next hop that is a node may lead only to that node's pods. False for default routes and for routes by

@@ -83,7 +83,7 @@ pub struct LogicalRouter {
     pub name: Arc<str>,
     /// References to Logical_Router_Port.
     pub ports: Vec<Uuid>,
-    /// `chassis` makes it a gateway router.
+    /// The column `options`. A router with the key `chassis` is a gateway router.
     pub options: StringMap,
     /// `k8s.ovn.org/network` and `k8s.ovn.org/role` name the router's network and its role.
     pub external_ids: StringMap,

@@ -64,7 +64,7 @@ pub struct BridgeGroup {
 }
 
 impl BridgeGroup {
-    /// The MAC, VLAN and node addresses against which the classifier checks frames on the bridge.
+    /// The MAC, VLAN and node addresses against which neighsteer validates ARP and NDP frames on the bridge.
     #[must_use]
     pub fn policy(&self) -> Policy {
         Policy {

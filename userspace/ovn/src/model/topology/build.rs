@@ -27,12 +27,10 @@ use crate::{
 /// prefix.
 const EGRESS_GATEWAY_PREFIX: &str = "exgw-";
 
-/// Finds the groups of this node. The same rows give the same topology, whatever order they came in.
+/// Groups this node's gateway routers by bridge. The same rows give the same topology, whatever order they came in.
 ///
-/// The source of a group is the default network's gateway router if there is one on the bridge.
-/// Elsewhere it is the incumbent as long as it is in the group, else the router whose name comes
-/// first in byte order: so a router that joins never moves the source, and a node that starts
-/// without a memory chooses the same one each time.
+/// A group's source is the default network's router if that is on the bridge, else the former source in `incumbents` if
+/// still in the group, else the first router by name. So a UDN that joins never changes the source.
 #[must_use]
 pub fn build(rows: &Rows, incumbents: &Incumbents) -> Topology {
     Builder::new(rows, None).build(incumbents)
@@ -74,7 +72,7 @@ fn mappings(rows: &Rows) -> impl Iterator<Item = &str> {
     pairs.map(str::trim).filter(|pair| !pair.is_empty())
 }
 
-/// A router, and the values that only the construction of its group needs.
+/// A gateway router with the VLAN, addresses and kind of its external port, from which its `BridgeGroup` is built.
 pub(super) struct Member {
     pub(super) router: GatewayRouter,
     pub(super) vlan: Option<u16>,

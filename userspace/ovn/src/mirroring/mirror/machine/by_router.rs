@@ -16,7 +16,7 @@ impl Mirror {
         &self.table
     }
 
-    /// The members' bindings. Without a source nothing is mirrored, and there are none.
+    /// A lookup of the source's and the followers' MAC bindings by address; empty if the group has no source.
     pub(crate) fn router_rows(&self) -> RouterRows<'_> {
         let members = &self.group.members;
         let routers = members.source.iter();
@@ -75,8 +75,8 @@ impl Mirror {
         waiting.collect()
     }
 
-    /// The external ports of the routers that have exceeded their request budget, each with the number of requests that
-    /// the mirror did not track.
+    /// By external port, the number of a router's ARP requests and NS that the mirror did not track, because the router
+    /// requested too many new addresses.
     #[must_use]
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
         let excess = self.requests.excess();
@@ -85,7 +85,7 @@ impl Mirror {
         excess.collect()
     }
 
-    /// The number of neighbours that the limit keeps from being copied (0 in mode `asked`), and that limit.
+    /// The number of neighbours not copied because of `Settings::neighbours` (0 in mode `asked`), and that limit.
     #[must_use]
     pub fn left_out(&self) -> (usize, usize) {
         let waiting = match self.group.members.recipients {

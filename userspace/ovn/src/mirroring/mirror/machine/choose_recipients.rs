@@ -9,7 +9,7 @@ use crate::mirroring::mirror::{
 };
 
 impl Mirror {
-    /// Makes the mirror choose the recipients itself from now on. It then ignores
+    /// From now on, `mode` and the number of rows decide which followers get rows. The mirror then ignores
     /// [`GroupMembers::recipients`](crate::mirroring::mirror::GroupMembers::recipients).
     pub fn set_mode(&mut self, mode: Mode) {
         self.mode = Some(mode);

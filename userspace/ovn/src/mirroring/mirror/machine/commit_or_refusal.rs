@@ -16,14 +16,13 @@ use crate::{
     },
 };
 
-/// How long to wait for the monitor to show a committed row before it may be written again, ms.
-/// Transactions have a connection of their own, so their answers can overtake the monitor of a busy
-/// server.
+/// How long to wait for the OVSDB monitor to report a committed row before it may be written again, ms. Transactions
+/// have their own connection, so their replies can arrive first.
 const UNSEEN_MS: u64 = 2_000;
 
 impl Mirror {
-    /// Handles the commit of a transaction. `missed` holds the positions of the updates that
-    /// matched no row.
+    /// Records a commit, and evaluates again the rows that the OVSDB monitor has already reported. `missed` holds the
+    /// positions of the updates that matched no row; those rows count as deleted.
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Now) {
         for row in self.writer.missed(id, missed) {
             self.counters.errors.rows_missed += 1;
@@ -60,8 +59,8 @@ impl Mirror {
         }
     }
 
-    /// Handles a refused transaction, of which nothing was written. If the cause is a row that the
-    /// mirror does not know yet, the monitor will deliver it.
+    /// Schedules a retry of a refused transaction's rows, with a backoff for those at fault. If the cause is a row that
+    /// the mirror does not know yet, the OVSDB monitor will deliver it.
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Now) {
         let (retry, errors) = (self.settings.retry, &mut self.counters.errors);
         let Some(refused) = self.writer.failed(id, failure, retry, errors, now.at) else {
@@ -75,8 +74,8 @@ impl Mirror {
         }
     }
 
-    /// Puts rows whose write was not committed back at the front of the queue. A cause that came
-    /// meanwhile replaces their reason.
+    /// Puts rows whose write was not committed back at the front of the queue. A row's `Cause` is its entry in
+    /// `parked`, or else follows from its `Reason`.
     pub(super) fn requeue(&mut self, rows: Vec<(Key, Reason)>) {
         for (key, reason) in rows.into_iter().rev() {
             let cause = self.parked.remove(&key).unwrap_or(reason.into());
@@ -84,8 +83,8 @@ impl Mirror {
         }
     }
 
-    /// Ends the latency measurement for a neighbour, unless it is queued as urgent or a write of
-    /// its rows is under way.
+    /// Records how long a neighbour's new binding took to reach the followers, if any row was written. Does nothing
+    /// while the neighbour is queued as urgent or its rows are being written.
     pub(super) fn finish(&mut self, ip: IpAddr, now: Now) {
         let waits = self.queue.get(ip);
         let waits = waits.is_some_and(|waiting| waiting.cause.is_urgent());

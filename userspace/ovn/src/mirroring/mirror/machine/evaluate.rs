@@ -15,18 +15,17 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The inputs that the decisions about all followers' rows for one neighbour share.
+/// The source's binding for one neighbour, its age threshold and the time: what each follower's row is compared with.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) source_binding: SourceBinding,
-    /// Whether the source has a row. If not, the binding is only a claim, which corrects rows but
-    /// inserts none.
+    /// Whether the source has a row. If not, the MAC is from an ARP or NDP frame: rows are corrected, but not inserted.
     has_source_row: bool,
     pub(super) source_age: Option<u64>,
     pub(super) times: Times,
 }
 
-/// The decision about a row.
+/// The write that a row needs now, or why it gets none and when to evaluate it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Judgement {
     Write(Need),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use super::Mirror;
 use crate::{base::time::Now, ids::Mac, mirroring::mirror::row_key::Key};
 
-/// A router's request counts as a probe if its row is older than this, ms.
+/// An ARP request or NS counts as OVN's probe of a known neighbour if the router's row is older than this, ms.
 const PROBE_AFTER_MS: i64 = 1_000;
 
 impl Mirror {

@@ -57,8 +57,8 @@ impl Mirror {
         self.queue.push(ip, Cause::MacChange, Slot::FIRST);
     }
 
-    /// Records the MAC in a frame that only the source may learn from. If the source's row then
-    /// gets that MAC, it ends the claim instead of being corrected.
+    /// Records the sender of a multicast NS, if an earlier frame has claimed `ip`. If OVN then writes `mac` into the
+    /// source's row, the mirror drops that claim instead of correcting the row.
     pub(crate) fn let_source_learn(&mut self, ip: IpAddr, mac: Mac) {
         if let Some(claim) = self.claims.get_mut(&ip) {
             claim.later = Some(mac);
@@ -89,7 +89,7 @@ impl Mirror {
         }
     }
 
-    /// The source's row, with the claimed MAC if there is one.
+    /// The source's binding for `ip`. If an ARP or NDP frame has claimed another MAC, that replaces the row's MAC.
     pub(super) fn binding(&self, ip: IpAddr) -> Option<SourceBinding> {
         let mut binding = self.table.source_binding(ip)?;
         if let Some(claim) = self.claims.get(&ip) {
@@ -98,7 +98,8 @@ impl Mirror {
         Some(binding)
     }
 
-    /// The router whose row the mirror may write: a follower, or the source while the address is claimed.
+    /// The router of `key`, if the mirror may write a MAC into its row: any follower, but the source only while
+    /// `claims` has a MAC from an ARP or NDP frame for the address.
     pub(super) fn writable(&self, key: Key) -> Option<&Member> {
         if self.group.source == Some(key.slot) {
             let source = self.group.members.source.as_ref();
@@ -108,8 +109,8 @@ impl Mirror {
         }
     }
 
-    /// Handles a new MAC in the source's row. If it is not the claimed one, it is either a late
-    /// write for an earlier frame, which is corrected, or from a later frame, which ends the claim.
+    /// Compares a new MAC in the source's row with the one that a frame has claimed. If they differ, queues a
+    /// correction if OVN may have written an earlier frame's MAC late, and else drops the claim.
     pub(super) fn source_learns(&mut self, ip: IpAddr, mac: Option<Mac>, now: Millis) {
         match self.claims.get(&ip) {
             Some(claim) if Some(claim.mac) == mac => {}

@@ -25,8 +25,8 @@ pub struct MirrorSet {
     settings: Settings,
     /// The bridge whose mirror gets a port's rows, by port name.
     bridges: HashMap<Arc<str>, Arc<str>>,
-    /// The rows of ports that are in no group, while the monitor shows them. If such a port joins a group, the monitor
-    /// does not send its rows again.
+    /// The rows of ports that are in no group, while the OVSDB monitor shows them. If such a port joins a group, the
+    /// monitor does not send its rows again.
     unassigned: Table,
 }
 
@@ -97,7 +97,7 @@ impl MirrorSet {
         }
     }
 
-    /// Handles the deletion of a row.
+    /// Removes a deleted `MAC_Binding` row from the mirror that stores it, or from the rows of ports without a group.
     pub fn remove(&mut self, uuid: Uuid, now: Now) {
         self.unassigned.remove(uuid);
         for mirror in self.mirrors.values_mut() {

@@ -88,7 +88,7 @@ pub struct Mirror {
     /// whether any row of a follower was written since.
     unserved: BTreeMap<IpAddr, (Millis, bool)>,
     writer: Writer<Key, RowWrite, Reason>,
-    /// The causes of evaluations that wait for the outcome of a row's transaction.
+    /// For rows that are being written: the `Cause` with which to evaluate each again once its write has ended.
     parked: BTreeMap<Key, Cause>,
     synced: bool,
     ever_synced: bool,
@@ -150,7 +150,7 @@ impl Mirror {
         self.writer.under_way().count() < self.settings.in_flight
     }
 
-    /// A summary of the state.
+    /// The mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the metrics.
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let source = self.group.members.source.as_ref();
@@ -183,11 +183,11 @@ impl Mirror {
     }
 }
 
-/// The last MAC that a frame has named for an address with rows.
+/// A neighbour's new MAC from an ARP or NDP frame. The mirror writes it into all existing rows, the source's too.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     mac: Mac,
     at: Millis,
-    /// The MAC of a later frame that only the source may learn from.
+    /// The sender's MAC in a later multicast NS. If the source's row gets this MAC, the claim ends.
     later: Option<Mac>,
 }

@@ -123,7 +123,8 @@ impl Mirror {
         has_suspects
     }
 
-    /// Takes rows of the neighbours in a lane.
+    /// Fills `taken` with the writes for the neighbours in a lane, oldest first. If the urgent lane is long, its newest
+    /// neighbours get half of the transaction.
     fn take_lane(&mut self, lane: Lane, now: Now, taken: &mut Taken) {
         let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
@@ -177,7 +178,7 @@ impl Mirror {
         self.finish(ip, now);
     }
 
-    /// The first slot from `from` on whose row for a neighbour may need a write.
+    /// The first router, at slot `from` or later, whose row for `ip` may need a write. It can be the source.
     fn next_follower(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
         if !self.is_for_all(ip) {
             return self.table.next_slot(ip, from);
@@ -228,7 +229,7 @@ impl Mirror {
 }
 
 impl Taken {
-    /// Whether one more row fits into a transaction of `max` rows.
+    /// Whether the transaction has fewer than `max` rows, and fewer than `ROWS_AT_ONCE` were evaluated for it.
     const fn has_room(&self, max: usize) -> bool {
         self.rows.len() < max && self.evaluated < ROWS_AT_ONCE
     }

@@ -85,7 +85,8 @@ impl Mirror {
         self.is_for_all(ip) || self.table.others(ip).next().is_some()
     }
 
-    /// Handles a new or changed `MAC_Binding` row, whether or not its port is a member's.
+    /// Stores a new or changed `MAC_Binding` row of any port. For a router of the group, also queues the writes that
+    /// the change requires.
     pub fn upsert(&mut self, row: &BindingRow, now: Now) {
         let slot = self.table.slot(&row.port);
         let is_source = self.group.source == Some(slot);
@@ -127,7 +128,8 @@ impl Mirror {
         }
     }
 
-    /// Handles the deletion of a `MAC_Binding` row.
+    /// Forgets a deleted `MAC_Binding` row. A follower's row may be inserted again after a delay. If it was the
+    /// source's row, the followers keep theirs.
     pub fn remove(&mut self, uuid: Uuid, now: Now) {
         let Some((slot, ip)) = self.table.find(uuid) else {
             return;
@@ -167,16 +169,16 @@ impl Mirror {
         }
     }
 
-    /// Handles a lost connection. The known rows stay. The next snapshot shows the outcome of the
-    /// transactions under way.
+    /// Stops writing until `synced`, because the southbound connection is lost. Keeps the known rows, and queues those
+    /// of unfinished transactions again.
     pub fn disconnected(&mut self) {
         self.synced = false;
         let rows = self.writer.disconnected(&mut self.counters.errors);
         self.requeue(rows);
     }
 
-    /// Handles a possible change of the source's row for a neighbour, or of its claimed MAC.
-    /// `before` is the former binding.
+    /// Schedules the evaluation of the followers' rows if the source's binding for `ip` differs from `before`, by its
+    /// row or by a frame's claim. If the binding is gone, stops copying it.
     pub(super) fn source_changed(&mut self, ip: IpAddr, before: Option<SourceBinding>, now: Now) {
         if !self.ever_synced {
             return;
@@ -234,8 +236,8 @@ impl Mirror {
         self.queue.push(ip, cause, Slot::FIRST);
     }
 
-    /// Handles the deletion of a follower's row. If all followers get this neighbour, the row is inserted again after a
-    /// delay, unless the source's row is gone by then.
+    /// Schedules the delayed reinsertion of a follower's deleted row, if all followers get this neighbour and the
+    /// source still has a row for it.
     pub(super) fn follower_row_gone(&mut self, key: Key, now: Now) {
         let Some(follower) = self.group.followers.get(&key.slot) else {
             return;

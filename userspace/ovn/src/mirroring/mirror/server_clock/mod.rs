@@ -18,7 +18,7 @@ pub enum ClockState {
     /// The clocks cannot be compared: no row was seen just after it was written.
     #[default]
     Unknown,
-    /// The clocks differ by no more than the tolerance.
+    /// This node's clock and the server's differ by at most 5 s.
     Agrees,
     /// This node's clock is ahead of the server's, by this many ms.
     Ahead(i64),
@@ -53,7 +53,7 @@ pub struct ServerClock {
 /// The timestamps seen during one window, as offsets: timestamp − monotonic instant.
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
-    /// The highest offset among timestamps that the node's own clock had reached.
+    /// The highest offset among timestamps that were at most `TOLERANCE_MS` ahead of the node's clock.
     plausible: Option<i64>,
     /// Of the timestamps more than [`TOLERANCE_MS`] ahead of the node's clock, the two with the highest offsets,
     /// highest first. An equal timestamp is stored only once, so that a repeated or copied row cannot confirm itself.

@@ -47,7 +47,8 @@ impl Draft {
 }
 
 impl StaticBindings {
-    /// The next transaction, if there is anything to write and the server has room for it.
+    /// The next transaction, urgent deletions first. `None` if nothing is due, during the pause after a refusal, or
+    /// until the OVSDB monitor has reported the previous transaction of the same urgency.
     pub fn take_batch(&mut self, now: Millis) -> Option<Batch> {
         if !self.synced || !self.targets_known {
             return None;
@@ -98,8 +99,8 @@ impl StaticBindings {
         self.send(draft, true)
     }
 
-    /// Handles the timers that are due: unseen commits, backoffs, barred ports and the gathering
-    /// window.
+    /// Queues the rows whose wait is over: for the OVSDB monitor to report a commit, for a row's or port's backoff, or
+    /// for further changes to write with them.
     fn advance(&mut self, now: Millis) {
         for key in self.writer.expire(&mut self.counters.errors, now) {
             self.requeue(key);
@@ -192,7 +193,8 @@ impl StaticBindings {
         Some((port, rule))
     }
 
-    /// The wanted state of an address on a target's bridge; `None` if no node has the address.
+    /// Whether the static rows for `ip` on a port's bridge get a MAC or stay as they are; `None` if they are to be
+    /// deleted.
     pub(super) fn node(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
         let known = self.wanted.as_ref().zip(role.bridge.as_ref());
         wanted_for(known.and_then(|(wanted, bridge)| wanted.get(bridge)), ip)

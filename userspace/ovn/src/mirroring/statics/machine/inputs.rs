@@ -23,12 +23,12 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// The most contested rows that get a backoff of their own. Further ones are corrected without one.
+/// The most rows that get a backoff because another client changes them. Further ones are corrected without one.
 const MAX_CONTESTS: usize = 10_000;
 
 impl StaticBindings {
-    /// Replaces the target ports. The rows of new ports must be known by then, or they would be
-    /// inserted again.
+    /// Replaces the router ports whose static rows are managed. The rows of new ports must be known by then, or they
+    /// would be inserted again.
     pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
         self.targets_known = true;
         let ports = self.ports.by_id.iter();
@@ -86,8 +86,8 @@ impl StaticBindings {
         }
     }
 
-    /// Sets the mode. With [`Mode::Withdraw`], rows are deleted without waiting for the gathering
-    /// window.
+    /// Sets whether static rows are written, retained or deleted. [`Mode::Withdraw`] takes effect at once, other modes
+    /// after the delay of `Settings::gather_ms`.
     pub fn set_mode(&mut self, mode: Mode, now: Millis) {
         if self.mode == mode {
             return;
@@ -107,15 +107,14 @@ impl StaticBindings {
         }
     }
 
-    /// Makes the next transaction evaluate an address's rows, without waiting for the gathering
-    /// window.
+    /// Makes the next transaction evaluate an address's rows, without the delay of `Settings::gather_ms`.
     pub fn expedite(&mut self, ip: IpAddr) {
         if self.synced {
             self.ready.insert(ip);
         }
     }
 
-    /// Handles a new or changed `Static_MAC_Binding` row.
+    /// Stores a new or changed `Static_MAC_Binding` row, and schedules a write if one is now needed.
     pub fn upsert(&mut self, row: &StaticRow, now: Millis) {
         let port = self.ports.intern(&row.port);
         let Some(ip) = row.ip else {
@@ -143,7 +142,8 @@ impl StaticBindings {
         }
     }
 
-    /// Marks a foreign row as written by an earlier release, provided that it still has this MAC.
+    /// Takes over an unmarked row that an earlier neighsteer release wrote, so that it may be replaced or deleted. Does
+    /// nothing if the row no longer has this MAC.
     pub fn adopt(&mut self, uuid: Uuid, mac: Option<Mac>) {
         let Some((port, ip, row)) = self.table.find(uuid) else {
             return;
@@ -160,7 +160,7 @@ impl StaticBindings {
         }
     }
 
-    /// Handles the deletion of a `Static_MAC_Binding` row.
+    /// Forgets a deleted `Static_MAC_Binding` row, and schedules an insert if the row is still needed.
     pub fn remove(&mut self, uuid: Uuid, now: Millis) {
         if let Some(((_, owner), (port, ip))) = self.counted(uuid).zip(self.table.remove(uuid)) {
             self.uncount(port, owner);
@@ -186,8 +186,8 @@ impl StaticBindings {
         }
     }
 
-    /// Handles a lost connection. The known rows stay. The next snapshot shows the outcome of the
-    /// transactions under way.
+    /// Stops writing until `synced`, because the northbound connection is lost. Keeps the known rows, and drops the
+    /// pending writes: all rows are evaluated again after the next snapshot.
     pub fn disconnected(&mut self) {
         self.synced = false;
         self.writer.disconnected(&mut self.counters.errors);
@@ -206,13 +206,14 @@ impl StaticBindings {
         self.ports.by_id.get(&port).is_some_and(Port::is_urgent)
     }
 
-    /// Opens the gathering window, or keeps it open.
+    /// Starts or extends the delay in which changes are collected to be written together.
     pub(super) fn touch(&mut self, now: Millis) {
         let first = self.window.map_or(now, |window| window.first);
         self.window = Some(Window { first, last: now });
     }
 
-    /// Handles a change in a port's rows for an address, and schedules a write if one is needed.
+    /// Schedules a write if a port's rows for an address need one after a change. Backs off if another client keeps
+    /// changing them.
     pub(super) fn row_changed(&mut self, key: Key, now: Millis) {
         if !self.synced {
             return;
@@ -247,7 +248,7 @@ impl StaticBindings {
         self.touch(now);
     }
 
-    /// Schedules a row's evaluation without waiting for the gathering window.
+    /// Schedules a row's evaluation without the delay of `Settings::gather_ms`.
     pub(super) fn requeue(&mut self, key: Key) {
         if self.is_urgent(key.port) {
             self.hurry(key.port);
@@ -256,8 +257,8 @@ impl StaticBindings {
         }
     }
 
-    /// Schedules the immediate deletion of a port's rows if its treatment requires that, else
-    /// cancels it.
+    /// Schedules the immediate deletion of our rows at a port that is leaving, gone or recreated. For any other port,
+    /// cancels that deletion.
     fn hurry(&mut self, id: PortId) {
         if self.synced && self.is_urgent(id) {
             self.urgent.insert(id);
@@ -267,7 +268,7 @@ impl StaticBindings {
         }
     }
 
-    /// Handles the removal of a row from a port and address.
+    /// Schedules a write if one is needed after a row's removal, and forgets the port if it is no longer needed.
     fn row_gone(&mut self, port: PortId, ip: IpAddr, now: Millis) {
         self.row_changed(Key { port, ip }, now);
         self.settle(port);
@@ -324,8 +325,8 @@ impl StaticBindings {
     }
 }
 
-/// The addresses whose wanted state differs between two versions; `None` if the set of bridges
-/// differs, so that any may.
+/// The addresses whose wanted binding was added, removed or changed; `None` if the set of bridges differs, so that any
+/// address may be affected.
 fn differing(
     former: &BTreeMap<Arc<str>, BridgeBindings>,
     new: &BTreeMap<Arc<str>, BridgeBindings>,

@@ -44,11 +44,10 @@ struct Window {
 ///        └──────────▶ urgent, at once ──────▶ one more transaction       └─ refused, not seen ─┘
 /// ```
 ///
-/// No method reads the clock or blocks: call [`take_batch`](Self::take_batch) until it returns `None`
-/// after each event, and again at [`next_deadline`](Self::next_deadline). A batch is decided from the rows at
-/// the moment when it is taken: a change that was undone by then writes nothing. northd recomputes everything
-/// for each northbound transaction. So the next one waits until the monitor has shown the changes of the
-/// last.
+/// No method reads the clock or blocks: call [`take_batch`](Self::take_batch) until it returns `None` after each event,
+/// and again at [`next_deadline`](Self::next_deadline). A batch is decided from the rows at the moment when it is
+/// taken: a change that was undone by then writes nothing. northd recomputes everything for each northbound
+/// transaction. So the next one waits until the OVSDB monitor has shown the changes of the last.
 #[derive(Clone, Debug, Default)]
 pub struct StaticBindings {
     settings: Settings,
@@ -59,7 +58,7 @@ pub struct StaticBindings {
     unreadable: BTreeMap<Uuid, PortId>,
     /// The wanted bindings by bridge name; `None` if the nodes are not known.
     wanted: Option<BTreeMap<Arc<str>, BridgeBindings>>,
-    /// The addresses whose rows or wanted state have changed since the last window ended.
+    /// The addresses whose rows or wanted binding have changed. They move to `ready` when `window` ends.
     changed: BTreeSet<IpAddr>,
     window: Option<Window>,
     /// The addresses whose rows at all ports are to be evaluated for the next transaction.
@@ -119,13 +118,13 @@ impl StaticBindings {
         Some(quiet.min(window.first.after(self.settings.most_gather_ms)))
     }
 
-    /// Whether rows and targets are known, and no write is pending. Rows in backoff and barred ports do not count.
+    /// Whether rows and target ports are known, and no write is pending. Rows and ports in backoff do not count.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.synced && self.targets_known && !self.waits() && self.writer.is_empty()
     }
 
-    /// Whether changes wait for their window to end, or to be written.
+    /// Whether any changes are still being collected, or are queued for a transaction.
     fn waits(&self) -> bool {
         !self.changed.is_empty()
             || !self.ready.is_empty()
@@ -133,7 +132,7 @@ impl StaticBindings {
             || self.writer.has_halves()
     }
 
-    /// Whether a write of any of a port's rows is under way, or not yet shown by the monitor.
+    /// Whether a write of any of a port's rows is under way, or not yet shown by the OVSDB monitor.
     fn is_port_busy(&self, port: PortId) -> bool {
         let ip = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
         let next = self.writer.first_busy(Key { port, ip });
@@ -160,7 +159,7 @@ impl StaticBindings {
         self.table.ips().filter(has_all).collect()
     }
 
-    /// A MAC other than `mac` that a marked row on a bridge has for an address.
+    /// A MAC other than `mac` in a static row for `ip` on a bridge. Only rows with `Owner::Ours` count.
     #[must_use]
     pub fn other_mac(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<Mac> {
         self.table.rows_for(ip).iter().find_map(|(port, row)| {
@@ -211,7 +210,7 @@ impl StaticBindings {
         self.mode == Mode::Write || self.ports.by_id.values().any(|port| port.ours > 0)
     }
 
-    /// A summary of the state.
+    /// The mode, the numbers of ports and static rows, and the counters, for `neighsteer status` and the metrics.
     #[must_use]
     pub fn status(&self, now: Millis) -> Status {
         let mut targets = BTreeMap::new();

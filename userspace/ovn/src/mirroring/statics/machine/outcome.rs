@@ -15,13 +15,13 @@ use crate::{
     },
 };
 
-/// How much longer to wait for the monitor for each row that it has not shown, ms. If the monitor
-/// is only late, rows that are inserted again are refused one by one.
+/// How much longer to wait for the OVSDB monitor for each row that it has not shown, ms. If the monitor is only late,
+/// rows that are inserted again are refused one by one.
 const UNSEEN_MS_A_ROW: u64 = 10;
 
 impl StaticBindings {
-    /// Handles the commit of a transaction. `missed` holds the positions of the updates and
-    /// deletions that matched no row.
+    /// Records a commit, and evaluates again the rows that the OVSDB monitor has already reported. `missed` holds the
+    /// positions of the updates and deletions that matched no row.
     pub fn committed(&mut self, id: BatchId, missed: &[usize], now: Millis) {
         for row in self.writer.missed(id, missed) {
             self.counters.errors.rows_missed += 1;
@@ -55,8 +55,8 @@ impl StaticBindings {
         }
     }
 
-    /// Handles a refused transaction, of which nothing was written. If the cause is a row that is
-    /// not known yet, the monitor will deliver it.
+    /// Schedules a retry of a refused transaction's rows, with a backoff for the rows or ports at fault. If the cause
+    /// is a row that is not known yet, the OVSDB monitor will deliver it.
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Millis) {
         if failure.kind == FailureKind::GuardFailed {
             self.bar(id, &failure.at_fault, now);
@@ -73,8 +73,8 @@ impl StaticBindings {
         }
     }
 
-    /// Evaluates a row again once the monitor has shown its write, since something else may have
-    /// changed meanwhile.
+    /// Evaluates a row again once the OVSDB monitor has shown its write, since something else may have changed
+    /// meanwhile.
     pub(super) fn after_write(&mut self, key: Key, now: Millis) {
         if !self.has_need(key) {
             self.settle(key.port);
@@ -89,8 +89,8 @@ impl StaticBindings {
         }
     }
 
-    /// Stops inserts for a while at the ports whose guards have failed: those at `positions`, or
-    /// the transaction's only one.
+    /// Starts a backoff for inserts at the router ports that transaction `id` found gone: those at `positions` in
+    /// `Batch::guards`, or the only port there.
     fn bar(&mut self, id: BatchId, positions: &[usize], now: Millis) {
         let rows = self.writer.rows(id).iter();
         let inserts = rows.filter(|(_, operation)| operation.write.row().is_none());
