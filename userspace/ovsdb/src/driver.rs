@@ -67,7 +67,11 @@ impl Driver {
                         let after = options.snapshot_timeout;
                         connected.unwrap_or(Err(SessionError::NoSnapshot { after }))
                     }
-                    () = shared.other_remotes(&remotes) => break,
+                    () = shared.other_remotes(&remotes) => {
+                        // The replica may have its snapshot already, and would not report these rows again.
+                        shared.changed_unsynced(changes);
+                        break;
+                    }
                     Unused = refuse(transactions, cause.as_ref()) => return,
                 };
                 let error = match connected {
