@@ -88,13 +88,13 @@ pub fn mirrored(
     wrong.map(Finding::Rows).collect()
 }
 
-/// The MACs in the followers' static rows, by address and port. Every address but the default masquerade addresses
+/// The MACs in the followers' static rows, by address and port. Every address but the masquerade addresses
 /// counts as a node's.
 fn nodes<'a>(
     group: &BridgeGroup,
     statics: &'a [StaticRow],
 ) -> BTreeMap<IpAddr, BTreeMap<&'a str, Option<Mac>>> {
-    let gateways = Masquerade::default();
+    let gateways = Masquerade::new(group.on_link.masquerade());
     let followers: BTreeSet<&str> = group
         .followers
         .iter()

@@ -109,3 +109,12 @@ fn what_one_follower_knows_of_a_node_all_must_know() {
     };
     assert_eq!((&of_green.router, of_green.missing.len()), (&green.name, 1));
 }
+
+#[test]
+fn a_static_row_in_a_custom_masquerade_subnet_is_no_nodes() {
+    let mut bridge = Bridge::steered();
+    let on_link = Arc::unwrap_or_clone(bridge.group.on_link);
+    bridge.group.on_link = on_link.with_masquerade("100.254.0.0/17".parse()).into();
+    let statics = [node(&bridge.group.followers[0], "100.254.0.4", OTHER)];
+    assert_eq!(found(&bridge, &[], &statics), []);
+}
