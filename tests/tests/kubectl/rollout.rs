@@ -109,7 +109,7 @@ fn incidents_that_are_over_are_merged_too_and_are_no_finding() {
             0,
         )
     }));
-    let over = "over:\non 2 of 2 nodes: br-ex: no reply (no-answer, over since 10 min ago)";
+    let over = "over:\non 2 of 2 nodes: br-ex: no reply (no-answer, ended 10 min ago)";
     plugin.run("incidents --all").expect(
         0,
         &[

@@ -80,7 +80,7 @@ impl Merged {
         let Self { what, cause, .. } = self;
         let bridge = self.bridge.as_ref().map(|bridge| format!("{bridge}: "));
         let state = match self.last_ms {
-            Some(last_ms) => format!("over since {}", age(now_ms, last_ms)),
+            Some(last_ms) => format!("ended {}", age(now_ms, last_ms)),
             None => format!("began {}", age(now_ms, self.since_ms)),
         };
         let bridge = bridge.unwrap_or_default();

@@ -144,7 +144,9 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
         (_, 0) if part == "wire" => format!(
             "the check passes on {passed} of {all}: look at {node}, its cable and its switch port"
         ),
-        (_, 0) => format!("the check passes on {passed} of {all}: look at {node}"),
+        (_, 0) => format!(
+            "the check passes on {passed} of {all}: of the checked nodes, only {node} is affected"
+        ),
         (0, _) => {
             format!("the check also fails on {failed} of {all}: the fault is not on {node} alone")
         }

@@ -68,7 +68,7 @@ struct View {
 pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<Finding> {
     ensure!(
         std::io::stdout().is_terminal() && !output.is_json(),
-        "`top` needs a terminal; `status`, `neighbors` and `incidents` print the same"
+        "`top` needs a terminal (in a pod: `kubectl exec -it`); `status`, `neighbors` and `incidents` print the same"
     );
     let mut view = View::default();
     view.update(&args.state.state_dir).await?;

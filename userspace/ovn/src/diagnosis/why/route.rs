@@ -76,7 +76,7 @@ pub fn check_route(
         ),
         (_, Path::Dropped { router, rule }) => Part::Route.wrong(
             format!("{router} drops packets for {address} by {rule}"),
-            "find out who wrote it: see its external_ids in the northbound database",
+            "find out who wrote it: see its external_ids in `ovn-nbctl list Logical_Router_Policy` or `Logical_Router_Static_Route`",
         ),
         (_, Path::Undecided { router, rule }) => Part::Route.unknown(
             format!("the path depends on {rule} of {router}, which addresses alone do not decide"),

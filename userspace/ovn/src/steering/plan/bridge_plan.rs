@@ -22,7 +22,7 @@ pub struct BridgePlan {
     /// reach.
     pub flood: BTreeSet<OfPort>,
     /// Whether OVN-Kubernetes, if it manages the bridge, sets no-flood on the followers' ports too.
-    /// It does so only on the default network's bridge.
+    /// It does so only on bridges that carry the default network, which include the egress-gateway bridge.
     pub shares_no_flood: bool,
     /// The static FDB entry by which `NORMAL` delivers frames for the shared MAC to the host.
     pub static_fdb: Option<StaticFdb>,
