@@ -41,7 +41,8 @@ pub struct KeptEvent {
     pub notes: Vec<Word>,
     /// The frame's length on the wire, in bytes.
     pub length: u32,
-    /// The number of events that the eBPF program dropped just before this one, by its rate limit or a full buffer.
+    /// The number of events that the eBPF program dropped on this event's CPU since that CPU's previous event, by its
+    /// rate limit or a full buffer.
     pub lost: u32,
     /// The frame's first bytes in hex, from the destination MAC on.
     pub frame: String,

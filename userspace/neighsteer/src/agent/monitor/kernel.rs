@@ -84,7 +84,8 @@ fn host_entries(family: AddressFamily) -> Option<HostEntries> {
 pub(super) struct Overflows(BTreeMap<&'static str, u64>);
 
 impl Overflows {
-    /// Reduces a table's overflows to those since the last call. The first call gives 0, because their age is unknown.
+    /// Replaces `table.overflows` with its increase since the last call for that IP family. A family's first call gives
+    /// 0, because the age of its overflows is unknown.
     pub(super) fn since_last(&mut self, mut table: KernelTableUse) -> KernelTableUse {
         let before = self.0.insert(table.table.family, table.overflows);
         table.overflows = before.map_or(0, |before| table.overflows.saturating_sub(before));

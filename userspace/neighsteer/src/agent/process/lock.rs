@@ -94,7 +94,7 @@ fn switch_name(ovs_run_directory: &Path) -> Option<String> {
     metadata.is_dir().then_some(name)
 }
 
-/// The path of a switch's lock file in [`SWITCH_LOCKS`], named after the device and inode of `ovs_run_directory`;
+/// The path of a switch's lock file in `SWITCH_LOCKS`, named after the device and inode of `ovs_run_directory`;
 /// `None` if that is not a directory.
 #[must_use]
 pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {

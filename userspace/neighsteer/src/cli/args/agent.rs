@@ -155,7 +155,7 @@ fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
     }
 }
 
-/// The `--mirror` flags: which followers get copies of the source's bindings, and how fast.
+/// The `--mirror` flags: which bindings the followers get, how often copies are refreshed, and the size limits.
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
 pub struct MirrorArgs {

@@ -24,7 +24,8 @@ const COMMON_SETTINGS: [&str; 8] = [
 ];
 const MORE: &str = "--help has the other flags, the environment variables and examples.";
 
-/// Hides rare flags from the help if `arguments` are empty or have `-h`. Hidden flags are still accepted.
+/// Hides rare flags from the help if `arguments` have only the program's name, or have `-h`. Hidden flags are still
+/// accepted.
 pub(super) fn apply(command: Command, arguments: &[OsString]) -> Command {
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         shorten(command)

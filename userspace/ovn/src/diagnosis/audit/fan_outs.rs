@@ -121,7 +121,8 @@ struct Entry<'a> {
     /// The flow's index, in the order of tables and priorities.
     position: usize,
     flow: &'a Flow,
-    /// The number of ports that the flow names in output actions.
+    /// The number of distinct ports in the flow's output actions; with the action `ALL`, the number of gateway routers'
+    /// patch ports.
     ports: usize,
     /// The gateway routers' patch ports that the flow outputs to.
     routers: BTreeSet<OfPort>,

@@ -15,7 +15,8 @@ use crate::{
     model::gateway::{Gateway, Role},
 };
 
-/// An answer within this time after an attempt may have been sent before the attempt, in ms.
+/// A next hop counts as forwarding only if an answered attempt through it came more than this long after the first
+/// unanswered attempt, in ms.
 const CROSSING_MS: u64 = 1_000;
 
 /// This node's TCP SYNs and echo requests to one address since the last packet from it.
