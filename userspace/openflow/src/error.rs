@@ -28,7 +28,7 @@ pub enum SwitchError {
         /// The management socket's path.
         socket: PathBuf,
     },
-    /// Connecting failed for another reason, or the connection broke.
+    /// The connection failed with an I/O error other than a missing socket, a refusal or a close by the bridge.
     #[error("cannot {operation} on bridge {bridge}")]
     Connection {
         /// The bridge's name.

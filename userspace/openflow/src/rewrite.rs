@@ -11,7 +11,8 @@ use crate::{
     wire::{Message, Request, Version},
 };
 
-/// The rewrite flows of one cookie on one bridge. The connection stays open, so that a write takes one round trip.
+/// An OpenFlow connection that writes one cookie's flows for rewriting destination MACs on one bridge. It stays open,
+/// so that a write takes one round trip.
 #[derive(Debug)]
 pub struct RewriteTable {
     session: Session,

@@ -20,7 +20,7 @@ pub enum Rewrite {
     Keep,
 }
 
-/// A flow with a hard timeout that takes part in a rewrite.
+/// One of the flows that together replace the destination MAC of packets, as after a failover. It has a hard timeout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RewriteFlow {
     /// The flow's table.

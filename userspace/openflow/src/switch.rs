@@ -13,8 +13,8 @@ use crate::{
     wire::{Message, Request, Version},
 };
 
-/// The bridges of one ovs-vswitchd, by name. Each operation opens its own connection, which takes
-/// less than a millisecond and leaves nothing to keep alive.
+/// An OpenFlow client for the bridges of one ovs-vswitchd. Each operation opens its own connection, which takes less
+/// than a millisecond and leaves nothing to keep alive.
 #[derive(Clone, Debug)]
 pub struct Switch {
     rundir: PathBuf,
@@ -253,7 +253,8 @@ impl Switch {
         self.change_flows(bridge, &changes).await
     }
 
-    /// Deletes flows, each only with its own cookie, in one bundle.
+    /// Deletes, in one bundle, the installed flows with exactly the cookie, table, priority and match of one of
+    /// `flows`.
     ///
     /// # Errors
     /// As [`Switch::change_flows`].

@@ -8,7 +8,7 @@ pub(crate) mod root {
 }
 
 pub(crate) mod agent {
-    /// Packet-ins under their released names.
+    /// The API of earlier releases for ARP and NDP packet-ins. The agent no longer uses it.
     pub mod questions {
         use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -20,7 +20,7 @@ pub(crate) mod agent {
             released::packet_ins::{PacketInEvent, PacketIns},
         };
 
-        /// A reply made from the source's row.
+        /// An ARP reply or NA for followers, built from the source router's `MAC_Binding` row.
         #[derive(Debug)]
         pub struct Answer {
             /// Ignored: a reply that is sent goes to every follower that waits.
@@ -31,7 +31,7 @@ pub(crate) mod agent {
             pub frame: Vec<u8>,
         }
 
-        /// An event of a bridge.
+        /// Followers' ARP requests or NS, or an outage or recovery of the packet-in connections. Each names its bridge.
         #[derive(Debug)]
         pub enum News {
             /// Followers have sent ARP requests or NS.
@@ -45,18 +45,19 @@ pub(crate) mod agent {
         pub struct Questions(PacketIns);
 
         impl Questions {
-            /// No connections yet.
+            /// Creates the set without connections; `listen` opens them.
             #[must_use]
             pub fn new(switch: &Switch) -> Self {
                 Self(PacketIns::new(switch))
             }
 
-            /// Listens on these bridges and no others.
+            /// Opens packet-in connections to these bridges in the background, and closes those to all others.
             pub fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
                 self.0.listen(bridges);
             }
 
-            /// Offers a reply as [`Offer::Known`], which is sent only during a flood of replies.
+            /// Queues a reply as [`Offer::Known`]: followers get it only while so many replies arrive that our
+            /// packet-in meter may drop the real one.
             pub fn answer(&self, bridge: &str, answer: Answer) {
                 self.0
                     .offer(bridge, [Offer::Known(answer.ip, answer.frame.into())]);
@@ -69,7 +70,8 @@ pub(crate) mod agent {
                 self.0.is_connected(bridge)
             }
 
-            /// The next event. Cancel-safe.
+            /// Waits for followers' ARP requests or NS, or an outage or recovery of a bridge's connections.
+            /// Cancel-safe.
             pub async fn next(&mut self) -> News {
                 match self.0.next().await {
                     PacketInEvent::Requests(bridge, requests) => News::Asked(bridge, requests),
@@ -87,7 +89,8 @@ pub(crate) mod agent {
         process::lock, process::watchdog, steering::reconcile as converge,
     };
 
-    /// Runs the agent until `shutdown` completes. Flows, flags, rows and pins stay afterwards.
+    /// Runs the agent until `shutdown` completes. Its flows, no-flood flags, database rows and pinned eBPF programs
+    /// stay afterwards.
     ///
     /// # Errors
     /// If the agent cannot start, or one of its background tasks ends.
@@ -196,13 +199,14 @@ pub(crate) mod monitor {
     };
 
     impl Neighbours {
-        /// The result of the next background read. Cancel-safe.
+        /// Waits until a read of eBPF maps, FDBs and meters, or fan-out traces ends, or reads are due. Cancel-safe.
         #[deprecated = "the agent drives the monitor itself"]
         pub async fn next(&mut self) -> Brought {
             self.poller.next().await
         }
 
-        /// Starts the background reads.
+        /// Updates the monitored bridges from `topology`, and starts background reads of eBPF maps, FDBs and meters,
+        /// and traces of the fan-out.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn start(
             &mut self,
@@ -228,19 +232,20 @@ pub(crate) mod monitor {
                 .collect()
         }
 
-        /// Applies the FDBs and meters.
+        /// Records one read of the bridges' FDBs and of ovn-controller's meters, as evidence for incidents.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn looked(&mut self, look: SwitchStats, rows: &Rows) {
             self.apply_switch_stats(look, rows);
         }
 
-        /// Applies a trace of the fan-out.
+        /// Records which gateway routers a traced fan-out did not reach, in place of the previous result.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn measured(&mut self, missed: Missed) {
             self.apply_trace(missed);
         }
 
-        /// Applies the counters, and returns the incidents that have started or ended.
+        /// Updates the incidents from a reading of the eBPF maps. Returns those that started or ended, within the log's
+        /// rate limit.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
             self.apply_counters(reading, known)
@@ -257,7 +262,8 @@ pub(crate) mod static_rows {
 }
 
 impl crate::agent::bindings::mirrors::Mirrors {
-    /// Passes a follower's request to the mirror of a bridge.
+    /// Records a follower's ARP request or NS in a bridge's mirror. Returns the source's MAC for the neighbour, if
+    /// known, unless the request is a repeat or a probe, or the follower has a row.
     #[deprecated(note = "use `Mirror::request`")]
     pub fn ask(
         &mut self,

@@ -22,7 +22,7 @@ use crate::{
     relay::{Inbox, Offer, RequestsByPort},
 };
 
-/// How many offered frames may be queued for one bridge.
+/// How many frames for followers `PacketIns::offer` may queue for one bridge. Further ones are dropped.
 const MAX_OFFERS: usize = 256;
 /// A bridge that accepts no connection for so long is reported. A restart of ovs-vswitchd is shorter.
 const OUTAGE: Duration = Duration::from_secs(15);
@@ -55,7 +55,7 @@ pub(crate) struct PacketIns {
 }
 
 impl PacketIns {
-    /// No connections yet.
+    /// Creates the set without connections; `listen` opens them.
     pub(crate) fn new(switch: &Switch) -> Self {
         let (sender, events) = mpsc::channel(1);
         Self {
@@ -68,7 +68,7 @@ impl PacketIns {
         }
     }
 
-    /// Listens on these bridges and no others.
+    /// Opens packet-in connections to these bridges in the background, and closes those to all others.
     pub(crate) fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
         for (_, (listener, _)) in self.listeners.extract_if(.., |it, _| !bridges.contains(it)) {
             listener.abort();
@@ -88,7 +88,8 @@ impl PacketIns {
         }
     }
 
-    /// Offers frames to the relay of a bridge. If its queue is full they are dropped: routers and neighbours retry.
+    /// Queues ARP or NDP frames for the followers that need them. Drops them if the bridge is unknown or its queue is
+    /// full: routers and neighbours retry.
     pub(crate) fn offer(&self, bridge: &str, offers: impl IntoIterator<Item = Offer>) {
         if let Some((_, queue)) = self.listeners.get(bridge) {
             for offer in offers {
@@ -102,7 +103,7 @@ impl PacketIns {
         !self.down.contains(bridge)
     }
 
-    /// The next event. Cancel-safe.
+    /// Waits for followers' ARP requests or NS, or an outage or recovery of a bridge's connections. Cancel-safe.
     pub(crate) async fn next(&mut self) -> PacketInEvent {
         loop {
             tokio::select! {
@@ -120,7 +121,7 @@ impl PacketIns {
     }
 }
 
-/// Listens on one bridge.
+/// The task that receives one bridge's ARP and NDP packet-ins, reports the requests, and relays replies to followers.
 struct Listener {
     switch: Switch,
     bridge: Arc<str>,

@@ -140,7 +140,7 @@ impl fmt::Debug for Flow {
 }
 
 impl serde::Serialize for Flow {
-    /// An object of `cookie`, `table`, `priority`, `match` and `actions`, the last two as text.
+    /// An object with `table` and `priority` as numbers, and `cookie` (hex), `match` and `actions` as text.
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_struct("Flow", 5)?;
         object.serialize_field("cookie", &self.cookie.to_string())?;

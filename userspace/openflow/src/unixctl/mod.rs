@@ -105,14 +105,14 @@ pub struct FdbEntry {
     pub is_static: bool,
 }
 
-/// Where a daemon's control socket is, and how long one command may take.
+/// A client for a daemon's control socket, like `ovs-appctl`. It holds the path and a timeout, but no connection.
 #[derive(Clone, Debug)]
 pub struct UnixCtl {
     socket: PathBuf,
     timeout: Duration,
 }
 
-/// One open connection, for many commands in a row.
+/// An open connection to a daemon's control socket, for many `ovs-appctl` commands in a row.
 #[derive(Debug)]
 pub struct UnixCtlSession {
     control: UnixCtl,

@@ -12,7 +12,8 @@ const PRIORITY: u16 = 0x8000;
 /// The flag that deletes learnt flows together with the last flow that learns them.
 const DELETE_LEARNED: u16 = 2;
 
-/// Learn specs: match an ARP reply from the request's target, and output to the request's ingress port.
+/// Learn specs: match an ARP reply whose sender IP has the low ten bits of the request's target, and output to the
+/// request's ingress port.
 const ARP: [u8; 48] = [
     0x20, 0x10, 0x08, 0x06, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x10, 0, 2, 0, 0, 0x1e, 0x02, 0, 0, // ARP operation
@@ -20,7 +21,7 @@ const ARP: [u8; 48] = [
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
     0, 0, 0, 0, 0, 0,
 ];
-/// Learn specs: match an NA for the target of the NS, and output to the ingress port of the NS.
+/// Learn specs: match an NA whose target has the low ten bits of the NS target, and output to the NS ingress port.
 const NDP: [u8; 56] = [
     0x20, 0x10, 0x86, 0xdd, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x08, 0, 58, 0, 0, 0x0c, 0x01, 0, 0, // protocol

@@ -128,7 +128,7 @@ impl Received {
     }
 }
 
-/// The versions that a HELLO offers: those of its bitmap, or else every one up to its own.
+/// The versions that a HELLO offers, with bit n for wire version n: its bitmap, or else all up to `highest`.
 fn versions(highest: u8, mut body: Reader<'_>) -> u32 {
     const BITMAP: u16 = 1;
     while let (Ok(kind), Ok(length)) = (body.u16(), body.u16()) {

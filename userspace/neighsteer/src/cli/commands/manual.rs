@@ -13,7 +13,7 @@ pub(crate) struct ManualArgs {
     directory: PathBuf,
 }
 
-/// Writes a page for each command, and the completions of each shell.
+/// Writes a man page for each command, and a completion script for each shell, into `args.directory`.
 pub(crate) fn write(args: &ManualArgs, command: &clap::Command) -> anyhow::Result<()> {
     let directory = &args.directory;
     let what = || format!("cannot write to {}", directory.display());

@@ -106,7 +106,8 @@ async fn fetch(args: &NeighborsArgs) -> anyhow::Result<Vec<Answer<Neighbor>>> {
     Ok(neighbours)
 }
 
-/// Prints neighbours that are new, that get another MAC, and that begin or cease to be in dispute.
+/// Polls the agent, and prints each address that is new, has another MAC, or begins or ceases to be claimed by several
+/// hosts. The first poll prints nothing.
 async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let mut stop = pin!(crate::cli::signals::ended_or_stdout_closed()?);
     let mut known: Option<BTreeMap<[String; 3], Seen>> = None;
@@ -136,7 +137,8 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
     }
 }
 
-/// The state of a neighbour that `--watch` compares between two polls.
+/// A neighbour's MAC (or MACs that share load), and whether several hosts claim its address. `--watch` compares these
+/// between two polls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Seen {
     mac: Option<String>,
@@ -144,7 +146,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// A neighbour's key (bridge, VLAN and address), and its state.
+    /// A neighbour's key (bridge, VLAN and address), and the values that `--watch` compares between two polls.
     fn of(neighbour: &Neighbor) -> ([String; 3], Self) {
         let last = neighbour.claims.first().map(|claim| claim.mac);
         // Routers that share load reply in turn, which is no move.
@@ -231,7 +233,7 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// The age of a claim's last frame, such as `5 s ago`; `not seen` for `None`.
+/// How long ago a MAC last claimed an address by ARP or NDP, such as `5 s ago`; `not seen` for `None`.
 pub(crate) fn last_seen(claim: Option<&Claim<Arc<str>>>, now_ms: i64) -> String {
     let last = claim.map(|claim| claim.last_ms);
     last.map_or_else(|| "not seen".to_owned(), |last| age_ms(now_ms, last))

@@ -41,16 +41,17 @@ pub struct PauseArgs {
     state: StateArgs,
 }
 
-/// The node's state after the command.
+/// How far a pause or resume has taken effect: whether the bridges have converged, and how many rows are left to
+/// delete.
 #[derive(Debug)]
 struct Report {
     pause: Pause<String>,
-    /// What the agent does now, to follow "the agent is".
+    /// What the agent does now, such as `observing`. It is printed after "the agent is".
     activity: &'static str,
 }
 
-/// Pauses or resumes the agent, and waits until bridges converge and a pause has deleted scan limits and static
-/// bindings (unless `--keep-rows`). [`Finding::Found`] if not done within 15 s.
+/// Pauses or resumes the agent. Waits until bridges converge and a pause has deleted scan limits and static bindings
+/// (unless the agent has `--keep-rows`). [`Finding::Found`] if not done within 15 s.
 ///
 /// # Errors
 /// If no agent answers.

@@ -43,7 +43,7 @@ pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     }
 }
 
-/// Monitors the databases, and returns only with an error.
+/// Prints the changes of bindings that the OVSDB monitors report. Returns only with an error.
 async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     if connection.host.mode == NodeMode::DpuHost {
@@ -85,12 +85,13 @@ struct Watcher<'a> {
     host: Option<HostSide>,
     watch: Watch,
     clock: Clock,
-    /// What the running agent left out of mirroring when this command started.
+    /// The node IPs and followers that the running agent left out of mirroring when this command started.
     agent: NotMirrored,
-    /// The routers of each selected bridge. `watch` gets them once the monitor has the rows of their ports.
+    /// The routers of each selected bridge. Copied to `self.watch` once their `MAC_Binding` rows have arrived.
     groups: BTreeMap<Arc<str>, GroupMembers>,
     covered: CoveredPorts,
-    /// When the collected changes are printed; `None` if there are none, or the monitor's rows are still incomplete.
+    /// When to print the collected changes; `None` if there are none, or requested `MAC_Binding` rows have yet to
+    /// arrive.
     due: Option<Instant>,
     /// The names of the databases that are disconnected.
     lost: BTreeSet<&'static str>,
@@ -161,7 +162,8 @@ impl Watcher<'_> {
         }
     }
 
-    /// Updates the routers of each bridge from the topology, and monitors the rows of their ports.
+    /// Rebuilds `groups` from the topology, and sets the OVSDB monitor's condition to those routers' `MAC_Binding`
+    /// rows.
     fn regroup(&mut self) -> anyhow::Result<()> {
         let groups = self.model.topology().groups.iter();
         let wanted = |bridge: &str| self.args.bridge.as_ref().is_none_or(|name| name == bridge);

@@ -108,7 +108,8 @@ pub(super) async fn record(
     add(bundle, parts::TRACES, traces);
 }
 
-/// Runs `ofproto/trace` once for each flow, within the limits of time and size, and keeps the output.
+/// Runs `ofproto/trace` once for each bridge and set of packet fields, and keeps the output for the bundle. Fails once
+/// the limit of time or size is reached.
 struct Recorder {
     control: Control,
     traces: Traces,

@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use crate::ids::Mac;
 
-/// The addresses in an ARP or NDP message. A field is `None` for Redirects and other frames, or if it was not captured.
+/// The addresses in an ARP or NDP message. A field is `None` for an ICMPv6 Redirect, for other protocols, or if it was
+/// not captured.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Addresses {
     /// The address that the message binds to `sender_mac`. In a Neighbor Advertisement this is the target address.

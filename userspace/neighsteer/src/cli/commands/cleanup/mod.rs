@@ -152,7 +152,8 @@ async fn clean_redirects(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow
     Ok(flows)
 }
 
-/// Deletes the scan limits, so that their routers get their former control-plane policy back. Returns their number.
+/// Deletes our ARP rate limits on routers that scan (northbound `Copp` and `Meter` rows), and restores those routers'
+/// former control-plane policy. Returns the number of limits, also in a dry run.
 async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model_up_to(Database::OpenVSwitch, &connection).await?;

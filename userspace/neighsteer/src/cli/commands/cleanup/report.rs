@@ -6,9 +6,9 @@ use serde::Serialize;
 
 use crate::{agent::chain, cli::output::Output, plural::count, statics::StaticRow};
 
-/// How many static bindings without our mark are listed in the text output.
+/// The text output lists at most this many static bindings that neighsteer is not known to have written.
 const MAX_LISTED: usize = 10;
-/// A shell command that prints the deletion command for each static binding without our mark.
+/// A shell command that prints the deletion command for each entry of `static_bindings_not_ours`.
 pub(crate) const LIST_NOT_OURS: &str =
     "neighsteer cleanup --dry-run --output json | jq -r '.static_bindings_not_ours[].command'";
 
@@ -32,7 +32,7 @@ pub(super) struct Report {
     /// Why static bindings and scan limits could not be checked. Set only if nothing suggests static bindings of ours;
     /// otherwise the reason is in `errors`.
     pub(super) static_bindings_unknown: Option<String>,
-    /// How many scan limits were deleted.
+    /// How many ARP rate limits on routers that scan were deleted.
     pub(super) limits_deleted: usize,
     pub(super) errors: Vec<String>,
 }

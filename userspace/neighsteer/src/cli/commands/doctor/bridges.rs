@@ -14,7 +14,7 @@ use crate::{
     topology::{BridgeGroup, HostEndpoint, UplinkPath},
 };
 
-/// The state that `doctor` expects of the bridges, from the settings and the running agent.
+/// Whether `doctor` expects the bridges to be steered, with which flows, and whether an agent runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     /// Whether the bridges should be steered now.

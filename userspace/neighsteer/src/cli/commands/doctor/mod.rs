@@ -82,8 +82,8 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
     Ok(Finding::if_any(report.has_errors()))
 }
 
-/// Checks that the agent starts with these settings, and reports its gates and mode. Returns the configuration if it is
-/// valid.
+/// Validates the agent's settings, and reports whether they enable steering, and the node's `--mode`. Returns the
+/// configuration if it is valid.
 fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
     let config = settings.config();
     match config.as_ref().map(|config| config.gates.steering()) {

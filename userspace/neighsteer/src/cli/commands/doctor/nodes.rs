@@ -9,8 +9,8 @@ use crate::{
     topology::Prefix,
 };
 
-/// Checks the objects of `--nodes`. Returns the masquerade subnets in this node's Node object; `None` without `--nodes`
-/// or `model`, or if that object cannot be read or found.
+/// Checks the Node and `UplinkState` objects from `--nodes`. Returns the masquerade subnets in this node's Node object;
+/// `None` without `--nodes` or `model`, or if that object is missing or unreadable.
 pub(super) async fn check(
     report: &mut Report,
     config: &NodeConfig,

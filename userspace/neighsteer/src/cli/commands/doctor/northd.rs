@@ -18,16 +18,16 @@ use crate::{
 };
 
 const DAEMON: &str = "ovn-northd";
-/// How many times northd is probed before it counts as failed. Its monitor restarts it within a second, and copying a
-/// change takes a moment.
+/// How many times northd is probed before it counts as failed. Its `--monitor` process restarts it within a second, and
+/// a northbound change takes a moment to reach the southbound database.
 const TRIES: usize = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The key in `NB_Global.options` that ovnkube sets to the current time every 30 s.
 const HEARTBEAT: &str = "e2e_timestamp";
-/// The age in seconds up to which the copied heartbeat shows that northd works.
+/// The maximum age, in seconds, of `SB_Global.options:e2e_timestamp` that still shows that northd works.
 const MAX_HEARTBEAT_AGE: u64 = 120;
 
-/// The state of ovn-northd, with the evidence as text.
+/// Whether ovn-northd works, with the evidence as text.
 #[derive(Debug, PartialEq, Eq)]
 enum Northd {
     Works(String),
@@ -94,7 +94,7 @@ async fn probe(directories: &BTreeSet<PathBuf>, connection: &Connection, model: 
     }
 }
 
-/// The state of northd, from its reply to `ovn-appctl status`.
+/// Judges northd by `ovn-appctl status`: it fails if it is paused or the call failed. Any other reply means it works.
 fn from_status(status: Result<String, UnixCtlError>) -> Northd {
     match status {
         Ok(status) if status.contains("paused") => Northd::Fails("it is paused".to_owned()),
@@ -103,8 +103,8 @@ fn from_status(status: Result<String, UnixCtlError>) -> Northd {
     }
 }
 
-/// The state of northd: it fails if `copied` (southbound options) lacks a value of `wanted` (northbound), and works
-/// only if the heartbeat is also recent. `now` is in seconds since the Unix epoch.
+/// `Fails` if `copied` (southbound options) lacks a value of `wanted` (northbound). Else `Works` if `e2e_timestamp` is
+/// at most 120 s before `now` (Unix seconds), else `Unknown`.
 fn from_options(wanted: &StringMap, copied: &StringMap, now: u64) -> Northd {
     if let Some((key, _)) = wanted
         .iter()

@@ -74,7 +74,7 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
     }
 }
 
-/// Reports the running agent's problems, and where its mode and gates differ from the settings given to `doctor`.
+/// Warns if the running agent has problems, is paused, or has another `--mode` or steering feature gate than `doctor`.
 fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
     let mode = settings.connection.host.mode;
     let is_on = status.steering_gate;

@@ -56,7 +56,8 @@ struct BridgeFlows {
     changes: Option<FlowChanges>,
 }
 
-/// Prints the flows; with `--diff`, [`Finding::Found`] if the installed ones differ.
+/// Prints the flows that the bridges should have with steering on, even if it is off. With `--diff`, [`Finding::Found`]
+/// if the installed ones differ.
 pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;

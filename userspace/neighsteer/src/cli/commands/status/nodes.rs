@@ -11,7 +11,7 @@ pub(in crate::cli) fn sentence(strategy: Strategy, why: &str) -> String {
     format!("node IPs: {how}, because {why}")
 }
 
-/// The lines about node IPs; none if the agent has neither a source of nodes nor static bindings.
+/// The lines about node IPs; none if the agent has no `--nodes` and no static bindings to keep or delete.
 pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
     let Some(nodes) = &status.nodes else {
         return Vec::new();

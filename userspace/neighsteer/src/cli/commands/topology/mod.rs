@@ -42,7 +42,7 @@ pub struct TopologyArgs {
 struct Report<'a> {
     #[serde(flatten)]
     topology: &'a Topology,
-    /// `None` if no agent steers, or if the agent has no source of nodes.
+    /// How followers get the MACs of node IPs; `None` if no agent steers, or if it runs without `--nodes`.
     node_ips: Option<NodeIps>,
 }
 
@@ -105,8 +105,8 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// The table rows for what was left out: one for each object, but one for all routers of each other chassis, since a
-/// zone of many nodes has many.
+/// A table row (name, reason) for each router, port, bridge or setting that the topology ignores. The routers of
+/// another chassis share one row, since a large zone has many.
 fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
     let mut lines = Vec::new();
     let mut elsewhere: BTreeMap<&str, usize> = BTreeMap::new();

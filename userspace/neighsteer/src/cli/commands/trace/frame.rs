@@ -102,7 +102,8 @@ impl FrameArgs {
         messages.find_map(|(is_chosen, message)| is_chosen.then_some(message))
     }
 
-    /// Reads the first frame of the input, or with `--each` every frame; `None` if the flags describe a message.
+    /// Reads the first frame of the input, or with `--each` every frame; `None` if the frame is to be built from a flag
+    /// such as `--arp-reply`.
     pub(super) fn read(&self) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
         if self.message().is_some() {
             return Ok(None);

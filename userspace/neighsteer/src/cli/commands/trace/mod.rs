@@ -55,7 +55,7 @@ fn is_tagged(frame: &[u8]) -> bool {
     )
 }
 
-/// Traces the frames; [`Finding::Found`] if a decision and the flows disagree.
+/// Runs `ofproto/trace` for each frame; [`Finding::Found`] if the result contradicts the classifier's decision.
 pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     // A bad frame is reported before any daemon is contacted.

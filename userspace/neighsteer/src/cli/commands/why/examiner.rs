@@ -39,11 +39,11 @@ use crate::{
 /// How long the resolver's lease may be missing: each `replace-flows` deletes it, and the agent renews it twice a
 /// second.
 const LEASE_GAP: Duration = Duration::from_millis(700);
-/// How long OVN may take to write the row for a reply.
+/// How long `why` waits, after the reply to its probe, for the `MAC_Binding` row to be written.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// One gateway router of this node, and the means to examine it.
+/// Runs the checks of `why` for one gateway router, on the live node or on a bundle.
 pub(super) struct Examiner<'a> {
     pub(super) args: &'a Question,
     pub(super) source: &'a Source,
@@ -167,7 +167,7 @@ impl<'a> Examiner<'a> {
         Ok((evidence.wire, checks))
     }
 
-    /// The forwarding entries of the routers' VLAN.
+    /// The bridge's FDB entries in the gateway routers' VLAN.
     async fn entries(&self) -> anyhow::Result<Vec<FdbEntry>> {
         let mut entries = self.source.control().await?.fdb(&self.group.bridge).await?;
         entries.retain(|entry| entry.vlan == self.gateway.vlan());
@@ -240,8 +240,8 @@ impl<'a> Examiner<'a> {
         checks
     }
 
-    /// Probes the neighbor, except with `--passive` or a bundle. Returns the result, and the reply's bytes if it came
-    /// in by the uplink. `bound` is the router's MAC for the neighbor.
+    /// Sends ARP requests or NS for the neighbor, except with `--passive` or a bundle. Returns the result, and the
+    /// reply's bytes if it came in by the uplink. `bound` is the MAC in the router's binding.
     pub(super) async fn wire(
         &self,
         neighbor: IpAddr,

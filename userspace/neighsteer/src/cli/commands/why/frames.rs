@@ -14,10 +14,10 @@ use crate::{
 /// Stands in for a neighbor's MAC that is not known: a locally administered address.
 const ANY_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
-/// A frame, and the port that it comes in by.
+/// The input of one `ofproto/trace`: the ingress port and the frame's header fields.
 pub(super) type Frame = (Port, Fields);
 
-/// The frames between one router and one neighbor.
+/// Builds the frames that `why` traces between one router and one neighbor: request, reply and ping. Nothing is sent.
 pub(super) struct Frames<'a> {
     group: &'a BridgeGroup,
     patch: Port,
@@ -70,8 +70,8 @@ impl<'a> Frames<'a> {
         (self.patch, Fields::of(&request.unwrap_or_default()))
     }
 
-    /// The same request, sent by the source router. It leaves by `NORMAL`, like the request that the agent sends for a
-    /// follower.
+    /// The source router's ARP request or NS for the neighbor. It leaves by `NORMAL`, like the request that the agent
+    /// sends for a follower.
     pub(super) fn request_of_source(&self) -> Frame {
         (Port::Number(self.group.source.ofport), self.request().1)
     }

@@ -94,7 +94,7 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     }
 }
 
-/// The JSON that `/why` answers. No frame is sent.
+/// Runs `why --passive` for the agent's HTTP endpoint `/why`, and returns the report as JSON. No frame is sent.
 pub(crate) fn passive(
     request: WhyRequest,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<serde_json::Value>>>> {

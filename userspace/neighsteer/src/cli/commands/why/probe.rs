@@ -21,14 +21,14 @@ use crate::{
 
 /// How long each attempt waits for replies, in ms. A reply never cuts the wait short: a second host may reply.
 const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
-/// Maximum number of extra requests, to confirm a duplicate or to find the router's MAC among hosts that share load.
-/// Such a group has up to eight.
+/// Maximum number of requests after the first reply, to confirm a duplicate address, or to find the MAC of the router's
+/// binding among up to eight hosts that share load.
 const MORE_REQUESTS: usize = 7;
-/// Number of extra requests that suffices if the same MAC replies to each.
+/// If only one MAC has replied after this many extra requests, probing stops: the neighbor has a new MAC.
 const MORE_IF_SAME: usize = 3;
-/// How long each extra request waits for replies, in ms. At this pace the replies stay below OVN's meter.
+/// How long each extra request waits for replies, in ms. At this pace OVN's control-plane rate limit drops no reply.
 const MORE_TIMEOUT_MS: u64 = 150;
-/// Maximum number of distinct frames that are kept.
+/// Maximum number of distinct ARP or NDP frames that a probe returns. Later ones are left out.
 const MAX_FRAMES: usize = 16;
 
 /// A frame that claims the neighbor's address.

@@ -35,11 +35,12 @@ pub(super) const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),
 ];
-/// At most this many neighbors from open incidents are traced, and as many others. `--address` and next hops are extra.
+/// A bundle has traces for at most this many neighbors from open incidents, and as many others (last seen first).
+/// `--address` and next hops do not count.
 const MAX_NEIGHBORS: usize = 32;
 
-/// Calls `trace` with a bridge and a flow for each frame that `why` may need, those of the `given` addresses first.
-/// Stops at the first error.
+/// Calls `trace` with a bridge's name and the packet fields for `ofproto/trace`, for each frame that `why` may need,
+/// those of the `given` addresses first. Stops at the first error.
 pub(crate) async fn frames(
     bundle: &Bundle,
     model: &Model,

@@ -19,7 +19,7 @@ use crate::{
 /// How many open incidents are listed.
 const MAX_INCIDENTS: usize = 8;
 
-/// The agent's state, and whether it leaves the bridge to another program.
+/// Whether the agent is absent, observing, paused or steering; and `true` if it leaves this bridge to another program.
 pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool) {
     let Ok(status) = source.agent::<AgentStatus>(Command::Status).await else {
         return (Agent::Absent, false);
@@ -36,7 +36,7 @@ pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool)
     )
 }
 
-/// A note for each present redirect of these neighbors.
+/// An informational line of the report for each active failover redirect of these neighbors.
 pub(super) async fn redirects(
     source: &Source,
     group: &BridgeGroup,
@@ -72,8 +72,8 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
     here.map(|status| status.active).unwrap_or_default()
 }
 
-/// A neighbor's MAC according to the agent: an active redirect's new MAC, else the MAC that last claimed the address,
-/// or `bound` if it shares the address with that one.
+/// A neighbor's MAC according to the agent: an active redirect's new MAC, else the MAC that last claimed the address.
+/// If that MAC shares load with `bound` (the router's binding), returns `bound`.
 pub(super) async fn last_seen(
     source: &Source,
     group: &BridgeGroup,

@@ -20,7 +20,7 @@ pub(super) struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    /// Moves the sender to the egress-gateway bridge, if its packets to `address` leave by that bridge.
+    /// The sender with its router's port on the egress-gateway bridge, if the route to `address` uses it; else `self`.
     pub(super) fn towards(
         self,
         topology: &'a Topology,

@@ -23,7 +23,7 @@ pub(super) struct Tracer<'a> {
     pub(super) control: Control<'a>,
 }
 
-/// A frame's translation, and the networks behind patch ports that it reaches.
+/// A frame's parsed `ofproto/trace` output, and the networks behind patch ports that the frame reaches.
 pub(super) struct Trace(pub(super) Translation, Vec<Delivery>);
 
 impl Tracer<'_> {

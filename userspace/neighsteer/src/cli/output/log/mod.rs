@@ -28,7 +28,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// The number of log lines that were dropped and not yet reported.
 static LOST: AtomicU64 = AtomicU64::new(0);
-/// Whether the log ends in the middle of a line.
+/// Whether the rest of the last log line was dropped, so that the next write must begin with a line break.
 static IS_CUT: AtomicBool = AtomicBool::new(false);
 
 /// Installs the global logger. `filter` is the value of `--log`.
@@ -124,7 +124,7 @@ fn has_room(log: impl AsFd) -> bool {
     poll(&mut polled, timeout).is_ok_and(|ready| ready > 0)
 }
 
-/// Runs for ever, and logs the number of dropped lines whenever the log has room again.
+/// Once a second, logs how many lines were dropped, if any were and standard error is writable again. Never returns.
 pub(crate) async fn report_losses() -> Infallible {
     loop {
         tokio::time::sleep(PERIOD).await;

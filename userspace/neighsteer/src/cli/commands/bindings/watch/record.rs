@@ -22,7 +22,8 @@ pub(super) enum Event {
     Learnt,
     /// The MAC in the source's row for the neighbour has changed.
     Moved,
-    /// The source has refreshed its row for the neighbour, and the states of the followers' rows have changed.
+    /// The source's row has a new timestamp and the same MAC, and the counts of right, stale, missing or other follower
+    /// rows have changed.
     Refreshed,
     /// Only the followers' rows for the neighbour have changed.
     Followers,
@@ -35,7 +36,7 @@ pub(super) enum Event {
 pub(super) struct Followers {
     /// The number of followers on the bridge.
     pub(super) total: usize,
-    /// The states of the followers' rows, compared with the source's row; all 0 once that row is gone.
+    /// How many followers' rows are right, stale, missing and so on; all 0 once the source's row is gone.
     #[serde(flatten)]
     pub(super) rows: Tally,
     /// Once the source's row is gone: how many followers still have a row. OVN ages these rows out.
@@ -68,7 +69,7 @@ pub(super) enum About {
         /// Always 0. Earlier releases pinned node IPs in southbound rows.
         pinned: usize,
         follower_count: usize,
-        /// The states of all followers' rows together.
+        /// How many followers' rows are right, stale, missing and so on, summed over all neighbours.
         rows: Tally,
     },
     /// A neighbour on a bridge.
@@ -81,7 +82,7 @@ pub(super) enum About {
         former_mac: Option<Mac>,
         /// Whether `ip` is a node's address, for which the source's row is not mirrored.
         node: bool,
-        /// Always `source`. Earlier releases also had `node`.
+        /// Always the text `"source"`: the MAC is from the source router's row. Earlier releases also printed `"node"`.
         origin: &'static str,
         followers: Followers,
     },
