@@ -99,6 +99,10 @@ fn from_status(status: Result<String, UnixCtlError>) -> Northd {
     match status {
         Ok(status) if status.contains("paused") => Northd::Fails("it is paused".to_owned()),
         Ok(status) => Northd::Works(format!("answers: {}", status.trim())),
+        // The text of this error names ovs-vswitchd.
+        Err(UnixCtlError::SocketMissing { socket }) => {
+            Northd::Fails(format!("no control socket at {}", socket.display()))
+        }
         Err(error) => Northd::Fails(chain(&error)),
     }
 }
@@ -135,6 +139,13 @@ mod tests {
             (HEARTBEAT.into(), time.into()),
         ]
         .into()
+    }
+
+    #[test]
+    fn a_missing_socket_does_not_blame_ovs_vswitchd() {
+        let socket = "northd.ctl".into();
+        let northd = from_status(Err(UnixCtlError::SocketMissing { socket }));
+        assert!(matches!(northd, Northd::Fails(text) if text == "no control socket at northd.ctl"));
     }
 
     #[test]
