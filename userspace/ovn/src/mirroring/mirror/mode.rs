@@ -37,7 +37,7 @@ pub enum MirrorTo {
     All,
     /// Followers get next hops, and resolve other neighbours on demand.
     Asked,
-    /// `all` up to `AUTO_MAX_ROWS` rows, if OVN is known not to probe unused rows or its meter drops the routers'
+    /// `all` up to 5,000 rows, if OVN is known not to probe unused rows or its meter drops the routers'
     /// requests. Otherwise `asked`.
     #[default]
     Auto,
