@@ -98,18 +98,22 @@ fn only_a_port_that_has_answered_this_address_is_expected_to_until_it_is_filtere
 #[test]
 fn data_is_looked_at_once_after_an_attempt_and_despite_other_senders_after_a_retry() {
     let Some(pair) = VethPair::new() else { return };
+    // Closing a packet socket waits for RCU. With one for each frame, a slow machine could take longer than
+    // `ATTEMPT_PAUSE_NS` between the two attempts.
+    let outside = sender();
     for [node, _, host, other] in FAMILIES {
+        let of_other = segment((SENDER_MAC, other, 22), (BRIDGE_MAC, node, 40_000), ACK);
         // A new program awaits no packet.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         connect(node, host, 80);
         for _ in 0..100 {
-            receive(node, other, 22, ACK);
+            outside.send(&of_other).unwrap();
         }
         receive(node, host, 22, ACK);
         connect(node, host, 80);
         wait_for(&pair, host, (2, 0));
         for _ in 0..200 {
-            receive(node, other, 22, ACK);
+            outside.send(&of_other).unwrap();
         }
         receive(node, host, 22, ACK);
         wait_for(&pair, host, (0, 0));
