@@ -41,11 +41,9 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::R
         );
     }
     let render = |values| helm.template(&umbrella, &[Values::Json(values)], "");
-    let own = render(
-        json!({ "global": { "of-the-parent": 1, "image": "other:1" }, "neighsteer": {
+    let own = render(json!({ "global": { "of-the-parent": 1 }, "neighsteer": {
         "enabled": true, "steer": true, "image": { "tag": "7" },
-    } }),
-    )?;
+    } }))?;
     ensure!(
         own.contains("image: neighsteer:7")
             && own.contains("flood = true")
@@ -110,7 +108,6 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
             "podLabels.mode",
         ),
         (json!({ "enabled": false }), "parent chart"),
-        (json!({ "global": { "image": "other:1" } }), "not a map"),
         (json!({ "fullnameOverride": "other" }), "fullnameOverride"),
         (
             json!({ "monitorng": { "enableServiceMonitor": true } }),

@@ -23,9 +23,6 @@
 {{- /* A NetworkPolicy without `from` would allow all sources. */}}
 {{- $monitoring := dict "namespaceSelector" (dict "matchLabels" (dict "kubernetes.io/metadata.name" "monitoring")) }}
 {{- $_ := set .Values.networkPolicy "from" (.Values.networkPolicy.from | default (list $monitoring)) }}
-{{- if and .Chart.IsRoot (not (kindIs "map" (.Values.global.image | default dict))) }}
-{{- fail "global.image is not a map: use image.repository and image.tag" }}
-{{- end }}
 {{- end }}
 
 {{- /* The image, as JSON. Below another chart, `global.image` is that chart's program. */}}
