@@ -18,6 +18,7 @@ After `systemctl enable --now neighsteer` it observes until /etc/neighsteer/conf
 cp -a @ROOT@/etc @ROOT@/usr %{buildroot}
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 find %{buildroot}/usr -type f -printf '/usr/%%P\n' >files
+find %{buildroot}/usr/share/doc/neighsteer -mindepth 1 -type d -printf '%%%%dir /usr/share/doc/neighsteer/%%P\n' >>files
 
 %files -f files
 %defattr(-,root,root)

@@ -75,5 +75,7 @@ fn installs(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result<()> {
     ensure!(program.exists(), "{package} has no agent");
     run(&["--erase", "--noscripts", "neighsteer"])?;
     ensure!(!program.exists(), "{package} leaves its agent");
+    let manual = root.join("usr/share/doc/neighsteer");
+    ensure!(!manual.exists(), "{package} leaves folders of its manual");
     Ok(())
 }
