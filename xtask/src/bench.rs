@@ -26,7 +26,10 @@ pub(crate) struct Args {
 impl Args {
     /// Whether this flag is given, alone or as `flag=value`.
     fn has(&self, flag: &str) -> bool {
-        let mut words = self.arguments.iter().filter_map(|it| it.to_str());
+        let mut words = self
+            .arguments
+            .iter()
+            .filter_map(|argument| argument.to_str());
         words.any(|word| word.split('=').next() == Some(flag))
     }
 }

@@ -29,7 +29,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let targets = targets(workspace);
     let wanted: Vec<&String> = targets
         .iter()
-        .filter(|name| args.target.as_ref().is_none_or(|it| it == *name))
+        .filter(|name| args.target.as_ref().is_none_or(|target| target == *name))
         .collect();
     ensure!(
         !wanted.is_empty(),

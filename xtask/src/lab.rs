@@ -24,7 +24,9 @@ pub(crate) const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     let binary = workspace.target.join(PROFILE).join(LAB);
     // Help needs no set-up; without the binary nothing could print it yet.
-    let wants_help = arguments.iter().any(|it| it == "--help" || it == "-h");
+    let wants_help = arguments
+        .iter()
+        .any(|argument| argument == "--help" || argument == "-h");
     if !(wants_help && binary.exists()) {
         if wants_help {
             eprintln!("the lab's own program prints this help; it is built first, once");
@@ -41,17 +43,17 @@ pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Resu
 /// Fetches the trees of the releases that the arguments or the environment choose; benches take a list.
 pub(crate) fn fetch_chosen(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<()> {
     let releases = chosen(arguments).or_else(|| env::var(VERSION_VARIABLE).ok());
-    let mut releases = releases.iter().flat_map(|it| it.split(','));
+    let mut releases = releases.iter().flat_map(|list| list.split(','));
     releases.try_for_each(|release| trees::ensure_ovn(workspace, release))
 }
 
 /// What follows `--ovn` or `--ovn=`, but for a command after `--`.
 fn chosen(arguments: &[OsString]) -> Option<String> {
-    let words = arguments.iter().filter_map(|it| it.to_str());
+    let words = arguments.iter().filter_map(|argument| argument.to_str());
     let mut words = words
-        .take_while(|it| *it != "--")
-        .flat_map(|it| it.splitn(2, '='));
-    words.find(|it| *it == "--ovn")?;
+        .take_while(|word| *word != "--")
+        .flat_map(|word| word.splitn(2, '='));
+    words.find(|word| *word == "--ovn")?;
     words.next().map(str::to_owned)
 }
 

@@ -65,7 +65,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     // These compile into folders of their own: cargo keeps no other check waiting for them.
     let (apart, others) = selected
         .iter()
-        .partition(|it| matches!(it, Check::Deny | Check::Ebpf));
+        .partition(|check| matches!(check, Check::Deny | Check::Ebpf));
     let failed = thread::scope(|scope| {
         let apart = scope.spawn(|| run_checks(workspace, apart));
         let mut failed = run_checks(workspace, others);
@@ -180,7 +180,10 @@ fn objects(workspace: &Workspace) -> anyhow::Result<()> {
 /// Whether no file that git knows, or would add, names a folder of one machine.
 fn paths(workspace: &Workspace) -> anyhow::Result<()> {
     // Nothing in the clone may reach out of it.
-    let above = workspace.root.parent().filter(|it| it.parent().is_some());
+    let above = workspace
+        .root
+        .parent()
+        .filter(|parent| parent.parent().is_some());
     let above = above.map(|above| format!("{}/", above.display()));
     let mut grep = Command::new("git");
     grep.current_dir(&workspace.root)

@@ -55,12 +55,18 @@ impl Crate {
 
     /// Adds what a module exports at `path`. `above` are the modules that led here: re-exports may form a loop.
     fn add_module(&self, path: &str, module: &Value, above: &[&Value], to: &mut BTreeSet<String>) {
-        if above.iter().any(|it| it.get("id") == module.get("id")) {
+        if above
+            .iter()
+            .any(|ancestor| ancestor.get("id") == module.get("id"))
+        {
             return;
         }
         let above = [above, &[module]].concat();
         let items = self.items(module, "/inner/module/items");
-        for item in items.filter(|it| it.get("visibility").is_some_and(|it| it == "public")) {
+        for item in items.filter(|item| {
+            item.get("visibility")
+                .is_some_and(|visibility| visibility == "public")
+        }) {
             let (export, target) = match item.pointer("/inner/use") {
                 Some(import) => (import, import.get("id").and_then(|id| self.item(id))),
                 None => (item, Some(item)),
@@ -71,7 +77,7 @@ impl Crate {
             };
             if let Some(target) = target {
                 self.add_module(&path, target, &above, to);
-                to.extend(self.traits(target).map(|it| format!("{path}: {it}")));
+                to.extend(self.traits(target).map(|name| format!("{path}: {name}")));
             }
             to.insert(path);
         }
@@ -82,10 +88,10 @@ impl Crate {
         ["/inner/struct/impls", "/inner/enum/impls"]
             .into_iter()
             .flat_map(move |pointer| self.items(item, pointer))
-            .filter_map(|it| it.pointer("/inner/impl"))
-            .filter(|it| it.get("blanket_impl").is_none_or(Value::is_null))
-            .filter_map(|it| it.pointer("/trait/path")?.as_str()?.rsplit("::").next())
-            .filter(|it| TRAITS.contains(it))
+            .filter_map(|item| item.pointer("/inner/impl"))
+            .filter(|block| block.get("blanket_impl").is_none_or(Value::is_null))
+            .filter_map(|block| block.pointer("/trait/path")?.as_str()?.rsplit("::").next())
+            .filter(|name| TRAITS.contains(name))
     }
 }
 

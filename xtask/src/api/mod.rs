@@ -109,7 +109,10 @@ fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let partial = kept.with_added_extension("partial");
     files::remove(&partial)?;
     files::make_folder(&partial)?;
-    for file in files::list(&made).filter(|it| it.extension().is_some_and(|it| it == "json")) {
+    for file in files::list(&made).filter(|file| {
+        file.extension()
+            .is_some_and(|extension| extension == "json")
+    }) {
         files::copy(&file, &partial.join(files::name(&file)))?;
     }
     files::rename(&partial, &kept)?;

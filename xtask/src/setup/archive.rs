@@ -87,7 +87,10 @@ impl Suite {
         let archives = self.fetch(packages, &SUPERFLUOUS, step)?;
         files::make_folder(to)?;
         for package in files::list(&archives) {
-            if package.extension().is_some_and(|it| it == "deb") {
+            if package
+                .extension()
+                .is_some_and(|extension| extension == "deb")
+            {
                 step.detail(&format!("unpacking {}", files::name(&package)));
                 let mut unpack = Command::new("dpkg-deb");
                 exec::stdout(unpack.arg("--extract").args([&package, to]))?;
@@ -199,7 +202,9 @@ pub(super) fn sources(release: &str) -> anyhow::Result<String> {
     let known = known()?;
     let lines = |security, suite: String| {
         let archives = archives(&known, security).into_iter();
-        archives.map(|it| source(&it, &suite)).collect::<String>()
+        archives
+            .map(|archive| source(&archive, &suite))
+            .collect::<String>()
     };
     Ok(lines(false, release.to_owned()) + &lines(true, format!("{release}-security")))
 }

@@ -61,7 +61,9 @@ impl Kernel {
     /// alone say of the one they say of the other.
     pub(crate) fn is_like_ours(self) -> bool {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let mut numbers = release.split(['.', '-']).map_while(|it| it.parse().ok());
+        let mut numbers = release
+            .split(['.', '-'])
+            .map_while(|number| number.parse().ok());
         let ours: Option<(u32, u32)> = numbers.next().zip(numbers.next());
         self == Self::V6_12 && ours.is_some_and(|ours| ours >= TCX)
     }
@@ -147,7 +149,7 @@ fn make(workspace: &Workspace, kernel: Kernel, complete: &Path, step: &Step) -> 
 /// Moves the image, and unpacks it if xz packed it: that would take an emulated machine half of its start.
 fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
     let image = files::read_bytes(from)?;
-    let Some(payload) = payload(&image).filter(|it| it.starts_with(b"\xfd7zXZ")) else {
+    let Some(payload) = payload(&image).filter(|payload| payload.starts_with(b"\xfd7zXZ")) else {
         return files::rename(from, to);
     };
     let packed = to.with_extension("xz");

@@ -21,7 +21,8 @@ const PROGRAMS: [&str; 6] = [
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     let (folder, _lock) = tools::folder(workspace, &format!("kubernetes-{VERSION}"))?;
     let mut packages = vec!["etcd".to_owned()];
-    packages.extend(["client", "node", "server"].map(|it| format!("kubernetes-{it}={VERSION}")));
+    packages
+        .extend(["client", "node", "server"].map(|part| format!("kubernetes-{part}={VERSION}")));
     let recipe = packages.join(" ");
     let kept = Kept { folder, recipe };
     if !kept.is_there() {
@@ -43,7 +44,7 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
 fn of_the_machine(find: impl Fn(&str) -> Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
     let missing: Vec<_> = PROGRAMS
         .into_iter()
-        .filter(|it| find(it).is_none())
+        .filter(|program| find(program).is_none())
         .collect();
     ensure!(
         missing.is_empty(),

@@ -31,7 +31,7 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
 pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let name = "cargo-semver-checks";
     let found = exec::stdout(Command::new(name).arg("--version"));
-    if found.is_ok_and(|it| it.split_whitespace().eq([name, CARGO_SEMVER_CHECKS])) {
+    if found.is_ok_and(|output| output.split_whitespace().eq([name, CARGO_SEMVER_CHECKS])) {
         return Ok(PathBuf::from(name));
     }
     install(workspace, name, CARGO_SEMVER_CHECKS, None)
@@ -41,7 +41,7 @@ pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathB
 /// such cache. Other clones wait until the returned lock is dropped.
 pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
     let absolute =
-        |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|it| it.is_absolute());
+        |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|path| path.is_absolute());
     let cache = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")));
     let below = |tools: PathBuf| {
         files::make_folder(&tools)?;

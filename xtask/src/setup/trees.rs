@@ -180,7 +180,7 @@ pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result
 
 /// Whether it is like `26.03`: such texts sort as their releases do.
 fn is_release(text: &str) -> bool {
-    matches!(text.as_bytes(), [a, b, b'.', c, d] if [a, b, c, d].iter().all(|it| it.is_ascii_digit()))
+    matches!(text.as_bytes(), [a, b, b'.', c, d] if [a, b, c, d].iter().all(|byte| byte.is_ascii_digit()))
 }
 
 impl Tree {
@@ -208,8 +208,10 @@ impl Tree {
     /// One of its programs, without the wrapper.
     pub(crate) fn unwrapped(&self, workspace: &Workspace, name: &str) -> anyhow::Result<PathBuf> {
         let tree = self.kept(workspace).folder;
-        let mut places = wrappers::FOLDERS.iter().map(|it| tree.join(it).join(name));
-        let found = places.find(|it| it.is_file());
+        let mut places = wrappers::FOLDERS
+            .iter()
+            .map(|folder| tree.join(folder).join(name));
+        let found = places.find(|place| place.is_file());
         found.with_context(|| format!("{} has no {name}", tree.display()))
     }
 

@@ -71,7 +71,7 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     );
     // Most programs of some packages are never started.
     for below in FOLDERS {
-        for program in files::list(&tree.join(below)).filter(|it| !started.contains(it)) {
+        for program in files::list(&tree.join(below)).filter(|program| !started.contains(program)) {
             fs::remove_file(&program)
                 .with_context(|| format!("cannot remove {}", program.display()))?;
         }
@@ -105,7 +105,10 @@ fn script(
         match loader {
             // A static program names none.
             Some(loader) if start.windows(8).any(|word| word == b"ld-linux") => {
-                let path: Vec<_> = libraries.iter().map(|it| format!("$tree/{it}")).collect();
+                let path: Vec<_> = libraries
+                    .iter()
+                    .map(|folder| format!("$tree/{folder}"))
+                    .collect();
                 format!(
                     "\"$tree/{loader}\" --argv0 \"$0\" --library-path \"{}\" \"$tree/{program}\"",
                     path.join(":")
