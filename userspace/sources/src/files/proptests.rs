@@ -51,7 +51,7 @@ proptest! {
             bytes.truncate(end.index(bytes.len()));
         }
         match parse(&bytes) {
-            Ok(it) => prop_assert!(it.nodes.len() + it.uplinks.len() + it.bad.len() + it.others > 0),
+            Ok(parsed) => prop_assert!(parsed.nodes.len() + parsed.uplinks.len() + parsed.bad.len() + parsed.others > 0),
             Err(error) => prop_assert!(!error.is_empty() && !error.contains('\n'), "{}", error),
         }
     }

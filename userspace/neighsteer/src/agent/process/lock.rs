@@ -224,7 +224,8 @@ mod tests {
     #[test]
     fn a_lock_on_what_any_user_can_open_keeps_no_agent_out() {
         let [state, switch, switches] = directories();
-        let held = [&state, &switch, &switches].map(|it| File::open(it.path()).unwrap());
+        let held =
+            [&state, &switch, &switches].map(|directory| File::open(directory.path()).unwrap());
         for directory in &held {
             directory.try_lock().unwrap();
         }

@@ -520,7 +520,7 @@ mod tests {
     #[test]
     fn an_uplink_reports_only_while_its_program_sees_all_frames_and_their_tags() {
         let mut attachments = attachments("eth0");
-        let reporting = |it: &Attachments| it.reporting_of(["eth0"].into_iter());
+        let reporting = |attachments: &Attachments| attachments.reporting_of(["eth0"].into_iter());
         assert_eq!(reporting(&attachments), None);
         note_attached(&mut attachments, "eth0", 1, 2);
         let first = reporting(&attachments).unwrap();
@@ -561,13 +561,13 @@ mod tests {
         note_attached(&mut attachments, "eth0", 1, 2);
         attachments.want_only(
             members
-                .map(|it| (it.into(), Behind::Network(POLICY)))
+                .map(|member| (member.into(), Behind::Network(POLICY)))
                 .into_iter(),
         );
         attachments.bonds = vec![members.map(str::to_owned).into()];
-        let state = |it: &Attachments| {
-            let due = members.map(|member| it.due(member).is_some());
-            (due, it.reporting_of(members.into_iter()).is_some())
+        let state = |attachments: &Attachments| {
+            let due = members.map(|member| attachments.due(member).is_some());
+            (due, attachments.reporting_of(members.into_iter()).is_some())
         };
         assert_eq!(state(&attachments), ([true, true], false));
         for last_macs in [3, 4] {

@@ -143,9 +143,12 @@ fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
             let gates = Gates::new(true, true).unwrap();
             let complete = plan(group, gates, Install::Complete);
             let mut observed = node.observed(&complete);
-            observed.flows.retain(|it| it.flow.cookie != COOKIE);
+            observed
+                .flows
+                .retain(|installed| installed.flow.cookie != COOKIE);
             let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
-            let is_known = |it: &Found| matches!(it, Found::NotSteered | Found::FanOut(_));
+            let is_known =
+                |finding: &Found| matches!(finding, Found::NotSteered | Found::FanOut(_));
             assert!(findings.iter().all(is_known), "{findings:?}");
 
             let overlay = plan(group, gates, Install::Overlay);
@@ -161,11 +164,13 @@ fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
             assert_eq!(findings, []);
 
             // The services are gone, and our flows for them are not.
-            observed.flows.retain(|it| it.flow.priority != 110);
+            observed
+                .flows
+                .retain(|installed| installed.flow.priority != 110);
             let findings = audit::audit(group, &complete, &observed, Vec::new()).findings;
             let stray = findings
                 .iter()
-                .filter(|it| matches!(it, Found::StrayFlow { .. }));
+                .filter(|finding| matches!(finding, Found::StrayFlow { .. }));
             assert_eq!(stray.count(), services.flows.len());
         }
     }

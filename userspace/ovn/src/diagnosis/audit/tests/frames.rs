@@ -105,7 +105,7 @@ fn the_checksum_is_that_of_icmpv6() {
     let words = |bytes: &[u8]| -> u32 {
         let words = bytes
             .chunks(2)
-            .map(|it| u32::from(u16::from_be_bytes([it[0], it[1]])));
+            .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
         words.sum()
     };
     let length = u32::try_from(frame.len() - 54).unwrap();
@@ -146,7 +146,10 @@ fn frames_are_measured_for_the_families_that_the_group_has() {
         kinds(&bridge.group),
         [UnicastArp, BroadcastArp, UnicastNa, MulticastNa]
     );
-    let ipv4_only = Bridge::with(|it| it.addresses = vec!["172.18.0.3/16".to_owned()], &[]);
+    let ipv4_only = Bridge::with(
+        |network| network.addresses = vec!["172.18.0.3/16".to_owned()],
+        &[],
+    );
     assert_eq!(kinds(&ipv4_only.group), [UnicastArp, BroadcastArp]);
     for (kind, frame) in probes(&bridge.group) {
         let (_, decision, clean) = verdict(&frame, None);

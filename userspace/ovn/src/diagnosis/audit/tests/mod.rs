@@ -34,7 +34,7 @@ impl Bridge {
     }
 
     pub(super) fn with(change: impl Fn(&mut Network), secondary: &[u16]) -> Self {
-        let secondary_numbers = secondary.iter().map(|it| i64::from(*it));
+        let secondary_numbers = secondary.iter().map(|number| i64::from(*number));
         let node = Node::with_two_followers(change, secondary_numbers);
         let rows = node.rows();
         let group = node.topology().group("breth0").unwrap().clone();
@@ -77,7 +77,7 @@ impl Bridge {
     /// Leaves the steering flows alone.
     pub(super) fn keep_steering(&mut self) {
         let flows = &mut self.observed.flows;
-        flows.retain(|it| crate::steering::plan::is_steering(&it.flow));
+        flows.retain(|installed| crate::steering::plan::is_steering(&installed.flow));
     }
 
     /// Adds flows in the syntax of ovs-ofctl(8).
@@ -102,7 +102,7 @@ impl Bridge {
     pub(super) fn fan_outs(&self) -> Vec<(u8, u16)> {
         let findings = self.findings();
         let fan_outs = findings.iter().filter_map(|finding| match finding {
-            Finding::FanOut(it) => Some((it.flow.table, it.flow.priority)),
+            Finding::FanOut(fan_out) => Some((fan_out.flow.table, fan_out.flow.priority)),
             _ => None,
         });
         fan_outs.collect()

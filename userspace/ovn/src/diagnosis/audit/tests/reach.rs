@@ -84,8 +84,10 @@ fn fan_out(bridge: &Bridge, table: u8, priority: u16) -> FanOut {
         .findings()
         .into_iter()
         .find_map(|finding| match finding {
-            Finding::FanOut(it) if (it.flow.table, it.flow.priority) == (table, priority) => {
-                Some(it)
+            Finding::FanOut(fan_out)
+                if (fan_out.flow.table, fan_out.flow.priority) == (table, priority) =>
+            {
+                Some(fan_out)
             }
             _ => None,
         });
@@ -132,7 +134,7 @@ fn steering_flows_alone_leave_the_fan_out_of_broadcast_and_multicast_and_of_arp_
         .findings()
         .into_iter()
         .filter_map(|finding| match finding {
-            Finding::FanOut(it) => Some(it.traffic.into_iter().collect::<Vec<_>>()),
+            Finding::FanOut(fan_out) => Some(fan_out.traffic.into_iter().collect::<Vec<_>>()),
             _ => None,
         })
         .collect();
@@ -150,14 +152,14 @@ fn steering_flows_alone_leave_the_fan_out_of_broadcast_and_multicast_and_of_arp_
 fn the_overlay_shadows_all_of_todays_fan_out() {
     for newer in [true, false] {
         assert_eq!(beside_a_manager(|_| {}, &[], "", newer).texts(), [""; 0]);
-        let tagged = beside_a_manager(|it| it.vlan = 5, &[7], "dl_vlan=5, ", newer);
+        let tagged = beside_a_manager(|network| network.vlan = 5, &[7], "dl_vlan=5, ", newer);
         assert_eq!(tagged.texts(), [""; 0]);
     }
 }
 
 #[test]
 fn flows_for_another_vlan_do_not_shadow() {
-    let mut bridge = beside_a_manager(|it| it.vlan = 5, &[], "dl_vlan=5, ", true);
+    let mut bridge = beside_a_manager(|network| network.vlan = 5, &[], "dl_vlan=5, ", true);
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(6));
     assert_eq!(bridge.fan_outs(), [(0, 11), (0, 11), (0, 10)]);
     // Without a gateway VLAN a tagged frame is steered like any other: one VLAN is not enough.
@@ -174,7 +176,7 @@ fn a_second_ingress_port_needs_flows_of_its_own() {
     bridge
         .observed
         .flows
-        .retain(|it| it.flow.matches.in_port != secondary);
+        .retain(|installed| installed.flow.matches.in_port != secondary);
     // One flow steers the ARP of all ports that have none of their own.
     assert_eq!(bridge.fan_outs(), [(1, 14), (1, 14)]);
     let in_ports = fan_out(&bridge, 1, 14).in_ports;
@@ -354,7 +356,7 @@ fn ndp_of_a_host_on_another_port_is_followed_through_conntrack() {
     bridge.group.other_ports = vec!["eth0".into()];
     bridge.group.uplink.ofport = ofport(9);
     let flows = &mut bridge.observed.flows;
-    flows.retain(|it| it.flow.matches.in_port != Some(ofport(1).into()));
+    flows.retain(|installed| installed.flow.matches.in_port != Some(ofport(1).into()));
     assert!(fan_out(&bridge, 1, 14).in_ports.contains("eth0"));
 }
 

@@ -7,7 +7,10 @@ use crate::{
 #[test]
 fn a_bridge_that_is_as_planned_has_no_finding() {
     assert_eq!(Bridge::steered().texts(), [""; 0]);
-    assert_eq!(Bridge::with(|it| it.vlan = 5, &[7, 8]).texts(), [""; 0]);
+    assert_eq!(
+        Bridge::with(|network| network.vlan = 5, &[7, 8]).texts(),
+        [""; 0]
+    );
     assert!(Bridge::steered().audit().steered);
 }
 
@@ -20,14 +23,16 @@ fn a_manager_that_ships_the_design_itself_is_no_finding() {
     bridge
         .observed
         .flows
-        .retain(|it| !is_for_resolver(&it.flow));
+        .retain(|installed| !is_for_resolver(&installed.flow));
     assert_eq!(bridge.texts(), [""; 0]);
 }
 
 #[test]
 fn a_flow_of_the_resolver_that_is_missing_changed_or_left_over_is_a_finding() {
     let flows = Bridge::steered().observed.flows;
-    for (at, _) in (flows.iter().enumerate()).filter(|(_, it)| is_for_resolver(&it.flow)) {
+    for (at, _) in
+        (flows.iter().enumerate()).filter(|(_, installed)| is_for_resolver(&installed.flow))
+    {
         let mut bridge = Bridge::steered();
         bridge.observed.flows[at].flow.actions.remove(0);
         assert!(matches!(
@@ -57,7 +62,9 @@ fn the_flows_of_a_release_leave_only_the_fan_out_of_services_and_of_arp_from_ins
         let mut observed = node.observed(&plan);
         observed.flows.extend(parse_dump(released).unwrap());
         let mut findings = audit(group, &plan, &observed, Vec::new()).findings;
-        findings.retain(|it| !matches!(it, Finding::FanOut(it) if it.flow.priority == 110));
+        findings.retain(
+            |finding| !matches!(finding, Finding::FanOut(fan_out) if fan_out.flow.priority == 110),
+        );
         let [Finding::FanOut(fan_out)] = &findings[..] else {
             panic!("{findings:#?}");
         };
@@ -69,9 +76,13 @@ fn the_flows_of_a_release_leave_only_the_fan_out_of_services_and_of_arp_from_ins
 #[test]
 fn each_missing_flow_is_named() {
     let mut bridge = Bridge::with(|_| {}, &[7]);
-    let is_advertisement =
-        |it: &crate::openflow::InstalledFlow| it.flow.matches.icmpv6_type == Some(136);
-    bridge.observed.flows.retain(|it| !is_advertisement(it));
+    let is_advertisement = |installed: &crate::openflow::InstalledFlow| {
+        installed.flow.matches.icmpv6_type == Some(136)
+    };
+    bridge
+        .observed
+        .flows
+        .retain(|installed| !is_advertisement(installed));
     insta::assert_snapshot!(bridge.texts().join("\n"));
 }
 
@@ -143,7 +154,7 @@ fn one_static_entry_leads_to_the_host_in_the_groups_vlan() {
         mac: BRIDGE_MAC.parse().unwrap(),
         is_static,
     };
-    let mut bridge = Bridge::with(|it| it.vlan = 5, &[]);
+    let mut bridge = Bridge::with(|network| network.vlan = 5, &[]);
     for missing in [
         entry(Some(Port::Local), 5, false),
         entry(Some(Port::Local), 0, true),

@@ -18,7 +18,14 @@ fn lookups_actions_and_ports_are_read_bridge_by_bridge() {
     let visits: Vec<_> = translation
         .visits
         .iter()
-        .map(|it| (&*it.bridge, it.depth, it.in_port.as_deref(), it.steps.len()))
+        .map(|visit| {
+            (
+                &*visit.bridge,
+                visit.depth,
+                visit.in_port.as_deref(),
+                visit.steps.len(),
+            )
+        })
         .collect();
     assert_eq!(
         visits,
@@ -69,7 +76,13 @@ fn routers_are_identified_by_the_patch_ports_that_frames_come_in_by() {
     let seen = deliveries(&bridge.group, &names, &translation);
     let routers: Vec<_> = seen
         .iter()
-        .map(|it| (it.router.as_deref(), it.is_source, it.learns))
+        .map(|delivery| {
+            (
+                delivery.router.as_deref(),
+                delivery.is_source,
+                delivery.learns,
+            )
+        })
         .collect();
     assert_eq!(
         routers,
@@ -142,7 +155,11 @@ fn the_limit_is_seen_and_where_it_hit() {
     );
     let translation = Translation::parse(&text);
     assert!(translation.over_limit);
-    let cut_off: Vec<bool> = translation.visits.iter().map(|it| it.cut_off).collect();
+    let cut_off: Vec<bool> = translation
+        .visits
+        .iter()
+        .map(|visit| visit.cut_off)
+        .collect();
     assert_eq!(cut_off, [false, false, true]);
     let failed =
         Translation::parse("Translation failed (Too many resubmits), packet is dropped.\n");

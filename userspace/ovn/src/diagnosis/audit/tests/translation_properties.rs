@@ -32,7 +32,7 @@ proptest! {
         let translation = Translation::parse(&text);
         prop_assert_eq!(translation.lookups, flows.len());
         let visits = translation.visits.into_iter().map(|visit| {
-            let steps = visit.steps.into_iter().map(|it| (it.table, it.priority, it.cookie, it.actions));
+            let steps = visit.steps.into_iter().map(|step| (step.table, step.priority, step.cookie, step.actions));
             (visit.depth, Vec::from_iter(steps))
         });
         prop_assert_eq!(Vec::from_iter(visits), expected, "{}", text);
@@ -47,7 +47,7 @@ proptest! {
             *to.get_mut(&mut lines) = format!("{prefix}{}", from.get(&lines).clone());
         }
         let translation = Translation::parse(&lines.join("\n"));
-        let steps: usize = translation.visits.iter().map(|it| it.steps.len()).sum();
+        let steps: usize = translation.visits.iter().map(|visit| visit.steps.len()).sum();
         prop_assert!(translation.lookups <= steps && steps <= lines.len());
     }
 }

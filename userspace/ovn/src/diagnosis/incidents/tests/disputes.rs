@@ -190,6 +190,6 @@ fn a_vip_of_this_node_is_taken_only_if_the_other_host_outlasts_a_failover() {
             changes.extend(segment.pass(1));
         }
         changes.extend(segment.pass(10));
-        assert_eq!(changes.first().map(|it| it.issue.cause), expected);
+        assert_eq!(changes.first().map(|change| change.issue.cause), expected);
     }
 }

@@ -75,7 +75,7 @@ fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
         .group
         .followers
         .iter()
-        .map(|it| Arc::clone(&it.external_port))
+        .map(|follower| Arc::clone(&follower.external_port))
         .collect();
     let ask = |segment: &mut Segment, address| {
         for port in &ports {
@@ -331,7 +331,9 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
     history.read(&[], &rates, Millis(60_000));
     let findings = history.findings(AgentMode::Observing, None).into_iter();
     assert_eq!(
-        findings.map(|it| it.diagnosis.what).collect::<Vec<_>>(),
+        findings
+            .map(|finding| finding.diagnosis.what)
+            .collect::<Vec<_>>(),
         [
             "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 200 packets in 4 s",
             "OVN's meter nd-ns dropped 100 packets in 2 s"

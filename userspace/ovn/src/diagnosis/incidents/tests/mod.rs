@@ -128,7 +128,7 @@ impl Segment {
         let before = self
             .sent
             .iter()
-            .position(|it| it.place == place && it.mac == mac);
+            .position(|counts| counts.place == place && counts.mac == mac);
         let index = before.unwrap_or_else(|| {
             self.sent.push(SenderCounts {
                 place,
@@ -150,7 +150,10 @@ impl Segment {
 
     /// So many requests for an address leave by the uplink.
     fn request(&mut self, address: IpAddr, times: u64) {
-        let before = self.requested.get(&address).map_or(0, |it| it.requests);
+        let before = self
+            .requested
+            .get(&address)
+            .map_or(0, |counts| counts.requests);
         let counts = RequestCounts {
             target: VlanAddress {
                 vlan: self.group.gateway_vlan.unwrap_or_default(),
@@ -184,7 +187,11 @@ impl Segment {
         for _ in 0..periods {
             self.now.at = self.now.at.after(PERIOD);
             self.now.wall_ms += i64::try_from(PERIOD).unwrap();
-            let total = self.sent.iter().flat_map(|it| it.frames).sum::<u64>();
+            let total = self
+                .sent
+                .iter()
+                .flat_map(|counts| counts.frames)
+                .sum::<u64>();
             let new = total - std::mem::replace(&mut self.counted, total);
             let requested = Vec::from_iter(self.requested.values().copied());
             self.book.read_requests(Some(&requested));
@@ -229,7 +236,13 @@ impl Segment {
 
     fn open(&self) -> Vec<(Cause, &str, &str)> {
         let open = self.incidents.open();
-        open.map(|it| (it.issue.cause, &*it.issue.subject, &*it.issue.what))
-            .collect()
+        open.map(|incident| {
+            (
+                incident.issue.cause,
+                &*incident.issue.subject,
+                &*incident.issue.what,
+            )
+        })
+        .collect()
     }
 }

@@ -20,7 +20,10 @@ impl Segment {
     /// So many requests leave by the uplink.
     fn probe(&mut self, sender: &str, times: u64) {
         let (mac, now) = (self.group.bridge_mac, self.now.at);
-        let before = self.sent.extract_if(.., |it| it.port.is_none()).last();
+        let before = self
+            .sent
+            .extract_if(.., |counts| counts.port.is_none())
+            .last();
         self.sent.push(SenderCounts {
             place: VlanAddress {
                 vlan: 0,
@@ -29,8 +32,12 @@ impl Segment {
             mac,
             is_proxied: false,
             port: None,
-            frames: [times + before.as_ref().map_or(0, |it| it.frames[0]), 0, 0],
-            first: before.map_or(now, |it| it.first),
+            frames: [
+                times + before.as_ref().map_or(0, |counts| counts.frames[0]),
+                0,
+                0,
+            ],
+            first: before.map_or(now, |counts| counts.first),
             last: now,
             last_answer: None,
         });
@@ -70,7 +77,10 @@ fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node_and_one_round_is_
             segment.answer("172.18.0.9", A, 5_000);
             segment.pass(1);
         }
-        let found = segment.open().first().map(|it| (it.0, it.1));
+        let found = segment
+            .open()
+            .first()
+            .map(|incident| (incident.0, incident.1));
         assert_eq!(found, expected.map(|subject| (Cause::Flood, subject)));
     }
 }

@@ -46,7 +46,7 @@ fn the_recorded_probes_of_unused_rows_are_no_incident_on_any_recorded_node() {
             };
             let address = std::net::Ipv6Addr::from(sender.address).to_canonical();
             let counts =
-                [Act::Asks, Act::Answers, Act::Announces].map(|it| u64::from(it == sender.act));
+                [Act::Asks, Act::Answers, Act::Announces].map(|act| u64::from(act == sender.act));
             let is_leaving = Mac(sender.mac) == own;
             segment.send(
                 address,

@@ -131,7 +131,11 @@ fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
         segment.pass(1);
         assert!(segment.requests.targets().count() <= 4_097);
     }
-    let open: Vec<_> = segment.open().iter().map(|it| (it.0, it.1)).collect();
+    let open: Vec<_> = segment
+        .open()
+        .iter()
+        .map(|incident| (incident.0, incident.1))
+        .collect();
     assert_eq!(
         open,
         [
@@ -165,9 +169,11 @@ fn advice_names_only_what_helps_in_the_agents_present_mode() {
             (100..120).for_each(|host| segment.request([172, 18, 0, host].into(), 1));
             segment.pass(1);
         }
-        let hint = |advice: &str| hints.into_iter().find(|it| advice.contains(it));
+        let hint = |advice: &str| hints.into_iter().find(|hint| advice.contains(hint));
         let open = segment.incidents.open();
-        let open = Vec::from_iter(open.map(|it| (it.issue.cause, hint(&it.issue.advice))));
+        let open = Vec::from_iter(
+            open.map(|incident| (incident.issue.cause, hint(&incident.issue.advice))),
+        );
         assert_eq!(
             open,
             [(Cause::OldMac, old_mac), (Cause::Scan, scan)],

@@ -61,9 +61,9 @@ fn checks_with(change: impl FnOnce(&mut Evidence<'_>, &mut Details)) -> Vec<Chec
 #[test]
 fn a_learnt_mac_goes_before_a_static_row_unless_that_overrides_it() {
     for (overrides, expected) in [(false, Outcome::Ok), (true, Outcome::Wrong)] {
-        let checks = checks(|it| {
-            (it.before, it.after) = ([Some(A); 2], [Some(A); 2]);
-            it.static_binding = Some(StaticBinding {
+        let checks = checks(|evidence| {
+            (evidence.before, evidence.after) = ([Some(A); 2], [Some(A); 2]);
+            evidence.static_binding = Some(StaticBinding {
                 mac: B,
                 overrides,
                 is_ours: false,
@@ -82,7 +82,8 @@ fn a_follower_without_a_binding_is_ok_only_if_something_hands_it_the_reply() {
         (Steering::Theirs, Agent::Observing, Outcome::Unknown),
         (Steering::None, Agent::Observing, Outcome::Wrong),
     ] {
-        let checks = checks(|it| (it.reply.steering, it.agent) = (steering, agent));
+        let checks =
+            checks(|evidence| (evidence.reply.steering, evidence.agent) = (steering, agent));
         assert_eq!(verdict(&checks), expected, "{checks:?}");
     }
 }
@@ -141,9 +142,9 @@ fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
 #[test]
 fn a_stale_row_is_wrong_unless_a_redirect_takes_its_packets_to_the_right_mac() {
     for (redirected, expected) in [((B, A), Outcome::Ok), ((A, B), Outcome::Wrong)] {
-        let checks = checks(|it| {
-            (it.before, it.after) = ([Some(B); 2], [Some(B); 2]);
-            it.redirected = [redirected].into();
+        let checks = checks(|evidence| {
+            (evidence.before, evidence.after) = ([Some(B); 2], [Some(B); 2]);
+            evidence.redirected = [redirected].into();
         });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
     }
