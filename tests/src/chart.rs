@@ -60,18 +60,20 @@ impl Pod {
     #[must_use]
     pub fn capabilities(&self) -> Vec<String> {
         let added = &self.container()["securityContext"]["capabilities"]["add"];
-        list(added).map(|it| text(it).to_lowercase()).collect()
+        list(added)
+            .map(|capability| text(capability).to_lowercase())
+            .collect()
     }
 
     /// Folders of the host, each with the place where the pod sees it.
     #[must_use]
     pub fn host_folders(&self) -> Vec<(&str, &str)> {
         let volumes = list(&self.0["spec"]["volumes"]);
-        let of_the_host = volumes.filter(|it| it["hostPath"].is_object());
+        let of_the_host = volumes.filter(|volume| volume["hostPath"].is_object());
         let mounts = of_the_host.flat_map(|volume| {
             let mounts = list(&self.container()["volumeMounts"]);
-            let mounts = mounts.filter(|it| it["name"] == volume["name"]);
-            mounts.map(|it| (text(&volume["hostPath"]["path"]), text(&it["mountPath"])))
+            let mounts = mounts.filter(|mount| mount["name"] == volume["name"]);
+            mounts.map(|mount| (text(&volume["hostPath"]["path"]), text(&mount["mountPath"])))
         });
         mounts.collect()
     }

@@ -68,10 +68,12 @@ impl FloodedMirror {
                 }
                 Turn::Written(operations, result) => {
                     result?;
-                    let of_it = operations.iter().filter(|it| it.ip.to_string() == ip);
-                    let of_it = of_it.count();
-                    own += of_it;
-                    others += if seen { operations.len() - of_it } else { 0 };
+                    let of_ip = operations
+                        .iter()
+                        .filter(|operation| operation.ip.to_string() == ip);
+                    let of_ip = of_ip.count();
+                    own += of_ip;
+                    others += if seen { operations.len() - of_ip } else { 0 };
                 }
                 _ => {}
             }
@@ -97,7 +99,7 @@ pub async fn flood(
     let datapaths = southbound::datapaths(&writer, followers + 1).await?;
     let (group, remotes) = (group(&datapaths, AGE)?, vec![server.remote()]);
     let clock = Clock::start();
-    let agent = Mirroring::start(None, remotes, &group, clock, settings, |it| it).await?;
+    let agent = Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
     let mut mirror = FloodedMirror {
         agent,
         datapath: *datapaths.first().context("no source")?,

@@ -131,7 +131,7 @@ impl<'a> Failovers<'a> {
         from.enter(|| UdpSocket::bind(any)?.send_to(payload.as_bytes(), (to, 9)))??;
         Ok(wait_until(RESEND, "the datagram", || {
             let mut frames = self.capture.frames().into_iter();
-            let frame = frames.find(|it| it.ends_with(payload.as_bytes()));
+            let frame = frames.find(|frame| frame.ends_with(payload.as_bytes()));
             frame.context("it has not left the node")
         })?)
     }

@@ -7,7 +7,7 @@ use std::env;
 #[must_use]
 pub fn seed() -> u64 {
     let given = env::var("PROPTEST_RNG_SEED").ok();
-    let seed = given.and_then(|it| it.parse().ok());
+    let seed = given.and_then(|text| text.parse().ok());
     let seed = seed.unwrap_or_else(|| fastrand::u64(..));
     println!("seed {seed}");
     seed

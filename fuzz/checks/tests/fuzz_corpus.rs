@@ -61,7 +61,10 @@ fn a_file_at_which_a_target_panics_is_found() {
 
 #[test]
 fn each_target_has_a_program_and_a_corpus_and_nothing_else_has() {
-    let targets: BTreeSet<String> = TARGETS.iter().map(|it| it.name.to_owned()).collect();
+    let targets: BTreeSet<String> = TARGETS
+        .iter()
+        .map(|target| target.name.to_owned())
+        .collect();
     let programs = names(&fuzz_folder().join("fuzz_targets"));
     let programs: BTreeSet<String> = programs
         .iter()

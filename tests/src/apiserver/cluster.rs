@@ -110,9 +110,9 @@ impl Cluster {
         };
         if let Some(verb) = verbs
             .iter()
-            .find(|it| !self.allows(namespace, it, resource))
+            .find(|verb| !self.allows(namespace, verb, resource))
         {
-            let scope = namespace.map(|it| format!("in the namespace \"{it}\""));
+            let scope = namespace.map(|namespace| format!("in the namespace \"{namespace}\""));
             let message = format!(
                 "{resource} is forbidden: User \"u\" cannot {verb} resource \"{resource}\" in API group \"\" {}",
                 scope.as_deref().unwrap_or("at the cluster scope")
@@ -121,8 +121,8 @@ impl Cluster {
         }
         let query = Vec::from_iter(form_urlencoded::parse(request.query.as_bytes()).into_owned());
         let values = |name: &str| {
-            let pairs = query.iter().filter(|it| it.0 == name);
-            Vec::from_iter(pairs.map(|it| it.1.clone()))
+            let pairs = query.iter().filter(|pair| pair.0 == name);
+            Vec::from_iter(pairs.map(|pair| pair.1.clone()))
         };
         match parts {
             [_, pod, "portforward"] => {
@@ -133,13 +133,13 @@ impl Cluster {
             [_, pod, _] => {
                 let (commands, pod) = (Arc::clone(&self.commands), (*pod).to_owned());
                 let words = values("command");
-                let run = move || commands(&pod, &Vec::from_iter(words.iter().map(|it| &**it)));
+                let run = move || commands(&pod, &Vec::from_iter(words.iter().map(|word| &**word)));
                 spawn_blocking(run).await?.play(stream).await
             }
             [_, name] => {
                 let list = request.path.rsplit_once('/').unwrap_or_default().0;
                 let mut objects = self.objects.get(list).into_iter().flatten();
-                match objects.find(|it| it["metadata"]["name"] == *name) {
+                match objects.find(|object| object["metadata"]["name"] == *name) {
                     Some(object) => say(stream, 200, object).await,
                     None => refuse(stream, 404, &format!("{resource} \"{name}\" not found")).await,
                 }
@@ -153,7 +153,7 @@ impl Cluster {
                 .await
             }
             _ => {
-                let number = |name| values(name).first().and_then(|it| it.parse().ok());
+                let number = |name| values(name).first().and_then(|value| value.parse().ok());
                 let (start, limit) = (number("continue").unwrap_or(0), number("limit"));
                 let selector = values("labelSelector").concat();
                 let page = self.page(&request.path, &selector, start, limit.unwrap_or(usize::MAX));
@@ -163,18 +163,20 @@ impl Cluster {
     }
 
     fn allows(&self, namespace: Option<&str>, verb: &str, resource: &str) -> bool {
-        let fits = |it: &Right| {
-            let is_here = it.namespace.is_none() || it.namespace.as_deref() == namespace;
-            is_here && it.verb == verb && it.resource == resource
+        let fits = |right: &Right| {
+            let is_here = right.namespace.is_none() || right.namespace.as_deref() == namespace;
+            is_here && right.verb == verb && right.resource == resource
         };
-        self.rights.as_ref().is_none_or(|it| it.iter().any(fits))
+        self.rights
+            .as_ref()
+            .is_none_or(|rights| rights.iter().any(fits))
     }
 
     /// A selector has only `KEY=VALUE` terms.
     fn page(&self, path: &str, selector: &str, start: usize, limit: usize) -> Value {
         let objects = self.objects.get(path).into_iter().flatten();
         let objects = objects.filter(|object| {
-            let mut terms = selector.split(',').filter_map(|it| it.split_once('='));
+            let mut terms = selector.split(',').filter_map(|term| term.split_once('='));
             terms.all(|(key, value)| object["metadata"]["labels"][key] == value)
         });
         let mut objects = objects.skip(start);

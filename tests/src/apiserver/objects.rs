@@ -35,20 +35,20 @@ impl Objects {
         match &*request.method {
             "GET" => {
                 let known = self.0.get(path).cloned();
-                known.or_else(|| discovery(path)).map(|it| (200, it))
+                known.or_else(|| discovery(path)).map(|body| (200, body))
             }
             "POST" => {
                 let is_served = KINDS.iter().any(|(group, name, _, is_namespaced)| {
                     let rest = path.strip_prefix(&root(group));
                     let rest = rest.and_then(|rest| rest.strip_suffix(name));
-                    rest.is_some_and(|it| it.starts_with("/namespaces/") == *is_namespaced)
+                    rest.is_some_and(|rest| rest.starts_with("/namespaces/") == *is_namespaced)
                 });
                 let object: Value = serde_json::from_slice(&request.body).ok()?;
                 let name = object["metadata"]["name"].as_str().filter(|_| is_served)?;
                 self.0.insert(format!("{path}/{name}"), object.clone());
                 Some((201, object))
             }
-            "DELETE" => self.0.remove(path).map(|it| (200, it)),
+            "DELETE" => self.0.remove(path).map(|object| (200, object)),
             _ => None,
         }
     }

@@ -149,12 +149,12 @@ fn main() -> ExitCode {
 fn keep_busy(soak: &Soak) -> ExitCode {
     let time = Duration::from_mins(soak.minutes.into());
     let run = |(steers, name): (bool, &str)| {
-        let report = soak::run(soak.versions.ovn, steers, time, |it| {
-            println!("{name}, {it}")
+        let report = soak::run(soak.versions.ovn, steers, time, |alarm| {
+            println!("{name}, {alarm}")
         });
         let report = report.inspect_err(|error| eprintln!("neighsteer-lab: {name}: {error:#}"));
-        report.is_ok_and(|it| {
-            let (rounds, pings, alarms) = (it.rounds, it.pings, it.alarms.len());
+        report.is_ok_and(|report| {
+            let (rounds, pings, alarms) = (report.rounds, report.pings, report.alarms.len());
             println!("{name}: {rounds} rounds of commands, {pings} pings, {alarms} alarms");
             alarms == 0
         })

@@ -198,7 +198,7 @@ fn cpu_of_replies(
 /// When they still have after five minutes.
 pub fn wait_until_idle(lab: &Lab) -> Result<()> {
     let daemons = [Daemon::Vswitchd, Daemon::Controller, Daemon::Northd];
-    let used = || -> Result<Duration> { daemons.into_iter().map(|it| lab.cpu(it)).sum() };
+    let used = || -> Result<Duration> { daemons.into_iter().map(|daemon| lab.cpu(daemon)).sum() };
     let mut window = (Instant::now(), used()?);
     wait_until(SETTLED, "the daemons to be idle", || {
         let (since, at) = window;

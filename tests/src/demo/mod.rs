@@ -40,7 +40,11 @@ pub fn run(udns: u16, version: OvnVersion, progress: &mut Progress) -> Result<Re
     let last = Network(udns);
     let lab = Lab::builder()
         .udns(udns)
-        .pods(together::networks(udns).map(|it| it.0).chain([udns]))
+        .pods(
+            together::networks(udns)
+                .map(|network| network.0)
+                .chain([udns]),
+        )
         .version(version)
         .start()?;
     let versions = lab.versions()?;

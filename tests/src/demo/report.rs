@@ -103,7 +103,7 @@ impl Report {
             steered.replies_to_who_has > 0,
             "steered, nobody answers for the node's address".to_owned(),
         );
-        let retried = [steered, &self.legacy].map(|it| it.together.retried);
+        let retried = [steered, &self.legacy].map(|mode| mode.together.retried);
         promise(
             retried[0] <= retried[1],
             format!(

@@ -71,14 +71,14 @@ pub(super) fn measure(lab: &Lab, hosts: &[Ipv4Addr]) -> Result<Together> {
             && frame.get(20..22) == Some(&[0, 1])
             && hosts
                 .iter()
-                .any(|it| frame.get(38..42) == Some(&it.octets()))
+                .any(|host| frame.get(38..42) == Some(&host.octets()))
     };
     let median = times.get(times.len() / 2).copied().flatten();
     Ok(Together {
         connections: times.len(),
         retried: times
             .iter()
-            .filter(|it| it.is_none_or(|time| time >= TCP_RETRY))
+            .filter(|elapsed| elapsed.is_none_or(|time| time >= TCP_RETRY))
             .count(),
         median_ms: median.map(|time| time.as_secs_f64() * 1e3),
         requests: capture.count(is_request),

@@ -169,8 +169,9 @@ impl Service<'_> {
     fn wait_until_it_steers(&self) -> Result<()> {
         self.wait("an agent that steers", |status| {
             let bridges = status["steering"].as_array().into_iter().flatten();
-            let mut bridges = bridges.filter(|it| it["bridge"] == BRIDGE);
-            let is_steered = bridges.any(|it| it["converged"] == true && it["flows"] != 0);
+            let mut bridges = bridges.filter(|bridge| bridge["bridge"] == BRIDGE);
+            let is_steered =
+                bridges.any(|bridge| bridge["converged"] == true && bridge["flows"] != 0);
             is_steered && status["datapath"][0]["mode"].is_string()
         })
     }
@@ -225,11 +226,13 @@ impl Service<'_> {
         let stats = self.query("stats")?;
         let counters = stats.as_array().into_iter().flatten();
         let counters = counters
-            .filter_map(|it| it["counters"].as_array())
+            .filter_map(|interface| interface["counters"].as_array())
             .flatten();
-        let replies =
-            counters.filter(|it| it["kind"] == "arp-reply" && it["decision"] == "steer-arp");
-        Ok(replies.filter_map(|it| it["packets"].as_u64()).sum())
+        let replies = counters
+            .filter(|counter| counter["kind"] == "arp-reply" && counter["decision"] == "steer-arp");
+        Ok(replies
+            .filter_map(|counter| counter["packets"].as_u64())
+            .sum())
     }
 }
 

@@ -160,7 +160,10 @@ impl Lab {
         arguments: impl IntoIterator<Item = S>,
     ) -> Result<AgentProcess> {
         let mut command = self.node_netns().command("setpriv");
-        let granted: String = capabilities.iter().map(|it| format!(",+{it}")).collect();
+        let granted: String = capabilities
+            .iter()
+            .map(|capability| format!(",+{capability}"))
+            .collect();
         command
             .arg(format!("--bounding-set=-all{granted}"))
             .args(["--inh-caps=-all", "--"])

@@ -61,7 +61,7 @@ impl Lab {
             check_interrupted()?;
             let polled = waiting
                 .iter()
-                .map(|it| PollFd::new(it.as_fd(), PollFlags::POLLOUT));
+                .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLOUT));
             let mut polled = Vec::from_iter(polled);
             match poll(&mut polled, PollTimeout::from(POLL)) {
                 Ok(_) | Err(Errno::EINTR) => {}
@@ -69,7 +69,8 @@ impl Lab {
             }
             let time = start.elapsed();
             let mut ended =
-                Vec::from_iter(polled.iter().map(|it| it.any() == Some(true))).into_iter();
+                Vec::from_iter(polled.iter().map(|poll_fd| poll_fd.any() == Some(true)))
+                    .into_iter();
             for socket in waiting.extract_if(.., |_| ended.next() == Some(true)) {
                 let error = getsockopt(&socket, SocketError).map(Errno::from_raw);
                 let is_answered = matches!(error, Ok(Errno::ECONNREFUSED | Errno::UnknownErrno));

@@ -141,8 +141,10 @@ impl Lab {
             .args(commands.collect::<String>().split_whitespace()))?;
         self.sync()?;
         let patches = wait_until(TIMEOUT, "the routers' second patch ports", || {
-            let patch = |it| self.ofport(&format!("patch-{}-to-br-int", localnet(it)));
-            let patches = self.networks().map(|it| Ok((it, patch(it)?)));
+            let patch = |network| self.ofport(&format!("patch-{}-to-br-int", localnet(network)));
+            let patches = self
+                .networks()
+                .map(|network| Ok((network, patch(network)?)));
             patches.collect::<Result<_>>()
         })?;
         let uplink = self.ofport(uplink)?;

@@ -69,7 +69,7 @@ impl Lab {
                 "addr replace {address}/112 dev {BRIDGE} nodad preferred_lft 0"
             );
         }
-        let fixed = subnets(self.state.ipv6).flat_map(|it| [it.next_hop, it.router]);
+        let fixed = subnets(self.state.ipv6).flat_map(|subnet| [subnet.next_hop, subnet.router]);
         let fixed = fixed.map(|(ip, mac)| (ip.to_owned(), mac.to_owned()));
         let routers = networks.flat_map(|network| self.masquerade_addresses(network));
         for (ip, mac) in fixed.chain(routers.map(|ip| (ip.to_string(), made_up(ip).to_string()))) {

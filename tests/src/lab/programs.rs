@@ -149,7 +149,8 @@ impl Programs {
     fn release(&self) -> Result<OvnVersion> {
         let text = run(Command::new(self.path("ovn-controller")).arg("--version"))?;
         let version = text.split_whitespace().nth(1);
-        let release = version.and_then(|it| OvnVersion::of_release(it.rsplit_once('.')?.0));
+        let release =
+            version.and_then(|version| OvnVersion::of_release(version.rsplit_once('.')?.0));
         release.ok_or(LabError::Unexpected {
             what: "ovn-controller's version",
             text,

@@ -32,7 +32,7 @@ impl Lab {
         vlan: Option<u16>,
     ) -> Result<String> {
         let ports = self.bridge_ports()?;
-        let others = ports.patches.iter().filter(|(it, _)| *it != network);
+        let others = ports.patches.iter().filter(|(other, _)| *other != network);
         let outputs = Vec::from_iter(others.map(|(_, port)| format!("output:{port},"))).concat();
         let request = match address {
             IpAddr::V4(address) => format!("arp,arp_op=1,arp_tpa={address}"),

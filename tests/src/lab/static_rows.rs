@@ -101,7 +101,7 @@ impl StaticBinding {
     /// Whether it is one of [`Lab::masquerade_bindings`].
     #[must_use]
     pub fn is_masquerade(&self) -> bool {
-        let mut all = SUBNETS.iter().flat_map(|it| it.rows(Network(1)));
+        let mut all = SUBNETS.iter().flat_map(|subnet| subnet.rows(Network(1)));
         all.any(|(ip, _)| ip == self.ip)
     }
 }

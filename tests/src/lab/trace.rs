@@ -71,7 +71,8 @@ impl Trace {
                 }
             } else if text.starts_with("controller(") {
                 // The agent's own packet-ins name a controller ID, and OVN's do not.
-                learned += usize::from(!text.split(['(', ',']).any(|it| it.starts_with("id=")));
+                learned +=
+                    usize::from(!text.split(['(', ',']).any(|field| field.starts_with("id=")));
             } else if let Some(actions) = text.strip_prefix("Datapath actions: ") {
                 datapath_actions = actions.to_owned();
             }

@@ -93,7 +93,7 @@ impl Lab {
         let left = self.vsctl(["list-ports", BRIDGE])?;
         for port in left
             .lines()
-            .filter(|left| wanted.iter().any(|it| it == left))
+            .filter(|left| wanted.iter().any(|name| name == left))
         {
             self.vsctl(["--if-exists", "del-port", port])?;
         }

@@ -151,7 +151,7 @@ impl Mirroring {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let mirror = self.mirrors.of_bridge(BRIDGE);
-        mirror.is_some_and(|it| it.is_idle())
+        mirror.is_some_and(|mirror| mirror.is_idle())
     }
 
     /// The mirror's state.

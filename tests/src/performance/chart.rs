@@ -111,7 +111,7 @@ fn builder<'a, 'b>(area: &'a Area<'b>) -> ChartBuilder<'a, 'a, SVGBackend<'b>> {
 
 /// Round values from below the smallest positive value to above the largest.
 fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
-    let positive = values.filter(|it| *it > 0.0);
+    let positive = values.filter(|value| *value > 0.0);
     let min = positive.clone().reduce(f64::min).unwrap_or(1.0);
     let max = positive.fold(min, f64::max);
     let steps: &[f64] = if max / min > 100.0 {
@@ -121,8 +121,8 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
     };
     let all = (-6..12).flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
     let all = Vec::from_iter(all);
-    let first = all.iter().rposition(|it| *it <= min).unwrap_or(0);
-    let count = all[first..].iter().take_while(|it| **it < max).count();
+    let first = all.iter().rposition(|tick| *tick <= min).unwrap_or(0);
+    let count = all[first..].iter().take_while(|tick| **tick < max).count();
     all.into_iter().skip(first).take(count.max(1) + 1).collect()
 }
 
@@ -130,7 +130,13 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
 fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let size = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
     let sizes = Vec::from_iter(table.columns.iter().map(|x| size(x)));
-    let ticks = log_ticks(table.figures.iter().filter_map(|it| it.spread).flatten());
+    let ticks = log_ticks(
+        table
+            .figures
+            .iter()
+            .filter_map(|figure| figure.spread)
+            .flatten(),
+    );
     let (bottom, top) = (ticks[0], ticks[ticks.len() - 1]);
     let x = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
     let y = (bottom..top).log_scale().with_key_points(ticks);
@@ -150,26 +156,32 @@ fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
         let figures = table.columns.iter().filter_map(|x| table.get(name, x));
         // Zero has no logarithm, and is drawn at the bottom.
         let point = |figure: &Figure, y: f64| (size(&figure.x), y.max(bottom));
-        let medians = figures.clone().filter_map(|it| Some(point(it, it.median?)));
+        let medians = figures
+            .clone()
+            .filter_map(|figure| Some(point(figure, figure.median?)));
         chart.draw_series(LineSeries::new(medians.clone(), colour.stroke_width(2)))?;
-        chart.draw_series(figures.clone().filter_map(|it| {
-            let ends = it.spread.filter(|[min, max]| min < max)?;
-            Some(PathElement::new(ends.map(|y| point(it, y)), colour))
+        chart.draw_series(figures.clone().filter_map(|figure| {
+            let ends = figure.spread.filter(|[min, max]| min < max)?;
+            Some(PathElement::new(ends.map(|y| point(figure, y)), colour))
         }))?;
         let marker = |at| EmptyElement::at(at) + Polygon::new(marker.clone(), colour);
         chart.draw_series(medians.map(marker))?;
-        chart.draw_series(figures.filter(|it| it.median.is_none()).map(|it| {
-            EmptyElement::at(point(it, top))
-                + Cross::new((0, 0), 4, colour.stroke_width(2))
-                + Text::new("never", (-42, 2), font(14))
-        }))?;
+        chart.draw_series(
+            figures
+                .filter(|figure| figure.median.is_none())
+                .map(|figure| {
+                    EmptyElement::at(point(figure, top))
+                        + Cross::new((0, 0), 4, colour.stroke_width(2))
+                        + Text::new("never", (-42, 2), font(14))
+                }),
+        )?;
     }
     Ok(())
 }
 
 /// Medians as bars from zero, in one group for each column.
 fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
-    let medians = table.figures.iter().filter_map(|it| it.median);
+    let medians = table.figures.iter().filter_map(|figure| figure.median);
     let max = medians.fold(0.0, f64::max);
     let groups = i32::try_from(table.columns.len())?;
     let centres = Vec::from_iter((0..groups).map(|group| group * GROUP + GROUP / 2));
@@ -178,7 +190,7 @@ fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let mut chart = builder(area).build_cartesian_2d(x, y)?;
     let label = |x: &i32| {
         let column = usize::try_from(x / GROUP).ok();
-        let column = column.and_then(|it| table.columns.get(it));
+        let column = column.and_then(|index| table.columns.get(index));
         column.map(ToString::to_string).unwrap_or_default()
     };
     chart

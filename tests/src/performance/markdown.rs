@@ -82,7 +82,11 @@ fn report(
         let Scenario { name, title, .. } = scenario;
         writeln!(text, "\n## {title}\n\n{}", scenario.text)?;
         writeln!(text, "\n`cargo xtask bench {name}` runs this scenario.")?;
-        for failure in run.failures.iter().filter(|it| it.section == *name) {
+        for failure in run
+            .failures
+            .iter()
+            .filter(|failure| failure.section == *name)
+        {
             let (what, error) = (escape(&failure.what), escape(&failure.error));
             writeln!(text, "\n**Not measured** ({what}): {error}")?;
         }

@@ -49,11 +49,11 @@ impl Run {
             let chart = || {
                 self.figures
                     .iter()
-                    .filter(|it| it.scenario == figure.scenario)
+                    .filter(|other| other.scenario == figure.scenario)
             };
             let mut baselines = variant::baselines(&figure.scenario);
-            let name = baselines.find(|name| chart().any(|it| it.variant == *name))?;
-            let baseline = chart().find(|it| it.variant == name && it.x == figure.x)?;
+            let name = baselines.find(|name| chart().any(|other| other.variant == *name))?;
+            let baseline = chart().find(|other| other.variant == name && other.x == figure.x)?;
             let ratio = figure.median? / baseline.median?;
             (figure.variant != name && ratio.is_finite()).then(|| rounded(ratio))
         };
@@ -89,7 +89,10 @@ impl Run {
     /// The scenarios that have figures or failures.
     fn scenarios(&self) -> impl Iterator<Item = &'static Scenario> {
         SCENARIOS.iter().filter(|scenario| {
-            let has_failed = self.failures.iter().any(|it| it.section == scenario.name);
+            let has_failed = self
+                .failures
+                .iter()
+                .any(|failure| failure.section == scenario.name);
             has_failed || !table::tables(self, scenario).is_empty()
         })
     }
@@ -101,18 +104,27 @@ impl Run {
 
     /// The machine and the kind of run, as names and values.
     fn facts(&self) -> [(&'static str, String); 8] {
-        let it = &self.machine;
+        let machine = &self.machine;
         let minutes = number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
         let kind = if self.quick { " with --quick" } else { "" };
         [
-            ("Measured", format!("{}{kind}, {minutes} min", it.date)),
-            ("Commit", it.commit.clone()),
-            ("Processor", format!("{} × {}", it.processors, it.processor)),
-            ("Memory", format!("{} GB", it.memory_gb)),
-            ("System", format!("{}, Linux {}", it.system, it.kernel)),
-            ("Open vSwitch", it.open_vswitch.clone()),
-            ("OVN", it.ovn.clone()),
-            ("CPU use before the run", format!("{} %", number(it.busy))),
+            ("Measured", format!("{}{kind}, {minutes} min", machine.date)),
+            ("Commit", machine.commit.clone()),
+            (
+                "Processor",
+                format!("{} × {}", machine.processors, machine.processor),
+            ),
+            ("Memory", format!("{} GB", machine.memory_gb)),
+            (
+                "System",
+                format!("{}, Linux {}", machine.system, machine.kernel),
+            ),
+            ("Open vSwitch", machine.open_vswitch.clone()),
+            ("OVN", machine.ovn.clone()),
+            (
+                "CPU use before the run",
+                format!("{} %", number(machine.busy)),
+            ),
         ]
     }
 }

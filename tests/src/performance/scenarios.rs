@@ -191,7 +191,7 @@ pub const SCENARIOS: &[Scenario] = &[
 #[derive(Debug, thiserror::Error)]
 #[error(
     "no scenario's name contains {0:?}; the scenarios are {names}",
-    names = Vec::from_iter(SCENARIOS.iter().map(|it| it.name)).join(", ")
+    names = Vec::from_iter(SCENARIOS.iter().map(|scenario| scenario.name)).join(", ")
 )]
 pub struct UnknownScenario(String);
 
@@ -201,17 +201,19 @@ pub struct UnknownScenario(String);
 /// If a filter matches none.
 pub fn select(filters: &[String]) -> Result<BTreeSet<&'static str>, UnknownScenario> {
     let matches = |scenario: &Scenario, filter: &str| {
-        scenario.name.contains(filter) || scenario.aliases.iter().any(|it| it.contains(filter))
+        scenario.name.contains(filter)
+            || scenario.aliases.iter().any(|alias| alias.contains(filter))
     };
-    let is_unknown = |filter: &&String| !SCENARIOS.iter().any(|it| matches(it, filter));
+    let is_unknown = |filter: &&String| !SCENARIOS.iter().any(|scenario| matches(scenario, filter));
     if let Some(filter) = filters.iter().find(is_unknown) {
         return Err(UnknownScenario(filter.clone()));
     }
-    let is_selected =
-        |it: &&Scenario| filters.is_empty() || filters.iter().any(|filter| matches(it, filter));
+    let is_selected = |scenario: &&Scenario| {
+        filters.is_empty() || filters.iter().any(|filter| matches(scenario, filter))
+    };
     Ok(SCENARIOS
         .iter()
         .filter(is_selected)
-        .map(|it| it.name)
+        .map(|scenario| scenario.name)
         .collect())
 }

@@ -20,10 +20,14 @@ pub(super) struct Table<'a> {
 /// The tables of a scenario that have figures.
 pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table<'a>> {
     let tables = scenario.charts.iter().map(|chart| {
-        let figures = Vec::from_iter(run.figures.iter().filter(|it| it.scenario == chart.name));
-        let mut variants = distinct(figures.iter().map(|it| it.variant.as_str()));
-        variants.sort_by_key(|it| variant::rank(chart.name, it));
-        let mut columns = distinct(figures.iter().map(|it| &it.x));
+        let figures = Vec::from_iter(
+            run.figures
+                .iter()
+                .filter(|figure| figure.scenario == chart.name),
+        );
+        let mut variants = distinct(figures.iter().map(|figure| figure.variant.as_str()));
+        variants.sort_by_key(|name| variant::rank(chart.name, name));
+        let mut columns = distinct(figures.iter().map(|figure| &figure.x));
         // Names keep the order of the data.
         columns.sort_by_key(|x| x.size());
         Table {
@@ -33,7 +37,7 @@ pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table
             columns,
         }
     });
-    tables.filter(|it| !it.figures.is_empty()).collect()
+    tables.filter(|table| !table.figures.is_empty()).collect()
 }
 
 fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
@@ -48,12 +52,12 @@ fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 impl Table<'_> {
     pub(super) fn get(&self, variant: &str, x: &X) -> Option<&Figure> {
         let mut figures = self.figures.iter().copied();
-        figures.find(|it| it.variant == variant && it.x == *x)
+        figures.find(|figure| figure.variant == variant && figure.x == *x)
     }
 
     /// The chart's title with its unit.
     pub(super) fn title(&self) -> String {
-        match self.figures.first().map_or("", |it| &it.unit) {
+        match self.figures.first().map_or("", |figure| &figure.unit) {
             "" => self.chart.title.to_owned(),
             unit => format!("{}, {unit}", self.chart.title),
         }
@@ -73,9 +77,9 @@ impl Table<'_> {
     }
 
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        self.figures.iter().filter_map(|it| {
-            let note = it.note.as_ref()?;
-            Some(format!("{} at {}: {note}.", it.variant, it.x))
+        self.figures.iter().filter_map(|figure| {
+            let note = figure.note.as_ref()?;
+            Some(format!("{} at {}: {note}.", figure.variant, figure.x))
         })
     }
 }
@@ -120,7 +124,10 @@ pub(super) fn text(run: &Run) -> String {
             let rows = table.rows();
             let width = |column: usize| {
                 let cells = rows.iter().filter_map(|row| row.get(column));
-                cells.map(|it| it.chars().count()).max().unwrap_or_default()
+                cells
+                    .map(|cell| cell.chars().count())
+                    .max()
+                    .unwrap_or_default()
             };
             for row in &rows {
                 let mut line = String::new();

@@ -38,7 +38,7 @@ pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
 /// The order of variants in tables and legends. Others follow in the order of the data.
 pub(super) fn rank(chart: &str, variant: &str) -> usize {
     let order = baselines(chart).chain([ROWS_ALONE, ALL, ASKED]);
-    order.take_while(|it| *it != variant).count()
+    order.take_while(|other| *other != variant).count()
 }
 
 /// The current form of a label that an earlier run has.

@@ -127,7 +127,11 @@ pub fn run(
                 }
             }
             let alerts = prometheus.query(r#"ALERTS{alertstate="firing"}"#)?;
-            alarms.extend(alerts.iter().map(|it| format!("alert {}", it["metric"])));
+            alarms.extend(
+                alerts
+                    .iter()
+                    .map(|alert| format!("alert {}", alert["metric"])),
+            );
             for text in alarms {
                 let text = format!("after {} s: {text}", start.elapsed().as_secs());
                 alarm(&text);

@@ -124,9 +124,9 @@ impl Campaign {
                 let mut found = play()?;
                 if !found.false_ones.is_empty() {
                     let again = play()?.false_ones;
-                    let unconfirmed = found
-                        .false_ones
-                        .extract_if(.., |(step, _)| again.iter().all(|(it, _)| it != step));
+                    let unconfirmed = found.false_ones.extract_if(.., |(step, _)| {
+                        again.iter().all(|(repeated, _)| repeated != step)
+                    });
                     found.unconfirmed = unconfirmed.count();
                 }
                 report(case, &found);
@@ -135,14 +135,14 @@ impl Campaign {
             Ok(sum)
         })?;
         let mut all = Diagnoses::default();
-        sums.into_iter().for_each(|it| all += it);
+        sums.into_iter().for_each(|sum| all += sum);
         Ok(all)
     }
 
     /// Starts a lab for each mode, unless those that are up have the case's size.
     fn provide(&self, nodes: &mut Vec<Node>, modes: &[Mode], case: &Case) -> Result<()> {
         let udns = case.history.udns;
-        if nodes.first().is_none_or(|it| it.udns() != udns) {
+        if nodes.first().is_none_or(|node| node.udns() != udns) {
             nodes.clear();
             *nodes = at_once(modes, |mode| Node::with_udns(self.version, *mode, udns))?;
         }
@@ -168,7 +168,7 @@ impl Campaign {
                 version: self.version,
                 mode: *mode,
                 limits: first.verdict.limits,
-                redirected_steps: with.steps.iter().filter(|it| it.redirected).count(),
+                redirected_steps: with.steps.iter().filter(|step| step.redirected).count(),
                 first: first.verdict.differences.into_iter().next(),
                 table: first.table,
                 finding,
@@ -229,7 +229,7 @@ impl Twins<'_> {
         let mut suspects = Vec::from_iter(&first.verdict.differences);
         let (mut plain, mut reruns) = (vec![first.without.clone()], Vec::<Play>::new());
         for left in (0..RERUNS).rev() {
-            let Some(last) = suspects.iter().map(|it| it.step).max() else {
+            let Some(last) = suspects.iter().map(|suspect| suspect.step).max() else {
                 break;
             };
             let play = self.play(&first.history.keeping(|index, _| index <= last))?;
@@ -238,18 +238,31 @@ impl Twins<'_> {
             let shows = |play: &Play, suspect: &Difference| {
                 let mut verdicts = plain
                     .iter()
-                    .map(|it| judge(&play.history, it, &play.with, setting));
-                verdicts.all(|verdict| verdict.differences.iter().any(|it| it.is_like(suspect)))
+                    .map(|without| judge(&play.history, without, &play.with, setting));
+                verdicts.all(|verdict| {
+                    verdict
+                        .differences
+                        .iter()
+                        .any(|difference| difference.is_like(suspect))
+                })
             };
-            let shown = |suspect| reruns.iter().filter(|it| shows(it, suspect)).count();
-            if let Some(suspect) = suspects.iter().find(|it| shown(it) >= CONFIRMATIONS) {
-                let play = reruns.into_iter().rfind(|it| shows(it, suspect));
+            let shown = |suspect| reruns.iter().filter(|rerun| shows(rerun, suspect)).count();
+            if let Some(suspect) = suspects
+                .iter()
+                .find(|suspect| shown(suspect) >= CONFIRMATIONS)
+            {
+                let play = reruns.into_iter().rfind(|rerun| shows(rerun, suspect));
                 return Ok(play.and_then(|play| {
                     let mut differences = play.verdict.differences.iter();
-                    Some((differences.find(|it| it.is_like(suspect))?.clone(), play))
+                    Some((
+                        differences
+                            .find(|difference| difference.is_like(suspect))?
+                            .clone(),
+                        play,
+                    ))
                 }));
             }
-            suspects.retain(|it| shown(it) + left >= CONFIRMATIONS);
+            suspects.retain(|suspect| shown(suspect) + left >= CONFIRMATIONS);
         }
         Ok(None)
     }
@@ -266,8 +279,11 @@ impl Twins<'_> {
             let play = self.play(candidate);
             let play = play.map_err(|error| shortest = Err(error)).ok()?;
             let mut differences = play.verdict.differences.iter();
-            let same = differences.find(|it| (it.kind, it.address) == (kind, address));
-            let same = same.cloned().map(|it| shortest = Ok((it, play)));
+            let same = differences
+                .find(|difference| (difference.kind, difference.address) == (kind, address));
+            let same = same
+                .cloned()
+                .map(|difference| shortest = Ok((difference, play)));
             Some(same.is_some())
         });
         let (difference, play) = shortest?;
@@ -282,7 +298,7 @@ impl Twins<'_> {
 /// Cases of one size follow each other, so that they share labs.
 fn by_size(cases: &[Case]) -> Vec<&Case> {
     let mut cases = Vec::from_iter(cases);
-    cases.sort_by_key(|it| it.history.udns);
+    cases.sort_by_key(|case| case.history.udns);
     cases
 }
 

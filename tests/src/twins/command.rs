@@ -107,14 +107,14 @@ impl Options {
         if self.replay.is_empty() {
             cases = cases
                 .into_iter()
-                .flat_map(|it| [it.without_faults(), it])
+                .flat_map(|case| [case.without_faults(), case])
                 .collect();
         }
         let mut has_found = false;
         for (&version, &mode) in self
             .ovn
             .iter()
-            .flat_map(|it| self.mirror.iter().map(move |mode| (it, mode)))
+            .flat_map(|version| self.mirror.iter().map(move |mode| (version, mode)))
         {
             let campaign = Campaign {
                 version,

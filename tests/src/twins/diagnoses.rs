@@ -103,11 +103,11 @@ struct Play<'a> {
 impl Play<'_> {
     /// Returns the networks that got no reply.
     fn step(&mut self, step: &Step) -> Result<Networks> {
-        let has_peer = self.addresses.iter().any(|it| it.is_peer());
+        let has_peer = self.addresses.iter().any(|address| address.is_peer());
         let seen = self.node.step(step, has_peer)?;
         let networks = seen.echoes.keys().copied();
         Ok(networks
-            .filter(|it| seen.all_replied(*it).is_none())
+            .filter(|network| seen.all_replied(*network).is_none())
             .collect())
     }
 
@@ -165,7 +165,7 @@ impl Play<'_> {
         while !lost.is_empty() && self.node.has_agent() {
             let (incidents, _) = self.node.json(&["incidents"])?;
             let mut open = incidents["open"].as_array().into_iter().flatten();
-            if open.any(|it| it["subject"] == ip) {
+            if open.any(|incident| incident["subject"] == ip) {
                 self.result.named_losses += 1;
                 break;
             }
@@ -203,8 +203,8 @@ impl Play<'_> {
             let mut faulty = self
                 .addresses
                 .iter()
-                .filter(|it| self.faults.has(**it, &ALL));
-            if !faulty.any(|it| incident["subject"] == numbering.ip(*it).to_string()) {
+                .filter(|address| self.faults.has(**address, &ALL));
+            if !faulty.any(|address| incident["subject"] == numbering.ip(*address).to_string()) {
                 self.is_false(format!("an incident without a fault: {incident}"));
             }
         }
@@ -224,7 +224,7 @@ fn names_rate_limit(answer: &Value) -> bool {
 
 /// The faults that the first wrong step of an answer can mean.
 fn named_faults(answer: &Value) -> &'static [Fault] {
-    match wrong_step(answer).and_then(|it| it["part"].as_str()) {
+    match wrong_step(answer).and_then(|step| step["part"].as_str()) {
         Some("wire") => &[Fault::NoOwner, Fault::TwoOwners, Fault::UselessReplies],
         Some("binding") => &[Fault::OldMac],
         Some("incident") => &ALL,

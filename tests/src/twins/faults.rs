@@ -42,7 +42,8 @@ impl Faults {
             self.silent.remove(address);
         }
         let silent = std::mem::take(&mut self.silent).into_iter();
-        self.injected.extend(silent.map(|it| (it, Fault::OldMac)));
+        self.injected
+            .extend(silent.map(|address| (address, Fault::OldMac)));
         match *step {
             Step::Agent(step) => self.is_agent_dead = step != AgentStep::Start,
             Step::Move(address, owner) => {
@@ -101,7 +102,7 @@ impl Faults {
     pub(super) fn has(&self, address: Address, faults: &[Fault]) -> bool {
         faults
             .iter()
-            .any(|it| self.injected.contains(&(address, *it)))
+            .any(|fault| self.injected.contains(&(address, *fault)))
     }
 }
 
@@ -137,7 +138,7 @@ impl History {
                 Step::Connect(address, ..) if address.is_service() => vec![step.clone()],
                 Step::Agent(_) => vec![step.clone(), Step::Agent(AgentStep::Start)],
                 Step::Move(address, owner) if !address.is_peer() => {
-                    let first = address.first_owner().map(|it| it.0);
+                    let first = address.first_owner().map(|host| host.0);
                     let former = owners
                         .entry(address)
                         .or_insert_with(|| Vec::from_iter(first));
@@ -166,7 +167,7 @@ impl History {
                 }
                 _ => continue,
             };
-            kept.iter().for_each(|it| hosts.apply(it));
+            kept.iter().for_each(|step| hosts.apply(step));
             steps.extend(kept);
         }
         Self { steps, ..*self }
@@ -180,7 +181,7 @@ mod tests {
 
     fn of(history: &History) -> BTreeSet<(Address, Fault)> {
         let mut faults = Faults::default();
-        history.steps.iter().for_each(|it| faults.note(it));
+        history.steps.iter().for_each(|step| faults.note(step));
         faults.injected
     }
 
@@ -194,8 +195,13 @@ mod tests {
     #[test]
     fn most_histories_have_a_fault_and_none_has_one_once_they_are_taken_out() {
         let histories = || (0..200).map(generate);
-        assert!(histories().filter(|it| !of(it).is_empty()).count() > 100);
-        for history in histories().map(|it| it.without_faults()) {
+        assert!(
+            histories()
+                .filter(|history| !of(history).is_empty())
+                .count()
+                > 100
+        );
+        for history in histories().map(|history| history.without_faults()) {
             assert_eq!(of(&history), [].into(), "{history}");
         }
     }

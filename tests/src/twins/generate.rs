@@ -115,7 +115,9 @@ impl Writer {
             return [self.rng.u8(..=self.udns)].into();
         }
         let bits = self.rng.u32(1..2 << self.udns);
-        (0..=self.udns).filter(|it| bits >> it & 1 == 1).collect()
+        (0..=self.udns)
+            .filter(|network| bits >> network & 1 == 1)
+            .collect()
     }
 
     /// A host that does not own the address, if there is one.
@@ -168,7 +170,7 @@ impl Writer {
 
     fn ping_from(&mut self, address: Address, networks: Networks) {
         let fitting =
-            (1..=MAX_CONNECTIONS).rfind(|it| usize::from(*it) * networks.len() <= MAX_TOGETHER);
+            (1..=MAX_CONNECTIONS).rfind(|each| usize::from(*each) * networks.len() <= MAX_TOGETHER);
         let most = fitting.unwrap_or(1);
         let each = self.one_of(&[1, 1, most.min(2), most]);
         self.push(Step::Ping(address, networks, each));
@@ -329,7 +331,7 @@ impl Writer {
         let mut networks: Networks = (0..=self.udns).collect();
         if self.percent(70) {
             let talking = self.networks();
-            networks.retain(|it| !talking.contains(it));
+            networks.retain(|network| !talking.contains(network));
         }
         if !networks.is_empty() {
             self.push(Step::Age(address, networks));
@@ -392,7 +394,9 @@ mod tests {
 
     #[test]
     fn two_hundred_histories_have_every_step_form_and_kind_of_owner() {
-        let text: String = (0..200).map(|it| format!("{}\n", generate(it))).collect();
+        let text: String = (0..200)
+            .map(|seed| format!("{}\n", generate(seed)))
+            .collect();
         let steps = "balance,connect,drain,threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
                      virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
                      noise 800,x2,x4,1-20";
@@ -410,7 +414,7 @@ mod tests {
             let agent = history
                 .steps
                 .iter()
-                .rfind(|it| matches!(it, Step::Agent(_)));
+                .rfind(|step| matches!(step, Step::Agent(_)));
             assert_eq!(agent, Some(&Step::Agent(AgentStep::Start)));
             let last = history.steps.last();
             assert!(matches!(last, Some(Step::Ping(_, all, _)) if all.len() > history.udns.into()));

@@ -53,7 +53,8 @@ impl Hosts {
     /// As they are before a history's first step.
     pub(super) fn before(history: &History) -> Self {
         let addresses = Address::value_variants().iter();
-        let owned = addresses.filter_map(|it| Some((*it, vec![Owner::plain(it.first_owner()?)])));
+        let owned = addresses
+            .filter_map(|address| Some((*address, vec![Owner::plain(address.first_owner()?)])));
         Self {
             owners: owned.collect(),
             turns: BTreeMap::new(),
@@ -95,7 +96,10 @@ impl Hosts {
 
     /// The visible owner that takes a packet for the address which is sent to this MAC.
     pub(super) fn receiver(&self, address: Address, destination: Mac) -> Option<Owner> {
-        let mut owners = self.owners(address).iter().map(|it| self.visible(*it));
+        let mut owners = self
+            .owners(address)
+            .iter()
+            .map(|owner| self.visible(*owner));
         owners.find(|owner| owner.accepts(address, destination))
     }
 

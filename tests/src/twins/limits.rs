@@ -139,19 +139,19 @@ impl Past {
                 let source = without.rows.get(&SOURCE);
                 let copies = networks
                     .iter()
-                    .filter(|it| **it != SOURCE && !without.rows.contains_key(it));
+                    .filter(|network| **network != SOURCE && !without.rows.contains_key(network));
                 // A copy may outlive the source's row.
                 let mut copies = copies
-                    .filter_map(|it| with.rows.get(it))
-                    .filter(|mac| source.is_none_or(|it| it == *mac));
+                    .filter_map(|network| with.rows.get(network))
+                    .filter(|mac| source.is_none_or(|source| source == *mac));
                 if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, **mac)) {
                     self.copied.insert(address, *mac);
                 }
             }
             _ => {}
         }
-        let followers = with.echoes.keys().filter(|it| **it != SOURCE);
-        for network in followers.filter(|it| !with.rows.contains_key(it)) {
+        let followers = with.echoes.keys().filter(|network| **network != SOURCE);
+        for network in followers.filter(|network| !with.rows.contains_key(network)) {
             self.resolvers.extend(step.address().zip(Some(*network)));
         }
         if self.agent == Agent::Dead {
@@ -213,14 +213,16 @@ impl Past {
             if moment.with.is_lease_left {
                 return Some(Limit::AgentDead);
             }
-            let waits = |it: &&u8| **it != SOURCE && !moment.with.rows.contains_key(*it);
+            let waits =
+                |network: &&u8| **network != SOURCE && !moment.with.rows.contains_key(*network);
             let mut owners = self.hosts.responders(address).into_iter();
             let unserved = moment.with.echoes.keys().filter(waits).count() > 1
-                || owners.any(|it| it.reply == Reply::BroadcastReplies);
+                || owners.any(|owner| owner.reply == Reply::BroadcastReplies);
             // The datapath may still have the follower before this one in its cache.
             let mut resolvers = self.resolvers.iter();
-            let cached = resolvers.any(|it| it.0 == address && it.1 != moment.network)
-                && reply.is_some_and(|it| it < FIRST_RETRY);
+            let cached = resolvers
+                .any(|resolver| resolver.0 == address && resolver.1 != moment.network)
+                && reply.is_some_and(|time| time < FIRST_RETRY);
             return (unserved || cached).then_some(Limit::AgentDead);
         }
         stale?;
@@ -235,8 +237,14 @@ impl Past {
             Step::Dispute(.., seconds) => 1 + usize::from(*seconds),
             _ => 1,
         };
-        let probes = |it: &Address| with.requests_for(Some(*it)).min(claims * MAX_NODE_PROBES);
-        self.contested.iter().map(|it| (*it, probes(it))).collect()
+        let probes = |address: &Address| {
+            with.requests_for(Some(*address))
+                .min(claims * MAX_NODE_PROBES)
+        };
+        self.contested
+            .iter()
+            .map(|address| (*address, probes(address)))
+            .collect()
     }
 
     /// The limit by which a network sent requests that it did not send without the agent.

@@ -136,7 +136,7 @@ impl Node {
             wait_until(TIMEOUT, format_args!("replies to `{step}`"), || {
                 let seen = node.step(&step, false)?;
                 let mut replies = (0..=udns).map(|network| seen.all_replied(network));
-                ensure!(replies.all(|it| it.is_some()), "{seen}");
+                ensure!(replies.all(|reply| reply.is_some()), "{seen}");
                 Ok(())
             })?;
         }
@@ -194,7 +194,7 @@ impl Node {
     /// When the lab fails, or the agent does not start or ends by itself.
     pub fn play(&mut self, history: &History) -> Result<Record> {
         self.reset(history)?;
-        let has_peer = history.addresses().iter().any(|it| it.is_peer());
+        let has_peer = history.addresses().iter().any(|address| address.is_peer());
         let steps = history.steps.iter().map(|step| self.step(step, has_peer));
         let steps = steps.collect::<Result<_>>()?;
         self.wire.check()?;
@@ -232,8 +232,9 @@ impl Node {
                 ["options", "insert", ["map", [[key, threshold.to_string()]]]],
             ]);
             let operation = json!({"op": "mutate", "table": "Logical_Router", "where": [], "mutations": mutations});
-            self.lab
-                .with_database(Daemon::Northbound, |it| it.transact(vec![operation]))?;
+            self.lab.with_database(Daemon::Northbound, |database| {
+                database.transact(vec![operation])
+            })?;
         }
         self.on_demand = false;
         self.killed = None;
@@ -330,7 +331,7 @@ impl Node {
         pace: Pace,
         seen: &mut Seen,
     ) -> Result<()> {
-        seen.is_lease_left = self.killed.is_some_and(|it| it.elapsed() < LEASE);
+        seen.is_lease_left = self.killed.is_some_and(|killed| killed.elapsed() < LEASE);
         seen.redirected = self.touched && !redirects::flows(&self.lab)?.is_empty();
         let threads = self.threads();
         let before = threads.stall();
@@ -338,7 +339,9 @@ impl Node {
         seen.echoes = self.pods.echo(networks, &destinations, each, pace)?;
         seen.stall = threads.stall().saturating_sub(before);
         if !address.is_ipv6() {
-            let routers = networks.iter().filter(|it| !seen.rows.contains_key(it));
+            let routers = networks
+                .iter()
+                .filter(|network| !seen.rows.contains_key(network));
             let packets = routers.count() * destinations.len() * usize::from(each);
             self.resolving.take(packets.try_into()?, Instant::now());
         }
@@ -352,8 +355,9 @@ impl Node {
                 json!({"op": "delete", "table": "MAC_Binding", "where": row})
             })
         });
-        self.lab
-            .with_database(Daemon::Southbound, |it| it.transact(deletions.collect()))?;
+        self.lab.with_database(Daemon::Southbound, |database| {
+            database.transact(deletions.collect())
+        })?;
         Ok(())
     }
 
@@ -396,7 +400,7 @@ impl Node {
             Form::Probe => Some(Owner::plain(host)),
             _ => state.hosts.owner(address, host),
         };
-        let owner = owner.map(|it| state.hosts.visible(it));
+        let owner = owner.map(|owner| state.hosts.visible(owner));
         let frames = owner.map(|owner| state.numbering.unasked(address, owner, form));
         drop(state);
         self.wire.send(&frames.unwrap_or_default())
@@ -483,8 +487,8 @@ impl Node {
                 let rows = self.lab.static_bindings()?;
                 let learnt = self.lab.mac_bindings(ipv4.into())?;
                 ensure!(
-                    rows.iter().any(|it| it.ip == ipv4.to_string())
-                        || learnt.iter().any(|it| it.mac != mac.to_string()),
+                    rows.iter().any(|row| row.ip == ipv4.to_string())
+                        || learnt.iter().any(|row| row.mac != mac.to_string()),
                     "no static row"
                 );
             }
@@ -548,13 +552,13 @@ impl Node {
 fn ports(networks: &Networks) -> impl Iterator<Item = String> {
     networks
         .iter()
-        .map(|it| Network((*it).into()).external_port())
+        .map(|network| Network((*network).into()).external_port())
 }
 
 fn is_ready(status: &Value, udns: u8) -> bool {
     let mut bridges = status["steering"].as_array().into_iter().flatten();
     let mirror = &status["mirror"][BRIDGE];
-    bridges.any(|it| it["bridge"] == BRIDGE && it["converged"] == true)
+    bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true)
         && status["resolver"][BRIDGE]["lease"] == true
         && mirror["synced"] == true
         && mirror["followers"] == udns
@@ -562,7 +566,9 @@ fn is_ready(status: &Value, udns: u8) -> bool {
 
 /// Whether an ovn-controller takes a row that no packet has used for active, by its version.
 fn probes_unused_rows(version: &str) -> bool {
-    let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
+    let numbers = version
+        .split('.')
+        .map_while(|number| number.parse::<u32>().ok());
     let numbers: Vec<_> = numbers.collect();
     (vec![25, 3, 2]..vec![26, 9]).contains(&numbers)
 }

@@ -71,13 +71,13 @@ impl Numbering {
             IpAddr::V6(ip) => ip.octets()[15],
         };
         let mut addresses = Address::value_variants().iter().copied();
-        addresses.find(|it| self.member(*it, nth.into()) == ip)
+        addresses.find(|address| self.member(*address, nth.into()) == ip)
     }
 
     /// All that a pod pings.
     pub(super) fn destinations(self, address: Address) -> Vec<IpAddr> {
         match address.is_block() {
-            true => Vec::from_iter(address.used_members().map(|it| self.member(address, it))),
+            true => Vec::from_iter(address.used_members().map(|nth| self.member(address, nth))),
             false => vec![self.destination(address)],
         }
     }
@@ -116,7 +116,7 @@ impl Numbering {
         let Some((sender, target)) = request(&packet) else {
             let (ip, reply) = echo_reply(&packet)?;
             let mut gateways = [Address::Gateway4, Address::Gateway6].into_iter();
-            let gateway = gateways.find(|it| self.destination(*it) == ip);
+            let gateway = gateways.find(|gateway| self.destination(*gateway) == ip);
             let owner = hosts.receiver(gateway.or_else(|| self.address_of(ip))?, to)?;
             let link = [BRIDGE_MAC.0, owner.host.mac().0].concat();
             return Some(Reaction::Echo([link.as_slice(), reply.get(12..)?].concat()));
@@ -144,16 +144,16 @@ pub(super) enum Reaction {
 
 /// One of the broadcast requests that hosts send each other which the node has nothing to do with. Every fourth is an NS.
 pub(super) fn noise(nth: u32) -> Vec<u8> {
-    let [sender, target] = [nth, nth + 7].map(|it| 1 + (it % NOISY_HOSTS).to_le_bytes()[0]);
+    let [sender, target] = [nth, nth + 7].map(|index| 1 + (index % NOISY_HOSTS).to_le_bytes()[0]);
     let mac = Mac([0x02, 0, 0, 0, 0x0b, sender]);
     if !sender.is_multiple_of(4) {
-        let [sender, target] = [sender, target].map(|it| Ipv4Addr::new(172, 18, 9, it));
+        let [sender, target] = [sender, target].map(|host| Ipv4Addr::new(172, 18, 9, host));
         return Arp::request(mac, sender, target)
             .frame(BROADCAST)
             .to_bytes();
     }
     let [sender, target] =
-        [sender, target].map(|it| Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 9, it.into()));
+        [sender, target].map(|host| Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 9, host.into()));
     let message = Ndp::solicitation(target, mac);
     ndp_frame(&message, mac, sender, solicited_node(target)).to_bytes()
 }
@@ -368,7 +368,7 @@ mod tests {
     #[test]
     fn every_member_of_a_block_belongs_to_it() {
         for block in [Address::Block4, Address::Block6] {
-            let mut members = block.members().map(|it| NUMBERING.member(block, it));
+            let mut members = block.members().map(|nth| NUMBERING.member(block, nth));
             assert!(members.all(|ip| NUMBERING.address_of(ip) == Some(block)));
             assert_eq!(NUMBERING.destinations(block).len(), 16);
         }

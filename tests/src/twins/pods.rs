@@ -113,7 +113,7 @@ impl Pods {
                 let socket = self
                     .sockets
                     .get(&(network, ipv6))
-                    .and_then(|it| it.get(nth));
+                    .and_then(|sockets| sockets.get(nth));
                 let socket = socket.with_context(|| format!("the lab has no network {network}"))?;
                 sockets.push(socket);
                 connections.extend(destinations.iter().map(|&destination| Connection {
@@ -127,14 +127,23 @@ impl Pods {
         let first = self.sequence;
         let end = pace.interval * pace.count.saturating_sub(1) + TIMEOUT;
         let (start, mut round) = (Instant::now(), 0);
-        while start.elapsed() < end && !connections.iter().all(|it| it.is_done(pace)) {
+        while start.elapsed() < end
+            && !connections
+                .iter()
+                .all(|connection| connection.is_done(pace))
+        {
             if round < pace.count && start.elapsed() >= pace.interval * round {
                 let [high, low] = self.sequence.to_be_bytes();
                 // The kernel fills in checksum and identifier.
                 let request = [if ipv6 { 128 } else { 8 }, 0, 0, 0, 0, 0, high, low];
-                for it in connections.iter_mut().filter(|it| !it.is_done(pace)) {
-                    it.socket.send_to(&request, (it.destination, 0))?;
-                    it.echoes.push(Echo {
+                for connection in connections
+                    .iter_mut()
+                    .filter(|connection| !connection.is_done(pace))
+                {
+                    connection
+                        .socket
+                        .send_to(&request, (connection.destination, 0))?;
+                    connection.echoes.push(Echo {
                         sent: start.elapsed(),
                         answered: None,
                     });
@@ -146,7 +155,7 @@ impl Pods {
             let next = if round < pace.count { next } else { end };
             let polled = sockets
                 .iter()
-                .map(|it| PollFd::new(it.as_fd(), PollFlags::POLLIN));
+                .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN));
             wait_for_input(
                 &mut Vec::from_iter(polled),
                 next.saturating_sub(start.elapsed()),
@@ -158,9 +167,11 @@ impl Pods {
                 let mut reply = [0; 8];
                 while let Ok((_, from)) = socket.recv_from(&mut reply) {
                     let nth = u16::from_be_bytes([reply[6], reply[7]]).wrapping_sub(first);
-                    let connection = own.iter_mut().find(|it| it.destination == from.ip());
-                    if let Some(echo) =
-                        connection.and_then(|it| it.echoes.get_mut(usize::from(nth)))
+                    let connection = own
+                        .iter_mut()
+                        .find(|connection| connection.destination == from.ip());
+                    if let Some(echo) = connection
+                        .and_then(|connection| connection.echoes.get_mut(usize::from(nth)))
                     {
                         echo.answered.get_or_insert(start.elapsed());
                     }
@@ -168,8 +179,11 @@ impl Pods {
             }
         }
         let mut echoes = BTreeMap::<_, Vec<_>>::new();
-        for it in connections {
-            echoes.entry(it.network).or_default().push(it.echoes);
+        for connection in connections {
+            echoes
+                .entry(connection.network)
+                .or_default()
+                .push(connection.echoes);
         }
         Ok(echoes)
     }

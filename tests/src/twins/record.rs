@@ -50,7 +50,7 @@ impl Seen {
 
     /// The time of the first reply on each of a network's connections that got one, the earliest first.
     pub(super) fn first_replies(&self, network: u8) -> Vec<Duration> {
-        let first = |echoes: &Vec<Echo>| echoes.iter().filter_map(|it| it.answered).min();
+        let first = |echoes: &Vec<Echo>| echoes.iter().filter_map(|echo| echo.answered).min();
         let mut times = Vec::from_iter(self.connections(network).iter().filter_map(first));
         times.sort();
         times
@@ -78,7 +78,10 @@ impl fmt::Display for Seen {
         };
         let mut parts = Vec::new();
         if !self.rows.is_empty() {
-            let last = self.rows.keys().fold(USUAL_UDNS, |last, it| last.max(*it));
+            let last = self
+                .rows
+                .keys()
+                .fold(USUAL_UDNS, |last, network| last.max(*network));
             let rows: Vec<_> = (0..=last).map(row).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }
@@ -86,7 +89,10 @@ impl fmt::Display for Seen {
         parts.extend(self.is_lease_left.then(|| "lease".to_owned()));
         for &network in self.echoes.keys() {
             let sent = self.echoes_of(network).count();
-            let answered = self.echoes_of(network).filter_map(|it| it.answered).count();
+            let answered = self
+                .echoes_of(network)
+                .filter_map(|echo| echo.answered)
+                .count();
             let slowest = self.first_replies(network).pop();
             let slowest = slowest.map(|time| format!(" {} ms", time.as_millis()));
             let slowest = slowest.unwrap_or_default();

@@ -50,11 +50,11 @@ fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool
             // Without any agent there is no difference to show.
             let starts = history.steps.iter();
             let first = starts
-                .take_while(|it| !matches!(it, Step::Agent(_)))
+                .take_while(|step| !matches!(step, Step::Agent(_)))
                 .count();
             let only = !history.steps[end..]
                 .iter()
-                .any(|it| matches!(it, Step::Agent(_)));
+                .any(|step| matches!(step, Step::Agent(_)));
             let kept = |index, _: &Step| !gone.contains(&index) || (only && index == first);
             adopt(history, history.keeping(kept))?;
             end = gone.start;
@@ -82,27 +82,39 @@ fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool
 /// Steps that do less than this one.
 fn simpler(step: &Step) -> Vec<Step> {
     let fewer = |networks: &Networks| -> Vec<Networks> {
-        let without = |one| networks.iter().copied().filter(|it| it != one).collect();
+        let without = |one| {
+            networks
+                .iter()
+                .copied()
+                .filter(|network| network != one)
+                .collect()
+        };
         let fewer = networks.iter().map(without);
-        fewer.filter(|it: &Networks| !it.is_empty()).collect()
+        fewer
+            .filter(|networks: &Networks| !networks.is_empty())
+            .collect()
     };
     let plainer = |owner: Owner| {
         let Owner { mac, reply, .. } = Owner::plain(owner.host);
         [Owner { mac, ..owner }, Owner { reply, ..owner }]
     };
     match *step {
-        Step::Move(address, owner) => plainer(owner).map(|it| Step::Move(address, it)).into(),
-        Step::Share(address, owner) => plainer(owner).map(|it| Step::Share(address, it)).into(),
+        Step::Move(address, owner) => plainer(owner)
+            .map(|owner| Step::Move(address, owner))
+            .into(),
+        Step::Share(address, owner) => plainer(owner)
+            .map(|owner| Step::Share(address, owner))
+            .into(),
         Step::Ping(address, ref networks, each) => {
-            let single = (1..each).map(|it| Step::Ping(address, networks.clone(), it));
+            let single = (1..each).map(|count| Step::Ping(address, networks.clone(), count));
             let fewer = fewer(networks).into_iter();
             single
-                .chain(fewer.map(|it| Step::Ping(address, it, each)))
+                .chain(fewer.map(|networks| Step::Ping(address, networks, each)))
                 .collect()
         }
         Step::Age(address, ref networks) => {
             let fewer = fewer(networks).into_iter();
-            fewer.map(|it| Step::Age(address, it)).collect()
+            fewer.map(|networks| Step::Age(address, networks)).collect()
         }
         Step::Talk(address, ref networks, _) => vec![Step::Ping(address, networks.clone(), 1)],
         _ => Vec::new(),
@@ -127,7 +139,9 @@ mod tests {
 
     #[test]
     fn only_what_the_difference_needs_is_left() {
-        let short = shrink(LONG.parse().unwrap(), |it| Some(multicast_is_lost(it)));
+        let short = shrink(LONG.parse().unwrap(), |history| {
+            Some(multicast_is_lost(history))
+        });
         assert_eq!(
             short.to_string(),
             "move a4 h3 multicast-mac; send a4 h3 announcement; agent start; ping a4 2"

@@ -82,7 +82,9 @@ pub struct Summary {
 impl Summary {
     /// The outcomes with a confirmed difference.
     pub fn differences(&self) -> impl Iterator<Item = &Outcome> {
-        self.outcomes.iter().filter(|it| it.finding.is_some())
+        self.outcomes
+            .iter()
+            .filter(|outcome| outcome.finding.is_some())
     }
 }
 
@@ -98,19 +100,30 @@ impl fmt::Display for Summary {
             "OVN    mirror    histories  differences  not confirmed  redirected steps  histories with a limit"
         )?;
         for ((version, mode), outcomes) in groups {
-            let suspects = outcomes.iter().filter(|it| it.first.is_some()).count();
-            let found = outcomes.iter().filter(|it| it.finding.is_some()).count();
+            let suspects = outcomes
+                .iter()
+                .filter(|outcome| outcome.first.is_some())
+                .count();
+            let found = outcomes
+                .iter()
+                .filter(|outcome| outcome.finding.is_some())
+                .count();
             let mut limits: BTreeMap<Limit, usize> = BTreeMap::new();
-            for limit in outcomes.iter().flat_map(|it| &it.limits) {
+            for limit in outcomes.iter().flat_map(|outcome| &outcome.limits) {
                 *limits.entry(*limit).or_default() += 1;
             }
-            let limits = limits.iter().map(|(it, n)| format!("{} {n}", word(it)));
+            let limits = limits
+                .iter()
+                .map(|(limit, n)| format!("{} {n}", word(limit)));
             writeln!(
                 f,
                 "{version:5}  {mode:8}  {:9}  {found:11}  {:13}  {:16}  {}",
                 outcomes.len(),
                 suspects - found,
-                outcomes.iter().map(|it| it.redirected_steps).sum::<usize>(),
+                outcomes
+                    .iter()
+                    .map(|outcome| outcome.redirected_steps)
+                    .sum::<usize>(),
                 limits.collect::<Vec<_>>().join(", ")
             )?;
         }

@@ -14,7 +14,8 @@ use super::history::{
 /// The word for a variant.
 pub(super) fn word(value: &impl ValueEnum) -> String {
     let word = value.to_possible_value();
-    word.map(|it| it.get_name().to_owned()).unwrap_or_default()
+    word.map(|word| word.get_name().to_owned())
+        .unwrap_or_default()
 }
 
 /// Such as `0,2,5-9`.
@@ -173,7 +174,7 @@ impl Words<'_> {
 
     fn host(&mut self) -> Result<Host> {
         let word = self.next()?;
-        let host = (1..=HOSTS).map(Host).find(|it| it.to_string() == word);
+        let host = (1..=HOSTS).map(Host).find(|host| host.to_string() == word);
         host.with_context(|| format!("`{word}` is none of h1 to h{HOSTS}"))
     }
 
@@ -191,7 +192,7 @@ impl Words<'_> {
 
     fn connections(&mut self) -> Result<u8> {
         let word = self.0.next().unwrap_or("x1");
-        let each = (1..=MAX_CONNECTIONS).find(|it| format!("x{it}") == word);
+        let each = (1..=MAX_CONNECTIONS).find(|count| format!("x{count}") == word);
         each.with_context(|| format!("`{word}` is none of x1 to x{MAX_CONNECTIONS}"))
     }
 

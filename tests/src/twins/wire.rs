@@ -134,7 +134,7 @@ impl Wire {
     pub(super) fn check(&mut self) -> Result<()> {
         if let Some(Ok(result)) = self
             .thread
-            .take_if(|it| it.is_finished())
+            .take_if(|thread| thread.is_finished())
             .map(JoinHandle::join)
         {
             result?;

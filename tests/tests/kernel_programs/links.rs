@@ -77,7 +77,8 @@ fn an_interface_keeps_its_index_with_another_name_and_a_new_one_has_another() {
             let found = timeout(vm::patience(DEADLINE), async {
                 loop {
                     let table = watch.table();
-                    if let Some((index, link)) = table.iter().find(|(_, it)| &*it.name == name) {
+                    if let Some((index, link)) = table.iter().find(|(_, link)| &*link.name == name)
+                    {
                         assert!(link.mac.is_some());
                         return *index;
                     }

@@ -143,7 +143,7 @@ fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_f
         changes
             .iter()
             .zip(&moves)
-            .all(|(it, sent)| it.frame == *sent)
+            .all(|(change, sent)| change.frame == *sent)
     );
 
     receive(&pair, &moves);

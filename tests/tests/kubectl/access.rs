@@ -19,7 +19,7 @@ pub fn rights_in(file: &str) -> [Vec<Right>; 2] {
     let (role, cluster_role) = file.split_once("\n---\n").unwrap();
     [role, cluster_role].map(|text| {
         let role: Value = serde_saphyr::from_str(text).unwrap();
-        let words = |it: &Value| serde_json::from_value::<Vec<String>>(it.clone()).unwrap();
+        let words = |list: &Value| serde_json::from_value::<Vec<String>>(list.clone()).unwrap();
         let mut rights = Vec::new();
         for rule in role["rules"].as_array().unwrap() {
             for resource in words(&rule["resources"]) {
@@ -53,7 +53,10 @@ fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_lin
     let [role, cluster_role] = shipped_rights();
     for missing in &role {
         let plugin = with_rights(Some(
-            role.iter().filter(|it| *it != missing).cloned().collect(),
+            role.iter()
+                .filter(|right| *right != missing)
+                .cloned()
+                .collect(),
         ));
         let (verb, resource) = (&missing.verb, &missing.resource);
         let text =

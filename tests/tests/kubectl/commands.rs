@@ -50,12 +50,12 @@ fn status_has_a_line_for_each_node_and_lists_a_problem_of_several_nodes_once() {
 
 /// An entry for 172.18.0.9 whose last frame and bindings have this MAC.
 fn neighbor(mac: &str, seconds_ago: i64) -> Value {
-    let mut it = recorded("neighbors")[0].take();
-    (it["address"], it["role"]) = (json!("172.18.0.9"), Value::Null);
-    (it["source"], it["routers"]) = (json!(mac), json!(11));
-    it["claims"][0]["mac"] = json!(mac);
-    it["claims"][0]["last_ms"] = json!(now_ms() - seconds_ago * 1_000);
-    it
+    let mut entry = recorded("neighbors")[0].take();
+    (entry["address"], entry["role"]) = (json!("172.18.0.9"), Value::Null);
+    (entry["source"], entry["routers"]) = (json!(mac), json!(11));
+    entry["claims"][0]["mac"] = json!(mac);
+    entry["claims"][0]["last_ms"] = json!(now_ms() - seconds_ago * 1_000);
+    entry
 }
 
 #[test]

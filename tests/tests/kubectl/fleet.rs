@@ -19,13 +19,13 @@ use crate::{
 
 /// Every second agent is newer than the plugin.
 fn duplicate(number: usize) -> Value {
-    let mut it = incident("address-disputed", "172.18.0.9", "2 hosts claim 172.18.0.9");
+    let mut disputed = incident("address-disputed", "172.18.0.9", "2 hosts claim 172.18.0.9");
     if number % 2 == 1 {
-        it["runbook"] = json!("https://example.org/address-disputed");
-        it["figures"] = json!({"count": number, "unit": "changes"});
-        it["new_field"] = json!([{}]);
+        disputed["runbook"] = json!("https://example.org/address-disputed");
+        disputed["figures"] = json!({"count": number, "unit": "changes"});
+        disputed["new_field"] = json!([{}]);
     }
-    it
+    disputed
 }
 
 #[test]
@@ -165,7 +165,9 @@ fn names_from_nodes_are_printed_as_text() {
             let ended = plugin.run(&format!("{command} -o {format}"));
             let all = ended.stdout + &ended.stderr;
             assert!(all.contains(r"u{1b}]0;x"), "{command}: {all}");
-            let is_unsafe = |it: char| it != '\n' && it.is_control() || it == '\u{202e}';
+            let is_unsafe = |character: char| {
+                character != '\n' && character.is_control() || character == '\u{202e}'
+            };
             assert!(!all.contains(is_unsafe), "{command}: {all:?}");
         }
     }
@@ -174,10 +176,11 @@ fn names_from_nodes_are_printed_as_text() {
 /// Runs `incidents` over nodes that take 100 ms and report 20 incidents. Prints the time, which depends on the
 /// machine's load, and returns the peak memory in kB.
 fn measure(nodes: usize) -> u64 {
-    let what = |it| {
-        format!("2 hosts claim 172.18.0.{it}, and its MAC changed 12 times in the last minute")
+    let what = |host| {
+        format!("2 hosts claim 172.18.0.{host}, and its MAC changed 12 times in the last minute")
     };
-    let open = (0..20).map(|it| incident("address-disputed", &format!("172.18.0.{it}"), &what(it)));
+    let open =
+        (0..20).map(|host| incident("address-disputed", &format!("172.18.0.{host}"), &what(host)));
     let answer = Exec::After(Duration::from_millis(100), incidents(open).into());
     let plugin = Plugin::new(cluster(nodes, move |_, _| answer.clone()));
     let mut command = plugin.command(binary());
@@ -190,12 +193,12 @@ fn measure(nodes: usize) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
     let peak = status
         .lines()
-        .find_map(|it| it.strip_prefix("VmHWM:"))
+        .find_map(|line| line.strip_prefix("VmHWM:"))
         .unwrap();
     let peak = peak.trim_end_matches("kB").trim().parse().unwrap();
     let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap();
     let ticks = stat.split(' ').skip(13).take(2);
-    let cpu = Duration::from_millis(ticks.map(|it| it.parse::<u64>().unwrap() * 10).sum());
+    let cpu = Duration::from_millis(ticks.map(|field| field.parse::<u64>().unwrap() * 10).sum());
     stdout.read_to_end(&mut report).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(1));
     let time = start.elapsed();

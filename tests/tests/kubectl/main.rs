@@ -93,6 +93,6 @@ fn cluster(
             &words[1..],
         )
     });
-    (0..nodes).for_each(|it| cluster.add_agent(&node(it), |_| {}));
+    (0..nodes).for_each(|number| cluster.add_agent(&node(number), |_| {}));
     cluster
 }

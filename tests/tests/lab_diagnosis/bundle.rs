@@ -362,7 +362,9 @@ fn every_command_and_route_with_json_names_the_node() {
     let get = |path: &str| http_get(lab.node_netns(), HTTP, path).unwrap_or_default();
     let routes = wait_until(TIMEOUT, "the list of routes", || {
         let answer = get("/none");
-        let routes = answer.split_once("try ").map(|(_, it)| it.to_owned());
+        let routes = answer
+            .split_once("try ")
+            .map(|(_, routes)| routes.to_owned());
         routes.ok_or(answer)
     });
     let routes = routes.unwrap();

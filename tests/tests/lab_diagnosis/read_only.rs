@@ -61,7 +61,7 @@ fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
             let values = columns.iter().zip(row.as_array().unwrap());
             let values = values.filter(|(column, _)| **column != "statistics");
             let values: Vec<_> = values
-                .map(|(column, it)| format!("{column}={it}"))
+                .map(|(column, value)| format!("{column}={value}"))
                 .collect();
             rows.push(format!("{} {}", table["caption"], values.join(" ")));
         }

@@ -14,7 +14,9 @@ fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
         shrink: Duration::from_secs(60),
     };
     let cases = [1, 3, 7].map(Case::of_seed);
-    let summary = campaign.run(&cases, |it| println!("{it}")).unwrap();
+    let summary = campaign
+        .run(&cases, |outcome| println!("{outcome}"))
+        .unwrap();
     assert_eq!(summary.outcomes.len(), 6);
     assert_eq!(summary.differences().count(), 0, "\n{summary}");
 }
@@ -45,10 +47,15 @@ fn no_pod_reaches_less_during_a_redirect() {
         name: name.to_owned(),
         history: text.parse().unwrap(),
     });
-    let summary = campaign.run(&cases, |it| println!("{it}")).unwrap();
+    let summary = campaign
+        .run(&cases, |outcome| println!("{outcome}"))
+        .unwrap();
     assert_eq!(summary.differences().count(), 0, "\n{summary}");
     assert!(
-        summary.outcomes.iter().any(|it| it.redirected_steps > 0),
+        summary
+            .outcomes
+            .iter()
+            .any(|outcome| outcome.redirected_steps > 0),
         "\n{summary}"
     );
 }
@@ -81,7 +88,9 @@ fn show_no_difference(histories: &[&str]) {
         name: (*text).to_owned(),
         history: text.parse().unwrap(),
     }));
-    let summary = campaign.run(&cases, |it| println!("{it}")).unwrap();
+    let summary = campaign
+        .run(&cases, |outcome| println!("{outcome}"))
+        .unwrap();
     assert_eq!(summary.differences().count(), 0, "\n{summary}");
 }
 
@@ -97,7 +106,11 @@ fn a_lab_that_misses_an_announcement_is_told_from_one_that_gets_it() {
     // A probe has no sender address to learn.
     let missed = node.play(&history("probe")).unwrap();
     let verdict = judge(&announced, &usual, &missed, node.setting());
-    let kinds: Vec<_> = verdict.differences.iter().map(|it| it.kind).collect();
+    let kinds: Vec<_> = verdict
+        .differences
+        .iter()
+        .map(|difference| difference.kind)
+        .collect();
     assert_eq!(kinds, [Kind::Reach], "{usual:#?}\n{missed:#?}");
 }
 

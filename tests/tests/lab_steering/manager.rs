@@ -157,7 +157,7 @@ fn path(trace: &str) -> String {
         .filter_map(|line| match line.strip_prefix("Datapath actions: ") {
             Some(actions) => actions
                 .split_once("recirc")
-                .map_or(Some(actions), |(it, _)| Some(it)),
+                .map_or(Some(actions), |(before, _)| Some(before)),
             None => line.contains(", priority ").then_some(line),
         });
     lines.collect::<Vec<_>>().join("\n")

@@ -27,6 +27,8 @@ fn on_the_kernels_datapath_no_pod_reaches_less_or_later() {
         name: text.to_owned(),
         history: text.parse().unwrap(),
     });
-    let summary = campaign.run(&cases, |it| println!("{it}")).unwrap();
+    let summary = campaign
+        .run(&cases, |outcome| println!("{outcome}"))
+        .unwrap();
     assert_eq!(summary.differences().count(), 0, "\n{summary}");
 }

@@ -39,7 +39,10 @@ fn busy() -> anyhow::Result<f64> {
         let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
         // user, nice, system, idle, iowait, … (proc(5)).
         let times = text.lines().next().unwrap_or_default().split_whitespace();
-        let times: Vec<f64> = times.skip(1).filter_map(|it| it.parse().ok()).collect();
+        let times: Vec<f64> = times
+            .skip(1)
+            .filter_map(|ticks| ticks.parse().ok())
+            .collect();
         Ok([times.iter().sum(), times.iter().skip(3).take(2).sum()])
     };
     let [all, idle] = times()?;

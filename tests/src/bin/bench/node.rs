@@ -65,7 +65,9 @@ pub(crate) fn refresh_source(lab: &Lab, ip: Ipv4Addr) -> anyhow::Result<()> {
         ["ip", "==", ip.to_string()],
         ["logical_port", "==", Network::DEFAULT.external_port()],
     ]});
-    lab.with_database(Daemon::Southbound, |it| it.transact(vec![update]))?;
+    lab.with_database(Daemon::Southbound, |database| {
+        database.transact(vec![update])
+    })?;
     Ok(())
 }
 
@@ -153,7 +155,7 @@ pub(crate) fn settled(lab: &Lab, wanted: impl Fn(&MirrorStatus) -> bool) -> anyh
         let mut status = status(lab).map_err(|error| format!("{error:#}"))?;
         let ready = status.settled && status.mirror_lock.as_deref() == Some("held");
         let mirror = status.mirror.remove(BRIDGE).ok_or("no mirror")?;
-        let is_idle = mirror.in_flight == 0 && mirror.queued.values().all(|it| *it == 0);
+        let is_idle = mirror.in_flight == 0 && mirror.queued.values().all(|count| *count == 0);
         match ready && mirror.synced && is_idle && wanted(&mirror) {
             true => Ok(()),
             false => Err(format!("settled with the lock: {ready}; {mirror:?}")),

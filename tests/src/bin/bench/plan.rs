@@ -101,7 +101,7 @@ impl Plan {
                 networks.clone()
             },
             rows: networks.clone(),
-            nodes: Vec::from_iter(networks.iter().map(|it| (ovn, *it, (*it).min(200)))),
+            nodes: Vec::from_iter(networks.iter().map(|udns| (ovn, *udns, (*udns).min(200)))),
             networks,
             step_timeout: Duration::from_mins(30),
             run_timeout,

@@ -356,7 +356,7 @@ fn operations(
                 .set("timestamp", timestamp);
             let update = of_port
                 .into_iter()
-                .fold(update, |it, clause| it.filter(clause));
+                .fold(update, |update, clause| update.filter(clause));
             operations.push(update.into());
             continue;
         }
@@ -364,7 +364,7 @@ fn operations(
             let delete = Operation::delete(MAC_BINDING);
             let delete = of_port
                 .into_iter()
-                .fold(delete, |it, clause| it.filter(clause));
+                .fold(delete, |delete, clause| delete.filter(clause));
             operations.push(delete.into());
         }
         let insert = Operation::insert(MAC_BINDING)

@@ -99,23 +99,24 @@ fn is_interrupted() -> bool {
 
 /// Every scenario at each of its sizes, in the order in which they run.
 fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
-    let programs: Measure<'_> = Box::new(|it| programs::measure(it.plan, &mut it.run.figures));
+    let programs: Measure<'_> =
+        Box::new(|runner| programs::measure(runner.plan, &mut runner.run.figures));
     let mut steps = vec![("programs", "tc and XDP".to_owned(), programs)];
     for &udns in &plan.networks {
         for (scenario, measure) in ON_LAB {
             if plan.sizes(scenario).contains(&udns) {
-                let measure: Measure<'_> = Box::new(move |it| it.on_lab(udns, measure));
+                let measure: Measure<'_> = Box::new(move |runner| runner.on_lab(udns, measure));
                 steps.push((scenario, format!("UDNs: {udns}"), measure));
             }
         }
     }
     for &(ovn, followers, others) in &plan.nodes {
-        let measure: Measure<'_> = Box::new(move |it| {
+        let measure: Measure<'_> = Box::new(move |runner| {
             // Its daemons would compete with those of the next lab.
-            it.lab = None;
+            runner.lab = None;
             let lab = nodes::lab(ovn, followers)?;
-            it.record_versions(&lab, ovn == it.plan.ovn)?;
-            nodes::measure(&lab, ovn, others, &mut it.run.figures)
+            runner.record_versions(&lab, ovn == runner.plan.ovn)?;
+            nodes::measure(&lab, ovn, others, &mut runner.run.figures)
         });
         let what = format!("OVN {ovn}, followers × nodes: {followers} × {others}");
         steps.push(("nodes", what, measure));

@@ -136,7 +136,7 @@ impl Verdict {
     /// Later differences of an address mostly follow from the first.
     fn add(&mut self, difference: Difference) {
         let mut known = self.differences.iter();
-        if !known.any(|it| it.address == difference.address) {
+        if !known.any(|other| other.address == difference.address) {
             self.differences.push(difference);
         }
     }
@@ -164,7 +164,8 @@ impl Verdict {
         } else if history.has_timers() && setting.probes_unused_rows && setting.mirrors_all {
             self.limits.insert(Limit::ProbesOfUnusedRows);
         } else {
-            let target = address.map_or("other addresses".to_owned(), |it| it.to_string());
+            let target =
+                address.map_or("other addresses".to_owned(), |address| address.to_string());
             self.add(Difference {
                 kind: Kind::Requests,
                 address,
@@ -185,7 +186,8 @@ fn worse(step: &Step, moment: &Moment<'_>) -> Option<String> {
     if matches!(step, Step::Talk(..)) {
         let missed = |seen: &Seen, late: Duration| {
             let echoes = seen.echoes_of(network);
-            let missed = echoes.filter(|it| it.answered.is_none_or(|time| time > it.sent + late));
+            let missed =
+                echoes.filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late));
             missed.count()
         };
         let (usual, now) = (missed(without, NOTICEABLE), missed(with, noticeable));

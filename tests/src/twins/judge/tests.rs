@@ -55,7 +55,9 @@ impl Twins {
     fn rows(self, hosts: [[u8; 2]; 2]) -> Self {
         self.last(hosts, |seen, hosts| {
             let rows = (0..).zip(hosts).filter(|(_, host)| *host > 0);
-            seen.rows = rows.map(|(it, host)| (it, Host(host).mac())).collect();
+            seen.rows = rows
+                .map(|(network, host)| (network, Host(host).mac()))
+                .collect();
         })
     }
 
@@ -66,18 +68,18 @@ impl Twins {
     }
 
     fn stall(self, milliseconds: u64) -> Self {
-        self.last([0, milliseconds], |seen, it| {
-            seen.stall = Duration::from_millis(it);
+        self.last([0, milliseconds], |seen, stall| {
+            seen.stall = Duration::from_millis(stall);
         })
     }
 
     fn on_demand(self) -> Self {
-        self.last([false, true], |seen, it| seen.on_demand = it)
+        self.last([false, true], |seen, on_demand| seen.on_demand = on_demand)
     }
 
     fn verdict(&self) -> (Vec<Kind>, Vec<Limit>) {
         let verdict = judge(&self.history, &self.without, &self.with, self.setting);
-        let kinds = verdict.differences.iter().map(|it| it.kind);
+        let kinds = verdict.differences.iter().map(|difference| difference.kind);
         (kinds.collect(), verdict.limits.into_iter().collect())
     }
 }
@@ -243,7 +245,9 @@ fn after_a_dispute_no_follower_may_need_a_retry() {
 fn a_killed_agents_lease_explains_a_loss_only_while_it_lasts() {
     let verdict = |is_left| {
         let twins = Twins::of("agent start; move a4 h1; agent kill; ping a4 1");
-        let twins = twins.last([false, is_left], |seen, it| seen.is_lease_left = it);
+        let twins = twins.last([false, is_left], |seen, is_left| {
+            seen.is_lease_left = is_left
+        });
         twins.echo([Some(5), NEVER]).verdict()
     };
     assert_eq!(verdict(true), limited(Limit::AgentDead));
@@ -266,7 +270,9 @@ fn a_redirect_explains_a_loss_only_if_the_agent_is_dead_and_the_address_has_move
         let twins = Twins::of(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
         let twins = twins.echo([Some(5), NEVER]).rows([[2, 2]; 2]);
         twins
-            .last([false, true], |seen, it| seen.redirected = it)
+            .last([false, true], |seen, redirected| {
+                seen.redirected = redirected
+            })
             .verdict()
     };
     let moves = "move a4 h2; send a4 h2 announcement";

@@ -68,7 +68,10 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
 
 /// It has no median if most moves were not followed.
 fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
-    let times = samples.iter().flatten().map(|it| it.as_secs_f64() * 1e3);
+    let times = samples
+        .iter()
+        .flatten()
+        .map(|time| time.as_secs_f64() * 1e3);
     let mut times = Vec::from_iter(times);
     let (rounds, late) = (samples.len(), samples.len() - times.len());
     if late > times.len() {

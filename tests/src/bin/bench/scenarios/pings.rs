@@ -99,13 +99,16 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             }
         }
         for ((chart, variant), samples) in pings.samples {
-            let times = samples.iter().flatten().map(|it| it.as_secs_f64() * 1e3);
+            let times = samples
+                .iter()
+                .flatten()
+                .map(|time| time.as_secs_f64() * 1e3);
             let figure = Figure::new(&chart, variant, udns, "ms", times.collect());
             let (sent, lost) = (samples.len(), samples.len() - figure.rounds);
             let retried = samples
                 .iter()
                 .flatten()
-                .filter(|it| **it >= TCP_RETRY)
+                .filter(|time| **time >= TCP_RETRY)
                 .count();
             let notes = [(lost, "lost"), (retried, "took a second or more")].into_iter();
             let notes = notes.filter(|(count, _)| *count > 0);

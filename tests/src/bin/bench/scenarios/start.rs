@@ -64,7 +64,9 @@ fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
             "mac": Mac([0x02, 0xdd, 0, 1, high, low]).to_string(),
         }})
     });
-    lab.with_database(Daemon::Southbound, |it| it.transact(inserts.collect()))?;
+    lab.with_database(Daemon::Southbound, |database| {
+        database.transact(inserts.collect())
+    })?;
     Ok(())
 }
 
