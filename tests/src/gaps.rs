@@ -104,10 +104,11 @@ async fn collect(
                 lost.insert(flow.key());
             }
             FlowEvent::Added(flow) if flow.cookie == COOKIE => {
-                match lost.remove(&flow.key()) {
-                    true => report.gaps += 1,
+                if lost.remove(&flow.key()) {
+                    report.gaps += 1;
+                } else {
                     // A flow that replaces another is reported as added.
-                    false => report.replaced += 1,
+                    report.replaced += 1;
                 }
             }
             _ => {}

@@ -45,9 +45,10 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         lab::build(workspace, PROFILE, BINARY)?;
     }
     if !is_help && !args.has("--from") {
-        match args.has("--ovn") {
-            true => lab::fetch_chosen(workspace, &args.arguments)?,
-            false => trees::ensure_ovn(workspace, "newest")?,
+        if args.has("--ovn") {
+            lab::fetch_chosen(workspace, &args.arguments)?;
+        } else {
+            trees::ensure_ovn(workspace, "newest")?;
         }
         trees::CLANG.ensure(workspace)?;
     }

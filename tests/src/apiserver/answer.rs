@@ -65,9 +65,10 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     let cluster = shared.state().cluster.clone();
     if let Some(cluster) = cluster {
         let token = format!("Bearer {}", shared.state().token);
-        return match request.headers.get("authorization") == Some(&token) {
-            true => cluster.answer(request, stream).await,
-            false => say(stream, 401, &failure(401)).await,
+        return if request.headers.get("authorization") == Some(&token) {
+            cluster.answer(request, stream).await
+        } else {
+            say(stream, 401, &failure(401)).await
         };
     }
     if request.method == "POST" && request.path == EVENTS {

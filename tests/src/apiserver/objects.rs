@@ -55,9 +55,10 @@ impl Objects {
 }
 
 fn root(group: &str) -> String {
-    match group.contains('/') {
-        true => format!("/apis/{group}"),
-        false => format!("/api/{group}"),
+    if group.contains('/') {
+        format!("/apis/{group}")
+    } else {
+        format!("/api/{group}")
     }
 }
 

@@ -125,9 +125,12 @@ impl Report {
         let both = |what: &str, of: &dyn Fn(&Mode) -> String| {
             [what.to_owned(), of(&self.legacy), of(&self.steered)]
         };
-        let limit = |translation: Translation| match translation.over_limit {
-            true => format!("more than {} (limit hit)", thousands(LIMIT)),
-            false => thousands(translation.lookups),
+        let limit = |translation: Translation| {
+            if translation.over_limit {
+                format!("more than {} (limit hit)", thousands(LIMIT))
+            } else {
+                thousands(translation.lookups)
+            }
         };
         let routers = usize::from(self.udns) + 1;
         let pods = together::networks(self.udns).count();
@@ -198,9 +201,10 @@ impl Display for Report {
                 writeln!(formatter, "{}", "─".repeat(first + second + third + 6))?;
             }
         }
-        let mode = match self.mirrors_all {
-            true => "all: every router gets every binding",
-            false => "asked: a router gets the bindings that it uses",
+        let mode = if self.mirrors_all {
+            "all: every router gets every binding"
+        } else {
+            "asked: a router gets the bindings that it uses"
         };
         writeln!(
             formatter,

@@ -242,10 +242,11 @@ fn nothing_is_left(machine: &Machine) -> Result<()> {
 }
 
 fn expect<T: PartialEq + std::fmt::Debug>(what: &str, seen: &T, wanted: &T) -> Result<()> {
-    match seen == wanted {
-        true => Ok(()),
-        false => Err(LabError::Choice(format!(
+    if seen == wanted {
+        Ok(())
+    } else {
+        Err(LabError::Choice(format!(
             "{what}: {seen:?}, not {wanted:?}"
-        ))),
+        )))
     }
 }

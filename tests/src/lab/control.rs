@@ -148,9 +148,10 @@ impl Lab {
         let user = self.state.switch_user.filter(|_| is_of_switch);
         let path = self.programs.path(program);
         let first = user.map_or(path.as_os_str(), |_| "setpriv".as_ref());
-        let mut command = match in_node {
-            true => self.node.command(first),
-            false => Command::new(first),
+        let mut command = if in_node {
+            self.node.command(first)
+        } else {
+            Command::new(first)
         };
         if let Some(user) = user {
             // Not by `--user`, which drops DAC_OVERRIDE: the lab's directory and /dev/net/tun are root's alone.

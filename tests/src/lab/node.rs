@@ -275,9 +275,10 @@ impl Lab {
             // ovn-controller keeps ports in its first 10 seconds and 20 updates; each call is one.
             self.sync().map_err(|error| error.to_string())?;
             let ports = self.openflow_ports().map_err(|error| error.to_string())?;
-            match ports.contains_key(&port) {
-                false => Ok(()),
-                true => Err("it is there".to_owned()),
+            if ports.contains_key(&port) {
+                Err("it is there".to_owned())
+            } else {
+                Ok(())
             }
         })
     }

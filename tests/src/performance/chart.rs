@@ -66,9 +66,10 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
         for (table, area) in tables.iter().zip(root.split_evenly((rows, columns))) {
             let (top, plot) = area.split_vertically(HEADER);
             header(&top, table)?;
-            match table.chart.is_bars {
-                true => bars(&plot, table)?,
-                false => lines(&plot, table)?,
+            if table.chart.is_bars {
+                bars(&plot, table)?;
+            } else {
+                lines(&plot, table)?;
             }
         }
         root.present()?;

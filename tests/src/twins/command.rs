@@ -71,12 +71,13 @@ impl Options {
             return ExitCode::SUCCESS;
         }
         let start = Instant::now();
-        let has_found = match self.diagnoses {
-            true => self.diagnose(cases),
-            false => self.play(&cases).map(|summary| {
+        let has_found = if self.diagnoses {
+            self.diagnose(cases)
+        } else {
+            self.play(&cases).map(|summary| {
                 print!("\n{summary}");
                 summary.differences().next().is_some()
-            }),
+            })
         };
         match has_found {
             Ok(has_found) => {

@@ -161,9 +161,10 @@ impl Writer {
     }
 
     fn ping(&mut self, address: Address) {
-        let networks = match self.udns > USUAL_UDNS && self.percent(50) {
-            true => (1..=self.one_of(&[6, 7, 12, MAX_UDNS])).collect(),
-            false => self.networks(),
+        let networks = if self.udns > USUAL_UDNS && self.percent(50) {
+            (1..=self.one_of(&[6, 7, 12, MAX_UDNS])).collect()
+        } else {
+            self.networks()
         };
         self.ping_from(address, networks);
     }

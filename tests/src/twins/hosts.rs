@@ -68,17 +68,19 @@ impl Hosts {
 
     /// An owner as the node sees it.
     pub(super) fn visible(&self, owner: Owner) -> Owner {
-        match self.fabric {
-            true => Owner::plain(FABRIC),
-            false => owner,
+        if self.fabric {
+            Owner::plain(FABRIC)
+        } else {
+            owner
         }
     }
 
     /// Who replies to a request for an address. A fabric does so for a vacant one too.
     pub(super) fn responders(&self, address: Address) -> Vec<Owner> {
-        match self.fabric {
-            true => vec![Owner::plain(FABRIC)],
-            false => self.owners(address).to_vec(),
+        if self.fabric {
+            vec![Owner::plain(FABRIC)]
+        } else {
+            self.owners(address).to_vec()
         }
     }
 

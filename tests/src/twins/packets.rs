@@ -76,9 +76,10 @@ impl Numbering {
 
     /// All that a pod pings.
     pub(super) fn destinations(self, address: Address) -> Vec<IpAddr> {
-        match address.is_block() {
-            true => Vec::from_iter(address.used_members().map(|nth| self.member(address, nth))),
-            false => vec![self.destination(address)],
+        if address.is_block() {
+            Vec::from_iter(address.used_members().map(|nth| self.member(address, nth)))
+        } else {
+            vec![self.destination(address)]
         }
     }
 

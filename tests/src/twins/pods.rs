@@ -57,9 +57,10 @@ struct Connection<'a> {
 impl Connection<'_> {
     fn is_done(&self, pace: Pace) -> bool {
         let answered = |echo: &Echo| echo.answered.is_some();
-        match pace.once {
-            true => self.echoes.iter().any(answered),
-            false => self.echoes.len() == pace.count as usize && self.echoes.iter().all(answered),
+        if pace.once {
+            self.echoes.iter().any(answered)
+        } else {
+            self.echoes.len() == pace.count as usize && self.echoes.iter().all(answered)
         }
     }
 }

@@ -230,9 +230,10 @@ fn as_many_nodes_as_allowed_are_queried_at_a_time() {
             std::thread::sleep(Duration::from_millis(10));
         }
         running.fetch_sub(1, Ordering::SeqCst);
-        match is_too_many || started.load(Ordering::SeqCst) < 8 {
-            true => fails("not eight at a time"),
-            false => incidents([]),
+        if is_too_many || started.load(Ordering::SeqCst) < 8 {
+            fails("not eight at a time")
+        } else {
+            incidents([])
         }
     }));
     let ended = plugin.run("incidents --parallel 8 --request-timeout 2m");

@@ -58,9 +58,10 @@ fn each_alert_links_to_a_section_of_the_troubleshooting_page() {
     assert!(alerts.len() >= 8);
     for alert in alerts {
         let name = alert.lines().next().unwrap();
-        let anchor = match page.contains(&format!("\n### {name}\n")) {
-            true => name.to_lowercase(),
-            false => "{{ $labels.cause }}".to_owned(),
+        let anchor = if page.contains(&format!("\n### {name}\n")) {
+            name.to_lowercase()
+        } else {
+            "{{ $labels.cause }}".to_owned()
         };
         let link = format!("/docs/troubleshooting.md#{anchor}\"\n");
         assert!(alert.contains(&link), "{alert}");

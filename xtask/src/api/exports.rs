@@ -71,9 +71,10 @@ impl Crate {
                 Some(import) => (import, import.get("id").and_then(|id| self.item(id))),
                 None => (item, Some(item)),
             };
-            let path = match is(export, "is_glob") {
-                true => path.to_owned(),
-                false => format!("{path}::{}", name(export)),
+            let path = if is(export, "is_glob") {
+                path.to_owned()
+            } else {
+                format!("{path}::{}", name(export))
             };
             if let Some(target) = target {
                 self.add_module(&path, target, &above, to);

@@ -59,9 +59,10 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// Builds the committed objects again if their sources have changed since: what is run, tested and
 /// measured is what the sources say. Needs no compiler of eBPF if they have not.
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
-    match changed(workspace)?.is_empty() {
-        true => Ok(()),
-        false => build(workspace).map(drop),
+    if changed(workspace)?.is_empty() {
+        Ok(())
+    } else {
+        build(workspace).map(drop)
     }
 }
 

@@ -156,9 +156,10 @@ pub(crate) fn settled(lab: &Lab, wanted: impl Fn(&MirrorStatus) -> bool) -> anyh
         let ready = status.settled && status.mirror_lock.as_deref() == Some("held");
         let mirror = status.mirror.remove(BRIDGE).ok_or("no mirror")?;
         let is_idle = mirror.in_flight == 0 && mirror.queued.values().all(|count| *count == 0);
-        match ready && mirror.synced && is_idle && wanted(&mirror) {
-            true => Ok(()),
-            false => Err(format!("settled with the lock: {ready}; {mirror:?}")),
+        if ready && mirror.synced && is_idle && wanted(&mirror) {
+            Ok(())
+        } else {
+            Err(format!("settled with the lock: {ready}; {mirror:?}"))
         }
     })?;
     Ok(())

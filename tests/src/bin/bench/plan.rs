@@ -67,9 +67,8 @@ impl Plan {
             run_timeout: Duration::from_hours(10),
         };
         let run_timeout = full.run_timeout;
-        let plan = match quick {
-            false => full,
-            true => Self {
+        let plan = if quick {
+            Self {
                 networks: vec![5, 60, 150],
                 gateway: vec![5, 150],
                 ping_sizes: vec![5, 60, 150],
@@ -84,7 +83,9 @@ impl Plan {
                 // The rest of the 10 minutes is for stopping the lab.
                 run_timeout: Duration::from_secs(570),
                 ..full
-            },
+            }
+        } else {
+            full
         };
         if networks.is_empty() {
             return plan;

@@ -68,10 +68,11 @@ pub(crate) fn run(
         progress.step(format_args!("{scenario}, {what}"));
         let deadline = (Instant::now() + plan.step_timeout).min(start + plan.run_timeout);
         lab::limit(Some(deadline));
-        let result = match is_interrupted() {
-            true => Err(LabError::Interrupted.into()),
-            false => catch_unwind(AssertUnwindSafe(|| measure(&mut runner)))
-                .unwrap_or_else(|_| Err(anyhow!("the scenario panicked"))),
+        let result = if is_interrupted() {
+            Err(LabError::Interrupted.into())
+        } else {
+            catch_unwind(AssertUnwindSafe(|| measure(&mut runner)))
+                .unwrap_or_else(|_| Err(anyhow!("the scenario panicked")))
         };
         lab::limit(None);
         if let Err(error) = result {

@@ -108,12 +108,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let sources = archive::sources(&args.release.to_string())?;
     files::write(&machine.join("etc/apt/sources.list"), sources)?;
     let mut git = Command::new("git");
-    match args.again {
-        true => git.arg("-C").arg(&clone).args(["pull", "--quiet"]),
-        false => git
-            .args(["clone", "--quiet"])
-            .args([&workspace.root, &clone]),
-    };
+    if args.again {
+        git.arg("-C").arg(&clone).args(["pull", "--quiet"]);
+    } else {
+        git.args(["clone", "--quiet"])
+            .args([&workspace.root, &clone]);
+    }
     exec::stdout(&mut git)?;
 
     let home = PathBuf::from(env::var_os("HOME").context("HOME is not set")?);

@@ -118,9 +118,10 @@ fn settled(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyhow::Result<()>
         let statics = &status["nodes"]["static_rows"];
         let is_ready = status["settled"] == true && status["nodes"]["lock"] == "held";
         let is_idle = statics["waiting"] == false && statics["in_flight"] == 0;
-        match is_ready && is_idle && statics["synced"] == true && statics["ours"] == rows {
-            true => Ok(None),
-            false => Err(statics.to_string()),
+        if is_ready && is_idle && statics["synced"] == true && statics["ours"] == rows {
+            Ok(None)
+        } else {
+            Err(statics.to_string())
         }
     })?;
     match exit {
