@@ -211,7 +211,7 @@ impl DummySwitch {
         let mut command = Command::new("ovs-vsctl");
         command
             .arg(format!("--db={}", self.remote()))
-            .arg(format!("--timeout={}", vm::patience(TIMEOUT).as_secs()))
+            .arg(format!("--timeout={}", vm::scaled(TIMEOUT).as_secs()))
             .args(arguments);
         run(&mut command)
     }

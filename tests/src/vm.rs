@@ -25,9 +25,9 @@ pub fn is_elsewhere() -> bool {
     elsewhere
 }
 
-/// A deadline, for this machine.
+/// The deadline, multiplied by `SLOWER` in a virtual machine.
 #[must_use]
-pub fn patience(deadline: Duration) -> Duration {
+pub fn scaled(deadline: Duration) -> Duration {
     match kernel() {
         Some(_) => deadline * SLOWER,
         None => deadline,

@@ -205,7 +205,7 @@ fn poll<T, E: Display>(
     mut probe: impl FnMut() -> Result<std::result::Result<T, E>>,
 ) -> Result<T> {
     let start = Instant::now();
-    let deadline = vm::patience(deadline);
+    let deadline = vm::scaled(deadline);
     let mut pause = Duration::from_millis(2);
     loop {
         let looked = Instant::now();
@@ -223,7 +223,7 @@ fn poll<T, E: Display>(
         // The one place where tests wait: between two looks, until the deadline above. A look that starts a program
         // must not take the processor from what is waited for.
         thread::sleep(
-            pause.max((looked.elapsed() * 3).min(vm::patience(Duration::from_millis(200)))),
+            pause.max((looked.elapsed() * 3).min(vm::scaled(Duration::from_millis(200)))),
         );
         pause = (pause * 2).min(Duration::from_millis(50));
     }

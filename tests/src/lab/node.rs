@@ -360,7 +360,7 @@ impl Lab {
             Daemon::Southbound => "OVN_Southbound",
             _ => "Open_vSwitch",
         };
-        // The pool is not locked meanwhile: another thread connects anew.
+        // The pool is not locked meanwhile: another thread opens a new connection.
         let connection = match self.disconnect(daemon) {
             Some(connection) => connection,
             None => Database::connect(&self.socket(daemon), name)?,

@@ -125,7 +125,7 @@ impl Wire {
     pub(super) fn send(&self, frames: &[Vec<u8>]) -> Result<()> {
         for frame in frames {
             self.shared.send(frame)?;
-            thread::sleep(vm::patience(FRAME_INTERVAL));
+            thread::sleep(vm::scaled(FRAME_INTERVAL));
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ fn links_are_listed_again_after_the_socket_has_overflowed() {
         };
         for (verb, wanted) in [("add", PAIRS), ("del", 0)] {
             batch(&lines(verb));
-            let seen = timeout(vm::patience(DEADLINE), async {
+            let seen = timeout(vm::scaled(DEADLINE), async {
                 while many(&mut watch) != wanted {
                     watch.changed().await.unwrap();
                 }
@@ -74,7 +74,7 @@ fn an_interface_keeps_its_index_with_another_name_and_a_new_one_has_another() {
     runtime.block_on(async {
         let mut watch = LinkWatch::start().await.unwrap();
         let mut index_of = async |name: &'static str| {
-            let found = timeout(vm::patience(DEADLINE), async {
+            let found = timeout(vm::scaled(DEADLINE), async {
                 loop {
                     let table = watch.table();
                     if let Some((index, link)) = table.iter().find(|(_, link)| &*link.name == name)

@@ -86,7 +86,7 @@ impl Receiver {
     fn open(interface: &str) -> Self {
         let (family, kind) = (AddressFamily::Packet, SockType::Raw);
         let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, SockProtocol::EthIpv6).unwrap();
-        let timeout = TimeVal::new(vm::patience(DEADLINE).as_secs().cast_signed(), 0);
+        let timeout = TimeVal::new(vm::scaled(DEADLINE).as_secs().cast_signed(), 0);
         setsockopt(&socket, sockopt::ReceiveTimeout, &timeout).unwrap();
         // Frames keep their order only if one processor sends them.
         let mut this = CpuSet::new();

@@ -99,7 +99,7 @@ fn the_static_entry_that_ovnkube_writes_too_outlasts_a_pause_the_gate_and_cleanu
 }
 
 #[test]
-fn cleanup_puts_somebody_elses_static_entry_back_if_ours_replaced_it() {
+fn cleanup_puts_a_foreign_static_entry_back_if_ours_replaced_it() {
     let rig = Rig::start(1, &[]);
     let uplink = rig.lab.uplink();
     rig.lab.add_static_fdb_entry_to(&uplink).unwrap();

@@ -90,7 +90,7 @@ fn the_datapath_goes_on_counting_and_steering_when_the_agent_is_killed_and_the_n
 }
 
 #[test]
-fn a_datapath_that_somebody_detached_is_attached_again() {
+fn a_datapath_that_another_process_detached_is_attached_again() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.agent(&["--check-interval", "1"]);
     rig.wait_for_status("an attached datapath", |status| {

@@ -327,8 +327,8 @@ fn a_network_that_scans_and_a_host_that_floods_are_named() {
             for host in 100..120 {
                 let address = Ipv4Addr::new(172, 18, 0, host);
                 let lab = &rig.lab;
-                let patience = Duration::from_secs(1);
-                scope.spawn(move || lab.ping(Network(1), address.into(), patience).unwrap());
+                let timeout = Duration::from_secs(1);
+                scope.spawn(move || lab.ping(Network(1), address.into(), timeout).unwrap());
             }
         });
     };
@@ -369,8 +369,8 @@ fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_ever
         .unwrap();
     let agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     wait_for(&rig, &[format!("no-answer {NOBODY}")], || {
-        let patience = Duration::from_secs(1);
-        rig.lab.ping(Network(1), NOBODY.into(), patience).unwrap();
+        let timeout = Duration::from_secs(1);
+        rig.lab.ping(Network(1), NOBODY.into(), timeout).unwrap();
     });
     let (report, _) = rig.query_json(&["incidents"]);
     assert!(

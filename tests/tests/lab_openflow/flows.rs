@@ -278,7 +278,7 @@ async fn a_deletion_takes_only_the_very_flow_with_the_very_cookie() {
 }
 
 #[tokio::test]
-async fn an_action_of_somebody_else_is_not_written() {
+async fn a_foreign_action_is_not_written() {
     let ovs = Ovs::start();
     let flow: Flow = "cookie=0x1, priority=1, table=0, actions=ct(zone=1)"
         .parse()

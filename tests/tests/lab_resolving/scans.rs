@@ -72,12 +72,12 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         json!({"op": "delete", "table": "Meter", "where": ours}),
     ] {
         transact(lab, disturbance);
-        let made_anew = wait_until(TIMEOUT, "the limit again", || {
+        let recreated = wait_until(TIMEOUT, "the limit again", || {
             let [_, now, ..] = policies(lab);
             let is_new = now.len() == 2 && now != limited[1];
             is_new.then(|| policies(lab)).ok_or(format!("{now:?}"))
         });
-        limited = made_anew.unwrap();
+        limited = recreated.unwrap();
         assert_ne!(limited[0], before[0]);
         let learns_as_before = |policy: &Value| policy["meters"][1][0] == json!(["arp", "arp"]);
         assert!(limited[1].iter().all(learns_as_before), "{limited:?}");

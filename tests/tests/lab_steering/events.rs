@@ -26,7 +26,7 @@ fn what_a_killed_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent()
 }
 
 #[test]
-fn no_flood_that_somebody_clears_by_hand_is_set_again() {
+fn no_flood_that_is_cleared_by_hand_is_set_again() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     rig.lab.set_no_flood(Network(2), false).unwrap();

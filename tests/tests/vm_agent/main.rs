@@ -111,7 +111,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     assert_eq!(status["steering"][0]["flows_added"], 0, "{status}");
 
     // Without the program frames are not counted, and steered all the same.
-    second.terminate(vm::patience(TIMEOUT)).unwrap();
+    second.terminate(vm::scaled(TIMEOUT)).unwrap();
     let detach = || rig.datapath(&["detach", &lab.uplink()]);
     let (more, output) = in_a_stream(lab, &advertisement(), detach);
     assert!(output.status.success(), "{output:?}");

@@ -95,7 +95,7 @@ impl KernelBridge {
         for interface in [BRIDGE, SINK] {
             ip(&["link", "set", interface, "up"]);
         }
-        let native = Switch::new(daemons.run_directory()).with_timeout(vm::patience(TIMEOUT));
+        let native = Switch::new(daemons.run_directory()).with_timeout(vm::scaled(TIMEOUT));
         let mut ports = BTreeMap::new();
         let columns = ["--bare", "--columns=name,ofport", "list", "interface"];
         let listed = daemons.vsctl(&columns).unwrap();
@@ -106,7 +106,7 @@ impl KernelBridge {
             }
         }
         let control = UnixCtl::of_vswitchd(daemons.run_directory()).unwrap();
-        let control = control.with_timeout(vm::patience(TIMEOUT));
+        let control = control.with_timeout(vm::scaled(TIMEOUT));
         let mut bridge = Self {
             control: control.connect().await.unwrap(),
             outside: PacketSocket::open(OUTSIDE).unwrap(),
@@ -226,7 +226,7 @@ impl KernelBridge {
     /// alike, is read by ovs-vswitchd.
     pub async fn receive(&mut self, frames: &[Vec<u8>]) {
         self.receive_and_keep_flows(frames).await;
-        let deadline = Instant::now() + vm::patience(TIMEOUT);
+        let deadline = Instant::now() + vm::scaled(TIMEOUT);
         // Their counters go into the bridge's flows. A purge skips a flow that another thread holds.
         loop {
             self.control.call("revalidator/purge", &[]).await.unwrap();
@@ -253,7 +253,7 @@ impl KernelBridge {
         for frame in frames.iter().chain([&last]) {
             self.outside.send(frame).unwrap();
         }
-        let deadline = Instant::now() + vm::patience(TIMEOUT);
+        let deadline = Instant::now() + vm::scaled(TIMEOUT);
         // Its flow gets into the kernel after the frames before it were counted and sent on.
         while !self.kernel_flows().await.contains(&format!("src={source}")) {
             assert!(Instant::now() < deadline, "no flow for the last frame");
@@ -266,7 +266,7 @@ impl KernelBridge {
     /// ovs-vswitchd may forward a frame and install no flow for it: it does so while a revalidator
     /// holds its record of the former one.
     pub async fn fill_the_cache(&mut self, frame: Vec<u8>, kind: &str) {
-        let deadline = Instant::now() + vm::patience(TIMEOUT);
+        let deadline = Instant::now() + vm::scaled(TIMEOUT);
         while !self.kernel_flows().await.contains(kind) {
             assert!(Instant::now() < deadline, "no flow of {kind}");
             self.receive_and_keep_flows(std::slice::from_ref(&frame))

@@ -35,7 +35,7 @@ fn qdisc() -> String {
 }
 
 #[tokio::test]
-async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_starts_anew() {
+async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     let Some(mut bridge) = KernelBridge::start(SHAPE, &OFFLOAD).await else {
         return;
     };
@@ -61,7 +61,7 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_starts_anew()
     };
     assert_eq!(bridge.attached(), Some(state));
 
-    // Attached anew, it goes on counting where it was.
+    // The reattached program keeps its counters.
     let again = bridge.attach(Hook::Tc);
     assert!(again.counters_kept, "{again:?}");
     bridge.send(&reply());

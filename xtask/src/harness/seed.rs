@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_a_number_or_drawn_anew() {
+    fn a_seed_is_a_number_or_random() {
         assert_eq!(parse("7").unwrap(), 7);
         assert_ne!(parse("new").unwrap(), parse("new").unwrap());
         assert!(parse("-1").is_err());

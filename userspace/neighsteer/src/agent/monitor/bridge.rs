@@ -142,7 +142,7 @@ impl Bridge {
                     Direction::Egress => {}
                 }
             }
-            // A program that was attached anew counts from zero.
+            // A program that was reattached counts from zero.
             let total = new.frames();
             let before = self.counted.get(&interface).map_or(total, Counted::frames);
             frames += total.checked_sub(before).unwrap_or(total);

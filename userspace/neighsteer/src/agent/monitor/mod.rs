@@ -71,7 +71,7 @@ pub struct Known<'a> {
 /// What an [update](Neighbours::update) has changed.
 #[derive(Debug, Default)]
 pub(super) struct Update {
-    /// Whether the counters were read anew.
+    /// Whether this update read the counters.
     pub has_new_counters: bool,
     /// The incidents that have started or ended, except those that the log's rate limit suppressed.
     pub incidents: Vec<Incident>,

@@ -124,7 +124,7 @@ async fn meters(
             .map(|meter| (meter.number, meter.dropped))
             .collect(),
     );
-    // At the first read, drops are of unknown age. A meter that is new or was made anew has counted from zero.
+    // At the first read, drops are of unknown age. A meter that is new or was recreated has counted from zero.
     let Some(dropped) = dropped else {
         return Ok(());
     };

@@ -8,7 +8,7 @@ use super::PortNames;
 use crate::{openflow::Cookie, steering::plan::COOKIE};
 
 /// How many lookups in flow tables one translation may make, all bridges together (`MAX_RESUBMITS` in Open
-/// vSwitch); a frame that goes through conntrack is translated anew behind it.
+/// vSwitch); a frame that goes through conntrack is translated again after conntrack.
 pub const RESUBMIT_LIMIT: usize = neighsteer_contract::audit::RESUBMIT_LIMIT as usize;
 
 /// The parsed output of `ofproto/trace` for one frame.

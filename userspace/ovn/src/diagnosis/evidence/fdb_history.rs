@@ -46,7 +46,7 @@ struct Moves {
     reads: usize,
     last: Millis,
     /// The latest time at which the eBPF programs saw the MAC at two ports.
-    heard: Millis,
+    last_at_two_ports: Millis,
 }
 
 impl Forwarding {
@@ -58,11 +58,11 @@ impl Forwarding {
         for (key, ports, both) in neighbors.at_two_ports(now).take(MAX_TRACKED) {
             // One move counts once, however many reads fall into this time.
             let known = self.moving.get(&key);
-            if known.is_none_or(|moves| both > moves.heard) {
+            if known.is_none_or(|moves| both > moves.last_at_two_ports) {
                 self.moves(key, ports, now);
             }
             if let Some(moves) = self.moving.get_mut(&key) {
-                moves.heard = both;
+                moves.last_at_two_ports = both;
             }
         }
         let former = self.last.ports.take();
@@ -261,14 +261,14 @@ mod tests {
     #[test]
     fn a_host_that_sends_just_after_the_table_was_listed_is_learnt() {
         let mut table = Forwarding::default();
-        let mut not_learnt = |port, heard: u64, now: u64| {
-            let neighbors = table_of(&[(OTHER, "eth1", heard)]);
+        let mut not_learnt = |port, seen: u64, now: u64| {
+            let neighbors = table_of(&[(OTHER, "eth1", seen)]);
             table.take(snapshot(Some(port)), &neighbors, Millis(now * 1_000));
             table.not_learnt().count()
         };
         // The table was emptied, and the host sends between the list and the reading.
         assert_eq!(
-            [(1, 2), (4, 4)].map(|(heard, now)| not_learnt("eth1", heard, now)),
+            [(1, 2), (4, 4)].map(|(seen, now)| not_learnt("eth1", seen, now)),
             [0, 0]
         );
     }
@@ -302,8 +302,8 @@ mod tests {
     #[test]
     fn a_host_that_sends_while_it_is_missing_is_not_learnt() {
         let mut table = Forwarding::default();
-        let mut not_learnt = |port, heard: u64, now: u64| {
-            let neighbors = table_of(&[ONE, OTHER].map(|key| (key, "eth1", heard)));
+        let mut not_learnt = |port, seen: u64, now: u64| {
+            let neighbors = table_of(&[ONE, OTHER].map(|key| (key, "eth1", seen)));
             table.take(snapshot(port), &neighbors, Millis(now * 1_000));
             table.not_learnt().collect::<Vec<_>>()
         };

@@ -176,7 +176,7 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
 }
 
 #[test]
-fn a_program_that_counts_anew_loses_no_frame_of_the_table() {
+fn a_program_that_counts_from_zero_again_loses_no_frame_of_the_table() {
     let mut book = NeighborTable::default();
     let mut claimed = SenderCounts {
         place: VlanAddress {

@@ -248,7 +248,7 @@ fn a_row_whose_address_cannot_be_read_is_left_and_counted() {
 }
 
 #[test]
-fn rows_that_somebody_else_keeps_changing_are_corrected_less_and_less_often() {
+fn rows_that_another_client_keeps_changing_are_corrected_less_and_less_often() {
     let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
     for _ in 0..300 {
         bench.server.put(BLUE, FOUR, Some(MAC_B), true);

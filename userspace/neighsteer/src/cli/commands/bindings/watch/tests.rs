@@ -131,7 +131,7 @@ fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
 }
 
 #[test]
-fn a_neighbour_that_is_learnt_and_mirrored_before_anybody_looks_is_one_line_with_the_first_time() {
+fn a_neighbour_that_is_learnt_and_mirrored_between_two_reads_is_one_line_with_the_first_time() {
     let mut watched = Watched::start(&[]);
     for (at, row) in (7..).zip(known("172.18.0.1")) {
         watched.put(row, at);
@@ -201,7 +201,7 @@ fn a_neighbour_that_goes_leaves_rows_that_are_counted() {
 }
 
 #[test]
-fn a_row_that_comes_and_goes_before_anybody_looks_is_no_news() {
+fn a_row_that_comes_and_goes_between_two_reads_is_not_reported() {
     let mut watched = Watched::start(&[]);
     let row = row(SOURCE, "172.18.0.1", MAC, WALL);
     watched.put(row.clone(), 5);
