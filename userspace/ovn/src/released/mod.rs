@@ -2,6 +2,7 @@
 //! uses.
 
 pub mod relay;
+pub(crate) mod why;
 
 pub(crate) mod root {
     pub use super::relay;
@@ -60,15 +61,18 @@ pub(crate) mod incidents {
     #[deprecated = "use `Inspection::findings`"]
     #[must_use]
     pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
-        let findings = inspect(evidence, now, |it| it.findings());
-        findings.into_iter().map(|it| it.diagnosis).collect()
+        let findings = inspect(evidence, now, |inspection| inspection.findings());
+        findings
+            .into_iter()
+            .map(|finding| finding.diagnosis)
+            .collect()
     }
 
     /// The neighbours of a bridge, by VLAN and address.
     #[deprecated = "use `Inspection::list`"]
     #[must_use]
     pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
-        inspect(evidence, now, |it| it.list())
+        inspect(evidence, now, |inspection| inspection.list())
     }
 
     impl Incidents {
@@ -187,8 +191,4 @@ mod methods {
             self.request(router, ip)
         }
     }
-}
-
-pub(crate) mod why {
-    pub use crate::diagnosis::why::legacy::{Answer, Facts, Step, Wire, follow};
 }

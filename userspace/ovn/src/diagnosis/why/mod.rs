@@ -6,7 +6,6 @@ mod check;
 mod details;
 mod examination;
 mod forwarding;
-pub(crate) mod legacy;
 mod neighbor;
 mod next_hops;
 mod route;

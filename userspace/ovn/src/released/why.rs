@@ -4,8 +4,10 @@ use std::{net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-use super::{Agent, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, Steering};
 use crate::{
+    diagnosis::why::{
+        Agent, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, Steering,
+    },
     ids::Mac,
     model::{
         gateway::{Form, Gateway, Received},
