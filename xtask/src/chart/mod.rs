@@ -2,6 +2,7 @@
 
 mod checks;
 pub(crate) mod helm;
+mod pitfalls;
 mod profiles;
 mod usual;
 mod version;
@@ -72,5 +73,9 @@ fn render(workspace: &Workspace, to: &Path) -> anyhow::Result<()> {
     checks::as_subchart(&helm, &chart, &scratch)?;
     checks::bad_values(&helm, &chart)?;
     checks::other_values(&helm, &chart)?;
+    pitfalls::check(&usual::Chart {
+        helm: &helm,
+        path: &chart,
+    })?;
     usual::check(&helm, &chart, &scratch)
 }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::helm::{Helm, Values};
 use crate::files;
 
-const CONTAINER: &str = "/spec/template/spec/containers/0";
+/// The JSON pointer of the agent's container in a DaemonSet.
+pub(super) const CONTAINER: &str = "/spec/template/spec/containers/0";
 
 /// A template that renders the notes. `helm template` leaves them out, and `helm install --dry-run` may contact the
 /// caller's cluster.
@@ -27,14 +28,20 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     chart.notes_have_the_next_command(&scratch.join("with-notes"))
 }
 
-struct Chart<'a> {
-    helm: &'a Helm,
-    path: &'a Path,
+/// A chart's folder, and the Helm that renders it.
+pub(super) struct Chart<'a> {
+    pub(super) helm: &'a Helm,
+    pub(super) path: &'a Path,
 }
 
 impl Chart<'_> {
     /// Checks fields of the last DaemonSet, that of ordinary nodes, by their JSON pointers below `base`.
-    fn expect(&self, values: &Value, base: &str, fields: &[(&str, Value)]) -> anyhow::Result<()> {
+    pub(super) fn expect(
+        &self,
+        values: &Value,
+        base: &str,
+        fields: &[(&str, Value)],
+    ) -> anyhow::Result<()> {
         let given = [Values::Json(values.clone())];
         let manifest = self.helm.template(self.path, &given, "/daemonset.yaml")?;
         let last = manifest.rsplit("\n---\n").next().context("no DaemonSet")?;

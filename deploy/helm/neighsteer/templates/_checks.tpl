@@ -57,5 +57,11 @@
 {{- if and (hasKey $probe "initialDelaySeconds") (lt (int $probe.initialDelaySeconds) 40) }}
 {{- $warnings = append $warnings "readinessProbe.initialDelaySeconds is below 40, so an upgrade may end the old agent before a new one fails" }}
 {{- end }}
+{{- range $name, $own := dict "livenessProbe" "/healthz" "readinessProbe" "/readyz" }}
+{{- $path := ((get $.Values $name | default dict).httpGet | default dict).path | default "/" }}
+{{- if not (has $path (list "/" $own)) }}
+{{- $warnings = append $warnings (printf "%s.httpGet.path is %q, but only %s answers that probe: remove the path" $name $path $own) }}
+{{- end }}
+{{- end }}
 {{- toJson $warnings }}
 {{- end }}

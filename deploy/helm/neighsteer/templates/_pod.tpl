@@ -140,7 +140,12 @@ readinessProbe:
 {{- $_ := set $probes.readinessProbe "initialDelaySeconds" 40 }}
 {{- end }}
 {{- range $name, $given := pick .top "livenessProbe" "readinessProbe" }}
+{{- $path := (get $probes $name).httpGet.path }}
 {{- $probe := mergeOverwrite (get $probes $name) ($given | default dict | deepCopy) }}
+{{- /* The path of `helm create` is the agent's static page, which answers in every state. */}}
+{{- if and $probe.httpGet (eq ($probe.httpGet.path | default "/") "/") }}
+{{- $_ := set $probe.httpGet "path" $path }}
+{{- end }}
 {{- if or $probe.exec $probe.tcpSocket $probe.grpc }}
 {{- /* A probe has one handler. */}}
 {{- $_ := unset $probe "httpGet" }}

@@ -1,0 +1,65 @@
+//! Ordinary values that would harm or do nothing: each has the right result, or a warning.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+
+use super::{
+    helm::Values,
+    usual::{CONTAINER, Chart},
+};
+
+/// Runs all checks of this file.
+pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
+    probes_keep_their_paths(chart)?;
+    Ok(())
+}
+
+/// Checks that the manifest has one warning, which contains `text`.
+fn warns(chart: &Chart, values: &Value, text: &str) -> anyhow::Result<()> {
+    let found = warnings(chart, values)?;
+    ensure!(
+        matches!(found.as_slice(), [warning] if warning.contains(text)),
+        "with {values}, the warnings are {found:?}, not one with `{text}`"
+    );
+    Ok(())
+}
+
+fn is_quiet(chart: &Chart, values: &Value) -> anyhow::Result<()> {
+    let found = warnings(chart, values)?;
+    ensure!(
+        found.is_empty(),
+        "with {values}, the chart warns: {found:?}"
+    );
+    Ok(())
+}
+
+fn warnings(chart: &Chart, values: &Value) -> anyhow::Result<Vec<String>> {
+    let given = [Values::Json(values.clone())];
+    let manifest = chart.helm.template(chart.path, &given, "")?;
+    let warnings = manifest
+        .lines()
+        .filter_map(|line| line.strip_prefix("# WARNING: "));
+    Ok(warnings.map(str::to_owned).collect())
+}
+
+fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
+    let probe = |path| json!({ "httpGet": { "path": path, "port": "http" } });
+    let created = json!({ "livenessProbe": probe("/"), "readinessProbe": probe("/") });
+    let paths = [
+        ("livenessProbe/httpGet/path", json!("/healthz")),
+        ("readinessProbe/httpGet/path", json!("/readyz")),
+    ];
+    chart.expect(&created, CONTAINER, &paths)?;
+    is_quiet(chart, &created)?;
+    is_quiet(chart, &json!({ "readinessProbe": probe("/readyz") }))?;
+    warns(
+        chart,
+        &json!({ "readinessProbe": probe("/healthz") }),
+        "only /readyz",
+    )?;
+    warns(
+        chart,
+        &json!({ "livenessProbe": probe("/metrics") }),
+        "only /healthz",
+    )
+}
