@@ -50,6 +50,11 @@ pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::R
             && !own.contains("WARNING"),
         "as a subchart, the chart loses its own values or warns of the umbrella's"
     );
+    let nested_tag = render(json!({ "neighsteer": { "tags": { "neighsteer-dpu": true } } }))?;
+    ensure!(
+        nested_tag.contains("WARNING: neighsteer.tags.neighsteer-dpu is ignored"),
+        "as a subchart, the chart does not warn of its own tags"
+    );
     let disabled = render(json!({ "tags": { "neighsteer": false } }))?;
     ensure!(
         disabled.trim().is_empty(),

@@ -11,6 +11,7 @@ use super::{
 /// Runs all checks of this file.
 pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     probes_keep_their_paths(chart)?;
+    ignored_values_are_named(chart)?;
     Ok(())
 }
 
@@ -61,5 +62,17 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
         chart,
         &json!({ "livenessProbe": probe("/metrics") }),
         "only /healthz",
+    )
+}
+
+fn ignored_values_are_named(chart: &Chart) -> anyhow::Result<()> {
+    let of_a_kind = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
+    warns(chart, &of_a_kind, "neighsteer-node.global.neighsteer.remov")?;
+    let removed = json!({ "settings": { "nodes": null }, "hostPaths": null });
+    is_quiet(chart, &json!({ "global": { "neighsteer": removed } }))?;
+    warns(
+        chart,
+        &json!({ "tags": { "neighsteer-node": false } }),
+        "no node gets an agent",
     )
 }

@@ -17,6 +17,17 @@
 {{- end }}
 {{- end }}
 
+{{- /* The keys of "own" that "shared" lacks, at any depth, as lines that begin with "path". */}}
+{{- define "neighsteer.extraKeys" }}
+{{- range $key, $value := .own }}
+{{- if not (hasKey $.shared $key) }}
+{{- printf "%s.%s\n" $.path $key }}
+{{- else if and (kindIs "map" $value) (kindIs "map" (get $.shared $key)) }}
+{{- include "neighsteer.extraKeys" (dict "path" (print $.path "." $key) "own" $value "shared" (get $.shared $key)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- /* Values without an effect or with a harmful one, as a JSON array of sentences. The notes show them, and so do comments of the DaemonSets. */}}
 {{- define "neighsteer.warnings" }}
 {{- $warnings := list }}
@@ -62,6 +73,21 @@
 {{- if not (has $path (list "/" $own)) }}
 {{- $warnings = append $warnings (printf "%s.httpGet.path is %q, but only %s answers that probe: remove the path" $name $path $own) }}
 {{- end }}
+{{- end }}
+{{- /* Helm copies `global` into each kind's values, so only a key that the chart's `global` lacks is known to be set there. */}}
+{{- range $alias, $agent := .Subcharts }}
+{{- range include "neighsteer.extraKeys" (dict "path" (print $alias ".global") "own" $agent.Values.global "shared" $global) | splitList "\n" | compact }}
+{{- $warnings = append $warnings (printf "%q is no value of this chart, and is ignored" .) }}
+{{- end }}
+{{- end }}
+{{- /* A subchart sees its own tags, not those of the parent that Helm goes by. */}}
+{{- range $tag, $isOn := .Chart.IsRoot | ternary nil .Values.tags }}
+{{- if ne $isOn (has $tag (list "neighsteer" "neighsteer-node")) }}
+{{- $warnings = append $warnings (printf "%s.tags.%s is ignored: set tags.%s at the top of the parent's values" $.Chart.Name $tag $tag) }}
+{{- end }}
+{{- end }}
+{{- if not .Subcharts }}
+{{- $warnings = append $warnings "all tags are off, so no node gets an agent: turn on tags.neighsteer-node, tags.neighsteer-dpu or tags.neighsteer-dpu-host" }}
 {{- end }}
 {{- toJson $warnings }}
 {{- end }}

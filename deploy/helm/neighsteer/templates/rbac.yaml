@@ -15,6 +15,12 @@ metadata:
 automountServiceAccountToken: false
 {{- end }}
 ---
+{{- /* Without a DaemonSet, the role has the warnings. */}}
+{{- if not .Subcharts }}
+{{- range include "neighsteer.warnings" . | fromJsonArray }}
+# WARNING: {{ . }}
+{{- end }}
+{{- end }}
 # The agent reads the nodes' addresses and MACs, which every router of a node needs. It writes only events about its
 # own node.
 apiVersion: rbac.authorization.k8s.io/v1
