@@ -12,6 +12,7 @@ use super::{
 pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     probes_keep_their_paths(chart)?;
     ignored_values_are_named(chart)?;
+    a_request_fits_its_limit(chart)?;
     Ok(())
 }
 
@@ -75,4 +76,22 @@ fn ignored_values_are_named(chart: &Chart) -> anyhow::Result<()> {
         &json!({ "tags": { "neighsteer-node": false } }),
         "no node gets an agent",
     )
+}
+
+fn a_request_fits_its_limit(chart: &Chart) -> anyhow::Result<()> {
+    let request = |memory| json!({ "resources": { "requests": { "memory": memory } } });
+    for (memory, limit) in [
+        (json!("1Gi"), json!("1Gi")),
+        (json!("0.6G"), json!("0.6G")),
+        (json!(1_000_000_000), json!(1_000_000_000)),
+        (json!("530M"), json!("512Mi")),
+    ] {
+        let values = request(memory);
+        chart.expect(&values, CONTAINER, &[("resources/limits/memory", limit)])?;
+        is_quiet(chart, &values)?;
+    }
+    let released = json!({ "neighsteer-node": request(json!("1Gi")) });
+    warns(chart, &released, "above its limit of 512Mi")?;
+    let low = json!({ "resources": { "limits": { "cpu": "5m" } } });
+    warns(chart, &low, "above its limit of 5m")
 }

@@ -89,5 +89,14 @@
 {{- if not .Subcharts }}
 {{- $warnings = append $warnings "all tags are off, so no node gets an agent: turn on tags.neighsteer-node, tags.neighsteer-dpu or tags.neighsteer-dpu-host" }}
 {{- end }}
+{{- range $alias, $agent := .Subcharts }}
+{{- $resources := include "neighsteer.resources" (dict "top" $.Values "kind" $agent.Values) | fromYaml }}
+{{- range $name, $limit := $resources.limits }}
+{{- $request := get ($resources.requests | default dict) $name | default 0 }}
+{{- if and $limit (gt (include "neighsteer.number" $request | float64) (include "neighsteer.number" $limit | float64)) }}
+{{- $warnings = append $warnings (printf "%s requests %v of %s, above its limit of %v, which Kubernetes refuses: set both in resources" $alias $request $name $limit) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- toJson $warnings }}
 {{- end }}

@@ -92,6 +92,13 @@
 {{- mergeOverwrite $affinity (dict "nodeAffinity" (dict $required (dict "nodeSelectorTerms" $terms))) | toYaml }}
 {{- end }}
 
+{{- /* A quantity of Kubernetes as a plain number. */}}
+{{- define "neighsteer.number" }}
+{{- $units := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- mulf (toString . | trimSuffix $unit) (get $units $unit | default 1) }}
+{{- end }}
+
 {{- /* A kind's quantity overrides that of `resources`, unless it is the default: Helm does not say who has set a value. */}}
 {{- define "neighsteer.resources" }}
 {{- $defaults := dict "requests" (dict "cpu" "10m" "memory" "40Mi") "limits" (dict "memory" "512Mi") }}
@@ -108,6 +115,15 @@
 {{- end }}
 {{- end }}
 {{- $_ := set $resources $section $own }}
+{{- end }}
+{{- /* Kubernetes refuses a request above the limit, so the default limit grows with the request of `resources`. */}}
+{{- $given := .top.resources | default dict }}
+{{- $request := ($given.requests | default dict).memory }}
+{{- $limit := ($resources.limits | default dict).memory }}
+{{- if and (eq (toString $limit) $defaults.limits.memory) (not ($given.limits | default dict).memory) }}
+{{- if gt (include "neighsteer.number" ($request | default 0) | float64) (include "neighsteer.number" $limit | float64) }}
+{{- $_ := set $resources.limits "memory" $request }}
+{{- end }}
 {{- end }}
 {{- toYaml $resources }}
 {{- end }}
