@@ -13,6 +13,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     probes_keep_their_paths(chart)?;
     ignored_values_are_named(chart)?;
     a_request_fits_its_limit(chart)?;
+    the_agent_stays_unconfined(chart)?;
     Ok(())
 }
 
@@ -94,4 +95,22 @@ fn a_request_fits_its_limit(chart: &Chart) -> anyhow::Result<()> {
     warns(chart, &released, "above its limit of 512Mi")?;
     let low = json!({ "resources": { "limits": { "cpu": "5m" } } });
     warns(chart, &low, "above its limit of 5m")
+}
+
+fn the_agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
+    for context in ["podSecurityContext", "securityContext"] {
+        for profile in ["appArmorProfile", "seccompProfile"] {
+            let values = json!({ context: { profile: { "type": "RuntimeDefault" } } });
+            warns(chart, &values, &format!("{profile}.type=RuntimeDefault"))?;
+        }
+        let level = json!({ context: { "seLinuxOptions": { "level": "s0" } } });
+        let merged = json!({ "level": "s0", "type": "spc_t" });
+        chart.expect(
+            &level,
+            CONTAINER,
+            &[("securityContext/seLinuxOptions", merged)],
+        )?;
+        is_quiet(chart, &level)?;
+    }
+    Ok(())
 }

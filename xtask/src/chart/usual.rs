@@ -111,7 +111,10 @@ impl Chart<'_> {
             ("resources/limits/memory", json!("768Mi")),
             ("resources/requests/memory", json!("40Mi")),
             ("securityContext/readOnlyRootFilesystem", json!(false)),
-            ("securityContext/seccompProfile", Value::Null),
+            (
+                "securityContext/seccompProfile/type",
+                json!("RuntimeDefault"),
+            ),
             (
                 "securityContext/capabilities/add",
                 json!(["BPF", "NET_ADMIN", "NET_RAW", "PERFMON", "SYS_NICE"]),

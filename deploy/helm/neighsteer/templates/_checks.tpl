@@ -64,6 +64,11 @@
 {{- if or $context.runAsNonRoot $context.runAsUser }}
 {{- $warnings = append $warnings "the agent must run as root to get its capabilities: remove runAsNonRoot and runAsUser" }}
 {{- end }}
+{{- range $key, $confined := dict "appArmorProfile" "RuntimeDefault" "seccompProfile" "RuntimeDefault" "seLinuxOptions" "container_t" }}
+{{- if eq (toString (get $context $key | default dict).type) $confined }}
+{{- $warnings = append $warnings (printf "%s.type=%s can keep the agent from loading or pinning its eBPF programs: remove it" $key $confined) }}
+{{- end }}
+{{- end }}
 {{- $probe := .Values.readinessProbe | default dict }}
 {{- if and (hasKey $probe "initialDelaySeconds") (lt (int $probe.initialDelaySeconds) 40) }}
 {{- $warnings = append $warnings "readinessProbe.initialDelaySeconds is below 40, so an upgrade may end the old agent before a new one fails" }}

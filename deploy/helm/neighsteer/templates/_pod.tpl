@@ -196,10 +196,12 @@ capabilities:
 
 {{- define "neighsteer.securityContext" }}
 {{- $given := .securityContext | default dict | deepCopy }}
-{{- /* The container's own fields would hide those of the pod. */}}
 {{- $context := include "neighsteer.defaultSecurityContext" . | fromYaml }}
-{{- range $key, $_ := .podSecurityContext }}
-{{- $context = omit $context $key }}
+{{- /* A field of the container hides the whole field of the pod, so the pod's are merged into the container's. */}}
+{{- range $key, $value := .podSecurityContext }}
+{{- if and $value (hasKey $context $key) }}
+{{- $context = mergeOverwrite $context (dict $key (deepCopy $value)) }}
+{{- end }}
 {{- end }}
 {{- $added := concat $context.capabilities.add (.global.neighsteer.addedCapabilities | default list) (dig "capabilities" "add" list $given | default list) }}
 {{- if $given.privileged }}
