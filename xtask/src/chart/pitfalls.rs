@@ -14,6 +14,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     ignored_values_are_named(chart)?;
     a_request_fits_its_limit(chart)?;
     the_agent_stays_unconfined(chart)?;
+    a_tag_names_the_image_that_was_meant(chart)?;
     Ok(())
 }
 
@@ -113,4 +114,34 @@ fn the_agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
         is_quiet(chart, &level)?;
     }
     Ok(())
+}
+
+fn a_tag_names_the_image_that_was_meant(chart: &Chart) -> anyhow::Result<()> {
+    let tag = |tag: Value| json!({ "image": { "tag": tag } });
+    let digest = format!("sha256:{}", "0".repeat(64));
+    for (given, image) in [
+        (digest.clone(), format!("neighsteer@{digest}")),
+        (format!("@{digest}"), format!("neighsteer@{digest}")),
+        (format!("7@{digest}"), format!("neighsteer:7@{digest}")),
+        ("1.0".to_owned(), "neighsteer:1.0".to_owned()),
+    ] {
+        let values = tag(json!(given));
+        chart.expect(&values, CONTAINER, &[("image", json!(image))])?;
+        is_quiet(chart, &values)?;
+    }
+    warns(
+        chart,
+        &json!({ "global": tag(json!(digest)) }),
+        "is a digest",
+    )?;
+    warns(
+        chart,
+        &tag(json!(1.0)),
+        "image.tag is read as the number 1,",
+    )?;
+    warns(
+        chart,
+        &json!({ "global": tag(json!(1.1)) }),
+        "global.image.tag is read as",
+    )
 }

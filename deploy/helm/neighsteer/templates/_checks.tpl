@@ -44,7 +44,18 @@
 {{- if and .Chart.IsRoot (not .Values.tags) }}
 {{- $warnings = append $warnings "tags is empty, so DPUs and their hosts get agents too: remove the key to get the default" }}
 {{- end }}
-{{- if regexMatch ":[^/]*$" (include "neighsteer.image" . | fromJson).repository }}
+{{- $image := include "neighsteer.image" . | fromJson }}
+{{- if regexMatch ":@?sha[0-9]+:" $image.reference }}
+{{- $warnings = append $warnings "the image's tag in global is a digest, so no pod can start: give it as image.tag" }}
+{{- end }}
+{{- /* A template gets only the number, not what the file says. An integer of --set is exact, and no float. */}}
+{{- range $path, $given := dict "image" .Values.image "global.image" (.Chart.IsRoot | ternary $global.image nil) }}
+{{- $tag := ($given | default dict).tag }}
+{{- if kindIs "float64" $tag }}
+{{- $warnings = append $warnings (printf "%s.tag is read as the number %s, which may not be what you wrote: put it in quotes" $path (toJson $tag)) }}
+{{- end }}
+{{- end }}
+{{- if regexMatch ":[^/]*$" $image.repository }}
 {{- $warnings = append $warnings "the image's repository has a tag or a digest, so no pod can start: give that part as image.tag, in the form TAG or TAG@DIGEST" }}
 {{- end }}
 {{- range $key, $value := .Values.image }}

@@ -35,6 +35,9 @@
 {{- $_ := set $image $key ($value | empty | ternary (get $image $key) $text) }}
 {{- end }}
 {{- end }}
+{{- /* Only image.tag can be a digest: the tags in `global` render as they were released. */}}
+{{- $isDigest := regexMatch "^@?sha[0-9]+:" (toString (.Values.image | default dict).tag) }}
+{{- $_ := set $image "reference" (print $image.repository ($isDigest | ternary (print "@" (trimPrefix "@" $image.tag)) (print ":" $image.tag))) }}
 {{- toJson $image }}
 {{- end }}
 

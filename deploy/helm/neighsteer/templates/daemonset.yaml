@@ -91,7 +91,7 @@ spec:
       {{- range $command := ternary (list "cleanup" "agent") (list "agent") (default false $shared.remove) }}
       {{ eq $command "agent" | ternary "containers" "initContainers" }}:
         - name: {{ $command }}
-          image: {{ $image.repository }}:{{ $image.tag }}
+          image: {{ $image.reference }}
           imagePullPolicy: {{ $image.pullPolicy }}
           args: ["{{ $command }}", "--config", "/etc/neighsteer/config.toml"]
           env:
