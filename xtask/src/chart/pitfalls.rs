@@ -15,6 +15,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     a_request_fits_its_limit(chart)?;
     the_agent_stays_unconfined(chart)?;
     a_tag_names_the_image_that_was_meant(chart)?;
+    names_stay_strings(chart)?;
     Ok(())
 }
 
@@ -144,4 +145,21 @@ fn a_tag_names_the_image_that_was_meant(chart: &Chart) -> anyhow::Result<()> {
         &json!({ "global": tag(json!(1.1)) }),
         "global.image.tag is read as",
     )
+}
+
+fn names_stay_strings(chart: &Chart) -> anyhow::Result<()> {
+    let values = json!({ "serviceAccount": { "name": "123" }, "priorityClassName": "456" });
+    let names = [
+        ("serviceAccountName", json!("123")),
+        ("priorityClassName", json!("456")),
+    ];
+    chart.expect(&values, "/spec/template/spec", &names)?;
+    let roles = chart
+        .helm
+        .template(chart.path, &[Values::Json(values)], "/rbac.yaml")?;
+    ensure!(
+        !roles.contains("name: 123"),
+        "the roles name the account by a number"
+    );
+    Ok(())
 }

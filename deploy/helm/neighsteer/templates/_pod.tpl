@@ -41,8 +41,9 @@
 {{- toJson $image }}
 {{- end }}
 
+{{- /* The account's name as YAML, which quotes one such as "123". */}}
 {{- define "neighsteer.serviceAccountName" }}
-{{- (.Values.serviceAccount | default dict).name | default "neighsteer" }}
+{{- (.Values.serviceAccount | default dict).name | default "neighsteer" | toYaml }}
 {{- end }}
 
 {{- /* A kind's maxSurge, or nothing. Kubernetes allows only one of it and maxUnavailable, and released values set that. */}}

@@ -80,7 +80,7 @@ spec:
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default
-      priorityClassName: {{ $top.priorityClassName | default "system-node-critical" }}
+      priorityClassName: {{ $top.priorityClassName | default "system-node-critical" | toYaml }}
       nodeSelector:
         {{- mergeOverwrite (dict "kubernetes.io/os" "linux") ($top.nodeSelector | default dict) ($kind.nodeSelector | default dict) | toYaml | nindent 8 }}
       affinity:
