@@ -16,7 +16,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
     the_agent_stays_unconfined(chart)?;
     a_tag_names_the_image_that_was_meant(chart)?;
     names_stay_strings(chart)?;
-    Ok(())
+    the_agent_has_its_token_and_ports(chart)
 }
 
 /// Checks that the manifest has one warning, which contains `text`.
@@ -162,4 +162,15 @@ fn names_stay_strings(chart: &Chart) -> anyhow::Result<()> {
         "the roles name the account by a number"
     );
     Ok(())
+}
+
+fn the_agent_has_its_token_and_ports(chart: &Chart) -> anyhow::Result<()> {
+    let shared = |values| json!({ "serviceAccount": { "automount": false }, "global": { "neighsteer": values } });
+    warns(chart, &shared(json!({})), "no token")?;
+    is_quiet(
+        chart,
+        &shared(json!({ "settings": { "kubeconfig": "/kube/config" } })),
+    )?;
+    let one_port = json!({ "global": { "neighsteer": { "metricsPort": 9477 } } });
+    warns(chart, &one_port, "equals localPort")
 }

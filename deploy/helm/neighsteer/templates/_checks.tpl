@@ -114,5 +114,15 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- $hasToken := or (dig "automount" true (.Values.serviceAccount | default dict)) (contains "/run/secrets/kubernetes.io/serviceaccount" (toJson .Values.volumeMounts)) }}
+{{- range $alias, $agent := .Subcharts }}
+{{- $settings := include "neighsteer.settings" (dict "top" $.Values "kind" $agent.Values) }}
+{{- if and (contains `nodes = "kubernetes"` $settings) (not (or $hasToken (contains "kubeconfig = " $settings))) }}
+{{- $warnings = append $warnings (printf "serviceAccount.automount=false leaves %s no token to read the nodes: remove it, or give the setting kubeconfig" $alias) }}
+{{- end }}
+{{- end }}
+{{- if eq (int $global.neighsteer.metricsPort) (int $global.neighsteer.localPort) }}
+{{- $warnings = append $warnings "global.neighsteer.metricsPort equals localPort, but the agent listens on each: change one" }}
+{{- end }}
 {{- toJson $warnings }}
 {{- end }}
