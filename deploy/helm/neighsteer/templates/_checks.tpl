@@ -17,17 +17,6 @@
 {{- end }}
 {{- end }}
 
-{{- /* The keys of "own" that "shared" lacks, at any depth, as lines that begin with "path". */}}
-{{- define "neighsteer.extraKeys" }}
-{{- range $key, $value := .own }}
-{{- if not (hasKey $.shared $key) }}
-{{- printf "%s.%s\n" $.path $key }}
-{{- else if and (kindIs "map" $value) (kindIs "map" (get $.shared $key)) }}
-{{- include "neighsteer.extraKeys" (dict "path" (print $.path "." $key) "own" $value "shared" (get $.shared $key)) }}
-{{- end }}
-{{- end }}
-{{- end }}
-
 {{- /* Values without an effect or with a harmful one, as a JSON array of sentences. The notes show them, and so do comments of the DaemonSets. */}}
 {{- define "neighsteer.warnings" }}
 {{- $warnings := list }}
@@ -92,8 +81,15 @@
 {{- end }}
 {{- /* Helm copies `global` into each kind's values, so only a key that the chart's `global` lacks is known to be set there. */}}
 {{- range $alias, $agent := .Subcharts }}
-{{- range include "neighsteer.extraKeys" (dict "path" (print $alias ".global") "own" $agent.Values.global "shared" $global) | splitList "\n" | compact }}
-{{- $warnings = append $warnings (printf "%q is no value of this chart, and is ignored" .) }}
+{{- $own := $agent.Values.global | default dict }}
+{{- /* A default that null removes from the chart's `global` stays in the copy. */}}
+{{- $shared := omit ($own.neighsteer | default dict) "addedCapabilities" "hostPaths" "image" "metricsFrom" "namespace" "remove" "securityContextConstraints" }}
+{{- range $path, $maps := dict "global" (list $own $global) "global.neighsteer" (list $shared $global.neighsteer) }}
+{{- range $key, $_ := first $maps }}
+{{- if not (hasKey (last $maps) $key) }}
+{{- $warnings = append $warnings (printf "%q is no value of this chart, and is ignored" (printf "%s.%s.%s" $alias $path $key)) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- /* A subchart sees its own tags, not those of the parent that Helm goes by. */}}
