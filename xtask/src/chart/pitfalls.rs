@@ -72,6 +72,10 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
 fn ignored_values_are_named(chart: &Chart) -> anyhow::Result<()> {
     let of_a_kind = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
     warns(chart, &of_a_kind, "neighsteer-node.global.neighsteer.remov")?;
+    let released = json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
+    let secret = [("imagePullSecrets/0/name", json!("pull"))];
+    chart.expect(&released, "/spec/template/spec", &secret)?;
+    is_quiet(chart, &released)?;
     let removed = json!({ "settings": { "nodes": null }, "hostPaths": null });
     is_quiet(chart, &json!({ "global": { "neighsteer": removed } }))?;
     warns(

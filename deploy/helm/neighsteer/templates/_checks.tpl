@@ -84,7 +84,7 @@
 {{- $own := $agent.Values.global | default dict }}
 {{- /* A default that null removes from the chart's `global` stays in the copy. */}}
 {{- $shared := omit ($own.neighsteer | default dict) "addedCapabilities" "hostPaths" "image" "metricsFrom" "namespace" "remove" "securityContextConstraints" }}
-{{- range $path, $maps := dict "global" (list $own $global) "global.neighsteer" (list $shared $global.neighsteer) }}
+{{- range $path, $maps := dict "global" (list (omit $own "imagePullSecretName") $global) "global.neighsteer" (list $shared $global.neighsteer) }}
 {{- range $key, $_ := first $maps }}
 {{- if not (hasKey (last $maps) $key) }}
 {{- $warnings = append $warnings (printf "%q is no value of this chart, and is ignored" (printf "%s.%s.%s" $alias $path $key)) }}

@@ -64,7 +64,7 @@ spec:
           {{- include "neighsteer.settings" $both | nindent 10 }}
     spec:
       {{- $secrets := $top.imagePullSecrets | default list }}
-      {{- with $top.global.imagePullSecretName }}
+      {{- with $top.global.imagePullSecretName | default ($kind.global | default dict).imagePullSecretName }}
       {{- $secrets = append $secrets (dict "name" .) | uniq }}
       {{- end }}
       {{- with $secrets }}
