@@ -188,6 +188,9 @@ fn the_settings_of_the_cluster_choose_the_name_and_the_authorities() {
     compare(&chain, &trusted, "insecure-skip-tls-verify: true", false);
     compare(&chain, "no certificate", name, false);
     let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    let cut_off = "-----BEGIN CERTIFICATE-----\nAAAA\n";
+    compare(&chain, &format!("{cut_off}{trusted}"), name, true);
+    compare(&chain, &format!("# {trusted}"), name, false);
     compare(&chain, &(trusted + damaged), name, true);
 }
 
@@ -203,8 +206,10 @@ fn without_an_authority_those_of_the_system_count_unless_nothing_is_verified() {
     network.write_config(&format!("{server}, certificate-authority-data: ''"), "");
     network.expect(&[("SSL_CERT_FILE", "own.crt")], &[SERVED]);
     network.expect(&[("SSL_CERT_FILE", "other.crt")], &[]);
-    network.write_config(&format!("{server}, insecure-skip-tls-verify: true"), "");
-    network.expect(&[], &[SERVED]);
+    for (value, expected) in [("true", &[SERVED][..]), ("yes", &[SERVED]), ("'true'", &[])] {
+        network.write_config(&format!("{server}, insecure-skip-tls-verify: {value}"), "");
+        network.expect(&[], expected);
+    }
 }
 
 #[test]

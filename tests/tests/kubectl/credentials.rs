@@ -83,6 +83,18 @@ fn the_last_of_two_equal_keys_wins() {
 }
 
 #[test]
+fn two_users_or_contexts_of_one_name_are_refused() {
+    let (network, port) = network();
+    for others in [
+        ["{name: u, user: {token: other}}", ""],
+        ["", "{name: c, context: {cluster: c}}"],
+    ] {
+        write_config(&network, port, "token: invented-token", others);
+        network.expect(&[], &[]);
+    }
+}
+
+#[test]
 fn a_token_file_wins_over_a_token_and_the_flag_wins_over_both() {
     let (network, port) = network();
     network.write("token", "invented-token\n");

@@ -112,7 +112,15 @@ fn refuse_contradictions(cluster: &Cluster, user: &AuthInfo) -> Result<(), Error
 
 /// The certificates of a PEM file, in DER. A block that cannot be decoded is skipped, as in Go.
 fn authorities(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
-    let certificates = CertificateDer::pem_slice_iter(pem).flatten();
+    const BEGIN: &str = "\n-----BEGIN ";
+    // Each block is parsed alone, so that a block without an end does not hide the next one.
+    let pem = format!("\n{}", String::from_utf8_lossy(pem));
+    let blocks = pem
+        .split(BEGIN)
+        .skip(1)
+        .map(|block| format!("{BEGIN}{block}"));
+    let certificates =
+        blocks.filter_map(|block| CertificateDer::from_pem_slice(block.as_bytes()).ok());
     let certificates = Vec::from_iter(certificates.map(|der| der.to_vec()));
     if certificates.is_empty() {
         return Err(Error::Setting("the certificate authority is not valid PEM"));

@@ -1,28 +1,63 @@
 //! Parses a kubeconfig's text as kubectl does.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
-use kube::config::{Kubeconfig, KubeconfigError};
+use kube::config::Kubeconfig;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
+
+use crate::error::Error;
 
 /// Parses the text of the kubeconfig at `path`, and resolves its relative paths against that file's directory.
 ///
 /// # Errors
-/// If the text is not YAML, or has a value of the wrong type.
-pub fn parse(text: &str, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+/// If the text is not YAML, has a value of the wrong type, or has two entries of one name.
+pub fn parse(text: &str, path: &Path) -> Result<Kubeconfig, Error> {
+    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+    let documents: Vec<Value> =
+        serde_saphyr::from_multiple_with_options(text, options).unwrap_or_default();
     // The strict parser goes first, because only its error has a line number.
     let strict = Kubeconfig::from_yaml(text);
-    let mut kubeconfig = strict.or_else(|error| parse_leniently(text).ok_or(error))?;
+    let mut kubeconfig = strict.or_else(|error| parse_leniently(&documents).ok_or(error))?;
+    documents.iter().try_for_each(refuse_like_kubectl)?;
     resolve_paths(&mut kubeconfig, path.parent().unwrap_or(path));
     Ok(kubeconfig)
 }
 
+/// Refuses a YAML document that kube accepts but kubectl does not.
+fn refuse_like_kubectl(document: &Value) -> Result<(), Error> {
+    let entries = |list| {
+        document
+            .get(list)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+    };
+    let mut switches =
+        entries("clusters").filter_map(|named| named.pointer("/cluster/insecure-skip-tls-verify"));
+    // kube would take "true" in quotes for true, and verify no certificate.
+    if switches.any(Value::is_string) {
+        return Err(Error::Setting(
+            "insecure-skip-tls-verify must be true or false, without quotes",
+        ));
+    }
+    for list in ["clusters", "contexts", "users"] {
+        let mut seen = BTreeSet::new();
+        let mut names = entries(list).filter_map(|named| named.get("name")?.as_str());
+        if !names.all(|name| seen.insert(name)) {
+            return Err(Error::Setting(
+                "two of its clusters, contexts or users have the same name: remove one",
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Parses a kubeconfig that kube refuses but kubectl accepts: `null` and missing fields count as empty, and the last of
 /// two equal keys wins.
-fn parse_leniently(text: &str) -> Option<Kubeconfig> {
-    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
-    let mut value: Value = serde_saphyr::from_str_with_options(text, options).ok()?;
+fn parse_leniently(documents: &[Value]) -> Option<Kubeconfig> {
+    let [document] = documents else { return None };
+    let mut value = document.clone();
     fill_in(&mut value, "");
     serde_json::from_value(value).ok()
 }

@@ -27,10 +27,7 @@ const MAX_KUBECONFIG: u64 = 16 << 20;
 const MAX_TOKEN: u64 = 1 << 20;
 
 pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
-    let config = config(access).map_err(|error| match error {
-        ClientError::Kubeconfig(error) => anyhow!(describe(&error)),
-        error => anyhow!(error.to_string()),
-    });
+    let config = config(access).map_err(|error| anyhow!(describe(&error)));
     let mut config = config.context("cannot use the kubeconfig")?;
     impersonate(access, &mut config.auth_info)?;
     trim_token(&mut config.auth_info)?;
@@ -194,7 +191,10 @@ fn trim_token(user: &mut AuthInfo) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn describe(error: &KubeconfigError) -> String {
+fn describe(error: &ClientError) -> String {
+    let ClientError::Kubeconfig(error) = error else {
+        return error.to_string();
+    };
     match error {
         KubeconfigError::CurrentContextNotSet => {
             "it has no current-context: set one, or use --context".to_owned()

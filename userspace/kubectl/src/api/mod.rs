@@ -239,6 +239,9 @@ fn no_response(error: &kube::Error) -> Error {
                 "the API server's certificate is refused ({innermost}): check the kubeconfig's server and certificate-authority"
             );
         }
+        if innermost.starts_with("received fatal alert") {
+            return format!("the API server refuses the TLS connection ({innermost})");
+        }
         format!("the API server does not answer: {innermost}")
     });
     Error::other(cause)

@@ -25,7 +25,7 @@ pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceE
     // kube's own reader would wait for the writer of a FIFO, and read a device for ever.
     let text = plain_file::read_text(path, MAX_KUBECONFIG)
         .map_err(|error| SourceError::new(format!("cannot read the kubeconfig {name}"), error))?;
-    let kubeconfig = neighsteer_kubeclient::parse(&text, path).map_err(ClientError::from);
+    let kubeconfig = neighsteer_kubeclient::parse(&text, path);
     let config = kubeconfig.and_then(|mut kubeconfig| {
         kubeconfig.current_context = context.map(str::to_owned).or(kubeconfig.current_context);
         neighsteer_kubeclient::config(kubeconfig)
