@@ -180,6 +180,8 @@ fn why_runs_on_the_pods_node_and_tells_its_fault_from_that_of_the_segment() {
             .run(&format!("why shop/{arguments}"))
             .expect(code, &[text]);
     }
+    let by_kind = plugin.run("why -n shop pod/web 172.18.0.4");
+    by_kind.expect(0, &["from the pod shop/web on node-007"]);
 }
 
 #[test]

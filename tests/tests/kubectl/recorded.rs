@@ -95,6 +95,33 @@ fn both_programs_warn_of_another_nodes_bundle_that_is_empty() {
 }
 
 #[test]
+fn a_bundle_that_lost_its_manifest_fails_the_command_and_a_damaged_log_does_not() {
+    let case = case();
+    let run = |line: &str| run(&binary(), &case, line);
+    fs::write(case.path().join("ovn.log.gz"), &BUNDLE[..100]).unwrap();
+    run("audit --from .").expect(0, &["worker-7", "worker-8"]);
+    for bytes in [&[][..], &BUNDLE[..100]] {
+        fs::write(case.path().join("worker-7.tar.gz"), bytes).unwrap();
+        run("audit --from .").expect(1, &["1 of 2 nodes did not answer:\n ./worker-7.tar.gz"]);
+        run("audit --from . --node worker-8").expect(0, &["worker-8"]);
+    }
+}
+
+#[test]
+fn a_second_path_and_a_path_that_the_archive_lacks_are_refused() {
+    let case = case();
+    let run = |line: &str| run(&binary(), &case, line);
+    run("audit --from other.tar/nope").expect(2, &["the archive has no entry nope"]);
+    run("--from other.tar audit --from worker-7.tar.gz").expect(2, &["--from takes one path"]);
+}
+
+#[test]
+fn nodes_that_are_named_before_and_after_the_command_all_count() {
+    let line = "--node worker-7 -o wide --from . audit --node worker-8";
+    run(&binary(), &case(), line).expect(0, &["worker-7 br-ex", "worker-8 br-ex"]);
+}
+
+#[test]
 fn both_programs_read_a_pipe() {
     let (case, program) = (case(), neighsteer_tests::lab::binary().unwrap());
     for program in [program.as_ref(), &*binary()] {

@@ -37,6 +37,8 @@ pub enum Error {
     Link,
     #[error("it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it")]
     NoBundle,
+    #[error("the archive has no entry {0}")]
+    NoEntry(String),
     #[error("it has no bundle: {} is damaged, or another program's", .0.display())]
     OtherManifest(PathBuf),
     #[error("it has more than {} MiB; give it as a file", MAX_PACKED_BYTES >> 20)]
@@ -72,6 +74,19 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether a file or folder with this failure is broken, and not just of a kind that is not read.
+    pub(crate) const fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::NoArchive
+                | Self::Damaged
+                | Self::CutOff
+                | Self::NoEndMarker
+                | Self::NoManifest
+                | Self::SamePlace
+        )
+    }
+
     /// Whether an archive with this failure only ends early, so that the entries before its end can be trusted.
     pub(crate) const fn spares_earlier_entries(&self) -> bool {
         matches!(self, Self::CutOff | Self::NoEndMarker)

@@ -53,6 +53,8 @@ pub struct Search {
     pub bundles: Vec<Found>,
     /// Why files or folders that may hold further bundles could not be read. The list is cut at about 100 errors.
     pub failures: Vec<Error>,
+    /// The failures that have probably cost a node's whole bundle, each as its path and its reason.
+    pub lost: Vec<(PathBuf, String)>,
 }
 
 /// The fields that distinguish our manifest from that of another program. A newer format may give them other types.
@@ -84,6 +86,8 @@ struct Searcher<'a> {
     presumed: BTreeSet<String>,
     /// The place of the entry that was visited last.
     last: String,
+    /// Whether the input has the entry that the user's path names.
+    has_entry: bool,
     /// A `manifest.json` that is not ours.
     other_manifest: Option<PathBuf>,
     /// The failure of the input as a whole.
@@ -102,6 +106,7 @@ impl Input {
             failures: Vec::new(),
             presumed: BTreeSet::new(),
             last: String::new(),
+            has_entry: self.within.is_empty(),
             other_manifest: None,
             refusal: None,
         };
@@ -140,17 +145,38 @@ impl Searcher<'_> {
         let mut recordings = BTreeSet::new();
         self.bundles
             .retain(|found| recordings.insert(found.recording));
+        let lost = self.lost();
         let locate =
             |(place, error): (String, Error)| Error::Inside(self.input.path(&place), error.into());
         let mut failures = self.failures.into_iter().map(locate);
         if self.bundles.is_empty() {
             let other = self.other_manifest.map(Error::OtherManifest);
-            return Err(failures.next().or(other).unwrap_or(Error::NoBundle));
+            let missing = (!self.has_entry).then(|| Error::NoEntry(self.input.within.clone()));
+            return Err(failures
+                .next()
+                .or(other)
+                .or(missing)
+                .unwrap_or(Error::NoBundle));
         }
         Ok(Search {
             failures: failures.collect(),
+            lost,
             bundles: self.bundles,
         })
+    }
+
+    /// The damaged archives and bundle folders, except those for which a damaged [`Found`] stands.
+    fn lost(&self) -> Vec<(PathBuf, String)> {
+        let is_lost = |(place, error): &&(String, Error)| {
+            let is_bundle = place.is_empty()
+                || is_named_like_bundle(place)
+                || matches!(error, Error::NoManifest | Error::SamePlace);
+            let mut damaged = self.bundles.iter().filter(|found| found.is_damaged);
+            is_bundle && error.is_damage() && !damaged.any(|found| is_below(&found.place, place))
+        };
+        let lost = self.failures.iter().filter(is_lost);
+        lost.map(|(place, error)| (self.input.path(place), error.to_string()))
+            .collect()
     }
 
     fn report_missing_manifests(&mut self) {
@@ -191,6 +217,7 @@ impl Searcher<'_> {
 impl Visitor for Searcher<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
         place.clone_into(&mut self.last);
+        self.has_entry |= is_below(place, &self.input.within);
         if !self.is_wanted(place) || is_macos_metadata(place) {
             return Step::Skip;
         }

@@ -165,7 +165,9 @@ fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
         ("b.tar.gz", &other[..other.len() - 1]),
         ("c.tar.xz", b"\xfd7zXZ\0"),
     ]));
-    let Search { bundles, failures } = input.search().unwrap();
+    let Search {
+        bundles, failures, ..
+    } = input.search().unwrap();
     let damaged = Vec::from_iter(bundles.iter().map(|found| found.is_damaged));
     assert_eq!(damaged, [false, true]);
     assert!(matches!(input.read(&bundles[1]), Err(Error::CutOff)));
@@ -430,7 +432,9 @@ fn an_archive_that_is_cut_in_its_second_bundle_gives_the_first_and_is_reported()
                 assert!(matches!(input.search(), Err(Error::CutOff)), "{length}");
                 continue;
             }
-            let Search { bundles, failures } = input.search().unwrap();
+            let Search {
+                bundles, failures, ..
+            } = input.search().unwrap();
             assert!(!failures.is_empty() && !bundles[0].is_damaged, "{length}");
             assert_eq!(input.read(&bundles[0]).unwrap()[PART], b"a");
         }
@@ -483,7 +487,9 @@ fn the_files_of_a_folder_share_what_they_may_unpack_to_and_cannot_use_up_a_bundl
         fs::write(folder.path().join(name), &zeros).unwrap();
     }
     fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
-    let Search { bundles, failures } = Input::open(folder.path()).unwrap().search().unwrap();
+    let Search {
+        bundles, failures, ..
+    } = Input::open(folder.path()).unwrap().search().unwrap();
     assert_eq!((bundles.len(), failures.len()), (1, 2), "{failures:?}");
     assert!(failures[0].to_string().contains("200 times its size"));
 }

@@ -25,7 +25,7 @@ const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
 const UNSUPPORTED: [(&[u8], &str); 5] = [
     (b"\xfd7zXZ\0", "xz"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
-    (b"BZh91AY", "bzip2"),
+    (b"BZh", "bzip2"),
     (b"7z\xbc\xaf\x27\x1c", "7z"),
     (b"Rar!\x1a\x07", "RAR"),
 ];

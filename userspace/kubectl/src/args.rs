@@ -33,7 +33,7 @@ pub(crate) struct Args {
     pub(crate) output: Option<Format>,
     /// Read the bundles in this folder or archive
     #[arg(long, global = true, value_name = "PATH")]
-    pub(crate) from: Option<PathBuf>,
+    pub(crate) from: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) selection: Selection,
     #[command(flatten)]

@@ -15,6 +15,7 @@ use crate::{
         objects::{NODES, Object},
     },
     args::{Args, is_name},
+    line::Line,
     text::Text,
 };
 
@@ -25,64 +26,6 @@ const FILES: u8 = 0;
 const NO_FILES: u8 = 4;
 /// How long completion waits for the API server. The user is waiting at a prompt.
 const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The words before the cursor.
-struct Line<'a> {
-    command: &'a Command,
-    /// The flag that still lacks its value: the word at the cursor is that value.
-    open_flag: Option<&'a Arg>,
-    positionals: usize,
-    /// The global flags with their values, except `open_flag`. They choose the cluster and the namespace.
-    globals: Vec<String>,
-}
-
-impl<'a> Line<'a> {
-    fn read(root: &'a Command, words: &[String]) -> Self {
-        let mut line = Self {
-            command: root,
-            open_flag: None,
-            positionals: 0,
-            globals: Vec::new(),
-        };
-        for word in words {
-            let flag = if let Some(flag) = line.open_flag.take() {
-                Some(flag)
-            } else if let Some((flag, value)) = line.flag(word) {
-                let needs_value = flag.get_action().takes_values() && !flag.is_require_equals_set();
-                line.open_flag = (needs_value && value.is_none()).then_some(flag);
-                Some(flag)
-            } else {
-                match line.command.find_subcommand(word) {
-                    Some(command) => line.command = command,
-                    None => line.positionals += 1,
-                }
-                None
-            };
-            if flag.is_some_and(Arg::is_global_set) {
-                line.globals.push(word.clone());
-            }
-        }
-        if line.open_flag.is_some_and(Arg::is_global_set) {
-            line.globals.pop();
-        }
-        line
-    }
-
-    /// The flag that a word names, and the value if the word has one, as in `--output=json`.
-    fn flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
-        let mut flags = self.command.get_arguments();
-        if let Some(long) = word.strip_prefix("--") {
-            let parts = long.split_once('=');
-            let (name, value) = parts.map_or((long, None), |(name, value)| (name, Some(value)));
-            return Some((flags.find(|flag| flag.get_long() == Some(name))?, value));
-        }
-        let mut letters = word.strip_prefix('-')?.chars();
-        let short = letters.next()?;
-        let value = Some(letters.as_str()).filter(|value| !value.is_empty());
-        let value = value.map(|value| value.trim_start_matches('='));
-        Some((flags.find(|flag| flag.get_short() == Some(short))?, value))
-    }
-}
 
 /// Prints the candidates for the last word.
 pub(crate) async fn run(words: &[String]) {

@@ -9,6 +9,7 @@ mod clock;
 mod commands;
 mod complete;
 mod fleet;
+mod line;
 mod merge;
 mod older_agents;
 mod output;
@@ -36,7 +37,7 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
                 complete::run(words).await;
                 Ok(ExitCode::SUCCESS)
             }
-            _ => commands::run(&parse(commit)).await,
+            _ => commands::run(&parse(commit, &words)).await,
         }
     };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -53,11 +54,22 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
     })
 }
 
-/// Parses the command line of this process. Exits after `--help`, `--version` or an error.
-fn parse(commit: Option<&str>) -> args::Args {
+/// Parses the command line of this process, whose arguments are `words`. Exits after `--help`, `--version` or an error.
+fn parse(commit: Option<&str>, words: &[String]) -> args::Args {
     let commit = commit.map_or_else(String::new, |commit| format!(" (commit {commit})"));
     let version = format!("{}{commit}", env!("CARGO_PKG_VERSION"));
-    let matches = args::Args::command().version(version).get_matches();
+    let mut root = args::Args::command().version(version);
+    root.build();
+    let mut arguments = Vec::from_iter(std::env::args_os());
+    // clap drops the values that a repeatable flag has before the subcommand if it also has some after it.
+    let line = line::Line::read(&root, words);
+    if let Some(index) = line.command_index
+        && words.get(..index) == line.globals.get(..index)
+        && let Some(start) = arguments.get_mut(1..=index + 1)
+    {
+        start.rotate_right(1);
+    }
+    let matches = root.get_matches_from(arguments);
     let mut args = args::Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     args.access.unset_empty();
     args

@@ -9,6 +9,7 @@ mod why;
 
 use std::{process::ExitCode, time::Duration};
 
+use anyhow::bail;
 use neighsteer_contract::{List, audit::Audit, incidents::Incidents};
 
 use crate::{
@@ -30,8 +31,10 @@ const SLOW: Duration = Duration::from_mins(1);
 
 /// Runs the command, prints its report, and returns the exit code.
 pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    if let Some(path) = &args.from {
-        return recorded::run(args, path);
+    match &*args.from {
+        [] => {}
+        [path] => return recorded::run(args, path),
+        _ => bail!("--from takes one path: put the bundles into one folder, and name that folder"),
     }
     let (selection, format) = (&args.selection, args.output);
     if let Command::Pause { all_nodes } = args.command {
@@ -46,8 +49,8 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
     // A short timeout for nodes is not meant for listing pods and nodes.
     let api = Api::new(&args.access, timeout.max(QUICK))?;
     let named = (selection.agent_namespace.as_deref()).or(selection.namespace.as_deref());
-    let (pod_namespace, agents) = match (&args.command, named) {
-        (Command::Why(why), _) => why::locate(&api, selection, why).await?,
+    let (pod, agents) = match (&args.command, named) {
+        (Command::Why(why), _) => why::locate(&api, selection, &why.pod).await?,
         (_, named) => {
             let usual = || agents::usual_namespaces(&api, None);
             let namespaces = named.map_or_else(usual, |namespace| vec![namespace]);
@@ -60,7 +63,7 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Command::Status => print(format, status::run(fleet).await?),
         Command::Incidents { all } => print(format, incidents(fleet, *all).await?),
         Command::Neighbors { wanted } => print(format, neighbors::run(fleet, *wanted).await?),
-        Command::Why(why) => print(format, why::run(fleet, &pod_namespace, why).await?),
+        Command::Why(why) => print(format, why::run(fleet, &pod, why).await?),
         Command::Check => print(format, check::run(fleet).await?),
         Command::Doctor => print(format, doctor(fleet).await?),
         Command::Audit(flags) => print(format, audit(fleet, flags).await?),

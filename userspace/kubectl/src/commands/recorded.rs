@@ -42,6 +42,8 @@ use crate::{
 struct Recorded {
     input: Input,
     bundles: BTreeMap<Text, Found>,
+    /// Why a bundle is too damaged to name its node, by its path. Empty if the user has selected nodes.
+    lost: BTreeMap<Text, Text>,
 }
 
 pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
@@ -87,7 +89,22 @@ impl Recorded {
         let missing = nodes.iter().map(Text::new);
         let missing = names(missing.filter(|node| !bundles.contains_key(node)), false);
         ensure!(missing.is_empty(), "it has no bundle of {missing}");
-        Ok(Self { input, bundles })
+        let lost = search.lost.into_iter().filter(|_| nodes.is_empty());
+        let lost =
+            lost.map(|(path, reason)| (Text::new(path.to_string_lossy()), Text::new(reason)));
+        Ok(Self {
+            input,
+            bundles,
+            lost: lost.collect(),
+        })
+    }
+
+    /// The coverage before any bundle is read: each lost bundle counts as a node that did not answer.
+    fn coverage(&self) -> Coverage {
+        Coverage {
+            unanswered: self.lost.clone(),
+            ..Coverage::default()
+        }
     }
 
     /// The time of the latest recording, ms since the epoch. Ages count to that time.
@@ -102,7 +119,7 @@ impl Recorded {
         part: &str,
         mut merge: impl FnMut(&Text, T) -> Vec<Text>,
     ) -> Coverage {
-        let mut coverage = Coverage::default();
+        let mut coverage = self.coverage();
         let is_readable = |found: &&Found| found.format <= FORMAT && !found.is_damaged;
         for (node, found) in &self.bundles {
             let reason = if is_readable(&found) {
@@ -183,7 +200,7 @@ impl Recorded {
     }
 
     fn audit(&self, arguments: &[&str]) -> anyhow::Result<(AuditReport, Coverage)> {
-        let (mut report, mut coverage) = (AuditReport::default(), Coverage::default());
+        let (mut report, mut coverage) = (AuditReport::default(), self.coverage());
         for (node, found) in &self.bundles {
             let (stdout, exit) = neighsteer(arguments, &self.input, found)?;
             coverage.add_caveats(node, exit.caveats());

@@ -18,42 +18,58 @@ use crate::{
 
 const DEFAULT_NETWORK: &str = "default";
 
-/// Returns the default namespace for the pod of `why`, and the cluster's agents.
+/// Returns the pod of `why` as `NAMESPACE/NAME`, and the cluster's agents.
 ///
 /// `-n` names the pod's namespace. In release 0.1.0, `-n` named the agents' namespace; command lines that worked there keep that meaning.
 pub(super) async fn locate(
     api: &Api,
     selection: &Selection,
-    args: &Why,
+    pod: &str,
 ) -> anyhow::Result<(String, Vec<Agent>)> {
+    let pod = match pod.split_once('/') {
+        // `kubectl get -o name` prints this form. A namespace may have that name too.
+        Some((kind @ ("pod" | "pods"), name)) if !exists(api, kind, name).await => name,
+        _ => pod,
+    };
     let (own, named) = (api.default_namespace(), selection.namespace.as_deref());
-    let in_pod = args.pod.split_once('/').map(|(namespace, _)| namespace);
+    let in_pod = pod.split_once('/').map(|(namespace, _)| namespace);
     let namespaces = match (selection.agent_namespace.as_deref(), named, in_pod) {
         (Some(of_agents), ..) => vec![of_agents],
         (None, Some(named), Some(in_pod)) if named != in_pod => vec![named],
         (None, Some(named), None) if named != own && is_name(own) => {
-            let path = format!("/api/v1/namespaces/{own}/pods/{}", args.pod);
-            if api.get::<Pod>(&path).await.is_ok()
+            if exists(api, own, pod).await
                 && let Ok(agents) = agents::find(api, selection, &[named]).await
             {
-                return Ok((own.to_owned(), agents));
+                return Ok((format!("{own}/{pod}"), agents));
             }
             agents::usual_namespaces(api, Some(named))
         }
         _ => agents::usual_namespaces(api, named),
     };
     let agents = agents::find(api, selection, &namespaces).await?;
-    Ok((named.unwrap_or(own).to_owned(), agents))
+    if in_pod.is_some() {
+        return Ok((pod.to_owned(), agents));
+    }
+    let namespace = named.unwrap_or(own);
+    ensure!(is_name(namespace), "give the pod as NAMESPACE/POD");
+    Ok((format!("{namespace}/{pod}"), agents))
+}
+
+/// Whether the user can get this pod.
+async fn exists(api: &Api, namespace: &str, name: &str) -> bool {
+    let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
+    api.get::<Pod>(&path).await.is_ok()
 }
 
 pub(super) async fn run(
     fleet: &Fleet,
-    namespace: &str,
+    pod: &str,
     args: &Why,
 ) -> anyhow::Result<(WhyReport, Coverage)> {
-    let (namespace, name) = args.pod.split_once('/').unwrap_or((namespace, &args.pod));
-    ensure!(is_name(namespace), "give the pod as NAMESPACE/POD");
-    let pod = Text::new(format!("{namespace}/{name}"));
+    let (namespace, name) = pod
+        .split_once('/')
+        .context("give the pod as NAMESPACE/POD")?;
+    let pod = Text::new(pod);
     let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
     let object = fleet.api.get::<Pod>(&path).await;
     let spec = object

@@ -1,0 +1,64 @@
+//! Tells the subcommand, the flags and their values apart in a command line that clap has not parsed.
+
+use clap::{Arg, Command};
+
+/// The words of a command line, which may be incomplete.
+pub(crate) struct Line<'a> {
+    pub(crate) command: &'a Command,
+    /// The index of the word that names `command`; `None` if no word names a subcommand.
+    pub(crate) command_index: Option<usize>,
+    /// The last flag, if it still lacks its value.
+    pub(crate) open_flag: Option<&'a Arg>,
+    pub(crate) positionals: usize,
+    /// The global flags with their values, except `open_flag`. They choose the cluster and the namespace.
+    pub(crate) globals: Vec<String>,
+}
+
+impl<'a> Line<'a> {
+    pub(crate) fn read(root: &'a Command, words: &[String]) -> Self {
+        let mut line = Self {
+            command: root,
+            command_index: None,
+            open_flag: None,
+            positionals: 0,
+            globals: Vec::new(),
+        };
+        for (index, word) in words.iter().enumerate() {
+            let flag = if let Some(flag) = line.open_flag.take() {
+                Some(flag)
+            } else if let Some((flag, value)) = line.flag(word) {
+                let needs_value = flag.get_action().takes_values() && !flag.is_require_equals_set();
+                line.open_flag = (needs_value && value.is_none()).then_some(flag);
+                Some(flag)
+            } else {
+                match line.command.find_subcommand(word) {
+                    Some(command) => (line.command, line.command_index) = (command, Some(index)),
+                    None => line.positionals += 1,
+                }
+                None
+            };
+            if flag.is_some_and(Arg::is_global_set) {
+                line.globals.push(word.clone());
+            }
+        }
+        if line.open_flag.is_some_and(Arg::is_global_set) {
+            line.globals.pop();
+        }
+        line
+    }
+
+    /// The flag that a word names, and the value if the word has one, as in `--output=json`.
+    pub(crate) fn flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
+        let mut flags = self.command.get_arguments();
+        if let Some(long) = word.strip_prefix("--") {
+            let parts = long.split_once('=');
+            let (name, value) = parts.map_or((long, None), |(name, value)| (name, Some(value)));
+            return Some((flags.find(|flag| flag.get_long() == Some(name))?, value));
+        }
+        let mut letters = word.strip_prefix('-')?.chars();
+        let short = letters.next()?;
+        let value = Some(letters.as_str()).filter(|value| !value.is_empty());
+        let value = value.map(|value| value.trim_start_matches('='));
+        Some((flags.find(|flag| flag.get_short() == Some(short))?, value))
+    }
+}
