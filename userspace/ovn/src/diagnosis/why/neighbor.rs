@@ -230,6 +230,12 @@ impl OnWire {
                 ),
                 "have the host send replies, or give the router a Static_MAC_Binding row for it",
             ),
+            Some((Received { mac, .. }, Err(Rejection::NoNeighbor(_)))) => {
+                return Part::Wire.unknown(
+                    format!("{ip} answers from {mac}, but is not the address of one neighbour"),
+                    "check the host's own address: a subnet's first address may be the anycast address of its routers",
+                );
+            }
             _ => (
                 format!("no host answers for {ip}"),
                 "check that the address is right, the host is up, and its switch port is in this network",

@@ -74,6 +74,18 @@ fn a_learnt_mac_goes_before_a_static_row_unless_that_overrides_it() {
 }
 
 #[test]
+fn a_reply_for_the_routers_anycast_address_is_not_called_missing() {
+    let checks = checks(|evidence| {
+        evidence.neighbor = "fd00:172:18::".parse().unwrap();
+        if let OnWire::Probed(frames) = &mut evidence.wire {
+            frames[0].address = evidence.neighbor;
+        }
+    });
+    assert_eq!(verdict(&checks), Outcome::Unknown, "{checks:?}");
+    assert!(checks[0].found.contains("answers from"), "{checks:?}");
+}
+
+#[test]
 fn a_follower_without_a_binding_is_ok_only_if_something_hands_it_the_reply() {
     for (steering, agent, expected) in [
         (Steering::Ours, Agent::Absent, Outcome::Ok),
