@@ -138,6 +138,8 @@ impl Destinations {
 
     /// The unanswered attempts that may show a silent host. An address can appear twice: with the attempts of a kind
     /// that was answered before ([`Attempts::has_answered`]), and with all attempts.
+    ///
+    /// An entry with the count 0 shows that a MAC is alive: the answer to the last attempt came from that attempt's MAC.
     #[must_use]
     pub fn evidence(
         &self,
@@ -146,7 +148,10 @@ impl Destinations {
         now: Millis,
     ) -> Vec<Attempts> {
         let forwarded = self.answers(gateway).forwarded;
-        let mut evidence = Vec::new();
+        let alive = self
+            .answered()
+            .filter(|read| read.answered_by == Some(read.all.mac));
+        let mut evidence = Vec::from_iter(alive.map(|read| read.all));
         for read in self.read.iter().filter(|read| read.all.count > 0) {
             let address = read.all.address;
             let role = gateway.role(address);

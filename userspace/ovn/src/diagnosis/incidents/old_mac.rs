@@ -4,10 +4,11 @@ use std::{cell::LazyCell, collections::BTreeSet, net::IpAddr};
 
 use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, advice};
 use crate::{
-    base::text::names,
+    base::{text::names, time::Millis},
     diagnosis::evidence::{BindingIndex, Neighbour, are_forwarders},
     ids::Mac,
     mirroring::{mirror::Skip, statics::Failover},
+    model::gateway::Role,
 };
 
 /// Routers have this long to learn a neighbour's new MAC, ms.
@@ -32,8 +33,13 @@ impl Inspection<'_> {
         let holder = neighbour.holder()?;
         let mac = holder.mac;
         let current = LazyCell::new(|| neighbour.current_macs(self.now.at));
-        let is_old =
-            |other: Mac| other != mac && !are_forwarders(mac, other) && !current.contains(&other);
+        let working = LazyCell::new(|| self.working_macs(address, since));
+        let is_old = |other: Mac| {
+            other != mac
+                && !are_forwarders(mac, other)
+                && !current.contains(&other)
+                && !working.contains(&other)
+        };
         let host = self.evidence.host.get(&address).copied();
         let beside = [
             (host, HOST),
@@ -88,6 +94,22 @@ impl Inspection<'_> {
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
             ..Figures::of(routers.len(), "routers")
         }))
+    }
+
+    /// The MACs that have answered a TCP SYN or a ping after `since`, for a neighbour or for an address behind it. One
+    /// stray ARP request gives an address another MAC, but a router that keeps a working MAC loses nothing.
+    fn working_macs(&self, address: IpAddr, since: Millis) -> BTreeSet<Mac> {
+        let is_routed = |destination: IpAddr| {
+            destination.is_ipv4() == address.is_ipv4()
+                && self.gateway.role(destination) == Role::Remote
+        };
+        let is_next_hop = self.is_next_hop(address);
+        let answered = self.attempts.iter().filter(|attempts| {
+            attempts.count == 0
+                && attempts.last > since
+                && (attempts.address == address || is_next_hop && is_routed(attempts.address))
+        });
+        answered.map(|attempts| attempts.mac).collect()
     }
 
     fn stale_rows_advice(&self, address: IpAddr) -> String {

@@ -7,7 +7,9 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
 use crate::{
+    base::time::Millis,
     diagnosis::evidence::{Attempts, BindingIndex, Neighbour, RETRY_MS},
+    ids::Mac,
     model::gateway::Role,
 };
 
@@ -22,21 +24,49 @@ const IDLE_MS: u64 = 12_000;
 /// because an answer proves at once that traffic works.
 pub(super) const QUIET_MS: u64 = 3_000;
 
+/// Unanswered TCP SYNs and pings that were sent to one MAC.
+#[derive(Clone, Copy)]
+struct Series {
+    /// The attempts for all destinations together. The address is that of the first destination.
+    attempts: Attempts,
+    destinations: usize,
+}
+
+impl Series {
+    const fn of(attempts: &Attempts) -> Self {
+        Self {
+            attempts: *attempts,
+            destinations: 1,
+        }
+    }
+
+    fn add(&mut self, other: &Attempts) {
+        let sum = &mut self.attempts;
+        sum.count = sum.count.saturating_add(other.count);
+        (sum.first, sum.last) = (sum.first.min(other.first), sum.last.max(other.last));
+        sum.silent_since = sum.silent_since.min(other.silent_since);
+        self.destinations += 1;
+    }
+
+    fn is_lasting(&self) -> bool {
+        let Attempts {
+            count, first, last, ..
+        } = self.attempts;
+        count >= MIN_ATTEMPTS && last.since(first) >= MIN_SPAN_MS
+    }
+}
+
 impl Inspection<'_> {
     /// Adds `silent-host` for each neighbour that leaves TCP SYNs or pings unanswered, and has no finding in `found`.
     pub(super) fn silent_hosts(&self, found: &mut Vec<Finding>) {
-        let lasting = self.attempts.iter().filter(|attempts| {
-            attempts.count >= MIN_ATTEMPTS
-                && attempts.last.since(attempts.first) >= MIN_SPAN_MS
-                && self.now.at.since(attempts.last) < IDLE_MS
-        });
-        let mut lasting = lasting.peekable();
+        let mut lasting = self.series().filter(Series::is_lasting).peekable();
         if lasting.peek().is_none() {
             return;
         }
         let rows = self.bindings.map(|rows| rows.index());
-        let mut silent = BTreeMap::<IpAddr, &Attempts>::new();
-        for attempts in lasting {
+        let mut silent = BTreeMap::<IpAddr, Series>::new();
+        for series in lasting {
+            let attempts = &series.attempts;
             let neighbor = match self.gateway.role(attempts.address) {
                 Role::Remote => self.silent_next_hop(attempts, rows.as_ref()),
                 // A router that forwards may drop what is sent to itself, as a VRRP backup that has taken over does.
@@ -46,7 +76,7 @@ impl Inspection<'_> {
             };
             if let Some(neighbor) = neighbor.filter(|neighbor| !self.has_moved(*neighbor, attempts))
             {
-                silent.entry(neighbor).or_insert(attempts);
+                silent.entry(neighbor).or_insert(series);
             }
         }
         silent.retain(|address, _| {
@@ -57,8 +87,29 @@ impl Inspection<'_> {
         });
         let findings = silent.iter();
         found.extend(
-            findings.map(|(address, attempts)| self.silent_host(*address, attempts, rows.as_ref())),
+            findings.map(|(address, series)| self.silent_host(*address, series, rows.as_ref())),
         );
+    }
+
+    /// The recent unanswered attempts: first summed up for each next hop's MAC, then for each destination alone. A
+    /// client that tries one remote address after another never waits long for any of them.
+    fn series(&self) -> impl Iterator<Item = Series> {
+        let recent = self
+            .attempts
+            .iter()
+            .filter(|attempts| attempts.count > 0 && self.now.at.since(attempts.last) < IDLE_MS);
+        let routed = recent.clone().filter(|attempts| {
+            attempts.has_answered
+                && mac_silent_since(attempts).is_some()
+                && self.gateway.role(attempts.address) == Role::Remote
+        });
+        let mut sums = BTreeMap::<(Mac, bool), Series>::new();
+        for attempts in routed {
+            let sum = sums.entry((attempts.mac, attempts.address.is_ipv4()));
+            sum.and_modify(|sum| sum.add(attempts))
+                .or_insert(Series::of(attempts));
+        }
+        sums.into_values().chain(recent.map(Series::of))
     }
 
     /// Whether a firewall may explain the attempts: such attempts never got an answer, but ARP or NDP shows the host.
@@ -121,12 +172,22 @@ impl Inspection<'_> {
                 .any(|claim| claim.mac == attempts.mac && claim.last_answer > Some(attempts.first))
     }
 
+    /// The MAC that last replied for a neighbour, if `mac` has claimed the address since then, and only in requests.
+    fn displaced_replier(&self, neighbor: IpAddr, mac: Mac) -> Option<Mac> {
+        let claims = &self.neighbour(neighbor)?.claims;
+        let claim = claims.iter().find(|claim| claim.mac == mac)?;
+        let replier = claims.iter().max_by_key(|claim| claim.last_answer)?;
+        let is_only_requests = claim.last_answer.or(claim.last_announcement()).is_none();
+        (is_only_requests && replier.last_answer? < claim.last).then_some(replier.mac)
+    }
+
     fn silent_host(
         &self,
         address: IpAddr,
-        attempts: &Attempts,
+        series: &Series,
         rows: Option<&BindingIndex<'_>>,
     ) -> Finding {
+        let attempts = &series.attempts;
         let (mac, destination) = (attempts.mac, attempts.address);
         let seconds = attempts.last.since(attempts.first).div_ceil(1_000);
         let mut routers = rows.map(|rows| rows.macs(address)).unwrap_or_default();
@@ -141,15 +202,20 @@ impl Inspection<'_> {
             format!("pods cannot reach {address} until routers resolve it again")
         };
         let (name, count) = (self.named(address), attempts.count);
+        let destinations = match series.destinations - 1 {
+            0 => destination.to_string(),
+            1 => format!("{destination} and one other remote address"),
+            others => format!("{destination} and {others} other remote addresses"),
+        };
         let sent = format!(
-            "this node has sent {count} TCP SYNs or echo requests to {destination} in {seconds} s"
+            "this node has sent {count} TCP SYNs or echo requests to {destinations} in {seconds} s"
         );
         let (protocol, announce) = if address.is_ipv4() {
             ("ARP", "gratuitous ARP")
         } else {
             ("NDP", "an unsolicited neighbor advertisement")
         };
-        let other_reason = if destination == address {
+        let other_reason = if destination == address || series.destinations > 1 {
             "a new firewall rule looks the same".to_owned()
         } else {
             format!("if this node sends to no other remote address, only {destination} may be down")
@@ -159,9 +225,19 @@ impl Inspection<'_> {
                 format!(
                     "{protocol} for {name} is answered, packets are not; nothing comes from {mac}{known}: {sent}"
                 ),
-                format!("connections to {destination} that worked before get no answer"),
+                format!("connections to {destinations} that worked before get no answer"),
                 format!(
                     "check that {address} is up and has a working link: a switch may answer {protocol} for it from a table (suppression, proxy); {other_reason}"
+                ),
+            )
+        } else if let Some(replier) = self.displaced_replier(address, mac) {
+            (
+                format!(
+                    "nothing comes from {name} at {mac}{known}: {sent}. That MAC has only sent requests, and the last reply came from {replier}"
+                ),
+                format!("if {mac} is not the address's new MAC, {effect}"),
+                format!(
+                    "look up {mac} in the switch: another host, or a switch that tracks devices, may send requests with the address {address}; `neighsteer why NETWORK {destination}` sends a probe, whose reply corrects the routers"
                 ),
             )
         } else {
@@ -189,10 +265,12 @@ impl Inspection<'_> {
 }
 
 /// Whether the MAC of the last answer has sent nothing for at least `MIN_SPAN_MS` up to the last SYN or ping.
-///
-/// The silence must begin within `RETRY_MS` after the first one, since a frame may have been in flight then.
 fn is_mac_silent(attempts: &Attempts) -> bool {
-    attempts.silent_since.is_some_and(|since| {
-        since.since(attempts.first) <= RETRY_MS && attempts.last.since(since) >= MIN_SPAN_MS
-    })
+    mac_silent_since(attempts).is_some_and(|since| attempts.last.since(since) >= MIN_SPAN_MS)
+}
+
+/// Since when the MAC of the last answer has sent nothing; `None` if it sent later than `RETRY_MS` after the first SYN
+/// or ping. Until then, a frame may have been in flight.
+fn mac_silent_since(attempts: &Attempts) -> Option<Millis> {
+    (attempts.silent_since).filter(|since| since.since(attempts.first) <= RETRY_MS)
 }

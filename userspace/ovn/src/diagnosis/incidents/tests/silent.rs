@@ -202,6 +202,89 @@ fn a_next_hop_is_named_only_if_it_forwards_nothing_any_more() {
 }
 
 #[test]
+fn single_attempts_for_many_remote_addresses_add_up_against_their_next_hop() {
+    for [_, gateway, remote] in FAMILIES {
+        let attempt = |change: fn(&mut Destination)| {
+            let mut segment = Segment::with_resolved(gateway);
+            let start = segment.now.at;
+            let read = (0..4).map(|number| {
+                let at = start.after(number * 1_000);
+                let mut read = unanswered(&format!("{remote}{number}"), at, at);
+                (read.all.count, read.expected.0, read.all.silent_since) = (1, 1, Some(start));
+                change(&mut read);
+                read
+            });
+            segment.pass(1);
+            segment.silent(read.collect());
+            Vec::from_iter(segment.open().into_iter().map(|(.., what)| what.to_owned()))
+        };
+        let [what] = &*attempt(as_before) else {
+            panic!("{gateway}")
+        };
+        assert!(
+            what.starts_with(&format!("nothing comes from the next hop {gateway} ")),
+            "{what}"
+        );
+        let sent =
+            format!("4 TCP SYNs or echo requests to {remote}0 and 3 other remote addresses in 3 s");
+        assert!(what.ends_with(&sent), "{what}");
+        assert_eq!(attempt(filtered), NONE);
+        assert_eq!(attempt(|read| read.all.silent_since = None), NONE);
+        assert_eq!(
+            attempt(|read| read.all.silent_since = Some(read.all.last.after(2_000))),
+            NONE
+        );
+    }
+}
+
+#[test]
+fn a_mac_that_still_answers_packets_is_not_old_after_a_stray_request() {
+    for [host, gateway, remote] in FAMILIES {
+        for (neighbor, address) in [(host, host), (gateway, remote)] {
+            // Answers from the new MAC, or from before the request, do not show that the former MAC is alive.
+            for (answered_by, is_later, is_old) in
+                [(A, true, false), (B, true, true), (A, false, true)]
+            {
+                let mut segment = Segment::with_resolved(neighbor);
+                let before = segment.now.at;
+                segment.send(ip(neighbor), B, Some("eth1"), [1, 0, 0]);
+                segment.pass(2);
+                let mut read = answered(address, A, if is_later { segment.now.at } else { before });
+                read.answered_by = Some(answered_by);
+                segment.destinations.read(vec![read]);
+                let gateway = Gateway::of(&segment.group);
+                segment.attempts = segment
+                    .destinations
+                    .evidence(&gateway, None, segment.now.at);
+                segment.pass(3);
+                let causes = Vec::from_iter(segment.open().into_iter().map(|(cause, ..)| cause));
+                assert_eq!(
+                    causes,
+                    Vec::from_iter(is_old.then_some(Cause::OldMac)),
+                    "{address}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_silent_mac_that_has_only_sent_a_request_is_named_with_the_mac_that_replied() {
+    for [_, gateway, remote] in FAMILIES {
+        let mut segment = Segment::with_resolved(gateway);
+        segment.send(ip(gateway), B, Some("eth1"), [1, 0, 0]);
+        segment.learn(gateway, B, 2);
+        segment.pass(1);
+        assert_eq!(segment.attempt(remote, |read| read.all.mac = B), [gateway]);
+        let what = segment.open()[0].2;
+        assert!(
+            what.ends_with(&format!("the last reply came from {A}")),
+            "{what}"
+        );
+    }
+}
+
+#[test]
 fn a_gateway_that_has_lost_one_address_family_is_named_once_its_probe_fails() {
     let still_sends = |read: &mut Destination| read.all.silent_since = None;
     for [_, gateway, remote] in FAMILIES {
