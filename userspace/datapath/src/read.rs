@@ -358,7 +358,7 @@ pub enum State {
 /// The attachment that the pins of one interface describe.
 #[derive(Clone, Debug, Serialize)]
 pub struct Attachment {
-    /// The interface.
+    /// The interface that the pins are named after. It may be gone or renamed.
     pub interface: String,
     /// Whether the program is still attached to `interface`.
     pub state: State,

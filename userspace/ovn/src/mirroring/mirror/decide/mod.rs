@@ -55,6 +55,7 @@ pub(super) enum Need {
 }
 
 /// Decides whether to insert, correct, refresh or leave a follower's row. `datapath` is that of the follower's router.
+/// A row of another datapath belongs to a former router, and is left alone even if its MAC is wrong.
 pub(super) fn decide(
     source_binding: &SourceBinding,
     row: Option<&StoredRow>,
