@@ -147,8 +147,9 @@ impl Inspection<'_> {
         let is_silent = if is_mac_silent(attempts) {
             attempts.has_answered || self.is_unresolved(hop)
         } else {
-            // The MAC may still forward the other address family, or for another next hop.
-            attempts.has_answered && self.is_unresolved(hop)
+            // The MAC may still forward the other address family, for another next hop, or for routers that kept it.
+            attempts.has_answered
+                && (self.is_unresolved(hop) || self.displaced_replier(hop, attempts.mac).is_some())
         };
         is_silent.then_some(hop)
     }
@@ -173,8 +174,13 @@ impl Inspection<'_> {
     }
 
     /// The MAC that last replied for a neighbour, if `mac` has claimed the address since then, and only in requests.
+    /// `None` for a pair of switches, which does that all the time.
     fn displaced_replier(&self, neighbor: IpAddr, mac: Mac) -> Option<Mac> {
-        let claims = &self.neighbour(neighbor)?.claims;
+        let neighbour = self.neighbour(neighbor)?;
+        if neighbour.same_host_macs(self.now.at).contains(&mac) {
+            return None;
+        }
+        let claims = &neighbour.claims;
         let claim = claims.iter().find(|claim| claim.mac == mac)?;
         let replier = claims.iter().max_by_key(|claim| claim.last_answer)?;
         let is_only_requests = claim.last_answer.or(claim.last_announcement()).is_none();

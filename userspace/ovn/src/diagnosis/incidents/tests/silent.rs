@@ -275,12 +275,29 @@ fn a_silent_mac_that_has_only_sent_a_request_is_named_with_the_mac_that_replied(
         segment.send(ip(gateway), B, Some("eth1"), [1, 0, 0]);
         segment.learn(gateway, B, 2);
         segment.pass(1);
-        assert_eq!(segment.attempt(remote, |read| read.all.mac = B), [gateway]);
+        // Other routers have kept the first MAC, which still sends to them.
+        let to_new_mac = |read: &mut Destination| (read.all.mac, read.all.silent_since) = (B, None);
+        assert_eq!(segment.attempt(remote, to_new_mac), [gateway]);
         let what = segment.open()[0].2;
         assert!(
             what.ends_with(&format!("the last reply came from {A}")),
             "{what}"
         );
+    }
+}
+
+#[test]
+fn a_dead_server_behind_a_pair_of_switches_is_not_blamed_on_the_one_that_sends_requests() {
+    for [_, gateway, remote] in FAMILIES {
+        let mut segment = Segment::with_resolved(gateway);
+        for (mac, frames) in [(B, [1, 0, 0]), (A, [0, 1, 0]), (B, [1, 0, 0])] {
+            segment.send(ip(gateway), mac, Some("eth1"), frames);
+            segment.pass(1);
+        }
+        segment.learn(gateway, B, 2);
+        let to_requester =
+            |read: &mut Destination| (read.all.mac, read.all.silent_since) = (B, None);
+        assert_eq!(segment.attempt(remote, to_requester), NONE);
     }
 }
 
