@@ -176,8 +176,9 @@ fn steering_lines(steering: &BridgeSteering) -> Vec<String> {
     );
     if [added, deleted, lost] != [0; 3] {
         lines.push(format!(
-            "since its start the agent has added {} and deleted {deleted}; other programs have removed {lost}",
-            count(added, "flow")
+            "since its start the agent has added {} and deleted {deleted}; other programs have removed {lost}{}",
+            count(added, "flow"),
+            if lost > 0 { " (ovnkube-node regularly replaces all flows)" } else { "" }
         ));
     }
     if steering.flows > 0 && !steering.watched {
