@@ -27,7 +27,9 @@ impl Inspection<'_> {
                     ),
                 },
                 effect,
-                advice: "find the host by its switch port, and limit it there".to_owned(),
+                advice:
+                    "find each sender's switch port, and limit the rate of ARP and NDP frames there"
+                        .to_owned(),
                 ..self.about(Cause::Flood, "uplink")
             };
             return Some(diagnosis.with(Figures {

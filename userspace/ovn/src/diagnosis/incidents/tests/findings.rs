@@ -384,3 +384,22 @@ fn each_cause_has_its_section_in_the_troubleshooting_page() {
         assert!(cause.runbook().starts_with("https://"));
     }
 }
+
+#[test]
+fn the_advice_for_a_flood_fits_one_sender_and_many() {
+    for (hosts, named) in [(1, "52:00:00:00:01:00 sends"), (4, "many hosts")] {
+        let mut segment = Segment::new();
+        for host in 0..hosts {
+            let mac = Mac([0x52, 0, 0, 0, 1, host]);
+            segment.answer(&format!("172.18.0.{}", 100 + host), mac, 5_000);
+        }
+        segment.pass(1);
+        let mut open = segment.incidents.open().map(|incident| &incident.issue);
+        let flood = open.find(|issue| issue.cause == Cause::Flood).unwrap();
+        assert!(flood.what.starts_with(named), "{}", flood.what);
+        assert_eq!(
+            flood.advice,
+            "find each sender's switch port, and limit the rate of ARP and NDP frames there"
+        );
+    }
+}
