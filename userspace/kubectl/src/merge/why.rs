@@ -98,7 +98,7 @@ pub(crate) struct WhyReport {
     path: Path,
     others: BTreeMap<Text, Path>,
     /// A sentence on whether the failed check fails on other nodes too. `None` if no check failed, if it is the
-    /// `route` check, or if no other node has a comparable result.
+    /// `route` or `incident` check, or if no other node has a comparable result.
     conclusion: Option<String>,
     #[serde(skip)]
     is_passive: bool,
@@ -124,8 +124,11 @@ impl WhyReport {
 }
 
 fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option<String> {
-    // A route belongs to one network, and the other nodes may have checked another network.
-    let part = path.failed_part().filter(|part| *part != "route")?;
+    // A route belongs to one network, and the other nodes may have checked another network. Each node has its own
+    // incidents, which may be unrelated, or missing only because no pod there sends.
+    let part = path
+        .failed_part()
+        .filter(|part| !["route", "incident"].contains(part))?;
     let (mut passed, mut failed) = (0, 0);
     for other in others.values() {
         let is_passed = match part {
@@ -225,6 +228,31 @@ impl Report for WhyReport {
             2
         } else {
             0
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incidents_of_two_nodes_are_not_taken_for_one_fault() {
+        let failed_at = |part: &str| Path {
+            network: Some(Text::new("blue")),
+            router: Text::new("GR_blue"),
+            verdict: Outcome::Wrong,
+            steps: vec![Step {
+                part: Text::new(part),
+                outcome: Outcome::Wrong,
+                found: Text::new("-"),
+                advice: None,
+            }],
+        };
+        for (part, is_compared) in [("binding", true), ("incident", false)] {
+            let others = [(Text::new("worker-2"), failed_at(part))].into();
+            let conclusion = conclusion(&Text::new("worker-1"), &failed_at(part), &others);
+            assert_eq!(conclusion.is_some(), is_compared, "{conclusion:?}");
         }
     }
 }
