@@ -72,6 +72,12 @@ fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_do
     plugin
         .run("resume --node node-000")
         .expect(0, &["node-000: resumed"]);
+    plugin
+        .run("resume --all-nodes")
+        .expect(1, &["node-000, node-003: resumed"]);
+    plugin
+        .run("resume --all-nodes --node node-000")
+        .expect(2, &["cannot be used with --node"]);
 }
 
 #[test]

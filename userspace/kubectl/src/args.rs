@@ -88,7 +88,11 @@ pub(crate) enum Command {
         all_nodes: bool,
     },
     /// End a pause
-    Resume,
+    Resume {
+        /// Resume every node, which is the default
+        #[arg(long)]
+        all_nodes: bool,
+    },
     /// Save each node's support bundle in one folder
     Bundle {
         /// A folder that is empty or does not exist [default: neighsteer-bundle-TIME]

@@ -37,7 +37,11 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         _ => bail!("--from takes one path: put the bundles into one folder, and name that folder"),
     }
     let (selection, format) = (&args.selection, args.output);
-    if let Command::Pause { all_nodes } = args.command {
+    if let Command::Pause { all_nodes }
+    | Command::Resume {
+        all_nodes: all_nodes @ true,
+    } = args.command
+    {
         selection
             .check_pause(all_nodes)
             .map_err(anyhow::Error::msg)?;
@@ -68,7 +72,7 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Command::Doctor => print(format, doctor(fleet).await?),
         Command::Audit(flags) => print(format, audit(fleet, flags).await?),
         Command::Pause { .. } => print(format, pause(fleet, "pause").await?),
-        Command::Resume => print(format, pause(fleet, "resume").await?),
+        Command::Resume { .. } => print(format, pause(fleet, "resume").await?),
         Command::Bundle { folder } => print(format, bundle::run(fleet, folder.as_deref()).await?),
     }
 }
