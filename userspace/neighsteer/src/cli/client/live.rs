@@ -27,8 +27,8 @@ use crate::{
     statics::StaticRow,
 };
 
-/// The hint that is added to database errors. It names the flags that set the databases' addresses.
-const ADDRESS_FLAGS: &str = "--ovs-db, --ovn-nb and --ovn-sb say where this node's databases are";
+/// The start of each database error. It names the flags that set the databases' addresses.
+const ADDRESS_FLAGS: &str = "cannot read this node's databases (--ovs-db, --ovn-nb, --ovn-sb)";
 
 /// Reads all three databases, and groups this chassis' gateway routers by bridge.
 pub(crate) async fn model(connection: &Connection) -> anyhow::Result<Model> {

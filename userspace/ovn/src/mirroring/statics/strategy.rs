@@ -35,7 +35,7 @@ pub const BOUND: usize = 5_000;
 #[serde(rename_all = "snake_case", tag = "why")]
 pub enum Why {
     /// `--node-bindings asked` is configured.
-    #[error("it is configured (--node-bindings)")]
+    #[error("--node-bindings is asked")]
     Configured,
     /// This northd's time grows only linearly with the static rows, so there is no limit.
     #[error("--node-bindings is static, and OVN {version} needs no limit of rows")]

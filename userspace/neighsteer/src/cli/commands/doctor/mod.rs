@@ -173,9 +173,15 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
             }
             Err(error) => {
                 let advice = match database {
-                    Database::OpenVSwitch => "start ovsdb-server, or correct --ovs-db",
-                    Database::Northbound => "use --ovn-nb with this zone's northbound database",
-                    Database::Southbound => "use --ovn-sb with this zone's southbound database",
+                    Database::OpenVSwitch => {
+                        "check that ovsdb-server runs and answers, or correct --ovs-db"
+                    }
+                    Database::Northbound => {
+                        "check that this zone's northbound database runs and answers, or correct --ovn-nb"
+                    }
+                    Database::Southbound => {
+                        "check that this zone's southbound database runs and answers, or correct --ovn-sb"
+                    }
                 };
                 report.unreached(name, &chain(error.as_ref()), advice);
                 for other in live::DATABASES
