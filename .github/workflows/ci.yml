@@ -30,7 +30,8 @@ jobs:
       - name: Let root read the runner's clone
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install the compiler's components
-        run: rustup component add clippy rustfmt rust-src
+        # With rust-src, xtask would prefer this compiler to Debian's, and could not compare the committed eBPF objects.
+        run: rustup component add clippy rustfmt
       - name: Install micromamba, which fetches Helm and actionlint
         run: |
           curl --fail --location --output /tmp/micromamba.tar.bz2 https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.9.0-0.tar.bz2
