@@ -132,8 +132,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_changelog_begins_with_the_version_of_the_workspace() {
-        let changelog = include_str!("../../CHANGELOG.md");
-        assert_eq!(newest_version(changelog), Some(VERSION));
+    fn the_newest_version_of_the_changelog_is_that_of_the_workspace() {
+        let changelog = include_str!("../../CHANGELOG.md").replacen("## Unreleased\n", "", 1);
+        assert_eq!(newest_version(&changelog), Some(VERSION));
     }
 }
