@@ -33,7 +33,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     if args.check {
         check(workspace)?;
     } else {
-        version::write(&workspace.root.join(PATH))?;
+        version::write(&workspace.root)?;
         render(workspace, &workspace.root.join("deploy/manifests"))?;
     }
     Ok(ExitCode::SUCCESS)
@@ -44,7 +44,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
 /// # Errors
 /// If the chart has a fault, or a manifest differs.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
-    version::check(&workspace.root.join(PATH))?;
+    version::check(&workspace.root)?;
     let rendered = workspace.target.join("chart/manifests");
     files::remove(&rendered)?;
     files::make_folder(&rendered)?;
