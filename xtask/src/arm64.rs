@@ -10,7 +10,9 @@ use anyhow::Context as _;
 use crate::{
     build_ebpf,
     compiler::{self, Compiler},
-    exec, files, progress,
+    exec, files,
+    package::crates,
+    progress,
     setup::{packages, trees},
     workspace::Workspace,
 };
@@ -42,8 +44,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let compiler = compiler()?;
     let mut cargo = cargo(workspace, &compiler, "build");
     cargo.args(["--package=neighsteer", "--bin", "neighsteer"]);
+    if args.release {
+        crates::hide_source_folders(workspace, &mut cargo)?;
+        cargo.arg("--release");
+    }
     let text = format!("building the agent for arm64 with {}", compiler.origin);
-    exec::step(text, cargo.args(args.release.then_some("--release")))?;
+    exec::step(text, &mut cargo)?;
     let profile = if args.release { "release" } else { "debug" };
     let binary = folder(workspace).join(format!("{TARGET}/{profile}/neighsteer"));
     let shown = binary.strip_prefix(&workspace.root).unwrap_or(&binary);

@@ -35,11 +35,20 @@ pub(crate) struct Metadata {
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) version: String,
-    pub(crate) license: Option<String>,
+    license: Option<String>,
+    pub(crate) authors: Vec<String>,
     /// `None` for one of this clone.
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
     pub(crate) targets: Vec<Target>,
+}
+
+impl Package {
+    /// The licence as an SPDX expression. Old crates write `/` for `OR`.
+    pub(crate) fn spdx_licence(&self) -> Option<String> {
+        let choices = self.license.as_ref()?.split('/').map(str::trim);
+        Some(Vec::from_iter(choices).join(" OR "))
+    }
 }
 
 /// One thing that cargo can build: a library, a binary, an integration test.

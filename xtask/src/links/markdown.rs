@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 /// The targets of all links and images that have no scheme, such as `https:`.
-pub(super) fn relative_links(text: &str) -> impl Iterator<Item = String> {
+pub(crate) fn relative_links(text: &str) -> impl Iterator<Item = String> {
     Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
         Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. })
             if !dest_url.contains(':') =>

@@ -1,7 +1,7 @@
 //! `lint links`: every link to a file of the repository leads to that file, and to the heading that the link names.
 
 mod citations;
-mod markdown;
+pub(crate) mod markdown;
 mod released;
 
 use std::{path::Path, process::Command};

@@ -4,8 +4,11 @@ use std::{path::Path, process::Command};
 
 use anyhow::Context as _;
 
-use super::{agent::Agent, sbom};
-use crate::{exec, files, workspace::Workspace};
+use super::{agent::Agent, notices, pages, sbom};
+use crate::{
+    exec, files,
+    workspace::{Package, Workspace},
+};
 
 /// The folder of the documentation.
 pub(super) const DOCS: &str = "usr/share/doc/neighsteer";
@@ -18,7 +21,7 @@ pub(super) fn write(
     agent: &Agent,
     own: &Path,
     root: &Path,
-    sbom: &str,
+    crates: &[Package],
 ) -> anyhow::Result<()> {
     let deployed = |name: &str| files::read(&workspace.root.join("deploy").join(name));
     let write = |name: &str, text: &str| files::write(&root.join(name), text);
@@ -35,12 +38,7 @@ pub(super) fn write(
     let drop_in = deployed("openvswitch-user.conf")?;
     write("usr/share/neighsteer/openvswitch-user.conf", &drop_in)?;
     manual(own, root)?;
-
-    write(sbom::PATH, sbom)?;
-    // Messages and alerts cite these pages, and they link to each other.
-    copy_pages(&workspace.root.join("docs"), &root.join(DOCS))?;
-    let licence = files::read(&workspace.root.join("LICENSE"))?;
-    write("usr/share/doc/neighsteer/copyright", &licence)?;
+    documents(workspace, root, crates)?;
 
     let control = deployed("debian/control")?
         .replace("@VERSION@", env!("CARGO_PKG_VERSION"))
@@ -55,17 +53,19 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Copies the Markdown files of a folder and of its subfolders.
-fn copy_pages(from: &Path, to: &Path) -> anyhow::Result<()> {
-    for entry in files::list(from) {
-        let copy = to.join(files::name(&entry));
-        if entry.is_dir() {
-            copy_pages(&entry, &copy)?;
-        } else if entry.extension().is_some_and(|extension| extension == "md") {
-            files::write(&copy, files::read(&entry)?)?;
-        }
+/// Writes the documentation, the SBOM and the licences.
+fn documents(workspace: &Workspace, root: &Path, crates: &[Package]) -> anyhow::Result<()> {
+    let (clone, docs) = (&workspace.root, root.join(DOCS));
+    pages::copy(clone, &docs)?;
+    let components = Vec::from_iter(crates.iter().map(sbom::component));
+    files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
+    let mut copyright = files::read(&clone.join("LICENSE"))?;
+    for name in ["LICENSE-MIT", "LICENSE-GPL-2.0"] {
+        let subject = format!("The eBPF programs are MIT or GPL-2.0, at your choice: {name}");
+        copyright += &notices::section(&subject, &files::read(&clone.join("ebpf").join(name))?);
     }
-    Ok(())
+    files::write(&docs.join("copyright"), copyright)?;
+    files::write(&docs.join(notices::NAME), notices::of_crates(crates)?)
 }
 
 /// Writes the man pages, and each shell's completion into that shell's folder.

@@ -1,7 +1,7 @@
 //! The Debian packages behind the files that the image copies from the build host.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -10,7 +10,11 @@ use std::{
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
+use super::notices;
 use crate::{exec, files};
+
+/// The folder of the licences that Debian's copyright files cite instead of repeating them.
+const COMMON_LICENCES: &str = "/usr/share/common-licenses/";
 
 /// A file of the build host, and its path in the image.
 pub(super) struct HostFile {
@@ -58,6 +62,24 @@ pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
         }));
     }
     Ok(components)
+}
+
+/// The copyright files of the packages that own these files, and the licences that they cite.
+pub(super) fn licences(copied: &[HostFile]) -> anyhow::Result<String> {
+    let owners = copied.iter().map(|file| owner(&file.from));
+    let mut notices = String::new();
+    for package in owners.collect::<anyhow::Result<BTreeSet<_>>>()? {
+        let name = package.split_once(':').map_or(&*package, |(name, _)| name);
+        let text = files::read(&Path::new("/usr/share/doc").join(name).join("copyright"))?;
+        notices += &notices::section(&format!("The Debian package {name}"), &text);
+    }
+    let mut cited = Vec::from_iter(files::list(Path::new(COMMON_LICENCES)));
+    cited.retain(|file| !file.is_symlink() && notices.contains(&*file.to_string_lossy()));
+    cited.sort();
+    for file in cited {
+        notices += &notices::section(&file.to_string_lossy(), &files::read(&file)?);
+    }
+    Ok(notices)
 }
 
 /// The installed package that has a file, as `libc6:amd64`.
@@ -116,6 +138,14 @@ mod tests {
             libc["evidence"]["occurrences"],
             json!([{ "location": "/usr/lib/libc.so.6" }])
         );
+    }
+
+    #[test]
+    fn the_c_library_comes_with_its_copyright_and_the_text_of_the_lgpl() {
+        let libc = format!("/lib/{}-linux-gnu/libc.so.6", std::env::consts::ARCH);
+        let notices = licences(&copied(libc.into())).unwrap();
+        assert!(notices.contains("The Debian package libc6\n"));
+        assert!(notices.contains("GNU LESSER GENERAL PUBLIC LICENSE"));
     }
 
     #[test]

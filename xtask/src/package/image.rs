@@ -10,9 +10,9 @@ use super::{
     agent::Agent,
     contents::DOCS,
     host_files::{self, HostFile},
-    sbom,
+    notices, sbom,
 };
-use crate::{exec, files};
+use crate::{exec, files, workspace::Package};
 
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
@@ -29,7 +29,7 @@ pub(super) fn write(
     package: &Path,
     folder: &Path,
     to: &Path,
-    crates: &[Value],
+    crates: &[Package],
 ) -> anyhow::Result<()> {
     files::remove(folder)?;
     let root = folder.join("root");
@@ -38,7 +38,13 @@ pub(super) fn write(
     let libraries = add_libraries(agent, &root)?;
     files::make_folder(&root.join("usr/share/doc"))?;
     files::copy_folder(&package.join(DOCS), &root.join(DOCS))?;
-    let components = [crates, &host_files::components(&libraries)?].concat();
+    let notices = root.join(DOCS).join(notices::NAME);
+    files::write(
+        &notices,
+        files::read(&notices)? + &host_files::licences(&libraries)?,
+    )?;
+    let mut components = Vec::from_iter(crates.iter().map(sbom::component));
+    components.extend(host_files::components(&libraries)?);
     files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
     check_sbom(&root)?;
     if agent.architecture == "amd64" {

@@ -3,9 +3,12 @@
 
 pub(crate) mod agent;
 mod contents;
+pub(crate) mod crates;
 mod host_files;
 pub(crate) mod image;
 mod install;
+mod notices;
+mod pages;
 pub(crate) mod plugin;
 mod rpm;
 mod sbom;
@@ -88,8 +91,8 @@ pub(crate) fn pack(
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
     let (folder, root) = (workspace.target.join("package"), root(workspace, agent));
     files::remove(&root)?;
-    let crates = sbom::crates(workspace)?;
-    contents::write(workspace, agent, own, &root, &sbom::document(&crates)?)?;
+    let crates = crates::of_agent(workspace)?;
+    contents::write(workspace, agent, own, &root, &crates)?;
     let version = env!("CARGO_PKG_VERSION");
     let name = format!("neighsteer_{version}_{}", agent.architecture);
     let package = folder.join(format!("{name}.deb"));
@@ -140,6 +143,9 @@ pub(crate) fn build(
         ],
         _ => &["--package=neighsteer"],
     });
+    if profile != "dev" {
+        crates::hide_source_folders(workspace, &mut cargo)?;
+    }
     exec::step("building the agent", &mut cargo)?;
     let folder = if profile == "dev" { "debug" } else { profile };
     Ok(workspace.target.join(folder).join("neighsteer"))

@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::Context as _;
 
+use super::{crates, notices};
 use crate::{exec, files, workspace::Workspace};
 
 const PROGRAM: &str = "kubectl-neighsteer";
@@ -98,6 +99,8 @@ pub(crate) fn write(
             exec::stdout(Command::new(content.join(PROGRAM)).arg("--version"))?;
         }
         files::copy(&workspace.root.join("LICENSE"), &content.join("LICENSE"))?;
+        let linked = crates::of_plugin(workspace, target)?;
+        files::write(&content.join(notices::NAME), notices::of_crates(&linked)?)?;
         let archive = folder.join(platform.archive());
         pack(&content, &platform.programs(), &archive)?;
         manifest += &platform.entry(&files::sha256(&archive)?);
@@ -123,6 +126,9 @@ fn build(workspace: &Workspace, profile: &str, target: Option<&str>) -> anyhow::
             cargo.args(["--package=neighsteer-kubectl", "--target", target])
         }
     };
+    if profile != "dev" {
+        crates::hide_source_folders(workspace, &mut cargo)?;
+    }
     let machine = target.unwrap_or("this machine");
     exec::step(format!("building the plugin for {machine}"), &mut cargo)?;
     let folder = if profile == "dev" { "debug" } else { profile };
@@ -139,7 +145,7 @@ fn pack(content: &Path, programs: &[String], archive: &Path) -> anyhow::Result<(
         "-czf",
     ]);
     tar.arg(archive).arg("-C").arg(content);
-    exec::stdout(tar.args(programs).arg("LICENSE")).map(drop)
+    exec::stdout(tar.args(programs).args(["LICENSE", notices::NAME])).map(drop)
 }
 
 #[cfg(test)]

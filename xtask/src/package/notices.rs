@@ -1,0 +1,90 @@
+//! The licence texts that must accompany a program: those of the other authors' code in it.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use crate::{files, workspace::Package};
+
+/// The file's name in the packages, the image and the plugin's archives.
+pub(super) const NAME: &str = "THIRD-PARTY-NOTICES";
+/// The beginnings of the names of licence files.
+const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
+
+/// Each crate with its licence and authors, and then each licence text once, under the crates that have it.
+pub(super) fn of_crates(crates: &[Package]) -> anyhow::Result<String> {
+    let mut notices = "This program contains the following Rust crates.\n\n".to_owned();
+    let mut owners = BTreeMap::<String, Vec<String>>::new();
+    for package in crates {
+        let name = format!("{} {}", package.name, package.version);
+        let licence = package.spdx_licence();
+        notices += &format!("{name}: {}", licence.as_deref().unwrap_or("see below"));
+        // Some crates are published without a licence file, so only this line names their authors.
+        if !package.authors.is_empty() {
+            notices += &format!(", by {}", package.authors.join(", "));
+        }
+        notices.push('\n');
+        for file in licence_files(&package.manifest_path.with_file_name("")) {
+            let text = String::from_utf8_lossy(&files::read_bytes(&file)?).into_owned();
+            owners.entry(text).or_default().push(name.clone());
+        }
+    }
+    for (text, names) in owners {
+        notices += &section(&names.join(", "), &text);
+    }
+    Ok(notices)
+}
+
+/// A licence text under the name of what it covers.
+pub(super) fn section(subject: &str, text: &str) -> String {
+    format!("\n{:=<80}\n{subject}\n\n{}\n", "", text.trim_end())
+}
+
+/// The licence files of a crate, also those of the code that it has copied into its subfolders.
+fn licence_files(folder: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in files::list(folder) {
+        let name = files::name(&entry).to_uppercase();
+        if entry.is_dir() {
+            found.extend(licence_files(&entry));
+        } else if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            found.push(entry);
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_licence_text_stands_once_and_a_crate_without_one_has_its_authors() {
+        let folder = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("a/LICENSE-MIT", "shared text"),
+            ("b/licence.md", "shared text"),
+            ("b/vendor/COPYING", "vendored text"),
+            ("c/README.md", "no licence"),
+        ] {
+            files::write(&folder.path().join(file), text).unwrap();
+        }
+        let crates = ["a", "b", "c"].map(|name| {
+            let package = json!({
+                "name": name, "version": "1.0.0", "license": "MIT/Apache-2.0", "targets": [],
+                "authors": [format!("the authors of {name}")],
+                "manifest_path": folder.path().join(name).join("Cargo.toml"),
+            });
+            serde_json::from_value(package).unwrap()
+        });
+        let notices = of_crates(&crates).unwrap();
+        assert!(notices.contains("c 1.0.0: MIT OR Apache-2.0, by the authors of c\n"));
+        assert!(notices.contains("\na 1.0.0, b 1.0.0\n\nshared text\n"));
+        assert!(notices.contains("\nb 1.0.0\n\nvendored text\n"));
+        assert_eq!(notices.matches("shared text").count(), 1);
+        assert!(!notices.contains("no licence"));
+    }
+}
