@@ -68,7 +68,7 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Cost of an ARP reply",
         text: "External hosts send unicast ARP replies to the node. Open vSwitch stops a frame after 4,096 resubmits, and the \
                remaining gateway routers do not learn the host. Both mirror modes use the same steering flows, so only new \
-               neighbours are measured in both modes.\n\n\
+               neighbours are measured in both modes. CPU times are measured over 50 replies, and scaled to 1,000.\n\n\
                A new neighbour costs more than its frame, because OVN adds flows for each router that gets the binding. \
                `--mirror all` gives every router the binding, and therefore saves much less than `--mirror asked`. With very \
                few UDNs, `all` can cost more than the fan-out. Past the resubmit limit, legacy does only a part of this work.\n\n\
