@@ -63,9 +63,36 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     expect("what systemd says of the unit", &verified, &String::new())?;
     // From 0 to 100; a unit without any restriction has 96.
     machine.run("systemd-analyze security --threshold=40 neighsteer.service")?;
-    progress.step("changing its settings: it steers");
-    write(&root.join("etc/neighsteer/config.toml"), GATES)?;
-    machine.run("systemctl reload neighsteer")?;
+    progress.step("changing its settings: it steers, observes and steers again");
+    let reload_with = |settings: &str| {
+        write(&root.join("etc/neighsteer/config.toml"), settings)?;
+        machine.run("systemctl reload neighsteer").map(drop)
+    };
+    // Only the service reads the file of variables. An error includes stderr, so the output goes there.
+    let by_hand = |commands: &str| {
+        machine.run(&format!(
+            "set -a && . /etc/default/neighsteer && ({commands}) >&2"
+        ))
+    };
+    // The steps of the manual, there and back.
+    by_hand(
+        "neighsteer doctor && neighsteer status && neighsteer audit && neighsteer agent --steer --dry-run",
+    )?;
+    reload_with("steer = true\n")?;
+    service.wait_until_it_steers()?;
+    wait_until(TIMEOUT, "the manual's checks to pass", || {
+        let checked = by_hand("neighsteer status && neighsteer audit && neighsteer bindings");
+        checked.map(drop).map_err(|error| error.to_string())
+    })?;
+    reload_with("steer = false\n")?;
+    wait_until(TIMEOUT, "the bridge to be as before", || {
+        let is_restored = lab
+            .bridge_state()
+            .and_then(|now| expect("the bridge", &now, &before));
+        is_restored.map_err(|error| error.to_string())
+    })?;
+    // The former package may not know `steer`.
+    reload_with(GATES)?;
     service.wait_until_it_steers()?;
 
     let neighbour = Ipv4Addr::new(172, 18, 7, 7);
