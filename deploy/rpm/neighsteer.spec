@@ -2,8 +2,7 @@ Name: neighsteer
 Version: @VERSION@
 Release: 1
 Summary: Steers ARP and NDP on OVN-Kubernetes nodes
-# The crates of other authors and their licences are in THIRD-PARTY-NOTICES.
-License: Apache-2.0 AND (MIT OR GPL-2.0-only)
+License: @LICENCES@
 Suggests: openvswitch
 Requires: libc.so.6(GLIBC_@LIBC@)(64bit) libgcc_s.so.1()(64bit)
 AutoReqProv: no

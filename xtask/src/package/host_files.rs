@@ -73,9 +73,11 @@ pub(super) fn licences(copied: &[HostFile]) -> anyhow::Result<String> {
         let text = files::read(&Path::new("/usr/share/doc").join(name).join("copyright"))?;
         notices += &notices::section(&format!("The Debian package {name}"), &text);
     }
-    let mut cited = Vec::from_iter(files::list(Path::new(COMMON_LICENCES)));
-    cited.retain(|file| !file.is_symlink() && notices.contains(&*file.to_string_lossy()));
-    cited.sort();
+    // A name without a version, such as LGPL, is a link to the newest version.
+    let cited: BTreeSet<_> = files::list(Path::new(COMMON_LICENCES))
+        .filter(|file| notices.contains(&*file.to_string_lossy()))
+        .filter_map(|file| fs::canonicalize(file).ok())
+        .collect();
     for file in cited {
         notices += &notices::section(&file.to_string_lossy(), &files::read(&file)?);
     }

@@ -108,7 +108,8 @@ pub(crate) fn pack(
         .args(compression)
         .arg("--build");
     exec::stdout(dpkg.arg(&root).arg(&package))?;
-    let rpm = rpm::write(workspace, agent, &root, is_small)?;
+    let licences = notices::expression(&crates);
+    let rpm = rpm::write(workspace, agent, &root, &licences, is_small)?;
     let image = folder.join(format!("{name}.oci.tar"));
     image::write(agent, &root, &folder.join("image"), &image, &crates)?;
     step.done();

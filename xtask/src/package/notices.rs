@@ -1,7 +1,7 @@
 //! The licence texts that must accompany a program: those of the other authors' code in it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -9,12 +9,19 @@ use crate::{files, workspace::Package};
 
 /// The file's name in the packages, the image and the plugin's archives.
 pub(super) const NAME: &str = "THIRD-PARTY-NOTICES";
+const INTRODUCTION: &str = "\
+This program contains Rust's standard library with its own dependencies, by The Rust Project Developers and others.
+Their licence is MIT OR Apache-2.0, with the exceptions in the file COPYRIGHT-library.html of a Rust toolchain.
+
+This program also contains the following crates.
+
+";
 /// The beginnings of the names of licence files.
 const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
 /// Each crate with its licence and authors, and then each licence text once, under the crates that have it.
 pub(super) fn of_crates(crates: &[Package]) -> anyhow::Result<String> {
-    let mut notices = "This program contains the following Rust crates.\n\n".to_owned();
+    let mut notices = INTRODUCTION.to_owned();
     let mut owners = BTreeMap::<String, Vec<String>>::new();
     for package in crates {
         let name = format!("{} {}", package.name, package.version);
@@ -34,6 +41,24 @@ pub(super) fn of_crates(crates: &[Package]) -> anyhow::Result<String> {
         notices += &section(&names.join(", "), &text);
     }
     Ok(notices)
+}
+
+/// One SPDX expression for our own licences and those of the crates.
+pub(super) fn expression(crates: &[Package]) -> String {
+    let own = ["Apache-2.0", "MIT OR GPL-2.0-only"].map(String::from);
+    let all = own
+        .into_iter()
+        .chain(crates.iter().filter_map(Package::spdx_licence));
+    let terms: BTreeSet<_> = all
+        .map(|term| {
+            if term.contains(" OR ") {
+                format!("({term})")
+            } else {
+                term
+            }
+        })
+        .collect();
+    Vec::from_iter(terms).join(" AND ")
 }
 
 /// A licence text under the name of what it covers.
@@ -86,5 +111,9 @@ mod tests {
         assert!(notices.contains("\nb 1.0.0\n\nvendored text\n"));
         assert_eq!(notices.matches("shared text").count(), 1);
         assert!(!notices.contains("no licence"));
+        assert_eq!(
+            expression(&crates),
+            "(MIT OR Apache-2.0) AND (MIT OR GPL-2.0-only) AND Apache-2.0"
+        );
     }
 }

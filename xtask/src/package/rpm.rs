@@ -15,6 +15,7 @@ pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
     content: &Path,
+    licences: &str,
     small: bool,
 ) -> anyhow::Result<PathBuf> {
     trees::OTHERS.ensure(workspace)?;
@@ -28,6 +29,7 @@ pub(super) fn write(
     let version = env!("CARGO_PKG_VERSION");
     let spec = files::read(&deploy.join("rpm/neighsteer.spec"))?
         .replace("@VERSION@", version)
+        .replace("@LICENCES@", licences)
         .replace("@LIBC@", &contents::libc(&agent.binary)?)
         .replace("@ROOT@", &content.display().to_string())
         .replace("@PRERM@", &removal);
