@@ -2,7 +2,6 @@
 
 use std::{
     panic,
-    path::Path,
     process::{Command, ExitCode},
     thread,
 };
@@ -16,6 +15,8 @@ use crate::{
 
 /// Folders that a person's or a build machine's files are in.
 const FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/registry/src/"];
+/// Folders that every machine has. Scripts may name them, even if the clone lies directly in one.
+const STANDARD_FOLDERS: [&str; 2] = ["/tmp/", "/opt/"];
 
 /// Arguments of `lint`.
 #[derive(clap::Args)]
@@ -181,12 +182,17 @@ fn objects(workspace: &Workspace) -> anyhow::Result<()> {
 /// Whether no file that git knows, or would add, names a folder of one machine.
 fn paths(workspace: &Workspace) -> anyhow::Result<()> {
     // Nothing in the clone may reach out of it.
-    let beside = folders_beside(&workspace.root);
+    let above = workspace
+        .root
+        .parent()
+        .filter(|parent| parent.parent().is_some());
+    let above = above.map(|above| format!("{}/", above.display()));
+    let above = above.filter(|above| !STANDARD_FOLDERS.contains(&above.as_str()));
     let mut grep = Command::new("git");
     grep.current_dir(&workspace.root)
         .args(["grep", "--untracked", "--text", "--fixed-strings"])
         .args(["--line-number", "--only-matching"]);
-    for folder in FOLDERS.into_iter().chain(beside.iter().map(String::as_str)) {
+    for folder in FOLDERS.into_iter().chain(above.as_deref()) {
         grep.args(["-e", folder]);
     }
     grep.args(["--", ".", ":!xtask/src/lint.rs"]);
@@ -199,16 +205,6 @@ fn paths(workspace: &Workspace) -> anyhow::Result<()> {
         ),
         _ => bail!("git grep: {}", String::from_utf8_lossy(&found.stderr)),
     }
-}
-
-/// The clone and the folders beside it. Their parent alone proves nothing: it may be `/tmp` or `/opt`, which all machines have.
-fn folders_beside(clone: &Path) -> Vec<String> {
-    let parent = clone.parent().filter(|parent| parent.parent().is_some());
-    let entries = parent.into_iter().flat_map(files::list);
-    let folders = entries.filter(|entry| entry.is_dir());
-    folders
-        .map(|folder| format!("{}/", folder.display()))
-        .collect()
 }
 
 /// Runs actionlint without the linters that it would take from `PATH`, so that each machine finds the same.
@@ -247,24 +243,4 @@ fn component(program: &str, component: &str) -> anyhow::Result<()> {
     found
         .map(drop)
         .with_context(|| format!("missing: {component}; rustup component add {component}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_folders_beside_a_clone_are_searched_for_but_not_their_parent() {
-        let parent = tempfile::tempdir().unwrap();
-        let [clone, notes] = ["clone", "notes"].map(|name| parent.path().join(name));
-        for folder in [&clone, &notes] {
-            files::make_folder(folder).unwrap();
-        }
-        let mut found = folders_beside(&clone);
-        found.sort();
-        assert_eq!(
-            found,
-            [clone, notes].map(|folder| format!("{}/", folder.display()))
-        );
-    }
 }
