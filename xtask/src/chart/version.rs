@@ -1,4 +1,4 @@
-//! Keeps the version in the chart and in the manual's commands that of the workspace.
+//! Writes the workspace's version into the chart and the manual's commands, and checks it there.
 
 use std::path::Path;
 
@@ -48,16 +48,18 @@ pub(super) fn check(clone: &Path) -> anyhow::Result<()> {
 }
 
 fn with_version(text: &str, version: &str) -> String {
+    let parts = text
+        .split(RPM_SUFFIX)
+        .map(|part| replace_after_prefixes(part, version));
+    Vec::from_iter(parts).join(RPM_SUFFIX)
+}
+
+fn replace_after_prefixes(text: &str, version: &str) -> String {
     let is_in_version = |letter: char| letter.is_ascii_alphanumeric() || ".-+".contains(letter);
     PREFIXES.iter().fold(text.to_owned(), |text, prefix| {
         let parts = text.split(prefix).enumerate().map(|(nth, part)| {
             if nth > 0 && part.starts_with(|first: char| first.is_ascii_digit()) {
-                let rest = part.trim_start_matches(is_in_version);
-                let from_rpm_suffix = part.find(RPM_SUFFIX).and_then(|start| part.get(start..));
-                let rest = from_rpm_suffix
-                    .filter(|suffix| suffix.len() > rest.len())
-                    .unwrap_or(rest);
-                version.to_owned() + rest
+                version.to_owned() + part.trim_start_matches(is_in_version)
             } else {
                 part.to_owned()
             }
