@@ -3,7 +3,7 @@
 use super::markdown::anchor;
 
 /// The start of a URL that leads into this repository.
-const REPOSITORY: &str = "https://github.com/neighsteer/neighsteer/blob/main/";
+pub(crate) const REPOSITORY: &str = "https://github.com/neighsteer/neighsteer/blob/main/";
 /// The kinds of files in `docs/`.
 const EXTENSIONS: [&str; 5] = [".md", ".json", ".png", ".svg", ".yaml"];
 

@@ -1,6 +1,6 @@
 //! `lint links`: every link to a file of the repository leads to that file, and to the heading that the link names.
 
-mod citations;
+pub(crate) mod citations;
 pub(crate) mod markdown;
 mod released;
 

@@ -2,10 +2,7 @@
 
 use std::path::Path;
 
-use crate::files;
-
-/// The start of a link to a file of the repository.
-const REPOSITORY: &str = "https://github.com/neighsteer/neighsteer/blob/main/";
+use crate::{files, links::citations::REPOSITORY};
 
 /// Copies `docs/` and the changelog of a clone into one folder.
 pub(super) fn copy(clone: &Path, to: &Path) -> anyhow::Result<()> {
