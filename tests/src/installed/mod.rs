@@ -68,13 +68,13 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         write(&root.join("etc/neighsteer/config.toml"), settings)?;
         machine.run("systemctl reload neighsteer").map(drop)
     };
-    // Only the service reads the file of variables. An error includes stderr, so the output goes there.
+    // Commands do not read /etc/default/neighsteer. Their output goes to stderr, which a failure's message includes.
     let by_hand = |commands: &str| {
         machine.run(&format!(
             "set -a && . /etc/default/neighsteer && ({commands}) >&2"
         ))
     };
-    // The steps of the manual, there and back.
+    // The manual's steps from observing to steering and back.
     by_hand(
         "neighsteer doctor && neighsteer status && neighsteer audit && neighsteer agent --steer --dry-run",
     )?;

@@ -63,7 +63,7 @@ fn source_folders(workspace: &Workspace) -> anyhow::Result<BTreeSet<String>> {
     Ok(folders.filter_map(Path::to_str).map(String::from).collect())
 }
 
-/// Keeps these folders out of the source locations that a build's panics and logs print.
+/// Keeps this machine's folders of crate sources out of the source locations that a build's panics and logs print.
 pub(crate) fn hide_source_folders(
     workspace: &Workspace,
     cargo: &mut Command,
