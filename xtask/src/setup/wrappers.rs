@@ -1,6 +1,11 @@
 //! How programs of a tree are started: by scripts of their names, in one folder that `PATH` can hold.
 
-use std::{collections::BTreeSet, fs, io::Read as _, path::Path};
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::Read as _,
+    path::{Component, Path, PathBuf},
+};
 
 use anyhow::{Context as _, ensure};
 
@@ -152,13 +157,42 @@ fn resolve(tree: &Path, path: &str) -> String {
     let Ok(to) = fs::read_link(tree.join(path)) else {
         return path.to_owned();
     };
-    let folder = Path::new(path).parent().unwrap_or(Path::new(""));
-    match to.strip_prefix("/") {
-        Ok(from_root) => from_root.display().to_string(),
-        Err(_) => folder.join(&to).display().to_string(),
+    let mut resolved = PathBuf::from(path);
+    resolved.pop();
+    for component in to.components() {
+        match component {
+            Component::RootDir => resolved.clear(),
+            // `write` compares paths, and would remove a program whose path has `..`.
+            Component::ParentDir => drop(resolved.pop()),
+            other => resolved.push(other),
+        }
     }
+    resolved.display().to_string()
 }
 
 fn names(folder: &Path) -> impl Iterator<Item = String> + use<> {
     files::list(folder).map(|path| files::name(&path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn every_form_of_link_resolves_to_the_same_path_in_the_tree() {
+        let tree = tempfile::tempdir().unwrap();
+        for folder in ["usr/bin", "usr/sbin"] {
+            fs::create_dir_all(tree.path().join(folder)).unwrap();
+        }
+        for (link, target) in [
+            ("usr/bin/lsmod", "kmod"),
+            ("usr/sbin/depmod", "/usr/bin/kmod"),
+            ("usr/sbin/modprobe", "../bin/kmod"),
+        ] {
+            symlink(target, tree.path().join(link)).unwrap();
+            assert_eq!(resolve(tree.path(), link), "usr/bin/kmod", "{link}");
+        }
+    }
 }
