@@ -127,7 +127,8 @@ pub(crate) const CLANG: Tree = Tree {
 pub(crate) const MACHINES: Tree = Tree {
     name: "machines",
     what: "QEMU for virtual machines",
-    suite: "bookworm",
+    // With `-icount` and two processors, Linux hangs at boot in bookworm's QEMU 7.2.
+    suite: "trixie",
     packages: &["qemu-system-x86", "kmod", "xz-utils"],
     programs: &["depmod", "modprobe", "qemu-system-x86_64", "unxz"],
 };
@@ -223,7 +224,7 @@ impl Tree {
     fn kept(&self, workspace: &Workspace) -> Kept {
         Kept {
             folder: workspace.target.join("trees").join(self.name),
-            recipe: format!("{RECIPE} {}\n", self.packages.join(" ")),
+            recipe: format!("{RECIPE} {} {}\n", self.suite, self.packages.join(" ")),
         }
     }
 }
