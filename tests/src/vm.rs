@@ -6,7 +6,7 @@ pub use crate::kernel_switch::KernelSwitch;
 
 /// Set in a machine: the version of its kernel, as `--kernel` takes it.
 const VARIABLE: &str = "NEIGHSTEER_VM";
-/// How much longer anything takes where every instruction is emulated.
+/// Factor for deadlines in a virtual machine, whose processors share one instruction per nanosecond.
 const SLOWER: u32 = 6;
 
 /// The kernel that this machine was started for, if it is such a machine.

@@ -26,6 +26,9 @@ const PROCESSORS: &str = "2";
 const ACCELERATOR: &str = "tcg,thread=single";
 /// The emulated processor. With `erms` and `fsrm` the kernel copies by `rep movsb`, which is emulated byte by byte. `la57` adds a page table.
 const PROCESSOR: &str = "max,-erms,-fsrm,-la57";
+/// A machine's clock advances by 1 ns for each instruction, and at the host's pace while the machine is idle.
+/// With the host's clock, tests would count the cost of emulation and the host's load as delays of the agent.
+const CLOCK: &str = "shift=0";
 /// A machine's memory, in MiB.
 pub(super) const MEMORY: usize = 2048;
 /// How long a machine may run, in seconds. A machine gives way to the labs, so on two cores it may wait for all labs.
@@ -52,7 +55,7 @@ pub(super) struct Job {
     /// Relative to the folder that the programs were laid out in.
     program: String,
     arguments: Vec<String>,
-    /// Whether the job runs an agent. An agent judges delays by the clock, so other work would make it find incidents that are the machine's own.
+    /// Whether the job runs an agent. Such a job needs OVN and takes longest, so its machine keeps the normal priority.
     has_agent: bool,
 }
 
@@ -198,6 +201,7 @@ fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
         .args(["-display", "none", "-m", &MEMORY.to_string()])
         // /dev/kvm may exist and still not work: emulation does everywhere.
         .args(["-accel", ACCELERATOR, "-cpu", PROCESSOR, "-smp", PROCESSORS])
+        .args(["-icount", CLOCK])
         .arg("-kernel")
         .arg(image)
         .arg("-initrd")
