@@ -302,6 +302,18 @@ impl Rig {
         waited
     }
 
+    /// Waits until the manager has replaced the flows once more, and the agent has restored its flows and its lease.
+    /// Between the two the node works as without the agent. The next replacement is then 15 s away.
+    pub fn wait_for_restored_flows(&self) {
+        let lost = |status: &Value| bridge(status, BRIDGE)?["flows_lost"].as_u64();
+        let before = self.wait_for_status("the count of lost flows", lost);
+        self.wait_for_status("restored flows", |status| {
+            let is_replaced = lost(status)? >= before + FLOWS as u64;
+            (is_replaced && is_steered(status, bridge(status, BRIDGE)?)).then_some(())
+        });
+        self.wait_for_lease(true);
+    }
+
     /// Our flows on br-ex.
     pub fn our_flows(&self) -> Vec<String> {
         let flows = self.lab.flows("br-ex").unwrap();
