@@ -303,7 +303,7 @@ impl Rig {
     }
 
     /// Waits until the manager has replaced the flows once more, and the agent has restored its flows and its lease.
-    /// Between the two the node works as without the agent. The next replacement is then 15 s away.
+    /// The manager's next replacement is then up to 15 s away.
     pub fn wait_for_restored_flows(&self) {
         let lost = |status: &Value| bridge(status, BRIDGE)?["flows_lost"].as_u64();
         let before = self.wait_for_status("the count of lost flows", lost);
