@@ -6,9 +6,12 @@ use std::env;
 /// the output of a failed test has it.
 #[must_use]
 pub fn seed() -> u64 {
-    let given = env::var("PROPTEST_RNG_SEED").ok();
-    let seed = given.and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(|| fastrand::u64(..));
+    let seed = given().unwrap_or_else(|| fastrand::u64(..));
     println!("seed {seed}");
     seed
+}
+
+/// The seed in the environment.
+pub(crate) fn given() -> Option<u64> {
+    env::var("PROPTEST_RNG_SEED").ok()?.parse().ok()
 }

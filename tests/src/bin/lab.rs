@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use neighsteer_tests::demo::{self, Progress};
 use neighsteer_tests::installed;
 use neighsteer_tests::lab::{
-    self, FlowSet, Lab, LabError, OvnVersion, VERSION_VARIABLE, end_labs_on_signals, labs,
+    self, FlowSet, Lab, LabError, OvnVersion, Release, VERSION_VARIABLE, end_labs_on_signals, labs,
     remove_labs,
 };
 use neighsteer_tests::report::Output;
@@ -97,6 +97,9 @@ struct Versions {
     /// 26.03; `newest` is sid's
     #[arg(long, value_name = "RELEASE", env = VERSION_VARIABLE, default_value_t)]
     ovn: OvnVersion,
+    /// The release of OVN-Kubernetes whose external bridge the lab has
+    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
+    ovnkube: Release,
 }
 
 #[derive(Debug, Args)]
@@ -149,9 +152,13 @@ fn main() -> ExitCode {
 fn keep_busy(soak: &Soak) -> ExitCode {
     let time = Duration::from_mins(soak.minutes.into());
     let run = |(steers, name): (bool, &str)| {
-        let report = soak::run(soak.versions.ovn, steers, time, |alarm| {
-            println!("{name}, {alarm}")
-        });
+        let report = soak::run(
+            soak.versions.ovn,
+            soak.versions.ovnkube,
+            steers,
+            time,
+            |alarm| println!("{name}, {alarm}"),
+        );
         let report = report.inspect_err(|error| eprintln!("neighsteer-lab: {name}: {error:#}"));
         report.is_ok_and(|report| {
             let (rounds, pings, alarms) = (report.rounds, report.pings, report.alarms.len());
@@ -172,6 +179,7 @@ fn bring_up(up: &Up) -> Result<ExitCode, LabError> {
         .pods(up.pods.iter().copied())
         .age_threshold(up.age_threshold)
         .version(up.versions.ovn)
+        .release(up.versions.ovnkube)
         .flows(if up.base_flows {
             FlowSet::Base
         } else {
@@ -188,7 +196,12 @@ fn bring_up(up: &Up) -> Result<ExitCode, LabError> {
 }
 
 fn show(demo: &Demo) -> Result<ExitCode, LabError> {
-    let report = demo::run(demo.udns, demo.versions.ovn, &mut Progress::new())?;
+    let report = demo::run(
+        demo.udns,
+        demo.versions.ovn,
+        demo.versions.ovnkube,
+        &mut Progress::new(),
+    )?;
     match demo.output {
         Output::Text => print!("{report}"),
         Output::Json => {

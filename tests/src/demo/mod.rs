@@ -9,7 +9,7 @@ pub mod together;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::lab::{Lab, LabError, Network, OvnVersion, Result};
+use crate::lab::{Lab, LabError, Network, OvnVersion, Release, Result};
 
 pub use self::agent::{Latency, wait_until_steered};
 pub use self::measure::Translation;
@@ -29,7 +29,12 @@ const STEPS: u64 = 11;
 /// # Errors
 /// When the lab or the agent does not come up, or does not answer. What the figures are worth is
 /// for [`Report::broken_promises`] to say.
-pub fn run(udns: u16, version: OvnVersion, progress: &mut Progress) -> Result<Report> {
+pub fn run(
+    udns: u16,
+    version: OvnVersion,
+    ovnkube: Release,
+    progress: &mut Progress,
+) -> Result<Report> {
     if udns == 0 {
         return Err(LabError::Choice(
             "the demo needs at least one UDN".to_owned(),
@@ -46,6 +51,9 @@ pub fn run(udns: u16, version: OvnVersion, progress: &mut Progress) -> Result<Re
                 .chain([udns]),
         )
         .version(version)
+        .release(ovnkube)
+        // The figures are about the first and the last UDNs of the fan-out.
+        .shuffle(false)
         .start()?;
     let versions = lab.versions()?;
     let legacy = measure_mode(&lab, last, Addresses::of_run(1), progress, "legacy", false)?;
@@ -77,6 +85,7 @@ pub fn run(udns: u16, version: OvnVersion, progress: &mut Progress) -> Result<Re
     Ok(Report {
         udns,
         versions,
+        ovnkube: ovnkube.to_string(),
         legacy,
         steered,
         mirrors_all,

@@ -49,6 +49,8 @@ pub struct Report {
     pub udns: u16,
     /// What it ran on.
     pub versions: Versions,
+    /// The release of OVN-Kubernetes whose bridge the lab had.
+    pub ovnkube: String,
     /// Today's flows.
     pub legacy: Mode,
     /// Steered flows, with the agent's mirror.
@@ -223,7 +225,8 @@ impl Display for Report {
         let Versions { ovn, open_vswitch } = &self.versions;
         writeln!(
             formatter,
-            "versions: OVN {ovn}, Open vSwitch {open_vswitch}"
+            "versions: OVN {ovn}, Open vSwitch {open_vswitch}, the bridge of OVN-Kubernetes {}",
+            self.ovnkube
         )
     }
 }
@@ -280,6 +283,7 @@ mod tests {
                 ovn: "23.03.1".to_owned(),
                 open_vswitch: "3.1.0".to_owned(),
             },
+            ovnkube: "v1.3".to_owned(),
             legacy: mode(81, 4097, None),
             steered,
             mirrors_all: true,

@@ -9,7 +9,9 @@ use super::daemon::Daemon;
 use super::error::{LabError, Result};
 use super::flows::{BridgePorts, FlowSet, render};
 use super::layouts::{MEMBERS, UPLINK_PATCH};
+use super::manager::REPLACE_FLOWS;
 use super::network::{BRIDGE, BRIDGE_MAC, Network};
+use super::release::Release;
 use super::trace::Trace;
 
 impl Lab {
@@ -17,23 +19,69 @@ impl Lab {
     /// that others installed go as well. The lab's manager repeats it.
     ///
     /// [`FlowSet::Base`] leaves the UDNs' patch ports and the static FDB entry as they are. The other sets come
-    /// with no-flood and this entry.
+    /// with this entry. Master and [`FlowSet::Steering`] also set no-flood, and nothing clears it.
     ///
     /// # Errors
     /// When a port is missing, or Open vSwitch refuses the flows.
     pub fn set_flows(&self, set: FlowSet) -> Result<()> {
+        self.set_flows_and(set, "")
+    }
+
+    /// The same with further flows.
+    pub(super) fn set_flows_and(&self, set: FlowSet, more: &str) -> Result<()> {
         let ports = self.bridge_ports()?;
-        if set != FlowSet::Base {
+        let uses_no_flood = match set {
+            FlowSet::Legacy => ports.release == Release::Master,
+            FlowSet::Base => false,
+            FlowSet::Steering => true,
+        };
+        let mut flagged = ports.patches.clone();
+        flagged.retain(|(network, _)| uses_no_flood && !network.is_default());
+        self.manage_no_flood(flagged.iter().map(|(_, number)| *number))?;
+        if uses_no_flood {
             // One process for each port would take many seconds on a large node.
             let no_flood = self.no_flood_ports()?;
-            for (network, number) in &ports.patches {
-                if !network.is_default() && !no_flood.contains(&network.patch_port()) {
-                    self.modify_port(*number, true)?;
+            for (network, number) in flagged {
+                if !no_flood.contains(&network.patch_port()) {
+                    self.modify_port(number, true)?;
                 }
             }
+        }
+        if set != FlowSet::Base {
             self.add_static_fdb_entry()?;
         }
-        self.manage_flows(&render(set, &ports))
+        self.manage_flows(&(render(set, &ports) + more))
+    }
+
+    /// Upgrades ovnkube or rolls it back, and sets [`FlowSet::Legacy`]. As on a real node, a rollback leaves the
+    /// no-flood flags and the VLAN tag of the host's port.
+    ///
+    /// # Errors
+    /// As [`Lab::set_flows`].
+    pub fn set_release(&mut self, release: Release) -> Result<()> {
+        self.state.release = release;
+        self.directory.write_state(&self.state)?;
+        self.configure_vlan()?;
+        self.set_flows(FlowSet::Legacy)
+    }
+
+    /// The networks in the order in which the fan-out names their ports. `FLOOD` and `NORMAL` have another order.
+    ///
+    /// # Errors
+    /// When a port is missing.
+    pub fn fan_out(&self) -> Result<Vec<Network>> {
+        let patches = self.bridge_ports()?.fan_out();
+        Ok(patches.into_iter().map(|(network, _)| network).collect())
+    }
+
+    /// Clears no-flood on all patch ports, and keeps the manager from setting it until the next [`Lab::set_flows`].
+    ///
+    /// # Errors
+    /// When the bridge does not answer.
+    pub fn clear_no_flood(&self) -> Result<()> {
+        self.manage_no_flood([])?;
+        let mut ports = self.no_flood_ports()?.into_iter();
+        ports.try_for_each(|port| self.modify_port(self.ofport(&port)?, false))
     }
 
     /// Makes the external bridge drop whatever comes in.
@@ -43,7 +91,7 @@ impl Lab {
 
     pub(super) fn replace_flows(&self, flows: &str) -> Result<()> {
         let mut command = self.ofctl();
-        command.args(["--bundle", "replace-flows"]);
+        command.args(REPLACE_FLOWS);
         command.arg(self.management_remote(BRIDGE)).arg("-");
         run_with_input(&mut command, flows).map(drop)
     }
@@ -59,6 +107,9 @@ impl Lab {
         let mut bonded = [UPLINK_PATCH, MEMBERS[1]].into_iter();
         let bonded = bonded.find(|name| ports.contains_key(*name));
         Ok(BridgePorts {
+            release: self.state.release,
+            vlan: self.state.vlan,
+            shuffle: self.state.shuffle,
             uplink: number(bonded.map_or_else(|| self.uplink(), str::to_owned))?,
             patches: self
                 .networks()
@@ -180,7 +231,13 @@ impl Lab {
     /// # Errors
     /// When ovs-vswitchd refuses it.
     pub fn add_static_fdb_entry_to(&self, port: &str) -> Result<()> {
-        let arguments = ["fdb/add", BRIDGE, port, "0", &BRIDGE_MAC.to_string()];
+        let arguments = [
+            "fdb/add",
+            BRIDGE,
+            port,
+            &self.fdb_vlan(),
+            &BRIDGE_MAC.to_string(),
+        ];
         self.appctl(Daemon::Vswitchd, &arguments).map(drop)
     }
 
@@ -189,7 +246,7 @@ impl Lab {
     /// # Errors
     /// When it is not there.
     pub fn remove_static_fdb_entry(&self) -> Result<()> {
-        let arguments = ["fdb/del", BRIDGE, "0", &BRIDGE_MAC.to_string()];
+        let arguments = ["fdb/del", BRIDGE, &self.fdb_vlan(), &BRIDGE_MAC.to_string()];
         self.appctl(Daemon::Vswitchd, &arguments).map(drop)
     }
 

@@ -9,6 +9,7 @@ use super::error::{LabError, Result};
 use super::flows::FlowSet;
 use super::network::Network;
 use super::programs::OvnVersion;
+use super::release::Release;
 
 /// How a lab is to be.
 #[derive(Debug, Clone)]
@@ -24,6 +25,9 @@ pub struct Builder {
     meter: bool,
     manager: bool,
     switch_user: Option<u32>,
+    release: Release,
+    vlan: Option<u16>,
+    shuffle: bool,
 }
 
 impl Default for Builder {
@@ -40,6 +44,9 @@ impl Default for Builder {
             meter: true,
             manager: true,
             switch_user: None,
+            release: Release::Master,
+            vlan: None,
+            shuffle: true,
         }
     }
 }
@@ -110,6 +117,27 @@ impl Builder {
         self
     }
 
+    /// The release of OVN-Kubernetes whose external bridge the lab has (default master).
+    #[must_use]
+    pub fn release(mut self, release: Release) -> Self {
+        self.release = release;
+        self
+    }
+
+    /// The gateway VLAN (default: none). Frames are tagged on the uplink, and untagged at the external host.
+    #[must_use]
+    pub fn vlan(mut self, vlan: u16) -> Self {
+        self.vlan = Some(vlan);
+        self
+    }
+
+    /// Whether the fan-out has its ports in a random order, and not by the networks' IDs (default yes).
+    #[must_use]
+    pub fn shuffle(mut self, shuffle: bool) -> Self {
+        self.shuffle = shuffle;
+        self
+    }
+
     /// Lets the kernel forward frames, which few machines' kernels can (default: ovs-vswitchd does).
     #[must_use]
     pub fn kernel_datapath(mut self) -> Self {
@@ -148,6 +176,12 @@ impl Builder {
             datapath: self.datapath,
             masquerade: self.masquerade,
             switch_user: self.switch_user,
+            release: self.release,
+            vlan: self.vlan,
+            // One seed for all labs, so that twin labs have the same order.
+            shuffle: self
+                .shuffle
+                .then(|| crate::seed::given().unwrap_or_default()),
         })?;
         let mut lab = Lab {
             programs,

@@ -10,6 +10,7 @@ use super::daemon::kill_members;
 use super::error::{LabError, Result};
 use super::namespace::Namespace;
 use super::programs::OvnVersion;
+use super::release::Release;
 
 const PREFIX: &str = "neighsteer-lab-";
 const STATE: &str = "lab.json";
@@ -45,6 +46,15 @@ pub struct State {
     /// The user and group of ovs-vswitchd and its database server; `None` = root.
     #[serde(default)]
     pub switch_user: Option<u32>,
+    /// The release of OVN-Kubernetes that manages the external bridge.
+    #[serde(default)]
+    pub release: Release,
+    /// The gateway VLAN.
+    #[serde(default)]
+    pub vlan: Option<u16>,
+    /// The seed for the order of the fan-out; `None` = by the networks' IDs.
+    #[serde(default)]
+    pub shuffle: Option<u64>,
 }
 
 /// What forwards frames between the ports of a lab's bridges.

@@ -1,18 +1,18 @@
 //! The flows that `ovnkube-node` keeps on the external bridge, rendered for the lab's ports.
 //!
 //! Only what ARP, NDP and a pod's way to the outside need; services, egress IPs and the like are
-//! left out. The order of outputs is the newer one: default network first, `NORMAL` or `FLOOD`
-//! before the UDNs if it delivers to the default network itself.
+//! left out.
 
 use std::fmt::Write as _;
 
 use super::network::{BRIDGE_MAC, NODE_IPV4, NODE_IPV6, Network};
+use super::release::Release;
 
 /// Which flows the bridge's manager has installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlowSet {
-    /// Today's: [`FlowSet::Base`], fan-out (table 0, priorities 10 to 12; table 1, priority 14),
-    /// no-flood on the UDNs' patch ports, and a static FDB entry for the bridge's address.
+    /// Those of the lab's [`Release`]: [`FlowSet::Base`], the fan-out, and a static FDB entry for the bridge's address.
+    /// Master also sets no-flood on the UDNs' patch ports.
     Legacy,
     /// Egress, conntrack, validation of what comes from OVN, and the catch-all. No fan-out: the program that
     /// steers has to add flows, no-flood and the FDB entry.
@@ -22,12 +22,40 @@ pub enum FlowSet {
     Steering,
 }
 
-/// OpenFlow port numbers on the external bridge.
+/// OpenFlow port numbers on the external bridge, and the settings that its flows depend on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct BridgePorts {
     pub(crate) uplink: u32,
     /// The default network's patch port first, then UDNs by ID.
     pub(crate) patches: Vec<(Network, u32)>,
+    pub(crate) release: Release,
+    pub(crate) vlan: Option<u16>,
+    /// The seed for the order of the fan-out.
+    pub(crate) shuffle: Option<u64>,
+}
+
+impl BridgePorts {
+    /// The patch ports in the order of the fan-out. ovnkube iterates over a Go map when it starts and when a network
+    /// comes or goes, and keeps that order for its syncs.
+    pub(crate) fn fan_out(&self) -> Vec<(Network, u32)> {
+        let mut patches = self.patches.clone();
+        if let Some(seed) = self.shuffle {
+            fastrand::Rng::with_seed(seed ^ self.release as u64).shuffle(&mut patches);
+        }
+        patches
+    }
+
+    /// The match for the gateway VLAN, and the actions that remove and add its tag. Each is empty or ends with a comma.
+    fn vlan_parts(&self) -> [String; 3] {
+        let parts = |vlan| {
+            [
+                format!("dl_vlan={vlan},"),
+                "strip_vlan,".to_owned(),
+                format!("mod_vlan_vid:{vlan},"),
+            ]
+        };
+        self.vlan.map(parts).unwrap_or_default()
+    }
 }
 
 const COOKIE: &str = "cookie=0xdeff105";
@@ -38,18 +66,20 @@ const FAMILIES: [(&str, &str); 2] = [("ip", "nw_src"), ("ipv6", "ipv6_src")];
 /// Renders flows in `ovs-ofctl` syntax, one a line.
 pub(crate) fn render(set: FlowSet, ports: &BridgePorts) -> String {
     let mut flows = String::new();
-    base(&mut flows, ports);
     match set {
         FlowSet::Legacy => fan_out(&mut flows, ports),
         FlowSet::Base => {}
         FlowSet::Steering => steering(&mut flows, ports),
     }
+    // After the fan-out, as in ovnkube: flows of priority 10 overlap, and Open vSwitch takes the kind that came first.
+    base(&mut flows, ports);
     flows
 }
 
 fn steering(flows: &mut String, ports: &BridgePorts) {
     let (mac, uplink) = (BRIDGE_MAC, ports.uplink);
     let default = outputs(ports, |network| network.is_default());
+    let [tagged, ..] = ports.vlan_parts();
     for kind in [
         "arp",
         "icmp6,icmpv6_type=134",
@@ -58,13 +88,14 @@ fn steering(flows: &mut String, ports: &BridgePorts) {
     ] {
         let _ = writeln!(
             flows,
-            "{COOKIE},table=0,priority=52,in_port={uplink},dl_dst={mac},{kind},actions={default},NORMAL"
+            "{COOKIE},table=0,priority=52,in_port={uplink},{tagged}dl_dst={mac},{kind},actions={default},NORMAL"
         );
     }
 }
 
 fn base(flows: &mut String, ports: &BridgePorts) {
     let (mac, uplink) = (BRIDGE_MAC, ports.uplink);
+    let [tagged, strip, tag] = ports.vlan_parts();
     let mut add = |table: u8, priority: u16, rest: String| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
@@ -91,11 +122,10 @@ fn base(flows: &mut String, ports: &BridgePorts) {
                      {nat}exec(set_field:{mark:#x}->ct_mark)),output:{uplink}"
                 ),
             );
-            connections(&mut add, family, mark, &port.to_string());
+            connections(&mut add, family, mark, &format!("output:{port}"));
         }
         if network.is_default() {
-            // Above the egress flows: neighbour discovery makes no connection.
-            neighbor_discovery(&mut add, &format!("{port},dl_src={mac}"), mark);
+            on_link(&mut add, &format!("{port},dl_src={mac}"), mark);
         }
     }
     for (family, _) in FAMILIES {
@@ -104,41 +134,57 @@ fn base(flows: &mut String, ports: &BridgePorts) {
             100,
             format!(
                 "in_port=LOCAL,{family},actions=ct(commit,zone=64000,\
-                 exec(set_field:{HOST_MARK:#x}->ct_mark)),output:{uplink}"
+                 exec(set_field:{HOST_MARK:#x}->ct_mark)),{tag}output:{uplink}"
             ),
         );
-        connections(&mut add, family, HOST_MARK, "LOCAL");
+        connections(
+            &mut add,
+            &format!("{tagged}{family}"),
+            HOST_MARK,
+            &format!("{strip}LOCAL"),
+        );
+        let inbound = match (ports.release, family) {
+            (Release::V1_1, "ip") => String::new(),
+            (Release::V1_1, _) => format!("in_port={uplink},"),
+            _ => format!("dl_dst={mac},"),
+        };
         add(
             0,
             50,
-            format!("{family},dl_dst={mac},actions=ct(zone=64000,nat,table=1)"),
+            format!("{family},{inbound}actions=ct(zone=64000,nat,table=1)"),
         );
     }
-    neighbor_discovery(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
-    add(1, 10, format!("dl_dst={mac},actions=output:LOCAL"));
+    on_link(&mut add, &format!("LOCAL,dl_src={mac}"), HOST_MARK);
+    add(1, 10, format!("{tagged}dl_dst={mac},actions={strip}LOCAL"));
     add(1, 0, "actions=NORMAL".to_owned());
     // The catch-all carries no cookie, as upstream's.
     flows.push_str("table=0,priority=0,actions=NORMAL\n");
 }
 
 /// Sends packets of a port's own connections back to it.
-fn connections(add: &mut impl FnMut(u8, u16, String), family: &str, mark: u32, port: &str) {
+fn connections(add: &mut impl FnMut(u8, u16, String), matched: &str, mark: u32, actions: &str) {
     for state in ["est", "rel"] {
         add(
             1,
             100,
-            format!("{family},ct_state=+trk+{state},ct_mark={mark:#x},actions=output:{port}"),
+            format!("{matched},ct_state=+trk+{state},ct_mark={mark:#x},actions={actions}"),
         );
     }
 }
 
-fn neighbor_discovery(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
-    for kind in [135, 136] {
+/// NDP and packets for the node's subnet go by `NORMAL`, because the neighbour may be a localnet port.
+fn on_link(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
+    for kind in [
+        "icmp6,icmpv6_type=135",
+        "icmp6,icmpv6_type=136",
+        "ip,nw_dst=172.18.0.0/16",
+        "ipv6,ipv6_dst=fd00:18::/64",
+    ] {
         add(
             0,
             102,
             format!(
-                "in_port={from},icmp6,icmpv6_type={kind},actions=ct(commit,zone=64000,\
+                "in_port={from},{kind},actions=ct(commit,zone=64000,\
                  exec(set_field:{mark:#x}->ct_mark)),NORMAL"
             ),
         );
@@ -162,30 +208,44 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
             "{COOKIE},table={table},priority={priority},{matched},actions={actions}"
         );
     };
-    add(0, 10, format!("dl_dst={mac}"), &[&default, &udns, "NORMAL"]);
-    if !udns.is_empty() {
-        let broadcast = format!("in_port={uplink},dl_dst=ff:ff:ff:ff:ff:ff,arp");
-        add(0, 11, broadcast, &["NORMAL", &udns]);
-        let all_nodes = format!("in_port={uplink},dl_dst=33:33:00:00:00:01,icmp6,icmpv6_type=136");
-        add(0, 11, all_nodes, &["NORMAL", &udns]);
-    }
-    let request = format!("arp,arp_op=1,arp_tpa={NODE_IPV4}");
-    add(0, 12, request, &[&default, "NORMAL"]);
-    let solicitation = format!("icmp6,icmpv6_type=135,nd_target={NODE_IPV6}");
-    add(0, 12, solicitation, &[&default, "NORMAL"]);
+    let all = outputs(ports, |_| true);
+    let [tagged, strip, _] = ports.vlan_parts();
+    let to_host = match ports.release {
+        Release::V1_1 => format!("{strip}NORMAL"),
+        Release::V1_3 | Release::Master => "NORMAL".to_owned(),
+    };
+    add(0, 10, format!("{tagged}dl_dst={mac}"), &[&all, &to_host]);
+    let is_master = ports.release == Release::Master;
+    let no_flood = if is_master { udns.as_str() } else { "" };
     for kind in [134, 136] {
         add(
             1,
             14,
             format!("icmp6,icmpv6_type={kind}"),
-            &["FLOOD", &udns],
+            &[no_flood, "FLOOD"],
         );
     }
+    if !is_master {
+        return;
+    }
+    for to_all in [
+        "ff:ff:ff:ff:ff:ff,arp",
+        "33:33:00:00:00:01,icmp6,icmpv6_type=136",
+    ] {
+        let matched = format!("in_port={uplink},{tagged}dl_dst={to_all}");
+        if !udns.is_empty() {
+            add(0, 11, matched, &[&all, "NORMAL"]);
+        }
+    }
+    let request = format!("{tagged}arp,arp_op=1,arp_tpa={NODE_IPV4}");
+    add(0, 12, request, &[&default, "NORMAL"]);
+    let solicitation = format!("{tagged}icmp6,icmpv6_type=135,nd_target={NODE_IPV6}");
+    add(0, 12, solicitation, &[&default, "NORMAL"]);
 }
 
 fn outputs(ports: &BridgePorts, wanted: impl Fn(&Network) -> bool) -> String {
     ports
-        .patches
+        .fan_out()
         .iter()
         .filter(|(network, _)| wanted(network))
         .map(|(_, port)| format!("output:{port}"))
@@ -201,16 +261,34 @@ mod tests {
         BridgePorts {
             uplink: 1,
             patches: vec![(Network(0), 2), (Network(1), 3), (Network(2), 4)],
+            ..BridgePorts::default()
         }
     }
 
     #[test]
-    fn legacy_fans_unicast_out_with_the_default_network_first() {
+    fn an_unshuffled_fan_out_has_the_default_network_first() {
         let flows = render(FlowSet::Legacy, &ports());
         assert!(flows.contains(
             "priority=10,dl_dst=02:42:ac:12:00:03,actions=output:2,output:3,output:4,NORMAL\n"
         ));
-        assert!(flows.contains("icmpv6_type=136,actions=FLOOD,output:3,output:4\n"));
+        assert!(flows.contains("icmpv6_type=136,actions=output:3,output:4,FLOOD\n"));
+    }
+
+    #[test]
+    fn a_shuffled_fan_out_has_every_port_once_in_the_order_of_its_seed() {
+        let patches = Vec::from_iter((0..20).map(|id| (Network(id), u32::from(id) + 2)));
+        let [mut first, again, other] = [1, 1, 2].map(|seed| {
+            let ports = BridgePorts {
+                patches: patches.clone(),
+                shuffle: Some(seed),
+                ..ports()
+            };
+            ports.fan_out()
+        });
+        assert_eq!(first, again);
+        assert_ne!(first, other);
+        first.sort();
+        assert_eq!(first, patches);
     }
 
     #[test]

@@ -101,6 +101,9 @@ pub fn remove_labs(mut wanted: impl FnMut(&State) -> bool) -> Result<Vec<String>
             datapath: Datapath::default(),
             masquerade: false,
             switch_user: None,
+            release: Default::default(),
+            vlan: None,
+            shuffle: None,
         });
         if wanted(&state) {
             result = result.and(directory.remove());

@@ -10,6 +10,7 @@ use super::Lab;
 use super::command::{run, run_with_input};
 use super::error::{Result, wait_until};
 use super::flows::{BridgePorts, FlowSet, render};
+use super::manager::REPLACE_FLOWS;
 use super::namespace::veth;
 use super::network::{BRIDGE, BRIDGE_MAC, NODE, NODE_IPV4, NODE_IPV6, Network, PHYSICAL_NETWORK};
 
@@ -148,17 +149,20 @@ impl Lab {
             patches.collect::<Result<_>>()
         })?;
         let uplink = self.ofport(uplink)?;
-        let flows = render(FlowSet::Legacy, &BridgePorts { uplink, patches })
+        let ports = BridgePorts {
+            uplink,
+            patches,
+            vlan: None,
+            ..self.bridge_ports()?
+        };
+        let flows = render(FlowSet::Legacy, &ports)
             .replace(&BRIDGE_MAC.to_string(), &EGRESS_MAC.to_string())
             .replace(&NODE_IPV4.to_string(), &EGRESS_IPV4.to_string())
             .replace(&NODE_IPV6.to_string(), &EGRESS_IPV6.to_string());
         let mut replace = self.tool("ovs-ofctl");
-        replace.args([
-            "--bundle",
-            "replace-flows",
-            &self.management_remote(EGRESS_BRIDGE),
-            "-",
-        ]);
+        replace
+            .args(REPLACE_FLOWS)
+            .args([&self.management_remote(EGRESS_BRIDGE), "-"]);
         run_with_input(&mut replace, &flows)?;
         // Again: ovn-controller installs the flows of a patch port once that has a number.
         self.sync()

@@ -3,10 +3,13 @@
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::path::Path;
 use std::process::Command;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Lab;
 use super::command::run_with_input;
@@ -25,20 +28,39 @@ const FLOWS_A_SERVICE: usize = 2;
 /// In the lab's directory: the flows that its manager installs, if any, and the lock of these.
 const FLOWS: &str = "manager.flows";
 const LOCK: &str = "manager.lock";
+/// In the lab's directory: the numbers of the ports that its manager keeps no-flood.
+const NO_FLOOD: &str = "manager.no-flood";
+/// The arguments of `ovs-ofctl` with which `ovnkube-node` replaces the flows.
+pub(super) const REPLACE_FLOWS: [&str; 4] = ["-O", "OpenFlow13", "--bundle", "replace-flows"];
+/// Between two replacements of a churn, so that others get the lock.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
 /// Seconds between two replacements by `ovnkube-node`.
 const INTERVAL: &str = "15";
 /// The lab's manager. It is a process, so that a detached lab keeps it; a switch that is down does not end it.
-const SCRIPT: &str = r#"while sleep "$1"; do
-    { flock 9 && [ -e "$3" ] && "$4" --timeout=60 --bundle replace-flows "$5" "$3"; } 9>"$2"
+const SCRIPT: &str = r#"interval=$1 lock=$2 flows=$3 flags=$4 ofctl=$5 bridge=$6
+shift 6
+restore_flags() {
+    [ -s "$flags" ] && read -r wanted <"$flags" || return
+    "$ofctl" --timeout=60 dump-ports-desc "$bridge" | while read -r line; do
+        case $line in
+        *"): addr:"*) port=${line%%"("*} ;;
+        config:*NO_FLOOD*) ;;
+        config:*) case " $wanted " in *" $port "*) "$ofctl" --timeout=60 mod-port "$bridge" "$port" no-flood ;; esac ;;
+        esac
+    done
+}
+while sleep "$interval"; do
+    { flock 9 && [ -e "$flows" ] && "$ofctl" --timeout=60 "$@" "$bridge" "$flows" && restore_flags; } 9>"$lock"
 done"#;
 
 impl Lab {
     pub(super) fn start_manager(&mut self) -> Result<()> {
         let mut command = Command::new("sh");
         command.args(["-c", SCRIPT, "manager", INTERVAL]);
-        command.args([LOCK, FLOWS].map(|name| self.directory().join(name)));
+        command.args([LOCK, FLOWS, NO_FLOOD].map(|name| self.directory().join(name)));
         command.arg(self.programs.path("ovs-ofctl"));
         command.arg(self.management_remote(BRIDGE));
+        command.args(REPLACE_FLOWS);
         command.envs(self.environment());
         let output = self.directory().join("manager.out");
         self.manager = Some(Process::spawn(command, self.directory(), &output)?);
@@ -47,7 +69,7 @@ impl Lab {
 
     /// Replaces all flows of the bridge, and has the lab's manager repeat that.
     pub(super) fn manage_flows(&self, flows: &str) -> Result<()> {
-        let _lock = self.lock_manager()?;
+        let _lock = lock(self.directory())?;
         let file = self.directory().join(FLOWS);
         fs::write(&file, flows).map_err(LabError::io("write", file.display()))?;
         self.replace_flows(flows)
@@ -58,7 +80,7 @@ impl Lab {
     /// # Errors
     /// When the lab's directory cannot be written.
     pub fn pause_manager(&self) -> Result<()> {
-        let _lock = self.lock_manager()?;
+        let _lock = lock(self.directory())?;
         let file = self.directory().join(FLOWS);
         match fs::remove_file(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -66,11 +88,15 @@ impl Lab {
         }
     }
 
-    /// Waits for a replacement that is under way; none starts while the file is open.
-    fn lock_manager(&self) -> Result<File> {
-        let path = self.directory().join(LOCK);
-        let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
-        locked.map_err(LabError::io("lock", path.display()))
+    /// Has the lab's manager set no-flood on these ports again whenever it replaces the flows.
+    pub(super) fn manage_no_flood(&self, ports: impl IntoIterator<Item = u32>) -> Result<()> {
+        let _lock = lock(self.directory())?;
+        let mut line = Vec::from_iter(ports.into_iter().map(|port| port.to_string())).join(" ");
+        if !line.is_empty() {
+            line.push('\n');
+        }
+        let file = self.directory().join(NO_FLOOD);
+        fs::write(&file, line).map_err(LabError::io("write", file.display()))
     }
 
     /// Today's whole set of flows: [`FlowSet::Legacy`], and services, egress addresses, hairpin
@@ -98,43 +124,106 @@ impl Lab {
     pub fn manager(&self, flows: String, interval: Duration) -> Result<Manager> {
         self.pause_manager()?;
         self.replace_flows(&flows)?;
+        let replace = self.replacer();
+        Manager::spawn(1, move |stopped, replacements| {
+            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                replace(&flows)?;
+                replacements.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok(())
+        })
+    }
+
+    /// Replaces the flows up to so many times a second, as `ovnkube-node` does while services or endpoints change: by
+    /// those of the latest [`Lab::set_flows`], and one flow that differs each time. That flow goes when the churn ends.
+    /// [`Lab::pause_manager`] also pauses the churn.
+    ///
+    /// # Errors
+    /// When the rate is 0, or a port is missing.
+    pub fn churn(&self, per_second: u32) -> Result<Manager> {
+        let interval = Duration::from_secs(1).checked_div(per_second);
+        let interval =
+            interval.ok_or_else(|| LabError::Choice("churn needs a rate above 0".to_owned()))?;
+        let (directory, replace) = (self.directory().to_owned(), self.replacer());
+        let uplink = self.bridge_ports()?.uplink;
+        let sync = move |more: &str| -> Result<bool> {
+            let _lock = lock(&directory)?;
+            match fs::read_to_string(directory.join(FLOWS)) {
+                Ok(flows) => replace(&(flows + more)).map(|()| true),
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+                Err(error) => Err(LabError::io("read", FLOWS)(error)),
+            }
+        };
+        Manager::spawn(0, move |stopped, replacements| {
+            for port in (30_000..32_768).cycle() {
+                let start = Instant::now();
+                let service = format!(
+                    "cookie=0x5e01,priority=110,in_port={uplink},tcp,tp_dst={port},actions=LOCAL\n"
+                );
+                replacements.fetch_add(sync(&service)?.into(), Ordering::Relaxed);
+                let pause = interval.saturating_sub(start.elapsed()).max(MIN_PAUSE);
+                if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+                    break;
+                }
+            }
+            sync("").map(drop)
+        })
+    }
+
+    /// A function that replaces all flows of the bridge, for another thread.
+    fn replacer(&self) -> impl Fn(&str) -> Result<()> + use<> {
         let remote = self.management_remote(BRIDGE);
         let environment = self.environment();
         let program = self.programs.path("ovs-ofctl");
-        let (stop, stopped) = channel();
-        let replace = move || {
+        move |flows| {
             let mut command = Command::new(&program);
             command.envs(environment.clone());
-            command.args(["--bundle", "replace-flows", &remote, "-"]);
-            run_with_input(&mut command, &flows)
-        };
-        let thread = thread::Builder::new()
-            .name("manager".to_owned())
-            .spawn(move || {
-                // Once before the thread began.
-                let mut times = 1;
-                while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                    replace()?;
-                    times += 1;
-                }
-                Ok(times)
-            })
-            .map_err(LabError::io("start", "the manager's thread"))?;
-        Ok(Manager {
-            stop: Some(stop),
-            thread: Some(thread),
-        })
+            command.args(REPLACE_FLOWS).args([&remote, "-"]);
+            run_with_input(&mut command, flows).map(drop)
+        }
     }
+}
+
+/// Waits for a replacement that is under way; none starts while the file is open.
+fn lock(directory: &Path) -> Result<File> {
+    let path = directory.join(LOCK);
+    let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
+    locked.map_err(LabError::io("lock", path.display()))
 }
 
 /// A manager at work; dropping it ends it.
 #[derive(Debug)]
 pub struct Manager {
     stop: Option<Sender<()>>,
-    thread: Option<JoinHandle<Result<u32>>>,
+    thread: Option<JoinHandle<Result<()>>>,
+    replacements: Arc<AtomicU32>,
 }
 
 impl Manager {
+    fn spawn(
+        replacements: u32,
+        work: impl FnOnce(&Receiver<()>, &AtomicU32) -> Result<()> + Send + 'static,
+    ) -> Result<Self> {
+        let (stop, stopped) = channel();
+        let replacements = Arc::new(AtomicU32::new(replacements));
+        let counter = Arc::clone(&replacements);
+        let thread = thread::Builder::new()
+            .name("manager".to_owned())
+            .spawn(move || work(&stopped, &counter))
+            .map_err(LabError::io("start", "the manager's thread"))?;
+        Ok(Self {
+            stop: Some(stop),
+            thread: Some(thread),
+            replacements,
+        })
+    }
+
+    /// How often it has replaced the flows so far.
+    #[must_use]
+    pub fn replacements(&self) -> u32 {
+        self.replacements.load(Ordering::Relaxed)
+    }
+
     /// Ends it; how often it has replaced the flows, the first time included.
     ///
     /// # Errors
@@ -146,7 +235,7 @@ impl Manager {
     fn end(&mut self) -> Result<u32> {
         drop(self.stop.take());
         match self.thread.take().map(JoinHandle::join) {
-            Some(Ok(result)) => result,
+            Some(Ok(result)) => result.map(|()| self.replacements()),
             _ => Err(LabError::Choice("the manager's thread is gone".to_owned())),
         }
     }

@@ -17,6 +17,7 @@ mod database;
 mod directory;
 mod dpu;
 mod error;
+mod first_connections;
 mod flows;
 mod labs;
 mod layouts;
@@ -31,6 +32,7 @@ mod northbound;
 mod packet;
 mod peers;
 mod programs;
+mod release;
 mod rows;
 mod running;
 pub mod schema;
@@ -43,6 +45,7 @@ mod static_rows;
 mod trace;
 mod uplink;
 mod versions;
+mod vlan;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -59,6 +62,7 @@ pub use self::directory::{Datapath, State};
 pub use self::dpu::HOST_INTERFACE;
 pub use self::error::{LabError, Result, interrupt, limit, wait_until};
 pub(crate) use self::error::{check_interrupted, wait_until_clean};
+pub use self::first_connections::{Family, FirstConnections};
 pub use self::flows::FlowSet;
 pub use self::labs::{labs, remove_labs, sweep};
 pub use self::layouts::*;
@@ -69,6 +73,7 @@ pub use self::northbound::COPP_RATE;
 pub use self::packet::{Capture, packet_socket};
 pub use self::peers::{Manifests, PeerNode, node_manifest, uplink_manifest};
 pub use self::programs::{OvnVersion, VERSION_VARIABLE};
+pub use self::release::Release;
 pub use self::rows::MacBinding;
 pub use self::running::Lab;
 pub use self::secondary_localnet::SecondaryLocalnet;
@@ -203,6 +208,7 @@ impl Lab {
             age_threshold: self.state.age_threshold,
             ipv6: self.state.ipv6,
             masquerade: self.state.masquerade,
+            vlan: self.state.vlan,
         }
     }
 }

@@ -22,6 +22,8 @@ use super::{Database, Lab};
 
 /// How long ovn-controller may take to make patch ports after it has caught up.
 const PORTS: Duration = Duration::from_secs(60);
+/// OVN 25.03 continues the flood of a larger switch by way of ovn-controller, so one switch never reaches the limit.
+const LOCALNET_PORTS: u16 = 100;
 
 impl Lab {
     pub(super) fn bring_up(
@@ -88,7 +90,7 @@ impl Lab {
         ] {
             self.node.sysctl(&format!("net/{key}"), value)?;
         }
-        let lines = veth(&uplink, EXTERNAL_INTERFACE, &self.external);
+        let lines = self.uplink_cables();
         let address = format!("link set {uplink} address {}\n", BRIDGE_MAC);
         self.node.ip(&(lines + &address))?;
         self.external.ip(&format!(
@@ -141,6 +143,7 @@ impl Lab {
         // Until the bridge has its flows: routers announce themselves as they come up, and each
         // announcement would flood to all of them.
         self.drop_everything()?;
+        self.configure_vlan()?;
         self.configure_bridge_interface()
     }
 
@@ -305,11 +308,39 @@ impl Lab {
     /// # Errors
     /// When OVN does not follow.
     pub fn add_secondary_localnet(&mut self, name: &str) -> Result<SecondaryLocalnet> {
+        self.add_localnet(name, 1, None)
+    }
+
+    /// Adds so many localnet ports, on a VLAN or untagged, in secondary networks of up to 100. With 300 ports, a
+    /// broadcast on that VLAN exceeds Open vSwitch's limit of 4,096 resubmits. Returns the first network.
+    ///
+    /// # Errors
+    /// When OVN does not follow.
+    pub fn crowd_localnet(&mut self, ports: u16, vlan: Option<u16>) -> Result<SecondaryLocalnet> {
+        let mut add = |before: u16| {
+            let name = format!("crowd-{}", self.secondaries.len());
+            self.add_localnet(&name, (ports - before).min(LOCALNET_PORTS), vlan)
+        };
+        let names = add(0)?;
+        for before in (LOCALNET_PORTS..ports).step_by(LOCALNET_PORTS.into()) {
+            add(before)?;
+        }
+        // Again: ovn-controller installs the flows of a patch port once that has a number.
+        self.sync()?;
+        Ok(names)
+    }
+
+    fn add_localnet(
+        &mut self,
+        name: &str,
+        ports: u16,
+        vlan: Option<u16>,
+    ) -> Result<SecondaryLocalnet> {
         let names = SecondaryLocalnet {
             name: name.to_owned(),
         };
         self.with_database(Daemon::Northbound, |northbound| {
-            northbound::add_secondary_localnet(northbound, &names)
+            northbound::add_secondary_localnet(northbound, &names, ports, vlan)
         })?;
         // Numbers of pods above all of the primary networks'.
         let place = Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());

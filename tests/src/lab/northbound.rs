@@ -46,6 +46,7 @@ pub(crate) struct RouterOptions {
     pub(crate) ipv6: bool,
     /// Whether they have the masquerade route and its static rows.
     pub(crate) masquerade: bool,
+    pub(crate) vlan: Option<u16>,
 }
 
 /// Adds the policy that networks get which are added from now on.
@@ -107,34 +108,49 @@ pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<
 }
 
 /// Adds a secondary localnet network: a switch with a localnet port on the same physical network
-/// and one port for a pod, `pod_port`.
+/// and so many ports for pods. All but `pod_port` are its child ports: each costs a flood as many resubmits
+/// as any other port, but needs no interface.
 pub(crate) fn add_secondary_localnet(
     northbound: &Database,
     names: &SecondaryLocalnet,
+    ports: u16,
+    vlan: Option<u16>,
 ) -> Result<()> {
     let localnet = json!({
         "name": names.localnet_port(),
         "type": "localnet",
+        "tag_request": tag(vlan),
         "addresses": "unknown",
         "options": map([("network_name", PHYSICAL_NETWORK.to_owned())]),
     });
     let pod = json!({"name": names.pod_port(), "addresses": "unknown"});
+    let mut members = vec![named("localnet"), named("pod")];
+    let mut operations = vec![
+        insert("Logical_Switch_Port", "localnet", localnet),
+        insert("Logical_Switch_Port", "pod", pod),
+    ];
+    for number in 1..ports {
+        let (name, [high, low]) = (format!("pod{number}"), number.to_be_bytes());
+        let row = json!({"name": format!("{}{number}", names.pod_port()), "parent_name": names.pod_port(),
+            "tag_request": number, "addresses": format!("0a:58:c0:a8:{high:02x}:{low:02x}")});
+        operations.push(insert("Logical_Switch_Port", &name, row));
+        members.push(named(&name));
+    }
     let switch = json!({
         "name": names.switch(),
-        "ports": set(&[named("localnet"), named("pod")]),
+        "ports": set(&members),
         "external_ids": map([
             ("k8s.ovn.org/network", names.network()),
             ("k8s.ovn.org/role", "secondary".to_owned()),
             ("k8s.ovn.org/topology", "localnet".to_owned()),
         ]),
     });
-    northbound
-        .transact(vec![
-            insert("Logical_Switch_Port", "localnet", localnet),
-            insert("Logical_Switch_Port", "pod", pod),
-            json!({"op": "insert", "table": "Logical_Switch", "row": switch}),
-        ])
-        .map(drop)
+    operations.push(json!({"op": "insert", "table": "Logical_Switch", "row": switch}));
+    northbound.transact(operations).map(drop)
+}
+
+fn tag(vlan: Option<u16>) -> Value {
+    set(vlan.map(Value::from).as_slice())
 }
 
 fn insert(table: &str, uuid_name: &str, row: Value) -> Value {
@@ -227,7 +243,7 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
         "external_ids": router_external_ids(network, options),
     });
     rows.push(json!({"op": "insert", "table": "Logical_Router", "row": router}));
-    rows.extend(switches(network));
+    rows.extend(switches(network, options.vlan));
     rows
 }
 
@@ -292,7 +308,7 @@ fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
     pairs(&all)
 }
 
-fn switches(network: Network) -> Vec<Value> {
+fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {
     let id = network.0;
     let (localnet, to_external) = (format!("localnet{id}"), format!("etor{id}"));
     let (to_join, pod) = (format!("jtor{id}"), format!("pod{id}"));
@@ -311,7 +327,7 @@ fn switches(network: Network) -> Vec<Value> {
         port(
             &localnet,
             json!({"name": network.localnet_port(), "type": "localnet", "addresses": "unknown",
-                "options": map([("network_name", PHYSICAL_NETWORK.to_owned())])}),
+                "tag_request": tag(vlan), "options": map([("network_name", PHYSICAL_NETWORK.to_owned())])}),
         ),
         port(
             &to_external,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::Lab;
 use super::error::Result;
-use super::flows::{FlowSet, render};
+use super::flows::FlowSet;
 use super::network::Network;
 
 impl Lab {
@@ -13,11 +13,11 @@ impl Lab {
     /// # Errors
     /// When a port is missing, or Open vSwitch refuses the flows.
     pub fn set_flows_with_service(&self, addresses: &[IpAddr]) -> Result<()> {
-        let mut flows = render(FlowSet::Legacy, &self.bridge_ports()?);
+        let mut flows = String::new();
         for address in addresses {
-            flows += &self.service_flow(Network::DEFAULT, *address, None)?;
+            flows += &self.service_flow(Network::DEFAULT, *address, self.state.vlan)?;
         }
-        self.manage_flows(&flows)
+        self.set_flows_and(FlowSet::Legacy, &flows)
     }
 
     /// The ARP bypass for an address of a network's service, as `ovs-ofctl` takes it: requests from the uplink go to
@@ -33,7 +33,11 @@ impl Lab {
     ) -> Result<String> {
         let ports = self.bridge_ports()?;
         let others = ports.patches.iter().filter(|(other, _)| *other != network);
-        let outputs = Vec::from_iter(others.map(|(_, port)| format!("output:{port},"))).concat();
+        let mut others = Vec::from_iter(others.map(|(_, port)| *port));
+        for localnet in &self.secondaries {
+            others.push(self.ofport(&localnet.patch_port())?);
+        }
+        let outputs = Vec::from_iter(others.iter().map(|port| format!("output:{port},"))).concat();
         let request = match address {
             IpAddr::V4(address) => format!("arp,arp_op=1,arp_tpa={address}"),
             IpAddr::V6(address) => format!("icmp6,icmp_type=135,icmp_code=0,nd_target={address}"),

@@ -103,7 +103,7 @@ impl Run {
     }
 
     /// The machine and the kind of run, as names and values.
-    fn facts(&self) -> [(&'static str, String); 8] {
+    fn facts(&self) -> [(&'static str, String); 9] {
         let machine = &self.machine;
         let minutes = number(f64::from(u32::try_from(self.seconds).unwrap_or(u32::MAX)) / 60.0);
         let kind = if self.quick { " with --quick" } else { "" };
@@ -121,6 +121,7 @@ impl Run {
             ),
             ("Open vSwitch", machine.open_vswitch.clone()),
             ("OVN", machine.ovn.clone()),
+            ("OVN-Kubernetes' flows", machine.ovnkube.clone()),
             (
                 "CPU use before the run",
                 format!("{} %", number(machine.busy)),

@@ -46,8 +46,16 @@ pub struct Machine {
     pub open_vswitch: String,
     /// OVN's release.
     pub ovn: String,
+    /// The release of OVN-Kubernetes whose bridge the labs had.
+    #[serde(default = "master")]
+    pub ovnkube: String,
     /// How busy the processors were before the run began, %.
     pub busy: f64,
+}
+
+/// The bridge of a run that names none.
+fn master() -> String {
+    "master".to_owned()
 }
 
 /// What could not be measured.

@@ -16,8 +16,8 @@ use self::lookalikes::{Lookalikes, SERVICE};
 use crate::{
     frames::{Mac, arp_announcement, who_has},
     lab::{
-        GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network, OvnVersion, check_interrupted,
-        wait_until,
+        GATEWAY_IPV4, GATEWAY_IPV6, Lab, NODE_IPV4, Network, OvnVersion, Release,
+        check_interrupted, wait_until,
     },
     monitoring::Prometheus,
 };
@@ -62,11 +62,15 @@ pub struct Report {
 /// If the lab, the agent or Prometheus fails.
 pub fn run(
     version: OvnVersion,
+    ovnkube: Release,
     steers: bool,
     time: Duration,
     alarm: impl Fn(&str),
 ) -> Result<Report> {
-    let builder = Lab::builder().version(version).age_threshold(AGE_THRESHOLD);
+    let builder = Lab::builder()
+        .release(ovnkube)
+        .version(version)
+        .age_threshold(AGE_THRESHOLD);
     let udns = if steers { STEERED_UDNS } else { OBSERVED_UDNS };
     let mut lab = builder.udns(udns).pods(0..=udns).start()?;
     lab.set_flows_with_service(&SERVICE)?;

@@ -17,7 +17,7 @@ use super::node::{Mode, Node};
 use super::record::Record;
 use super::shrink::shrink;
 use super::summary::{Finding, Outcome, Summary};
-use crate::lab::OvnVersion;
+use crate::lab::{OvnVersion, Release};
 
 /// A difference counts if it shows again in so many …
 const CONFIRMATIONS: usize = 2;
@@ -58,6 +58,8 @@ impl Case {
 pub struct Campaign {
     /// The OVN of all labs.
     pub version: OvnVersion,
+    /// The external bridge of all labs.
+    pub ovnkube: Release,
     /// Each has a lab of its own, and all are compared with one lab without the agent.
     pub modes: Vec<Mode>,
     /// How many histories are played at once.
@@ -144,7 +146,9 @@ impl Campaign {
         let udns = case.history.udns;
         if nodes.first().is_none_or(|node| node.udns() != udns) {
             nodes.clear();
-            *nodes = at_once(modes, |mode| Node::with_udns(self.version, *mode, udns))?;
+            *nodes = at_once(modes, |mode| {
+                Node::with_udns(self.version, self.ovnkube, *mode, udns)
+            })?;
         }
         Ok(())
     }
@@ -166,6 +170,7 @@ impl Campaign {
             outcomes.push(Outcome {
                 name: case.name.clone(),
                 version: self.version,
+                ovnkube: self.ovnkube,
                 mode: *mode,
                 limits: first.verdict.limits,
                 redirected_steps: with.steps.iter().filter(|step| step.redirected).count(),

@@ -10,7 +10,7 @@ use super::campaign::{Campaign, Case};
 use super::history::History;
 use super::node::Mode;
 use super::summary::{Summary, command};
-use crate::lab::OvnVersion;
+use crate::lab::{OvnVersion, Release};
 
 /// Which histories are played, and on what.
 #[derive(Debug, clap::Args)]
@@ -32,6 +32,9 @@ pub struct Options {
         default_value = "25.03"
     )]
     ovn: Vec<OvnVersion>,
+    /// The release of OVN-Kubernetes whose external bridge the labs have
+    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
+    ovnkube: Release,
     /// Values of the agent's --mirror, or an agent that observes, or none
     #[arg(long, value_enum, value_delimiter = ',', default_value = "auto")]
     mirror: Vec<Mode>,
@@ -119,6 +122,7 @@ impl Options {
         {
             let campaign = Campaign {
                 version,
+                ovnkube: self.ovnkube,
                 modes: Vec::new(),
                 jobs: self.jobs.into(),
                 shrink: Duration::ZERO,
@@ -130,7 +134,7 @@ impl Options {
                 }
                 if !found.false_ones.is_empty() {
                     let history = &case.history;
-                    let command = command();
+                    let command = command(self.ovnkube);
                     println!("  {command} --diagnoses --ovn {version} --mirror {mode} --replay '{history}'");
                 }
             })?;
@@ -147,6 +151,7 @@ impl Options {
         for version in &self.ovn {
             let campaign = Campaign {
                 version: *version,
+                ovnkube: self.ovnkube,
                 modes: self.mirror.clone(),
                 jobs: self.jobs.into(),
                 shrink: Duration::from_secs(shrink),

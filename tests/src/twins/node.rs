@@ -26,8 +26,8 @@ use super::text::word;
 use super::wire::{Noise, State, Wire};
 use crate::frames::Mac;
 use crate::lab::{
-    self, AgentProcess, BRIDGE, Daemon, Lab, Manifests, Network, OvnVersion, check_interrupted,
-    node_manifest, wait_until,
+    self, AgentProcess, BRIDGE, Daemon, Lab, Manifests, Network, OvnVersion, Release,
+    check_interrupted, node_manifest, wait_until,
 };
 use crate::southbound::now;
 use crate::{redirects, vm};
@@ -97,11 +97,19 @@ impl Node {
     /// # Errors
     /// When it does not come up, or its pods do not reach the gateway.
     pub fn start(version: OvnVersion, mode: Mode) -> Result<Self> {
-        Self::with_udns(version, mode, USUAL_UDNS)
+        Self::with_udns(version, Release::LATEST, mode, USUAL_UDNS)
     }
 
-    pub(super) fn with_udns(version: OvnVersion, mode: Mode, udns: u8) -> Result<Self> {
-        let mut builder = Lab::builder().version(version).udns(udns.into());
+    pub(super) fn with_udns(
+        version: OvnVersion,
+        ovnkube: Release,
+        mode: Mode,
+        udns: u8,
+    ) -> Result<Self> {
+        let mut builder = Lab::builder()
+            .version(version)
+            .release(ovnkube)
+            .udns(udns.into());
         if vm::kernel().is_some() {
             builder = builder.kernel_datapath();
         }

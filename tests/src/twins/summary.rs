@@ -8,14 +8,14 @@ use super::judge::Difference;
 use super::limits::Limit;
 use super::node::Mode;
 use super::text::word;
-use crate::lab::OvnVersion;
+use crate::lab::{OvnVersion, Release};
 use crate::vm;
 
 /// The command that plays histories where this process runs.
-pub(super) fn command() -> String {
+pub(super) fn command(ovnkube: Release) -> String {
     match vm::kernel() {
-        Some(kernel) => format!("cargo xtask vm twins --kernel {kernel}"),
-        None => "cargo xtask twins".to_owned(),
+        Some(kernel) => format!("cargo xtask vm twins --kernel {kernel} --ovnkube {ovnkube}"),
+        None => format!("cargo xtask twins --ovnkube {ovnkube}"),
     }
 }
 
@@ -37,6 +37,8 @@ pub struct Outcome {
     pub name: String,
     /// The labs' OVN.
     pub version: OvnVersion,
+    /// The labs' external bridge.
+    pub ovnkube: Release,
     /// What ran on the second lab.
     pub mode: Mode,
     /// The limits that the first play met.
@@ -55,7 +57,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (version, mode) = (self.version, self.mode);
         write!(f, "{}, OVN {version}, {mode}: ", self.name)?;
-        let command = command();
+        let command = command(self.ovnkube);
         match (&self.finding, &self.first) {
             (Some(finding), _) => write!(
                 f,

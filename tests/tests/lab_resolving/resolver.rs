@@ -157,7 +157,11 @@ pub fn followers_resolve_without_a_working_agent_and_without_a_manager(version: 
     fs::write(&file, String::from_iter(for_pods)).unwrap();
     let file = file.display().to_string();
     (rig.lab)
-        .ofctl_on("br-ex", &["--bundle", "replace-flows"], &[&file])
+        .ofctl_on(
+            "br-ex",
+            &["-OOpenFlow13", "--bundle", "replace-flows"],
+            &[&file],
+        )
         .unwrap();
     resolves_without_a_working_agent(&rig, &[&ASKED[..], &["--flows", "complete"]].concat());
 }

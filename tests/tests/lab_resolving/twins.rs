@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use neighsteer_tests::lab::OvnVersion;
+use neighsteer_tests::lab::{OvnVersion, Release};
 use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, judge};
 
 #[test]
 fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
     let campaign = Campaign {
         version: OvnVersion::newest(),
+        ovnkube: Release::LATEST,
         modes: vec![Mode::Auto, Mode::All],
         jobs: 1,
         shrink: Duration::from_secs(60),
@@ -25,6 +26,7 @@ fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
 fn no_pod_reaches_less_during_a_redirect() {
     let campaign = Campaign {
         version: OvnVersion::newest(),
+        ovnkube: Release::LATEST,
         modes: vec![Mode::Auto],
         jobs: 1,
         shrink: Duration::from_secs(60),
@@ -80,6 +82,7 @@ fn no_pod_reaches_less_when_a_block_moves_on_a_noisy_wire_or_behind_a_fabric() {
 fn show_no_difference(histories: &[&str]) {
     let campaign = Campaign {
         version: OvnVersion::newest(),
+        ovnkube: Release::LATEST,
         modes: vec![Mode::Auto],
         jobs: 1,
         shrink: Duration::ZERO,
@@ -118,6 +121,7 @@ fn a_lab_that_misses_an_announcement_is_told_from_one_that_gets_it() {
 fn why_and_the_incidents_agree_with_the_pings() {
     let campaign = Campaign {
         version: OvnVersion::newest(),
+        ovnkube: Release::LATEST,
         modes: Vec::new(),
         jobs: 1,
         shrink: Duration::ZERO,

@@ -25,6 +25,7 @@ fn the_demo_keeps_its_promises_on(ovn: OvnVersion) {
     assert!(output.status.success(), "{messages}");
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["udns"], 5);
+    assert_eq!(report["ovnkube"], "v1.3");
     assert_eq!(report["legacy"]["arp_reply"]["routers_that_learn"], 6);
     assert_eq!(report["steered"]["arp_reply"]["routers_that_learn"], 1);
     let routers = if report["mirrors_all"] == true { 6 } else { 1 };

@@ -2,3 +2,5 @@
 
 mod demo;
 mod lab;
+mod ovnkube;
+mod recorded;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use neighsteer_tests::lab::OvnVersion;
+use neighsteer_tests::lab::{OvnVersion, Release};
 use neighsteer_tests::twins::{Campaign, Case, Mode};
 use neighsteer_tests::vm;
 
@@ -19,6 +19,7 @@ fn on_the_kernels_datapath_no_pod_reaches_less_or_later() {
     }
     let campaign = Campaign {
         version: OvnVersion::newest(),
+        ovnkube: Release::LATEST,
         modes: vec![Mode::Auto],
         jobs: 1,
         shrink: Duration::ZERO,

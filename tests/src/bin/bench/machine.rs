@@ -3,10 +3,10 @@
 use std::{fs, process::Command, thread, time::Duration};
 
 use anyhow::Context as _;
-use neighsteer_tests::performance::Machine;
+use neighsteer_tests::{lab::Release, performance::Machine};
 
 /// Describes the machine. The versions of Open vSwitch and OVN are filled in once a lab runs.
-pub(crate) fn read() -> anyhow::Result<Machine> {
+pub(crate) fn read(ovnkube: Release) -> anyhow::Result<Machine> {
     let file = |path: &str| fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
     let memory = value(&file("/proc/meminfo")?, "MemTotal", ':');
     let kilobytes = memory.split(' ').next().unwrap_or_default();
@@ -21,6 +21,7 @@ pub(crate) fn read() -> anyhow::Result<Machine> {
         kernel: file("/proc/sys/kernel/osrelease")?.trim().to_owned(),
         open_vswitch: "–".to_owned(),
         ovn: "–".to_owned(),
+        ovnkube: ovnkube.to_string(),
         busy: busy()?,
     })
 }

@@ -17,7 +17,7 @@ use std::{
 use anyhow::Context as _;
 use clap::Parser;
 use neighsteer_tests::{
-    lab::OvnVersion,
+    lab::{OvnVersion, Release},
     performance::{DATA, FOLDER, Run, select},
     report::Output,
 };
@@ -46,6 +46,9 @@ struct Args {
     /// The release of OVN [default: newest]
     #[arg(long, value_name = "RELEASE")]
     ovn: Option<OvnVersion>,
+    /// The release of OVN-Kubernetes whose external bridge the lab has
+    #[arg(long, value_enum, value_name = "RELEASE", default_value_t = Release::LATEST)]
+    ovnkube: Release,
     /// The output format
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
@@ -59,7 +62,7 @@ struct Args {
     #[arg(long)]
     docs: bool,
     /// Read an earlier run from this file instead of measuring
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn", "ovnkube"])]
     from: Option<PathBuf>,
 }
 
@@ -133,7 +136,11 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
             eprintln!("{error:#}");
         }
     };
-    let run = runner::run(Plan::new(args.quick, &args.networks, ovn), scenarios, save)?;
+    let run = runner::run(
+        Plan::new(args.quick, &args.networks, ovn, args.ovnkube),
+        scenarios,
+        save,
+    )?;
     let data = format!("{}\n", serde_json::to_string_pretty(&run)?);
     Ok((run, data))
 }

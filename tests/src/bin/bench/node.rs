@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use neighsteer_tests::{
-    lab::{AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, memory_bytes, wait_until},
+    lab::{AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, memory_bytes, wait_until},
     southbound::now,
 };
 use serde::Deserialize;
@@ -41,6 +41,10 @@ pub(crate) fn reset(lab: &Lab, flows: FlowSet) -> anyhow::Result<()> {
         String::from_utf8_lossy(&output.stderr)
     );
     lab.clear_mac_bindings()?;
+    if flows == FlowSet::Legacy && lab.state().release != Release::Master {
+        // A release does not clear the flags that `FlowSet::Steering` has set.
+        lab.clear_no_flood()?;
+    }
     Ok(lab.set_flows(flows)?)
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use neighsteer_tests::lab::OvnVersion;
+use neighsteer_tests::lab::{OvnVersion, Release};
 
 /// Followers and other nodes of the scenario `nodes`.
 const NODES: [(u16, u16); 2] = [(50, 50), (200, 200)];
@@ -13,6 +13,7 @@ const NODES_23_03: [(u16, u16); 3] = [(50, 20), (50, 50), (100, 50)];
 pub(crate) struct Plan {
     pub(crate) quick: bool,
     pub(crate) ovn: OvnVersion,
+    pub(crate) ovnkube: Release,
     /// Numbers of UDNs, one lab each.
     pub(crate) networks: Vec<u16>,
     /// The subsets for the scenarios that take minutes at each size.
@@ -38,7 +39,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// If `networks` is not empty, it replaces the sizes of every scenario.
-    pub(crate) fn new(quick: bool, networks: &[u16], ovn: OvnVersion) -> Self {
+    pub(crate) fn new(quick: bool, networks: &[u16], ovn: OvnVersion, ovnkube: Release) -> Self {
         let nodes = match ovn {
             OvnVersion::V23_03 => &NODES_23_03[..],
             _ => &NODES,
@@ -46,6 +47,7 @@ impl Plan {
         let full = Self {
             quick,
             ovn,
+            ovnkube,
             networks: vec![5, 60, 200, 500],
             gateway: vec![5, 60, 500],
             ping_sizes: vec![5, 60, 500],

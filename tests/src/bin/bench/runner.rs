@@ -55,7 +55,7 @@ pub(crate) fn run(
         plan: &plan,
         lab: None,
         run: Run {
-            machine: machine::read()?,
+            machine: machine::read(plan.ovnkube)?,
             quick: plan.quick,
             seconds: 0,
             figures: Vec::new(),
@@ -115,7 +115,7 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
         let measure: Measure<'_> = Box::new(move |runner| {
             // Its daemons would compete with those of the next lab.
             runner.lab = None;
-            let lab = nodes::lab(ovn, followers)?;
+            let lab = nodes::lab(ovn, runner.plan.ovnkube, followers)?;
             runner.record_versions(&lab, ovn == runner.plan.ovn)?;
             nodes::measure(&lab, ovn, others, &mut runner.run.figures)
         });
@@ -133,7 +133,9 @@ impl Runner<'_> {
             None => {
                 say("starting OVN");
                 let pods = active_udns(udns).max(together::UDNS).min(udns);
-                let builder = Lab::builder().udns(udns);
+                // The figures are about the first and the last UDNs of the fan-out.
+                let builder = Lab::builder().udns(udns).shuffle(false);
+                let builder = builder.release(self.plan.ovnkube);
                 let builder = builder.pods((0..=pods).chain([udns]));
                 builder.version(self.plan.ovn).start()?
             }

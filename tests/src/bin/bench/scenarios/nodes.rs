@@ -10,8 +10,8 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::{
     demo::say,
     lab::{
-        AgentProcess, BRIDGE, Daemon, FlowSet, Lab, LabError, Network, OvnVersion, STEERING,
-        node_manifest, wait_until,
+        AgentProcess, BRIDGE, Daemon, FlowSet, Lab, LabError, Network, OvnVersion, Release,
+        STEERING, node_manifest, wait_until,
     },
     performance::Figure,
 };
@@ -27,8 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const UNMANAGED_IP: &str = "169.254.0.99";
 
 /// A lab of its own, because static rows stay.
-pub(crate) fn lab(ovn: OvnVersion, followers: u16) -> anyhow::Result<Lab> {
-    let builder = Lab::builder().udns(followers);
+pub(crate) fn lab(ovn: OvnVersion, ovnkube: Release, followers: u16) -> anyhow::Result<Lab> {
+    let builder = Lab::builder().udns(followers).release(ovnkube);
     Ok(builder.flows(FlowSet::Base).version(ovn).start()?)
 }
 

@@ -1,0 +1,56 @@
+//! A gateway VLAN. A bridge stands in for the physical switch, because not every kernel has VLAN interfaces.
+
+use super::Lab;
+use super::error::Result;
+use super::namespace::veth;
+use super::network::{BRIDGE, EXTERNAL_INTERFACE};
+use super::release::Release;
+
+const SWITCH: &str = "br-vlan";
+/// The switch's port to the node's uplink.
+const TRUNK: &str = "trunk0";
+/// The switch's port to the external host.
+const ACCESS: &str = "access0";
+
+impl Lab {
+    /// `ip` lines for the links between the uplink and the external host.
+    pub(super) fn uplink_cables(&self) -> String {
+        if self.state.vlan.is_none() {
+            return veth(&self.uplink(), EXTERNAL_INTERFACE, &self.external);
+        }
+        let trunk = veth(&self.uplink(), TRUNK, &self.node);
+        let access = veth(ACCESS, EXTERNAL_INTERFACE, &self.external);
+        format!("{trunk}link set {TRUNK} up\n{access}")
+    }
+
+    /// Configures the switch and the host's port for the lab's release, if the lab has a VLAN.
+    pub(super) fn configure_vlan(&self) -> Result<()> {
+        let Some(vlan) = self.state.vlan else {
+            return Ok(());
+        };
+        let ports = match self.state.release {
+            // The host's ARP leaves untagged, so the host works only if the gateway VLAN is the native VLAN.
+            Release::V1_1 => format!("{TRUNK} tag={vlan} vlan_mode=native-tagged"),
+            Release::V1_3 | Release::Master => {
+                format!("{TRUNK} tag=[] vlan_mode=trunk -- set port {BRIDGE} tag={vlan}")
+            }
+        };
+        let text = format!(
+            "-- --may-exist add-br {SWITCH} -- set bridge {SWITCH} datapath_type={} \
+             -- --may-exist add-port {SWITCH} {ACCESS} tag={vlan} \
+             -- --may-exist add-port {SWITCH} {TRUNK} -- set port {ports}",
+            self.state.datapath.kind()
+        );
+        self.vsctl(text.split_whitespace()).map(drop)
+    }
+
+    /// The VLAN of the static FDB entry. Releases use 0 even with a gateway VLAN.
+    pub(super) fn fdb_vlan(&self) -> String {
+        let is_master = self.state.release == Release::Master;
+        self.state
+            .vlan
+            .filter(|_| is_master)
+            .unwrap_or(0)
+            .to_string()
+    }
+}

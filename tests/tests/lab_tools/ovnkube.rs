@@ -1,0 +1,109 @@
+//! The lab's stand-in for ovnkube: its releases, a gateway VLAN, churn, and a crowded localnet.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use neighsteer_tests::frames::{Arp, BROADCAST, Tag};
+use neighsteer_tests::lab::{
+    BRIDGE, Family, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, OvnVersion, Release, wait_until,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+#[test]
+fn pods_and_the_host_reach_neighbours_on_every_bridge_with_and_without_a_vlan() {
+    for builder in [Lab::builder(), Lab::builder().vlan(100)] {
+        let builder = builder.release(Release::V1_1).udns(1).pods([0, 1]);
+        let mut lab = builder.start().unwrap();
+        let vlan = lab.state().vlan;
+        for release in Release::ALL {
+            lab.set_release(release).unwrap();
+            lab.sync_datapath().unwrap();
+            for family in Family::ALL {
+                let first = lab
+                    .first_connections(&[Network(0), Network(1)], family, 2)
+                    .unwrap();
+                assert_eq!(
+                    (first.retried, first.times.len()),
+                    (vec![], 2),
+                    "{release}, {vlan:?}"
+                );
+            }
+            let mut ping = lab.node_netns().command("ping");
+            let output = ping
+                .args(["-c1", "-w30", &GATEWAY_IPV4.to_string()])
+                .output()
+                .unwrap();
+            assert!(output.status.success(), "{release}, {vlan:?}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn a_release_leaves_a_no_flood_flag_which_costs_the_udn_its_ipv6() {
+    let mut lab = Lab::builder().udns(2).pods([1, 2]).start().unwrap();
+    lab.set_release(Release::V1_3).unwrap();
+    lab.set_no_flood(Network(1), false).unwrap();
+    lab.sync_datapath().unwrap();
+    let first = lab
+        .first_connections(&[Network(1), Network(2)], Family::Ipv6, 2)
+        .unwrap();
+    assert!(matches!(first.retried[..], [(Network(2), _)]), "{first:?}");
+    assert_eq!(lab.no_flood_ports().unwrap(), [Network(2).patch_port()]);
+}
+
+#[test]
+fn master_sets_a_cleared_flag_again() {
+    let lab = Lab::builder().udns(2).start().unwrap();
+    let before = lab.no_flood_ports().unwrap();
+    lab.set_no_flood(Network(2), false).unwrap();
+    wait_until(TIMEOUT, "the flag", || {
+        let now = lab.no_flood_ports().unwrap();
+        (now == before).then_some(()).ok_or(format!("{now:?}"))
+    })
+    .unwrap();
+}
+
+#[test]
+fn churn_changes_one_flow_at_a_time_and_leaves_the_bridge_as_it_was() {
+    let lab = Lab::builder().manager(false).start().unwrap();
+    let before = lab.bridge_state().unwrap();
+    let churn = lab.churn(10).unwrap();
+    let mut added = Vec::new();
+    wait_until(TIMEOUT, "three different flows", || {
+        let mut flows = lab.flows(BRIDGE).unwrap();
+        flows.retain(|flow| !before.0.contains(flow));
+        assert!(flows.len() <= 1, "{flows:?}");
+        added.extend(flows);
+        added.dedup();
+        (added.len() == 3).then_some(()).ok_or(added.len())
+    })
+    .unwrap();
+    assert!(churn.stop().unwrap() >= 3);
+    assert_eq!(lab.bridge_state().unwrap(), before);
+}
+
+#[test]
+fn a_broadcast_exceeds_the_resubmit_limit_on_the_vlan_of_a_crowded_localnet() {
+    let request = Arp::request(GATEWAY_MAC, GATEWAY_IPV4, Ipv4Addr::new(172, 18, 0, 77));
+    let frames = [
+        request.frame(BROADCAST),
+        request.frame(BROADCAST).tagged(Tag::customer(200)),
+    ];
+    for (version, vlan) in [
+        (OvnVersion::default(), None),
+        (OvnVersion::newest(), Some(200)),
+    ] {
+        let mut lab = Lab::builder().version(version).udns(1).start().unwrap();
+        lab.crowd_localnet(300, vlan).unwrap();
+        let traces = frames
+            .each_ref()
+            .map(|frame| lab.trace(&lab.uplink(), &frame.to_bytes()).unwrap());
+        let lookups = traces.each_ref().map(|trace| trace.lookups);
+        assert_eq!(
+            traces.map(|trace| trace.over_limit),
+            [vlan.is_none(), vlan.is_some()],
+            "{lookups:?}"
+        );
+    }
+}

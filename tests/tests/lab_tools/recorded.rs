@@ -1,0 +1,290 @@
+//! Each bridge of the lab against the recording of a real node. Both are copied to a switch with dummy ports, on which
+//! a trace ends at the patch ports.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::Command;
+
+use neighsteer_tests::dummy_switch::DummySwitch;
+use neighsteer_tests::lab::{
+    BRIDGE, BRIDGE_MAC, Daemon, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Release,
+};
+
+const SERVICE_IPV4: &str = "172.18.0.50";
+const SERVICE_IPV6: &str = "fd00:18::50";
+
+#[test]
+fn frames_reach_the_same_ports_as_beside_v1_1() {
+    let mut lab = Lab::builder()
+        .release(Release::V1_1)
+        .udns(5)
+        .start()
+        .unwrap();
+    lab.add_secondary_localnet("machines").unwrap();
+    add_service(&lab, Network(1));
+    compare(&lab, &release("v1.1"));
+}
+
+#[test]
+fn frames_reach_the_same_ports_as_beside_v1_3() {
+    let mut lab = Lab::builder()
+        .release(Release::V1_3)
+        .udns(5)
+        .start()
+        .unwrap();
+    // A service flow names the ports that exist when it is written, and the recorded ones lack the localnet port.
+    add_service(&lab, Network(1));
+    lab.add_secondary_localnet("machines").unwrap();
+    compare(&lab, &release("v1.3"));
+}
+
+#[test]
+fn frames_reach_the_same_ports_as_beside_master() {
+    let lab = Lab::builder().udns(5).start().unwrap();
+    compare(&lab, &Bridge::recorded("without-agent", None));
+}
+
+#[test]
+fn frames_reach_the_same_ports_as_beside_master_on_a_vlan() {
+    let mut lab = Lab::builder().udns(10).vlan(100).start().unwrap();
+    // The recorded node's service flows lack the localnet port.
+    add_service(&lab, Network::DEFAULT);
+    lab.add_secondary_localnet("machines").unwrap();
+    compare(&lab, &Bridge::recorded("vlan", Some(100)));
+}
+
+fn release(folder: &str) -> Bridge {
+    let mut bridge = Bridge::recorded(folder, None);
+    bridge.flows =
+        (bridge.flows.replace("172.18.16.1", SERVICE_IPV4)).replace("fd00:18::16:1", SERVICE_IPV6);
+    bridge
+}
+
+fn add_service(lab: &Lab, network: Network) {
+    for address in [SERVICE_IPV4, SERVICE_IPV6] {
+        let address: IpAddr = address.parse().unwrap();
+        let flow = lab
+            .service_flow(network, address, lab.state().vlan)
+            .unwrap();
+        lab.ofctl_on(BRIDGE, &["add-flow"], &[flow.trim()]).unwrap();
+    }
+}
+
+fn compare(lab: &Lab, real: &Bridge) {
+    let (ours, real) = (Bridge::of(lab).deliveries(), real.deliveries());
+    assert_eq!(ours.len(), real.len());
+    assert!(real.values().any(|ports| ports.len() > 6), "{real:?}");
+    for (frame, ports) in &real {
+        assert_eq!(&ours[frame], ports, "{frame}");
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Uplink,
+    Host,
+    Default,
+    Udn,
+    Localnet,
+}
+
+struct Port {
+    number: u16,
+    role: Role,
+    no_flood: bool,
+}
+
+/// All that decides which ports a frame reaches.
+struct Bridge {
+    flows: String,
+    /// Without the host's port.
+    ports: Vec<Port>,
+    /// The tag of the host's port.
+    access_vlan: Option<u16>,
+    /// The VLAN of the static FDB entry.
+    fdb_vlan: u16,
+}
+
+/// The ports that a frame reaches, and for each copy whether it is tagged.
+type Delivery = Vec<(Role, Vec<bool>)>;
+
+impl Bridge {
+    fn recorded(folder: &str, vlan: Option<u16>) -> Self {
+        let recorded =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../userspace/ovn/src/fixtures/recorded");
+        let read = |file| fs::read_to_string(recorded.join(folder).join(file)).unwrap();
+        let port = |line: &str| {
+            let words = Vec::from_iter(line.split(' '));
+            let role = match words[1] {
+                "eth0" => Role::Uplink,
+                "patch-br-ex_nod" => Role::Default,
+                name if name.starts_with("patch-br-ex_") => Role::Udn,
+                _ => Role::Localnet,
+            };
+            Port {
+                number: words[0].parse().unwrap(),
+                role,
+                no_flood: words.contains(&"no-flood"),
+            }
+        };
+        Self {
+            flows: read("br-ex.flows").replace("fd00:172:18:", "fd00:18:"),
+            ports: read("br-ex.ports").lines().map(port).collect(),
+            access_vlan: vlan,
+            fdb_vlan: vlan.unwrap_or(0),
+        }
+    }
+
+    fn of(lab: &Lab) -> Self {
+        let no_flood = lab.no_flood_ports().unwrap();
+        let port = |name: &str| {
+            let role = match lab.networks().find(|network| network.patch_port() == name) {
+                Some(Network::DEFAULT) => Role::Default,
+                Some(_) => Role::Udn,
+                None if name == lab.uplink() => Role::Uplink,
+                None => Role::Localnet,
+            };
+            Port {
+                number: lab.ofport(name).unwrap().try_into().unwrap(),
+                role,
+                no_flood: no_flood.iter().any(|port| port == name),
+            }
+        };
+        let names = lab.vsctl(["list-ports", BRIDGE]).unwrap();
+        let tag = lab.vsctl(["get", "port", BRIDGE, "tag"]).unwrap();
+        let fdb = lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE]).unwrap();
+        let entry = fdb
+            .lines()
+            .find(|line| line.contains("LOCAL") && line.contains("static"));
+        Self {
+            flows: lab.flows(BRIDGE).unwrap().join("\n"),
+            ports: names.lines().map(port).collect(),
+            access_vlan: tag.trim().parse().ok(),
+            fdb_vlan: entry
+                .unwrap()
+                .split_whitespace()
+                .nth(1)
+                .unwrap()
+                .parse()
+                .unwrap(),
+        }
+    }
+
+    /// The switch with this bridge, and the roles of its ports by name.
+    fn build(&self) -> (DummySwitch, BTreeMap<String, Role>) {
+        let (switch, mac) = (DummySwitch::start().unwrap(), BRIDGE_MAC.to_string());
+        switch.add_bridge(BRIDGE, &mac).unwrap();
+        let mut roles = BTreeMap::from([(BRIDGE.to_owned(), Role::Host)]);
+        for port in &self.ports {
+            let name = format!("port{}", port.number);
+            switch.add_ports(BRIDGE, &[(&name, port.number)]).unwrap();
+            if port.no_flood {
+                switch
+                    .ofctl(&["mod-port"], BRIDGE, &[&name, "no-flood"])
+                    .unwrap();
+            }
+            roles.insert(name, port.role);
+        }
+        if let Some(vlan) = self.access_vlan {
+            switch
+                .vsctl(&["set", "port", BRIDGE, &format!("tag={vlan}")])
+                .unwrap();
+        }
+        let file = switch.run_directory().join("flows");
+        fs::write(&file, &self.flows).unwrap();
+        switch
+            .ofctl(
+                &["--bundle", "replace-flows"],
+                BRIDGE,
+                &[file.to_str().unwrap()],
+            )
+            .unwrap();
+        appctl(
+            &switch,
+            &["fdb/add", BRIDGE, BRIDGE, &self.fdb_vlan.to_string(), &mac],
+        );
+        (switch, roles)
+    }
+
+    /// What becomes of each kind of frame from each kind of port, untagged and on VLAN 100.
+    fn deliveries(&self) -> BTreeMap<String, Delivery> {
+        let (switch, roles) = self.build();
+        let senders = BTreeMap::from_iter(roles.iter().map(|(name, role)| (*role, name)));
+        let mut deliveries = BTreeMap::new();
+        for (role, port) in senders {
+            let source = match role {
+                Role::Uplink | Role::Localnet => GATEWAY_MAC,
+                Role::Host | Role::Default | Role::Udn => BRIDGE_MAC,
+            };
+            for tag in ["", "dl_vlan=100,"] {
+                for frame in frames() {
+                    let flow = format!("in_port={port},dl_src={source},{tag}{frame}");
+                    let trace = appctl(&switch, &["ofproto/trace", "--names", BRIDGE, &flow]);
+                    let delivery = delivery(&trace, &roles, !tag.is_empty());
+                    deliveries.insert(format!("from {role:?}: {tag}{frame}"), delivery);
+                }
+            }
+        }
+        deliveries
+    }
+}
+
+/// Every kind of ARP and NDP, to all, to the node and to another host.
+fn frames() -> Vec<String> {
+    let (node, other) = (BRIDGE_MAC.to_string(), "02:aa:00:00:00:63");
+    let (node_ipv4, node_ipv6) = (NODE_IPV4.to_string(), NODE_IPV6.to_string());
+    let mut frames = Vec::new();
+    for mac in ["ff:ff:ff:ff:ff:ff", &node, other] {
+        for (operation, target) in [
+            (1, &*node_ipv4),
+            (1, SERVICE_IPV4),
+            (1, "172.18.0.99"),
+            (2, &node_ipv4),
+        ] {
+            frames.push(format!(
+                "dl_dst={mac},arp,arp_op={operation},arp_tpa={target}"
+            ));
+        }
+    }
+    for (mac, ip) in [
+        ("33:33:00:00:00:01", "ff02::1"),
+        ("33:33:ff:00:00:03", "ff02::1:ff00:3"),
+        (&node, &node_ipv6),
+        (other, "fd00:18::99"),
+    ] {
+        let start = format!("dl_dst={mac},icmp6,ipv6_src=fe80::1,ipv6_dst={ip},nw_ttl=255");
+        frames.extend([133, 134, 136, 137].map(|kind| format!("{start},icmpv6_type={kind}")));
+        let targets = [&node_ipv6, SERVICE_IPV6, "fd00:18::99"];
+        frames.extend(targets.map(|target| format!("{start},icmpv6_type=135,nd_target={target}")));
+    }
+    frames
+}
+
+fn delivery(trace: &str, roles: &BTreeMap<String, Role>, mut is_tagged: bool) -> Delivery {
+    let mut copies = BTreeMap::<&str, Vec<bool>>::new();
+    // Conntrack adds a second pass.
+    let passes = trace
+        .lines()
+        .filter_map(|line| line.strip_prefix("Datapath actions: "));
+    for action in passes.flat_map(|actions| actions.split([',', '(', ')'])) {
+        match action {
+            "push_vlan" => is_tagged = true,
+            "pop_vlan" => is_tagged = false,
+            port if roles.contains_key(port) => copies.entry(port).or_default().push(is_tagged),
+            _ => {}
+        }
+    }
+    let mut delivery = Vec::from_iter(copies.into_iter().map(|(port, tags)| (roles[port], tags)));
+    delivery.sort();
+    delivery
+}
+
+fn appctl(switch: &DummySwitch, arguments: &[&str]) -> String {
+    let mut command = Command::new("ovs-appctl");
+    command.env("OVS_RUNDIR", switch.run_directory());
+    let output = command.args(arguments).output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
