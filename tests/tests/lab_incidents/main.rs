@@ -5,6 +5,7 @@ mod healthy;
 mod identity;
 mod incidents;
 mod ordinary;
+mod other_mirror;
 mod services;
 mod sharing;
 mod silent;

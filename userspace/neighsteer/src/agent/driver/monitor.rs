@@ -7,6 +7,7 @@ use crate::{
         process::watchdog::Activity,
     },
     incidents::AgentMode,
+    stand_down::Steerer,
 };
 
 impl Driver {
@@ -27,12 +28,12 @@ impl Driver {
                 AgentMode::Steering {
                     limits_scans: self.config.limit_scans,
                 }
-            } else if !self.config.gates.steering() {
-                AgentMode::Observing
-            } else if self.state.paused() {
+            } else if duties.steerers.get(bridge) == Some(&Steerer::Other) {
+                AgentMode::StandingDown
+            } else if self.config.gates.steering() {
                 AgentMode::Paused
             } else {
-                AgentMode::StandingDown
+                AgentMode::Observing
             }
         };
         let southbound = &self.databases.southbound.remotes;

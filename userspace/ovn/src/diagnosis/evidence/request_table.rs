@@ -62,6 +62,8 @@ pub(crate) struct Target {
     pub(crate) unanswered: Option<Series>,
     /// The requests that were answered, while no router had a row.
     pub(crate) unlearnt: Option<Series>,
+    /// The requests that were answered, while only the source router had a row.
+    pub(crate) unmirrored: Option<Series>,
     /// The requests that were answered, whatever the rows.
     pub(crate) answered: Option<Series>,
     last: Millis,
@@ -118,6 +120,7 @@ impl RequestTable {
             if last_reply(address).is_some_and(|reply| reply >= last) {
                 target.answered = Some(Series::extended(target.answered, new, last));
                 target.unlearnt = Some(Series::extended(target.unlearnt, new, last));
+                target.unmirrored = Some(Series::extended(target.unmirrored, new, last));
             } else {
                 target.unanswered = Some(Series::extended(target.unanswered, new, last));
             }
@@ -138,6 +141,12 @@ impl RequestTable {
             }
             if rows != Some(0) {
                 target.unlearnt = None;
+            }
+            let of_source = index
+                .as_ref()
+                .and_then(|index| index.source_learnt(address));
+            if rows != Some(1) || of_source.is_none() {
+                target.unmirrored = None;
             }
             let is_probed = is_next_hop(address) && target.unanswered.is_some() && rows != Some(0);
             let timeout = if is_probed {

@@ -6,7 +6,8 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
-    Cause, Diagnosis, Figures, Finding, Inspection, Neighbour, RequestTable, finding::counted,
+    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, Neighbour, RequestTable,
+    finding::counted,
 };
 use crate::{
     base::text::names,
@@ -89,6 +90,8 @@ impl Inspection<'_> {
                 found.push(self.no_answer(address, Some(series), waiting));
             } else if let Some(series) = self.lost_replies(target, waiting) {
                 found.push(self.answer_lost(address, Some(series), waiting));
+            } else {
+                found.extend(self.not_mirrored(address, target, waiting));
             }
         }
     }
@@ -124,10 +127,37 @@ impl Inspection<'_> {
     fn lost_replies(&self, target: &Target, waiting: &Waiting) -> Option<Series> {
         let of_followers = target.answered.filter(|_| waiting.is_repeated());
         let mut series = [target.unlearnt, of_followers].into_iter().flatten();
-        series.find(|series| {
-            series.readings >= 3
-                && series.last.since(series.since.max(self.stalled)) >= LEARN_TIMEOUT_MS
-        })
+        series.find(|series| self.outlasts_learning(series))
+    }
+
+    fn outlasts_learning(&self, series: &Series) -> bool {
+        series.readings >= 3
+            && series.last.since(series.since.max(self.stalled)) >= LEARN_TIMEOUT_MS
+    }
+
+    /// Builds `answer-lost`, if another program steers the replies to the source and mirrors its row to no follower.
+    fn not_mirrored(&self, address: IpAddr, target: &Target, waiting: &Waiting) -> Option<Finding> {
+        let series = target.unmirrored.filter(|series| {
+            self.mode == AgentMode::StandingDown && self.outlasts_learning(series)
+        })?;
+        let reads_followers =
+            self.bindings?.routers_not_read() < self.evidence.group.followers.len();
+        // For a node, OVN-Kubernetes gives followers static rows instead.
+        let mut nodes = self.own.objects.others.iter();
+        if !reads_followers || nodes.any(|node| node.addresses.contains(&address)) {
+            return None;
+        }
+        let mut finding = self.answer_lost(address, Some(series), waiting);
+        finding.diagnosis = Diagnosis {
+            what: format!(
+                "{} answers, but the program that steers this bridge does not mirror the source's MAC binding: {}",
+                self.named(address),
+                self.sent(address, Some(series), waiting)
+            ),
+            advice: "check that ovnkube-node runs on this node, and read its log".to_owned(),
+            ..finding.diagnosis
+        };
+        Some(finding)
     }
 
     fn no_answer(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {

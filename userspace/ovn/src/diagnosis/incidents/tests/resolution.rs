@@ -181,3 +181,36 @@ fn advice_names_only_what_helps_in_the_agents_present_mode() {
         );
     }
 }
+
+#[test]
+fn a_row_of_the_source_alone_is_an_incident_only_if_another_program_steers_and_requests_repeat() {
+    for (mode, rows, requests, is_incident) in [
+        (AgentMode::StandingDown, 1, 3, true),
+        (AgentMode::StandingDown, 1, 2, false),
+        (AgentMode::StandingDown, 3, 9, false),
+        (
+            AgentMode::Steering {
+                limits_scans: false,
+            },
+            1,
+            9,
+            false,
+        ),
+        (AgentMode::Paused, 1, 9, false),
+    ] {
+        let mut segment = Segment::new();
+        segment.mode = mode;
+        segment.learn(HOST, A, rows);
+        for _ in 0..requests {
+            segment.request(ip(HOST), 1);
+            segment.answer(HOST, A, 1);
+            segment.pass(1);
+        }
+        let causes = Vec::from_iter(segment.open().iter().map(|incident| incident.0));
+        let expected = Vec::from_iter(is_incident.then_some(Cause::AnswerLost));
+        assert_eq!(
+            causes, expected,
+            "{mode:?}, {rows} rows, {requests} requests"
+        );
+    }
+}

@@ -1,0 +1,52 @@
+//! OVN-Kubernetes steers by its own gate, and its mirror does not run.
+
+use std::net::IpAddr;
+
+use neighsteer_tests::lab::{FlowSet, GATEWAY_MAC, Lab, Network};
+
+use crate::{
+    faults::{Mode, node, provoke, send_from_pod},
+    rig::{eventually, now_ms},
+    wait_for,
+};
+
+fn nobody_mirrors(mode: Mode) {
+    let (rig, _agent) = node(Lab::builder(), mode);
+    rig.lab.set_flows(FlowSet::Steering).unwrap();
+    rig.wait_for_bridge("standing down", |bridge| {
+        bridge["standing_down"] == true && bridge["converged"] == true
+    });
+    let hosts = ["172.18.0.50", "fd00:18::50"].map(|text| text.parse::<IpAddr>().unwrap());
+    for host in hosts {
+        rig.lab.add_external_host(host).unwrap();
+    }
+    let send = || send_from_pod(&rig, Network(1), &hosts);
+    provoke(
+        &rig,
+        hosts.map(|host| (format!("answer-lost {host}"), "does not mirror")),
+        send,
+    );
+    eventually("`why` to name the mirror", || {
+        let output = rig.run(&["why", "tenant-1", "172.18.0.50"]);
+        let is_named = String::from_utf8_lossy(&output.stdout).contains("has not mirrored");
+        is_named.then_some(()).ok_or(format!("{output:?}"))
+    });
+
+    for host in hosts {
+        let (host, mac) = (host.to_string(), GATEWAY_MAC.to_string());
+        rig.lab
+            .insert_mac_binding(Network(1), &host, &mac, now_ms())
+            .unwrap();
+    }
+    wait_for(&rig, &[], send);
+}
+
+#[test]
+fn an_observer_reports_rows_that_are_not_mirrored_until_they_are() {
+    nobody_mirrors(Mode::Observing);
+}
+
+#[test]
+fn an_agent_that_stands_down_reports_rows_that_are_not_mirrored_until_they_are() {
+    nobody_mirrors(Mode::Steering);
+}
