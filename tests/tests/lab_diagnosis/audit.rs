@@ -4,6 +4,7 @@
 use neighsteer_tests::{
     lab::{
         BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network,
+        Release,
     },
     tools::stdout,
 };
@@ -88,7 +89,7 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
     steer(&rig);
     steered_frames_reach_the_source_alone(&rig, &secondary.patch_port());
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    assert_eq!(kinds(&findings(&rig)), ["not-steered"]);
+    assert_eq!(kinds(&findings(&rig)), ["not-steered", "follower-no-flood"]);
     steer(&rig);
     steered_frames_reach_the_source_alone(&rig, &secondary.patch_port());
     tampering_is_found(&rig);
@@ -155,6 +156,81 @@ fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names
     assert!(!in_ports.contains(&rig.lab.uplink().into()), "{fan_out}");
 }
 
+#[test]
+fn the_bypass_that_ovn_kubernetes_own_steering_keeps_is_a_fault_only_beyond_the_resubmit_limit() {
+    let rig = node();
+    rig.lab.set_flows(FlowSet::Steering).unwrap();
+    let bypasses = ["172.18.0.50", "fd00:18::50"].map(|address| {
+        let flow = rig
+            .lab
+            .service_flow(Network::DEFAULT, address.parse().unwrap(), None)
+            .unwrap();
+        ofctl(&rig, "add-flow", flow.trim());
+        flow
+    });
+    let (audits, code) = rig.json_and_code(&["audit"]);
+    assert_eq!(
+        kinds(audits[0]["findings"].as_array().unwrap()),
+        ["fan-out"; 2]
+    );
+    assert_eq!(code, Some(0), "{audits}");
+
+    // Repeated outputs cost as much as those to hundreds of networks.
+    let output = format!(
+        "output:{},",
+        rig.lab.ofport(&Network(1).patch_port()).unwrap()
+    );
+    for (bypass, frame) in bypasses.iter().zip(["broadcast-arp", "multicast-ns"]) {
+        ofctl(
+            &rig,
+            "add-flow",
+            &bypass.trim().replace(&output, &output.repeat(500)),
+        );
+        let findings = findings(&rig);
+        assert_eq!(kinds(&findings), ["fan-out", "fan-out", "lookup-limit"]);
+        assert_eq!(findings[2]["frame"], frame);
+        ofctl(&rig, "add-flow", bypass.trim());
+    }
+}
+
+#[test]
+fn on_a_released_bridge_floods_are_fan_outs_and_a_no_flood_flag_is_named_with_its_cure() {
+    for release in [Release::V1_1, Release::V1_3] {
+        let rig = Rig::on(Lab::builder().release(release).udns(3).start().unwrap());
+        let healthy = findings(&rig);
+        let mut found = kinds(&healthy);
+        found.dedup();
+        assert_eq!(found, ["not-steered", "fan-out"], "{release}");
+        for (table, priority) in [(0, 0), (1, 14)] {
+            let is_flood = |finding: &Value| {
+                let flow = &finding["flow"];
+                flow["table"] == table && flow["priority"] == priority && finding["routers"] == 4
+            };
+            assert!(healthy.iter().any(is_flood), "{release}: {healthy:#?}");
+        }
+
+        let _observer = rig.agent(&[]);
+        let state = rig.lab.state_directory().display().to_string();
+        let (audit, gateway) = (["audit", "--state-dir", &state], GATEWAY_IPV6.to_string());
+        for no_flood in [true, false] {
+            rig.lab.set_no_flood(Network(2), no_flood).unwrap();
+            for command in [&audit[..], &["doctor"], &["why", "tenant-2", &gateway]] {
+                eventually(
+                    format!("{command:?} on {release}, no-flood: {no_flood}"),
+                    || {
+                        let output = rig.run(command);
+                        let has_cure = String::from_utf8_lossy(&output.stdout)
+                            .contains("mod-port br-ex PORT flood");
+                        let fits =
+                            has_cure == no_flood && output.status.code() == Some(no_flood.into());
+                        fits.then_some(()).ok_or(format!("{output:?}"))
+                    },
+                );
+            }
+        }
+    }
+}
+
 fn the_topology_is_shown(rig: &Rig, secondary: &str) {
     let elsewhere = serde_json::json!({
         "op": "insert", "table": "Logical_Router",
@@ -213,8 +289,8 @@ fn todays_flows_fan_out(rig: &Rig) {
     assert_eq!(
         fan_outs,
         [
-            (0, 11, 5, 6),
-            (0, 11, 5, 6),
+            (0, 11, 6, 6),
+            (0, 11, 6, 6),
             (0, 10, 6, 6),
             (1, 14, 5, 6),
             (1, 14, 5, 6)

@@ -57,15 +57,16 @@ fn the_entry_of_a_machine_that_has_left_a_localnet_port_is_named_and_so_is_its_r
 fn the_flow_that_lacks_normal_and_the_flooding_are_named_also_if_the_routers_packets_are_not_switched()
  {
     let rig = node();
-    let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
+    // Unlike the default network, a UDN sends straight to the uplink.
+    let udn = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     let peer = rig.lab.add_peer_node(1).unwrap();
     for (address, protocol) in peer.addresses().into_iter().zip(["arp", "icmp6"]) {
         let flow = format!("priority=200,{protocol},dl_dst={BRIDGE_MAC} actions=output:");
-        add_flow(&rig, &format!("cookie=0x7,{flow}{default},LOCAL"));
+        add_flow(&rig, &format!("cookie=0x7,{flow}{udn},LOCAL"));
         let named = format!("lacks NORMAL (cookie=0x7, table=0, {flow}patch-");
         expect(0, &["br-ex floods the packets for", &named], || {
             rig.lab.flush_fdb().unwrap();
-            run_why(&rig, &format!("default {address}"))
+            run_why(&rig, &format!("tenant-1 {address}"))
         });
     }
 }

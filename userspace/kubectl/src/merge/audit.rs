@@ -75,14 +75,25 @@ impl Report for AuditReport {
             ]
         });
         let mut lines = table(&header, header.len(), rows);
-        for (heading, has_fault) in [
-            ("findings:", true),
-            ("no fault yet, because these agents only observe:", false),
+        for (heading, has_fault, is_steered) in [
+            ("findings:", true, None),
+            (
+                "no fault yet, because these agents only observe:",
+                false,
+                Some(false),
+            ),
+            (
+                "no fault yet, because no frame exceeds the limit:",
+                false,
+                Some(true),
+            ),
         ] {
             let mut texts = Vec::new();
             for (node, audit, bridge) in self.bridges() {
                 let findings = bridge.findings.iter();
-                let findings = findings.filter(|_| audit.has_fault == has_fault);
+                let findings = findings.filter(|_| {
+                    audit.has_fault == has_fault && is_steered.is_none_or(|is| is == bridge.steered)
+                });
                 let named = |finding| Text::new(format!("{}: {finding}", bridge.bridge));
                 texts.extend(findings.map(|finding| (node, named(finding))));
             }

@@ -1,6 +1,6 @@
 //! Converts the agent's values to the contract's types. The values have released types, which cannot move to that crate.
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use neighsteer_contract::{First, List, audit, neighbors, status, why};
 use serde::Serialize;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{problems::problems, retired, status::AgentStatus};
 use crate::{
-    audit::{BridgeAudit, Finding},
+    audit::BridgeAudit,
     incidents::{Listed, Role},
     mirror::ModeStatus,
     why::{Check, Outcome},
@@ -117,10 +117,11 @@ pub(crate) fn neighbor(
     }
 }
 
-pub(crate) fn bridge_audit(
+pub(crate) fn bridge_audit<F: Display>(
     bridge: &BridgeAudit,
+    findings: Vec<F>,
     resolver_lease: Option<bool>,
-) -> audit::Audit<String, &Finding> {
+) -> audit::Audit<String, F> {
     let lookups = bridge.lookups.iter().map(|frame| audit::Lookups {
         frame: word(frame.frame),
         lookups: frame.lookups.try_into().unwrap_or(u32::MAX),
@@ -131,10 +132,10 @@ pub(crate) fn bridge_audit(
     audit::Audit {
         bridge: bridge.bridge.to_string(),
         steered: bridge.steered,
-        findings: First::whole(&bridge.findings),
         lookups: lookups.collect(),
         resolver_lease,
-        descriptions: Some(First::whole(bridge.findings.iter().map(Finding::to_string))),
+        descriptions: Some(First::whole(findings.iter().map(F::to_string))),
+        findings: First::whole(findings),
     }
 }
 

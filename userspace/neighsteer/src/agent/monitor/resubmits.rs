@@ -10,8 +10,8 @@ use anyhow::Context as _;
 
 use crate::{
     audit::{
-        DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, Translation, deliveries,
-        probes, unrequested,
+        DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind, Translation,
+        deliveries, probes, unrequested,
     },
     openflow::{
         Port, Switch,
@@ -59,9 +59,19 @@ pub(crate) async fn measure(
     names: &PortNames,
     control: &mut impl Tracing,
 ) -> anyhow::Result<Vec<Lookups>> {
+    measure_frames(group, names, probes(group), control).await
+}
+
+/// Like [`measure`], for the given frames.
+pub(crate) async fn measure_frames(
+    group: &BridgeGroup,
+    names: &PortNames,
+    frames: Vec<(TrafficKind, Vec<u8>)>,
+    control: &mut impl Tracing,
+) -> anyhow::Result<Vec<Lookups>> {
     let mut measured = Vec::new();
     let in_port = Port::Number(group.uplink.ofport);
-    for (kind, frame) in probes(group) {
+    for (kind, frame) in frames {
         let fields = Fields::of(&frame);
         let datapath = DatapathPorts::default();
         let translated = translate(group, names, in_port, &fields, &datapath, control).await;

@@ -16,7 +16,7 @@ use crate::{
     ids::OfPort,
     model::topology::BridgeGroup,
     model::topology::host_endpoint::host_port,
-    openflow::{Action, Flow, Port, PortDescription, Protocol},
+    openflow::{Action, Flow, Port, Protocol},
 };
 
 /// The flows that traffic reaches and that hand it to more than one gateway router, in the order of
@@ -24,14 +24,14 @@ use crate::{
 ///
 /// A flow counts as out of reach only if, for each kind of traffic that it would take, a single
 /// flow of a higher priority takes all of it. In doubt it counts as within reach.
-pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> {
+pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: bool) -> Vec<FanOut> {
     // Each patch port that is neither the uplink nor of a secondary localnet network has a gateway router behind
     // it, whether or not it is in the group.
     let ingress: BTreeSet<OfPort> = group.ingress_ports().map(|port| port.ofport).collect();
     let routers = &observed.names.patches - &ingress;
-    let source = group.source.ofport;
-    let is_dead = |port: &PortDescription| port.ofport == source && port.no_flood;
-    let flooded = Some(source).filter(|_| !observed.ports.iter().any(is_dead));
+    let flooding = observed.ports.iter().filter(|port| !port.no_flood);
+    let flooding = &routers & &flooding.map(|port| port.ofport).collect();
+    let source = &flooding & &BTreeSet::from([group.source.ofport]);
     let mut flows: Vec<&Flow> = observed
         .flows
         .iter()
@@ -45,6 +45,10 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> 
     let mut found: BTreeMap<usize, FanOut> = BTreeMap::new();
     for (kind, region) in traffic(group, observed) {
         let in_port = region.fields.in_port;
+        // On a steered bridge, a follower without no-flood is a finding of its own. `OtherMulticast` would add each
+        // flow for IP that ends with `NORMAL`.
+        let counts_followers = !is_steered && kind != TrafficKind::OtherMulticast;
+        let flooded = if counts_followers { &flooding } else { &source };
         let reached = |entry: &Entry<'_>| entry.reached(kind, in_port, flooded);
         for (entry, reached) in walk(&flows, &region, reached) {
             let fan_out = found.entry(entry.position).or_insert_with(|| FanOut {
@@ -55,6 +59,9 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed) -> Vec<FanOut> 
                 in_ports: BTreeSet::new(),
             });
             fan_out.routers = fan_out.routers.max(reached);
+            if entry.ports == 0 {
+                fan_out.outputs = fan_out.routers;
+            }
             fan_out.traffic.insert(kind);
             let port = in_port.map(|port| observed.names.name(port));
             fan_out.in_ports.extend(port);
@@ -116,6 +123,18 @@ fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region
     traffic
 }
 
+/// Whether a flow sends this traffic to all ports without no-flood.
+pub(super) fn floods(flow: &Flow, kind: TrafficKind) -> bool {
+    let has = |action| flow.actions.contains(&action);
+    has(Action::Flood) || (has(Action::Normal) && kind.is_multicast())
+}
+
+/// Whether a flow has the action `ALL`, which ignores no-flood flags.
+pub(super) fn outputs_to_all(flow: &Flow) -> bool {
+    let is_all = |action: &Action| matches!(action, Action::Other(text) if &**text == "ALL");
+    flow.actions.iter().any(is_all)
+}
+
 /// A flow, with its number of output ports, and the routers and tables that it sends frames to.
 struct Entry<'a> {
     /// The flow's index, in the order of tables and priorities.
@@ -136,9 +155,7 @@ impl<'a> Entry<'a> {
             _ => None,
         });
         let outputs: BTreeSet<Port> = outputs.collect();
-        let is_all = |action: &Action| matches!(action, Action::Other(text) if &**text == "ALL");
-        // The action `ALL` ignores no-flood flags.
-        let is_all = flow.actions.iter().any(is_all);
+        let is_all = outputs_to_all(flow);
         let is_router = |port: &&OfPort| is_all || outputs.contains(&Port::Number(**port));
         Self {
             position,
@@ -149,13 +166,18 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The number of routers that get a frame by this flow, apart from the one at `in_port`. `flooded` is the source's
-    /// port, if a flood reaches it. Followers that wrongly lack no-flood do not count.
-    fn reached(&self, kind: TrafficKind, in_port: Option<Port>, flooded: Option<OfPort>) -> usize {
-        let has = |action| self.flow.actions.contains(&action);
-        let floods = has(Action::Flood) || (has(Action::Normal) && kind.is_multicast());
+    /// The number of routers that get a frame by this flow, apart from the one at `in_port`. `flooded` has the routers'
+    /// ports that count for a flood.
+    fn reached(
+        &self,
+        kind: TrafficKind,
+        in_port: Option<Port>,
+        flooded: &BTreeSet<OfPort>,
+    ) -> usize {
         let mut reached: BTreeSet<OfPort> = self.routers.clone();
-        reached.extend(flooded.filter(|_| floods));
+        if floods(self.flow, kind) {
+            reached.extend(flooded);
+        }
         reached.retain(|port| in_port != Some(Port::Number(*port)));
         reached.len()
     }

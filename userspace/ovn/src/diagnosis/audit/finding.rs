@@ -192,7 +192,7 @@ pub enum Finding {
 pub struct FanOut {
     /// The flow.
     pub flow: Flow,
-    /// The number of ports that the flow names in output actions; for the action `ALL`, the number of routers' ports.
+    /// The number of ports that the flow names in output actions; for `ALL` or only a flood, the number of routers' ports.
     pub outputs: usize,
     /// The highest number of gateway routers that get one frame by this flow.
     pub routers: usize,
@@ -268,7 +268,7 @@ fn brief(flow: &Flow) -> String {
     )
 }
 
-fn list<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+pub(super) fn list<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     if items.is_empty() {
         "nothing".to_owned()

@@ -7,6 +7,7 @@ mod fields;
 mod finding;
 mod mirrored;
 mod next_tables;
+mod no_flood;
 mod observed;
 mod region;
 mod rules;
@@ -24,6 +25,8 @@ pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreement
 pub use fields::Fields;
 pub use finding::{FanOut, Finding, Lookups, RouterRows};
 pub use mirrored::mirrored;
+#[doc(hidden)]
+pub use no_flood::FollowerNoFlood;
 pub use observed::{Observed, PortNames};
 pub use traffic_kind::TrafficKind;
 pub use translation::{DatapathPorts, RESUBMIT_LIMIT, Step, Translation, Visit};
@@ -36,7 +39,7 @@ use crate::{
         topology::{BridgeGroup, Topology},
     },
     openflow::Flow,
-    steering::plan::{BridgePlan, COOKIE, RESOLVER_LEASE, is_steering},
+    steering::plan::{BridgePlan, COOKIE, RESOLVER_LEASE, ServiceScope, is_steering},
 };
 
 /// The sender MAC of the traced frames: a locally administered address that no host has.
@@ -74,7 +77,7 @@ pub fn audit(
         findings.push(Finding::NotSteered);
     }
     findings.extend(rules::addresses(group));
-    let fan_outs = fan_outs::fan_outs(group, observed);
+    let fan_outs = fan_outs::fan_outs(group, observed, steered);
     let shadowed = rules::shadowed(plan, observed, &fan_outs);
     findings.extend(fan_outs.into_iter().map(Finding::FanOut));
     findings.extend(shadowed);
@@ -158,6 +161,40 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
         Some((kind, neighbour.to_frame().ok()?))
     };
     probes.into_iter().filter_map(frame).collect()
+}
+
+/// For each address family, a request for the service address whose ARP bypass reaches the most routers. Empty if
+/// `findings` has anything but fan-outs by such bypasses.
+#[doc(hidden)]
+#[must_use]
+pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficKind, Vec<u8>)> {
+    let scope = ServiceScope::of(group);
+    let bypasses = findings.iter().map(|finding| match finding {
+        Finding::FanOut(fan_out) => Some((fan_out.routers, scope.service_address(&fan_out.flow)?)),
+        _ => None,
+    });
+    let bypasses = bypasses.collect::<Option<Vec<_>>>().unwrap_or_default();
+    let frame = |(kind, message): (TrafficKind, Message)| {
+        let of_family = bypasses
+            .iter()
+            .filter(|(_, ip)| ip.is_ipv4() == kind.is_arp());
+        let &(_, to) = of_family.max()?;
+        let request = Neighbour {
+            message,
+            to,
+            ..Neighbour::answer(
+                group,
+                neighbour_of(group.own_address(to).unwrap_or(to)),
+                PROBE_MAC,
+            )
+        };
+        Some((kind, request.to_frame().ok()?))
+    };
+    let requests = [
+        (TrafficKind::BroadcastArp, Message::ArpRequest),
+        (TrafficKind::MulticastNs, Message::NeighborSolicitation),
+    ];
+    requests.into_iter().filter_map(frame).collect()
 }
 
 /// The node's address with its lowest bit flipped, which is in any subnet that has room for a neighbour.

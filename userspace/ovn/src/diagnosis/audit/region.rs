@@ -87,6 +87,13 @@ impl Region {
             "nw_proto" | "ip_proto" => {
                 is_neighbour && (value != "58" || protocol == Some(Protocol::Arp))
             }
+            // NDP to a multicast MAC has a destination in ff00::/8.
+            "ipv6_dst" => {
+                is_neighbour
+                    && self.multicast
+                    && !value.starts_with("ff")
+                    && !value.starts_with("::")
+            }
             // TCP and SCTP are never multicast.
             "tcp" | "tcp6" | "sctp" | "sctp6" if self.multicast => true,
             _ => is_neighbour && OTHERS.contains(&name),

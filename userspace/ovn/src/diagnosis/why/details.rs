@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::diagnosis::audit::FollowerNoFlood;
+
 /// The inputs of `why` for one neighbor that `Evidence` has no field for. The default means that none is known.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
@@ -16,4 +18,6 @@ pub struct Details {
     pub lacks_lease: bool,
     /// Whether the agent leaves the bridge to another program.
     pub is_standing_down: bool,
+    /// The no-flood flags that keep neighbour traffic from followers, if the router's port has one.
+    pub no_flood: Option<FollowerNoFlood>,
 }

@@ -5,7 +5,10 @@ use std::{ops::Deref, sync::Arc};
 use super::{
     Agent, Check, Details, Egress, Evidence, OnWire, Outcome, Part, StaticBinding, Steering, joined,
 };
-use crate::ids::Mac;
+use crate::{
+    diagnosis::audit::{FollowerNoFlood, TrafficKind},
+    ids::Mac,
+};
 
 impl Evidence<'_> {
     /// Checks the probe's replies, the binding, the FDB, the flows and the reply path, up to the first failure. Adds a
@@ -53,6 +56,12 @@ impl Examination<'_> {
             if is_wrong {
                 break;
             }
+        }
+        // The flags also explain a stale row, at which the checks stop.
+        if let Some(flags) = &self.details.no_flood
+            && checks.iter().all(|check| check.found != flags.trouble())
+        {
+            checks.push(Part::Answer.note(flags.to_string()));
         }
         checks.extend(self.lease());
         checks.extend(self.changes());
@@ -198,10 +207,27 @@ impl Examination<'_> {
         let (router, source, reply) = (&self.router, &self.group.source.name, self.reply);
         let is_steered = reply.source && !reply.is_over_limit;
         let is_bound = self.bound().is_some() || self.after[0].is_some();
+        let blocks_reply = |flags: &&FollowerNoFlood| {
+            is_steered
+                && !reply.router
+                && self.neighbor.is_ipv6()
+                && flags.traffic.contains(&TrafficKind::UnicastNa)
+        };
+        if let Some(flags) = self.details.no_flood.as_ref().filter(blocks_reply) {
+            return Part::Answer.wrong(flags.trouble(), flags.advice());
+        }
         let found = match reply.steering {
             _ if reply.router => format!("its replies reach {router}"),
             Steering::Ours if is_steered => {
                 format!("its replies reach {source}, and {router} after a request of its own")
+            }
+            Steering::Theirs
+                if is_steered && !is_bound && self.after[1].is_some() && self.awaits_learning() =>
+            {
+                return Part::Answer.unknown(
+                    format!("{source} has a binding, but the program that steers this bridge has not mirrored it to {router}"),
+                    "check that ovnkube-node runs on this node, and read its log",
+                );
             }
             Steering::Theirs if is_steered => {
                 format!("its replies reach {source}, whose bindings another program mirrors")

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use crate::{
     agent::{
         api::{answers::bridge_audit, socket::Command, status::AgentStatus},
-        monitor::resubmits::measure,
+        monitor::resubmits::{measure, measure_frames},
     },
-    audit::{self, BridgeAudit, RESUBMIT_LIMIT},
+    audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, NotTraced, Source},
@@ -57,6 +57,20 @@ struct Report {
     /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the resolver. A missing lease
     /// is no finding: the bridge is still what the design wants.
     resolver_lease: Option<bool>,
+    no_flood: Option<FollowerNoFlood>,
+    /// Whether another program steers, and all findings are ARP bypasses of services within the resubmit limit.
+    /// OVN-Kubernetes' own steering keeps these flows.
+    has_only_bypasses: bool,
+}
+
+/// A finding of either type.
+#[derive(Debug, PartialEq, serde::Serialize, thiserror::Error)]
+#[serde(untagged)]
+enum AnyFinding<'a> {
+    #[error("{0}")]
+    NoFlood(&'a FollowerNoFlood),
+    #[error("{0}")]
+    Released(&'a audit::Finding),
 }
 
 impl From<BridgeAudit> for Report {
@@ -64,13 +78,22 @@ impl From<BridgeAudit> for Report {
         Self {
             audit,
             resolver_lease: None,
+            no_flood: None,
+            has_only_bypasses: false,
         }
     }
 }
 
 impl Report {
-    fn json(&self) -> Audit<String, &audit::Finding> {
-        bridge_audit(&self.audit, self.resolver_lease)
+    fn findings(&self) -> Vec<AnyFinding<'_>> {
+        let released = self.audit.findings.iter().map(AnyFinding::Released);
+        released
+            .chain(self.no_flood.iter().map(AnyFinding::NoFlood))
+            .collect()
+    }
+
+    fn json(&self) -> Audit<String, AnyFinding<'_>> {
+        bridge_audit(&self.audit, self.findings(), self.resolver_lease)
     }
 
     fn lacks_lease(&self) -> bool {
@@ -78,8 +101,8 @@ impl Report {
     }
 
     /// The findings, and whether the resolver's lease is missing. The audit is not repeated once these stay the same.
-    fn faults(&self) -> (&[audit::Finding], bool) {
-        (&self.audit.findings, self.lacks_lease())
+    fn faults(&self) -> (Vec<AnyFinding<'_>>, bool) {
+        (self.findings(), self.lacks_lease())
     }
 }
 
@@ -92,7 +115,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
     let named = args.bridge.as_deref();
     let mut audits = audit_once(&source, named).await?;
     for _ in 0..MAX_REPEATS {
-        let is_clean = !has_findings(&audits) && !audits.iter().any(Report::lacks_lease);
+        let is_clean = !has_faults(&audits) && !audits.iter().any(Report::lacks_lease);
         if is_clean || source.bundle().is_some() {
             break;
         }
@@ -106,7 +129,7 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             break;
         }
     }
-    let is_expected = has_findings(&audits) && audits.iter().all(is_as_without_steering) && {
+    let is_expected = has_faults(&audits) && audits.iter().all(is_as_without_steering) && {
         let status = source.agent::<AgentStatus>(Command::Status).await;
         status.is_ok_and(|status| !status.steering_gate)
     };
@@ -121,24 +144,27 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             "the agent only observes, and no frame exceeds the limit: the fan-out is no fault yet"
         )
     })?;
-    Ok(Finding::if_any(has_findings(&audits) && !is_expected))
+    Ok(Finding::if_any(has_faults(&audits) && !is_expected))
 }
 
-/// Whether a bridge has no findings, or is not steered and has only `NotSteered` and `FanOut` findings.
-fn is_as_without_steering(Report { audit, .. }: &Report) -> bool {
-    audit.findings.iter().all(|finding| {
-        !audit.steered
-            && matches!(
-                finding,
-                audit::Finding::NotSteered | audit::Finding::FanOut(_)
-            )
-    })
+/// Whether a bridge has no fault, or is not steered and has only `NotSteered` and `FanOut` findings.
+fn is_as_without_steering(report: &Report) -> bool {
+    let audit = &report.audit;
+    report.has_only_bypasses
+        || report.no_flood.is_none()
+            && audit.findings.iter().all(|finding| {
+                !audit.steered
+                    && matches!(
+                        finding,
+                        audit::Finding::NotSteered | audit::Finding::FanOut(_)
+                    )
+            })
 }
 
-fn has_findings(audits: &[Report]) -> bool {
+fn has_faults(audits: &[Report]) -> bool {
     audits
         .iter()
-        .any(|report| !report.audit.findings.is_empty())
+        .any(|report| !report.has_only_bypasses && !report.findings().is_empty())
 }
 
 async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<Report>> {
@@ -169,6 +195,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         // steering flows.
         let plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &plan, &observed, lookups);
+        let mut has_only_bypasses = false;
         if is_steered_by_others(&observed.flows) {
             // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
             let members = GroupMembers::of(group, Arc::default());
@@ -181,11 +208,26 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             let (rows, now) = (Vec::from_iter(&rows), source.now());
             let mirrored = audit::mirrored(group, &rows, &statics, now);
             audit.findings.extend(mirrored);
+            let requests = audit::bypass_probes(group, &audit.findings);
+            let costs = match measure_frames(group, &observed.names, requests, &mut control).await {
+                Err(error) if error.is::<NotTraced>() => Vec::new(),
+                costs => costs?,
+            };
+            has_only_bypasses = !costs.is_empty();
+            for cost in costs.iter().filter(|cost| cost.over_limit) {
+                has_only_bypasses = false;
+                audit.findings.push(audit::Finding::LookupLimit {
+                    frame: cost.frame,
+                    lookups: cost.lookups,
+                });
+            }
         }
         let resolver_lease = audit::resolver_lease(&observed);
         audits.push(Report {
             audit,
             resolver_lease,
+            no_flood: FollowerNoFlood::find(group, &observed.flows, &observed.ports),
+            has_only_bypasses,
         });
     }
     audits.extend(left_out.into_iter().map(Report::from));
@@ -221,12 +263,20 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             writeln!(output)?;
         }
         let bridge = &audit.bridge;
-        match audit.findings.len() {
+        let findings = report.findings();
+        match findings.len() {
             0 => writeln!(output, "bridge {bridge}: no findings")?,
             1 => writeln!(output, "bridge {bridge}: 1 finding")?,
             count => writeln!(output, "bridge {bridge}: {count} findings")?,
         }
-        output.lines("  ", &audit.findings)?;
+        output.lines("  ", &findings)?;
+        if report.has_only_bypasses {
+            writeln!(
+                output,
+                "  note: another program steers, and keeps the ARP bypass of services; no request exceeds the limit, so \
+                 this fan-out is no fault yet"
+            )?;
+        }
         if report.lacks_lease() {
             writeln!(
                 output,

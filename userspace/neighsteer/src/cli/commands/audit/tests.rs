@@ -150,6 +150,9 @@ fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
             let is_known =
                 |finding: &Found| matches!(finding, Found::NotSteered | Found::FanOut(_));
             assert!(findings.iter().all(is_known), "{findings:?}");
+            // The recorded flags of an Uplink's bridge are the agent's, and need its flows.
+            let flags = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
+            assert_eq!(flags.is_none(), group.source.network.is_none(), "{flags:?}");
 
             let overlay = plan(group, gates, Install::Overlay);
             let services = overlay.service_flows(&observed.flows);

@@ -62,8 +62,22 @@ pub(super) async fn check(
         }
         let check = format!("steering on {}", group.bridge);
         let advice = "check ovs-vswitchd and the bridge's management socket";
-        match switch.dump_flows(&group.bridge, None).await {
-            Ok(flows) => check_steering(report, &check, group, &flows, expected),
+        match tokio::try_join!(
+            switch.dump_flows(&group.bridge, None),
+            switch.ports(&group.bridge)
+        ) {
+            Ok((flows, ports)) => {
+                check_steering(report, &check, group, &flows, expected);
+                if let Some(flags) = audit::FollowerNoFlood::find(group, &flows, &ports) {
+                    let check = format!("no-flood on {}", group.bridge);
+                    // The flags are harmless as soon as the agent steers.
+                    if expected.steering {
+                        report.warn(check, flags.trouble(), flags.advice());
+                    } else {
+                        report.error(check, flags.trouble(), flags.advice());
+                    }
+                }
+            }
             Err(error) => report.error(&check, chain(&error), advice),
         }
     }

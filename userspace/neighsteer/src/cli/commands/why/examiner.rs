@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     agent::model::Model,
-    audit::{Fields, PortNames},
+    audit::{Fields, FollowerNoFlood, PortNames},
     cli::client::{
         live,
         source::{NotTraced, Source},
@@ -32,7 +32,8 @@ use crate::{
     statics::Owner,
     topology::{BridgeGroup, GatewayRouter},
     why::{
-        Check, Details, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, verdict,
+        Check, Details, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding,
+        Steering, verdict,
     },
 };
 
@@ -155,6 +156,7 @@ impl<'a> Examiner<'a> {
         };
         details.reply_flow = reply.deciding_flow();
         details.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
+        details.no_flood = self.no_flood(evidence.reply).await;
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         while matches!(evidence.wire, OnWire::Probed(_)) {
             evidence.after = self.bindings(neighbor).await?;
@@ -165,6 +167,17 @@ impl<'a> Examiner<'a> {
         }
         let checks = evidence.checks_with(&details);
         Ok((evidence.wire, checks))
+    }
+
+    /// The harmful no-flood flags, if the router's port has one. `None` also if a bundle lacks the flows or ports.
+    async fn no_flood(&self, reply: ReplyPath) -> Option<FollowerNoFlood> {
+        if reply.steering != Steering::None {
+            return None;
+        }
+        let mut control = self.source.control().await.ok()?;
+        let observed = control.observe(self.group, self.model).await.ok()?;
+        FollowerNoFlood::find(self.group, &observed.flows, &observed.ports)
+            .filter(|flags| flags.ofports.contains(&self.router.ofport))
     }
 
     /// The bridge's FDB entries in the gateway routers' VLAN.

@@ -1,4 +1,5 @@
 mod fields;
+mod floods;
 mod frames;
 mod mirrored;
 mod reach;
