@@ -106,7 +106,7 @@ impl Model {
             let Some(table) = Table::ALL.into_iter().find(is_named) else {
                 continue;
             };
-            match self.rows.apply(table, change.uuid, change.new.as_ref()) {
+            match topology::apply_row(&mut self.rows, table, change.uuid, change.new.as_ref()) {
                 Applied::Changed => changed = true,
                 Applied::Unchanged => {}
                 Applied::Skipped(error) => {

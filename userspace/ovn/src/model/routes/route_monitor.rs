@@ -13,7 +13,8 @@ use std::{
 use crate::{
     model::{
         routes::{
-            ADDRESS_SET, BFD, ENCAP, NAT, POLICY, ROUTE, ROUTER, Routes, route_rows::NODE_SETS,
+            ADDRESS_SET, BFD, ENCAP, NAT, POLICY, ROUTE, ROUTER, Router, Routes,
+            route_rows::NODE_SETS,
         },
         rows::Rows,
         topology::BridgeGroup,
@@ -83,8 +84,21 @@ impl Routing {
     /// Stores changed northbound and southbound rows. Call [`update`](Self::update) afterwards.
     pub fn apply(&mut self, changes: &[Change]) {
         for change in changes {
-            self.has_changed |=
-                (self.routes).apply(&change.table, change.uuid, change.new.as_ref());
+            // Each pod can add an SNAT rule to its gateway router, and `update` reads none.
+            let without_nat = |routes: &Routes| {
+                let router = routes.routers.get(&change.uuid).cloned();
+                router.map(|router| Router {
+                    nat: Vec::new(),
+                    ..router
+                })
+            };
+            let before = without_nat(&self.routes);
+            let has_changed = (self.routes).apply(&change.table, change.uuid, change.new.as_ref());
+            self.has_changed |= match &*change.table {
+                NAT => false,
+                ROUTER => before != without_nat(&self.routes),
+                _ => has_changed,
+            };
         }
     }
 

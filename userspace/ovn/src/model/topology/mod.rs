@@ -17,6 +17,7 @@ mod ingress_port;
 mod local_routers;
 mod mac_mismatch;
 mod on_link;
+mod pod_ports;
 mod skip;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -34,6 +35,8 @@ pub use host_endpoint::HostEndpoint;
 pub use ingress_port::IngressPort;
 pub use local_routers::{LocalRouter, local_routers};
 pub use on_link::OnLink;
+#[doc(hidden)]
+pub use pod_ports::apply_row;
 pub use skip::{SkipReason, Skipped};
 pub use uplink_path::{UplinkInterface, UplinkPath};
 
