@@ -1,5 +1,6 @@
 //! The agent on a real node: databases, switch, kernel and pods.
 
+mod busy;
 mod dpu;
 mod errors;
 mod exclusion;

@@ -19,7 +19,6 @@ use std::{
 
 use tokio::{
     sync::watch,
-    task::JoinHandle,
     time::{MissedTickBehavior, interval, sleep_until},
 };
 
@@ -90,9 +89,9 @@ impl Driver {
     async fn drive(
         &mut self,
         shutdown: impl Future<Output = ()>,
-        mut steering_task: JoinHandle<()>,
+        steering_failed: impl Future<Output = anyhow::Error>,
     ) -> anyhow::Result<()> {
-        tokio::pin!(shutdown);
+        tokio::pin!(shutdown, steering_failed);
         let mut check = interval(self.config.check_interval);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -106,6 +105,7 @@ impl Driver {
                     tokio::join!(self.resolvers.stop(), self.redirector.stop());
                     return Ok(());
                 }
+                // Unread updates of a database merge into one event, so the branches below get their turn.
                 event = self.databases.next() => {
                     let (database, event) = event?;
                     self.event(database, event);
@@ -149,10 +149,7 @@ impl Driver {
                     self.survey_again();
                     self.attachments.check();
                 }
-                ended = &mut steering_task => {
-                    tracing::error!(?ended, "steering has ended");
-                    anyhow::bail!("the steering task has ended");
-                }
+                error = &mut steering_failed => return Err(error),
             }
             self.pump();
             self.control.heartbeat.end_turn().await;

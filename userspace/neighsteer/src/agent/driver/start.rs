@@ -31,7 +31,7 @@ use crate::{
         mode::NodeMode,
         model::Model,
         monitor::Neighbours,
-        process::systemd,
+        process::{systemd, task_thread::TaskThread},
         state::StateFile,
         steering::{Statuses, Steering, reconcile::refuse_managed},
     },
@@ -120,7 +120,9 @@ pub(crate) async fn run_with(
         desired: desired_receiver,
         statuses,
     };
-    let steering_task = tokio::spawn(task.run());
+    // No query or database update may delay the repair of a flow.
+    let thread = TaskThread::start("steering").context("cannot start the steering thread")?;
+    let steering_failed = thread.supervise(task.run());
 
     let mirrors = if config.gates.steering() {
         let client = databases.southbound.client.clone();
@@ -173,5 +175,5 @@ pub(crate) async fn run_with(
     }
     driver.cover_datapaths();
     driver.groups_changed();
-    driver.drive(shutdown, steering_task).await
+    driver.drive(shutdown, steering_failed).await
 }

@@ -2,4 +2,5 @@
 
 pub mod lock;
 pub(crate) mod systemd;
+pub(crate) mod task_thread;
 pub mod watchdog;

@@ -1,6 +1,6 @@
 //! Aborts the process if its main loop has not run for 30 s, and logs what the thread was doing.
 //!
-//! All tasks share one thread, so a task that blocks or never yields stalls the main loop too. A
+//! Most tasks share one thread, so a task that blocks or never yields stalls the main loop too. A
 //! task that awaits another program does not: each such wait has its own timeout.
 
 use std::{
@@ -19,7 +19,7 @@ use std::{
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 /// The process aborts after this many checks in a row without a feed. Counting checks instead of
 /// time avoids an abort after the machine was suspended.
-const MAX_SILENT_CHECKS: u32 = 30;
+pub(super) const MAX_SILENT_CHECKS: u32 = 30;
 /// How long logging the hang may delay the abort: the stalled thread may hold the log's lock.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a process can live on after its main loop has stopped.

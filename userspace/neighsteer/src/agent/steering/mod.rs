@@ -22,7 +22,7 @@ pub use record::BridgeSteering;
 pub use crate::released::steering::*;
 
 use self::task::BridgeTask;
-use super::{process::watchdog, state::BridgeState};
+use super::state::BridgeState;
 pub use shared::{Statuses, Steering};
 
 impl Steering {
@@ -46,7 +46,7 @@ impl Steering {
             for bridge in wanted.keys() {
                 handles.entry(Arc::clone(bridge)).or_insert_with(|| {
                     let task = BridgeTask::new(Arc::clone(&steering), Arc::clone(bridge));
-                    tasks.spawn(watchdog::task("steering a bridge", task.run()))
+                    tasks.spawn(task.run())
                 });
             }
             tokio::select! {

@@ -9,12 +9,11 @@ mod leases;
 mod mac_change_reader;
 mod resolver_status;
 
-use std::{collections::BTreeMap, io, sync::Arc, thread, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use neighsteer_ovn::resolver::RowEvent;
 use tokio::{
-    runtime::{self, Handle},
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
     task::JoinSet,
     time::timeout,
 };
@@ -25,7 +24,7 @@ use self::{
 };
 pub(crate) use self::{channels::ResolverEvent, resolver_status::Status};
 use crate::{
-    agent::{ebpf::attach::Reporting, tasks::pass_on_panic},
+    agent::{ebpf::attach::Reporting, process::task_thread::TaskThread, tasks::pass_on_panic},
     openflow::Switch,
     topology::BridgeGroup,
 };
@@ -43,9 +42,7 @@ pub(crate) struct Resolvers {
     switch: Switch,
     bridges: BTreeMap<Arc<str>, Bridge>,
     tasks: JoinSet<()>,
-    runtime: Handle,
-    /// Dropping this sender ends the resolvers' thread.
-    _thread: oneshot::Sender<()>,
+    thread: TaskThread,
     sender: mpsc::Sender<ResolverEvent>,
     events: mpsc::Receiver<ResolverEvent>,
 }
@@ -53,20 +50,12 @@ pub(crate) struct Resolvers {
 impl Resolvers {
     /// Starts the thread, without bridges.
     pub(crate) fn start(switch: &Switch) -> io::Result<Self> {
-        let (thread, ended) = oneshot::channel();
-        let runtime = runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        let handle = runtime.handle().clone();
-        let builder = thread::Builder::new().name("resolver".to_owned());
-        builder.spawn(move || runtime.block_on(ended))?;
         let (sender, events) = mpsc::channel(1);
         Ok(Self {
             switch: switch.clone().with_timeout(CONNECT_TIMEOUT),
             bridges: BTreeMap::new(),
             tasks: JoinSet::new(),
-            runtime: handle,
-            _thread: thread,
+            thread: TaskThread::start("resolver")?,
             sender,
             events,
         })
@@ -102,7 +91,7 @@ impl Resolvers {
             status: watch::Sender::default(),
         };
         let task = Task::new(&self.switch, &bridge, receiver, self.sender.clone());
-        self.tasks.spawn_on(task.run(), &self.runtime);
+        self.tasks.spawn_on(task.run(), &self.thread.runtime);
         bridge
     }
 

@@ -1,0 +1,144 @@
+//! The agent in the zone of a big cluster, and with a busy main thread.
+
+use std::{
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
+
+use neighsteer_tests::lab::{Daemon, Network, wait_until};
+use nix::{
+    sys::{ptrace, wait::waitpid},
+    unistd::Pid,
+};
+use serde_json::{Value, json};
+
+use crate::rig::{COOKIE, Rig, TIMEOUT};
+
+fn transact(rig: &Rig, operations: Vec<Value>) {
+    (rig.lab)
+        .with_database(Daemon::Northbound, |database| database.transact(operations))
+        .unwrap();
+}
+
+fn port(name: &str, kind: &str) -> Value {
+    let row = json!({"name": name, "type": kind});
+    json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": name, "row": row})
+}
+
+/// A lab whose northd has ended, because northd would take minutes for a big zone.
+fn without_northd() -> Rig {
+    let mut rig = Rig::start(1, &[]);
+    rig.lab.kill_daemon(Daemon::Northd).unwrap();
+    rig
+}
+
+/// Adds the transit switches of 200 networks on 500 nodes.
+fn add_transit_switches(rig: &Rig) {
+    for network in 0..200 {
+        let names = (0..500).map(|node| format!("tstor_{network}_{node}"));
+        let ports = Vec::from_iter(names.clone().map(|name| json!(["named-uuid", name])));
+        let row = json!({"name": format!("transit_{network}"), "ports": ["set", ports]});
+        let switch = json!({"op": "insert", "table": "Logical_Switch", "row": row});
+        transact(
+            rig,
+            names
+                .map(|name| port(&name, "remote"))
+                .chain([switch])
+                .collect(),
+        );
+    }
+}
+
+/// A northbound change that makes the agent rebuild its topology, and that `status` shows.
+fn set_northd_version(rig: &Rig, version: &str) {
+    let row = json!({"options": ["map", [["northd_internal_version", version]]]});
+    transact(
+        rig,
+        vec![json!({"op": "update", "table": "NB_Global", "where": [], "row": row})],
+    );
+}
+
+#[test]
+fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
+    let rig = without_northd();
+    let agent = rig.steering_agent();
+    let cpu_after_all_updates = |marker: u8| {
+        let version = format!("25.03.{marker}");
+        set_northd_version(&rig, &version);
+        wait_until(TIMEOUT * 4, "the last update", || {
+            let status = rig.status();
+            (status["ovn_version"] == version)
+                .then_some(())
+                .ok_or(status)
+        })
+        .unwrap();
+        agent.cpu().unwrap()
+    };
+    let cost_of_pods = |round: u8| {
+        let before = cpu_after_all_updates(round);
+        for name in (0..60).map(|number| format!("pod{round}_{number}")) {
+            let join = json!({
+                "op": "mutate",
+                "table": "Logical_Switch",
+                "where": [["name", "==", Network(1).pod_switch()]],
+                "mutations": [["ports", "insert", ["named-uuid", name]]],
+            });
+            transact(&rig, vec![port(&name, ""), join]);
+            let plug = format!(
+                "add-port br-int {name} -- set interface {name} type=internal -- set bridge br-int external_ids:ct-zone-{name}=9"
+            );
+            rig.lab.vsctl(plug.split(' ')).unwrap();
+        }
+        cpu_after_all_updates(round + 1) - before
+    };
+    let small = cost_of_pods(10);
+    add_transit_switches(&rig);
+    let big = cost_of_pods(20);
+    println!("CPU for 60 pods: {small:?} in the small zone, {big:?} in the big one");
+    // Both include one rebuild, and the agent's periodic work.
+    assert!(big < small * 4);
+}
+
+#[test]
+fn commands_and_the_mirror_work_while_updates_arrive_faster_than_the_agent_applies_them() {
+    let rig = without_northd();
+    add_transit_switches(&rig);
+    let _agent = rig.steering_agent();
+    let update = |number: u32| set_northd_version(&rig, &format!("25.03.0-{number}"));
+    (0..100).for_each(update);
+    thread::scope(|scope| {
+        let (_stop, stopped) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            let pace = Duration::from_millis(2);
+            (100..)
+                .take_while(|_| stopped.recv_timeout(pace) == Err(RecvTimeoutError::Timeout))
+                .for_each(update);
+        });
+        // More transactions than the mirror has in flight at once.
+        for ip in (1..=6).map(|host| format!("172.18.7.{host}")) {
+            rig.source_learns(&ip);
+            rig.wait_for_bindings(ip.parse().unwrap(), &[0, 1]);
+            rig.wait_for_status("an answer", |status| status["version"].as_str().map(drop));
+        }
+    });
+}
+
+/// A tracer can stop one thread alone, as a long query would.
+#[test]
+fn deleted_flows_come_back_while_the_main_thread_is_stopped() {
+    let rig = Rig::start(1, &[]);
+    let agent = rig.steering_agent();
+    let main_thread = Pid::from_raw(agent.pid().cast_signed());
+    ptrace::seize(main_thread, ptrace::Options::empty()).unwrap();
+    ptrace::interrupt(main_thread).unwrap();
+    waitpid(main_thread, None).unwrap();
+    let ours = format!("cookie={COOKIE}/-1");
+    rig.lab.ofctl_on("br-ex", &["del-flows"], &[&ours]).unwrap();
+    // Less than the watchdog allows.
+    let restored = wait_until(TIMEOUT / 2, "our flows", || {
+        rig.our_flows().pop().ok_or("none")
+    });
+    ptrace::detach(main_thread, None).unwrap();
+    restored.unwrap();
+}
