@@ -1,7 +1,7 @@
 //! The source's bindings reach every follower.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
     time::Duration,
 };
 
@@ -11,7 +11,7 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, GATEWAY_IPV4, NODE_IPV4, Network},
 };
 
-use crate::rig::{PING, Rig, eventually, now_ms};
+use crate::rig::{Holder, PING, Rig, eventually, now_ms};
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));
 const HOST6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7));
@@ -209,4 +209,22 @@ fn a_refreshed_source_row_fills_a_follower_that_lacks_it() {
     assert_eq!(rows.len(), 3);
     // The gateway's own binding may have been mirrored to both followers meanwhile.
     assert!(written <= 3, "{writes}");
+}
+
+#[test]
+fn a_mirror_without_its_lock_forgets_unanswered_requests() {
+    let rig = Rig::start(1, &[1]);
+    let _agent = rig.steering_agent_with(&["--steer", "--mirror-compare-interval", "1"]);
+    rig.wait_for_lease(true);
+    let _holder = Holder::start(&rig, "steal");
+    rig.wait_for_lease(false);
+    let pod = rig.lab.pod_netns(Network(1));
+    let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
+    rig.wait_for_status("the request", |status| {
+        socket.send_to(b"absent", (HOST6, 9)).unwrap();
+        (status["mirror"]["br-ex"]["unanswered"] == 1).then_some(())
+    });
+    rig.wait_for_status("no request", |status| {
+        (status["mirror"]["br-ex"]["unanswered"] == 0).then_some(())
+    });
 }

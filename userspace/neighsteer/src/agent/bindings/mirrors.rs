@@ -196,7 +196,10 @@ impl Mirrors {
                 tracing::info!(%bridge, %ip, %from, %to, "a next hop's MAC has changed; updating all gateway routers");
             }
         }
-        if !self.writing.may_write() {
+        if !self.can_write() {
+            for mirror in self.set.mirrors.values_mut() {
+                mirror.purge_while_blocked(now);
+            }
             return;
         }
         for (bridge, mirror) in &mut self.set.mirrors {

@@ -125,6 +125,12 @@ impl Queue {
         self.lanes.get(&lane).map_or(0, BTreeMap::len)
     }
 
+    pub(super) fn retain(&mut self, keeps: impl Fn(IpAddr) -> bool) {
+        for ip in Vec::from_iter(self.waiting.keys().copied().filter(|ip| !keeps(*ip))) {
+            self.remove(ip);
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }

@@ -36,6 +36,11 @@ impl<K: Copy + Ord> Wakes<K> {
         }
     }
 
+    pub(crate) fn retain(&mut self, keeps: impl Fn(K) -> bool) {
+        self.at.retain(|key, _| keeps(*key));
+        self.order.retain(|(_, key)| keeps(*key));
+    }
+
     pub(crate) fn next(&self) -> Option<Millis> {
         self.order.first().map(|(at, _)| *at)
     }

@@ -93,6 +93,7 @@ pub struct Mirror {
     synced: bool,
     ever_synced: bool,
     compare_at: Millis,
+    purge_at: Millis,
     last_was_suspect: bool,
     turns: Turns,
     counters: Counters,

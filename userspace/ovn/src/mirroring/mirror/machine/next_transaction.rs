@@ -74,15 +74,34 @@ impl Mirror {
         }
         if now.at >= self.compare_at {
             self.compare_at = now.at.after(self.settings.compare_ms);
-            self.holds.purge(now.at);
-            self.writer.refused.purge(now.at);
-            self.moves.purge(now.at);
-            self.purge_claims(now.at);
-            self.requests.purge(now.at);
+            self.purge(now);
             self.admit_waiting(now);
             self.table.tidy(|slot| self.group.has(slot));
             self.push_all(Cause::Compare, Slot::FIRST);
         }
+    }
+
+    /// Forgets what has timed out, and the work for addresses without rows. Call this instead of
+    /// [`take_batch`](Self::take_batch) while the connection or the lock is missing: requests and rows still arrive then.
+    #[doc(hidden)]
+    pub fn purge_while_blocked(&mut self, now: Now) {
+        if now.at < self.purge_at {
+            return;
+        }
+        self.purge(now);
+        let has_rows = |ip: IpAddr| self.table.rows_for(ip).next().is_some();
+        self.wakes.retain(has_rows);
+        self.queue.retain(has_rows);
+        self.unserved.retain(|ip, _| has_rows(*ip));
+    }
+
+    fn purge(&mut self, now: Now) {
+        self.purge_at = now.at.after(self.settings.compare_ms);
+        self.holds.purge(now.at);
+        self.writer.refused.purge(now.at);
+        self.moves.purge(now.at);
+        self.purge_claims(now.at);
+        self.requests.purge(now.at);
     }
 
     /// Adds the rows whose turn it is to `taken`. Returns whether there were any to evaluate.

@@ -286,3 +286,22 @@ fn a_source_a_stranger_and_a_router_that_probes_wait_for_nothing() {
         .request("a", IP.parse().unwrap(), true, bench.now);
     assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
 }
+
+#[test]
+fn a_mirror_that_cannot_write_keeps_only_the_work_for_addresses_with_rows() {
+    let mut bench = Bench::synced(members("source", &["follower"]));
+    let absent = "10.0.0.1".parse().unwrap();
+    bench.mirror.request("follower", absent, false, bench.now);
+    bench.learn("source", "10.0.0.2", MAC_A);
+    bench.learn("source", "10.0.0.3", MAC_B);
+    bench.delete("source", "10.0.0.2");
+    bench.pass(60_000);
+    let mirror = &mut bench.mirror;
+    mirror.purge_while_blocked(bench.now);
+    assert_eq!((mirror.requests.len(), mirror.wakes.next()), (0, None));
+    assert_eq!(
+        (mirror.queue.len(Lane::Urgent), mirror.unserved.len()),
+        (1, 1)
+    );
+    assert_eq!(mirror.take_batch(bench.now).unwrap().operations.len(), 1);
+}
