@@ -85,6 +85,42 @@ fn an_agent_in_standby_stays_there_after_a_reload() {
 }
 
 #[test]
+fn an_agent_in_standby_takes_the_node_back_at_its_successors_end_and_not_at_a_reload() {
+    let rig = Rig::start(1, &[]);
+    let mut old = rig.steering_agent_with(&FLAGS);
+    let new = waiting_agent(&rig, &FLAGS);
+    old.wait_for_log("standing by", TIMEOUT).unwrap();
+    for starts in 1..=15 {
+        eventually("the new agent's start", || {
+            assert!(!old.log().contains("taking the node back"));
+            let log = new.log();
+            (log.matches("has a new group").count() == starts)
+                .then_some(())
+                .ok_or(log)
+        });
+        new.signal(Signal::SIGHUP).unwrap();
+    }
+    drop(new);
+    wait_for_lock(&rig, &old);
+}
+
+#[test]
+fn an_agent_hands_over_after_a_reload() {
+    let rig = Rig::start(1, &[]);
+    let mut old = rig.steering_agent_with(&FLAGS);
+    old.signal(Signal::SIGHUP).unwrap();
+    eventually("the second start", || {
+        let log = old.log();
+        (log.matches("has a new group").count() == 2)
+            .then_some(())
+            .ok_or(log)
+    });
+    let new = waiting_agent(&rig, &FLAGS);
+    old.wait_for_log("standing by", TIMEOUT).unwrap();
+    wait_for_lock(&rig, &new);
+}
+
+#[test]
 fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry() {
     let rig = Rig::start(2, &[1]);
     let mut old = rig.steering_agent_with(&FLAGS);

@@ -11,6 +11,8 @@ use std::{
     env,
     fs::{File, TryLockError},
     future::pending,
+    io,
+    os::{fd::AsFd as _, unix::fs::MetadataExt as _},
     time::Duration,
 };
 
@@ -63,6 +65,7 @@ impl Handover {
         let directory = &config.state_directory;
         // The start reports a directory that is full or read-only.
         let requests = lock::open(directory, &directory.join(REQUEST_FILE)).ok();
+        let requests = requests.map(|file| inherited(&file).unwrap_or(file));
         let config = config.clone();
         Self { config, requests }
     }
@@ -85,7 +88,7 @@ impl Handover {
             "another agent runs on this node: checking that this one could take its place"
         );
         tokio::select! {
-            () = wait_while(|| is_locked(config)) => return Ok(()),
+            () = wait_while(|| self.is_taken()) => return Ok(()),
             checked = timeout(CHECK_TIMEOUT, check(config)) => checked
                 .context("the checks have taken too long")
                 .flatten()
@@ -120,8 +123,24 @@ impl Handover {
         tracing::info!("a new agent has passed its checks: handing over");
     }
 
+    /// Requests the node's lock for this agent's next program, so that an agent in standby does not mistake a reload for
+    /// this agent's end. The request lasts across `exec` if the returned file becomes the standard input.
+    pub(super) async fn request_for_reload(&self) -> Option<File> {
+        let requests = self.requests.as_ref()?;
+        // A request that collides with another agent's look at the file is repeated.
+        let locked = wait_while(|| requests.try_lock().is_err());
+        timeout(REQUEST_INTERVAL, locked).await.ok()?;
+        requests.try_clone().ok()
+    }
+
+    /// Whether another agent holds the node's lock, or is about to take it.
+    fn is_taken(&self) -> bool {
+        // A reload can begin between the first two checks.
+        self.is_requested() || is_locked(&self.config) || self.is_requested()
+    }
+
     /// Whether another agent has an exclusive lock on the request file. Also releases this agent's own lock on it.
-    fn is_requested(&self) -> bool {
+    pub(super) fn is_requested(&self) -> bool {
         self.requests.as_ref().is_some_and(|requests| {
             let looked = requests.try_lock_shared();
             drop(requests.unlock());
@@ -137,11 +156,18 @@ impl Handover {
             probes::answer_if_free(self.config.http).await
         };
         tokio::select! {
-            () = wait_while(|| self.is_requested() || is_locked(&self.config)) => {}
+            () = wait_while(|| self.is_taken()) => {}
             never = answering => match never {},
         }
         tracing::warn!("the new agent has ended: taking the node back");
     }
+}
+
+/// The standard input, if that is the same file as `requests`. After a reload, the standard input holds this agent's request.
+fn inherited(requests: &File) -> Option<File> {
+    let input = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
+    let identity = |file: &File| file.metadata().ok().map(|file| (file.dev(), file.ino()));
+    (identity(&input)? == identity(requests)?).then_some(input)
 }
 
 /// Waits while a condition holds, and feeds the watchdogs meanwhile.

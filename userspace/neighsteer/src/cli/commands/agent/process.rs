@@ -22,7 +22,10 @@ use super::{
     handover::{Handover, STANDBY_VARIABLE},
 };
 use crate::{
-    agent::{self, AgentConfig, process::watchdog},
+    agent::{
+        self, AgentConfig,
+        process::{lock::LockError, watchdog},
+    },
     cli::{
         args::{agent::AgentSettings, parse::parse},
         commands::why,
@@ -68,32 +71,51 @@ pub(super) async fn run(
         }
     };
     watchdog::start().context("cannot start the watchdog's thread")?;
-    let stands_by = Cell::new(false);
+    let (stands_by, request) = (Cell::new(false), Cell::new(None));
     let running = async {
         if !waits_for_lock {
             return agent::run_with(config, why::passive, stop).await;
         }
         let (handover, mut stop) = (Handover::new(&config), pin!(stop));
-        tokio::select! {
-            waited = handover.wait_for_lock() => waited?,
-            () = &mut stop => {
-                // After a reload, an agent in standby must not request the lock from its successor.
-                stands_by.set(restarts.get() && std::env::var_os(STANDBY_VARIABLE).is_some());
-                return Ok(());
+        loop {
+            tokio::select! {
+                waited = handover.wait_for_lock() => waited?,
+                () = &mut stop => {
+                    // After a reload, an agent in standby must not request the lock from its successor.
+                    stands_by.set(restarts.get() && std::env::var_os(STANDBY_VARIABLE).is_some());
+                    return Ok(());
+                }
+            }
+            let has_stopped = Cell::new(false);
+            let stop = async {
+                tokio::select! {
+                    () = &mut stop => has_stopped.set(true),
+                    () = handover.requested() => stands_by.set(true),
+                }
+                if restarts.get() {
+                    match handover.request_for_reload().await {
+                        None => stands_by.set(handover.is_requested()),
+                        file => request.set(file),
+                    }
+                }
+            };
+            let is_held = |error: &anyhow::Error| {
+                matches!(error.downcast_ref(), Some(LockError::Held { .. }))
+            };
+            match agent::run_with(config.clone(), why::passive, stop).await {
+                // Another agent has taken the lock since this one found it free.
+                Err(error) if is_held(&error) && !has_stopped.get() => {}
+                ended => return ended,
             }
         }
-        let stop = async {
-            tokio::select! {
-                () = stop => {}
-                () = handover.requested() => stands_by.set(true),
-            }
-        };
-        agent::run_with(config, why::passive, stop).await
     };
     watchdog::task("running the main loop", running).await?;
     if restarts.get() || stands_by.get() {
         // A standby needs a new process too: no thread of this one may go on writing.
         let mut command = this_command();
+        if let Some(request) = request.take() {
+            command.stdin(request);
+        }
         if stands_by.get() {
             command.env(STANDBY_VARIABLE, "true");
         } else {
