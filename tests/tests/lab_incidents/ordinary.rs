@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, UdpSocket},
     process::Stdio,
     thread,
     time::{Duration, Instant},
@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::{
     Ended, ONE, SHARED, add_port,
-    rig::{Rig, TIMEOUT, eventually},
+    rig::{Rig, TIMEOUT, eventually, is_request},
     wrong,
 };
 
@@ -158,24 +158,36 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
 
 #[test]
 fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
-    // OVN probes a row in use every 3/16 of this threshold.
+    // OVN probes a row in use once the neighbour has sent nothing for this long. A reply refreshes the row without a
+    // probe, so the pods send UDP to a socket that never answers.
     let rig = Rig::build(Lab::builder().age_threshold(16), 2, &[0, 1]);
     let _agent = rig.steering_agent();
-    let capture = rig.lab.capture_outside().unwrap();
-    let is_request = |frame: &[u8]| {
-        frame.get(6..14) == Some(&[&BRIDGE_MAC.0[..], &[8, 6]].concat())
-            && frame.get(20..22) == Some(&[0, 1])
-    };
-    let start = Instant::now();
-    wait_until(TIMEOUT * 2, "probes for longer than the threshold", || {
-        for network in [Network::DEFAULT, Network(1)] {
-            for gateway in [IpAddr::from(GATEWAY_IPV4), GATEWAY_IPV6.into()] {
-                rig.ping(network, gateway);
-            }
+    let bind = || UdpSocket::bind("[::]:9").unwrap();
+    let _sink = rig.lab.external_netns().enter(bind).unwrap();
+    let mut neighbours = vec![IpAddr::from(GATEWAY_IPV4), GATEWAY_IPV6.into()];
+    for host in (1..=5).map(|host| IpAddr::from([172, 18, 7, host])) {
+        rig.lab.add_external_host(host).unwrap();
+        neighbours.push(host);
+    }
+    let pods = [Network::DEFAULT, Network(1)].map(|network| {
+        for neighbour in &neighbours {
+            rig.ping(network, *neighbour);
         }
-        let requests = capture.count(is_request);
-        let is_enough = requests >= 6 && start.elapsed() > Duration::from_secs(20);
-        is_enough.then_some(()).ok_or(requests)
+        rig.lab.pod_netns(network).enter(bind).unwrap()
+    });
+    // The rows exist, so each further request is a probe.
+    let capture = rig.lab.capture_outside().unwrap();
+    let start = Instant::now();
+    wait_until(TIMEOUT * 4, "two probes of each neighbour", || {
+        let probes = Vec::from_iter(neighbours.iter().map(|neighbour| {
+            for pod in &pods {
+                pod.send_to(b"one way", (*neighbour, 9)).unwrap();
+            }
+            capture.count(|frame| is_request(frame, *neighbour))
+        }));
+        let is_enough =
+            probes.iter().all(|count| *count >= 2) && start.elapsed() > Duration::from_secs(20);
+        is_enough.then_some(()).ok_or(format!("{probes:?}"))
     })
     .unwrap();
     let (report, _) = rig.query_json(&["incidents", "--all"]);
