@@ -33,6 +33,8 @@ on_both_versions! {
     a_late_packet_in_does_not_undo_a_failover,
     the_hosts_reply_reaches_the_follower_that_waits_for_it,
     a_thousand_addresses_that_move_at_once_leave_no_old_mac,
+    addresses_that_move_while_the_agent_stalls_are_counted_and_follow_the_next_announcement,
+    during_a_flood_of_ns_no_request_depends_on_the_agents_queue,
     a_row_ages_out_if_its_probes_get_no_reply,
     a_router_has_one_row_for_each_conversation,
     one_reply_in_any_form_reaches_five_routers_that_wait_for_it,

@@ -2,7 +2,9 @@
 
 use std::{
     fs,
-    net::{IpAddr, Ipv4Addr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -10,7 +12,8 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames::{arp_announcement, arp_reply},
     lab::{
-        BRIDGE_MAC, Daemon, FlowSet, Lab, NODE_IPV4, Network, OvnVersion, TCP_RETRY, wait_until,
+        AgentProcess, BRIDGE_MAC, Daemon, FlowSet, Lab, NODE_IPV4, Network, OvnVersion, TCP_RETRY,
+        wait_until,
     },
 };
 use nix::{sys::signal::Signal, unistd::Pid};
@@ -66,7 +69,8 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
             let slowest = times.iter().flatten().max().unwrap().as_millis();
             assert!(
                 requests as u128 <= 1 + slowest / 100,
-                "{host}: {requests}, {times:?}"
+                "{host}: {requests}, {times:?}, {}",
+                rig.status()["resolver"]
             );
             if requests == 1 {
                 families.next();
@@ -97,6 +101,36 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
     }
     let caused = revalidations() - before;
     assert!(caused < u32::from(ADDRESSES) / 8, "{caused}");
+}
+
+pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnVersion) {
+    let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
+    let agent = rig.steering_agent_with(&ASKED);
+    rig.lab.pause_manager().unwrap();
+    rig.wait_for_lease(true);
+    let host = ipv4(1).into();
+    rig.lab.add_external_host(host).unwrap();
+    let pod = rig.lab.pod_netns(Network(1));
+    let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
+    thread::scope(|scope| {
+        let (_stop, stopped) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            let mut absent = (ipv6(1).to_bits()..).map(Ipv6Addr::from_bits);
+            while stopped.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Timeout) {
+                for address in absent.by_ref().take(50) {
+                    socket.send_to(b"scan", (address, 9)).unwrap();
+                }
+            }
+        });
+        rig.wait_for_lease(false);
+        // ovn-controller's own queue drops packets of all networks in a flood.
+        eventually("another network's answer", || {
+            let answer = rig.lab.ping(Network(2), host, TCP_RETRY).unwrap();
+            answer.ok_or("none")
+        });
+    });
+    assert!(agent.log().contains("floods NS"), "{}", agent.log());
+    rig.wait_for_lease(true);
 }
 
 /// Ends the agent's work in each way, and has a follower resolve a new neighbour in each family after it.
@@ -229,6 +263,31 @@ pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
 }
 
 pub fn a_thousand_addresses_that_move_at_once_leave_no_old_mac(version: OvnVersion) {
+    move_a_thousand_addresses(version, |_, _, announce| announce());
+}
+
+pub fn addresses_that_move_while_the_agent_stalls_are_counted_and_follow_the_next_announcement(
+    version: OvnVersion,
+) {
+    move_a_thousand_addresses(version, |rig, agent, announce| {
+        agent.signal(Signal::SIGSTOP).unwrap();
+        announce();
+        let announced = Instant::now();
+        let are_old = || (announced.elapsed() > Duration::from_secs(3)).then_some(());
+        eventually("reports that are too old", || are_old().ok_or("not yet"));
+        agent.signal(Signal::SIGCONT).unwrap();
+        rig.wait_for_status("the count of lost reports", |status| {
+            (status["resolver"]["br-ex"]["lost_mac_changes"].as_u64()? >= 1_000).then_some(())
+        });
+        announce();
+    });
+}
+
+/// Runs `scenario` with a function that announces a new MAC for all addresses, and waits for that MAC in all rows.
+fn move_a_thousand_addresses(
+    version: OvnVersion,
+    scenario: impl Fn(&Rig, &AgentProcess, &dyn Fn()),
+) {
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
     let addresses = (0..1_000).map(|number| Ipv4Addr::from_bits(0xac12_1000 + number));
@@ -245,15 +304,17 @@ pub fn a_thousand_addresses_that_move_at_once_leave_no_old_mac(version: OvnVersi
         }
     }
     rig.lab.sync().unwrap();
-    let _agent = rig.steering_agent_with(&ASKED);
+    let agent = rig.steering_agent_with(&ASKED);
     rig.wait_for_status("the eBPF program's reports", |status| {
         let resolver = &status["resolver"]["br-ex"];
         (resolver["lease"] == true && resolver["broadcast_packet_ins"] == false).then_some(())
     });
     let announcements = Vec::from_iter(addresses.map(|ip| arp_announcement(NEW, ip)));
-    (rig.lab)
-        .send_from_outside(&announcements, Duration::ZERO)
-        .unwrap();
+    scenario(&rig, &agent, &|| {
+        (rig.lab)
+            .send_from_outside(&announcements, Duration::ZERO)
+            .unwrap();
+    });
     eventually("the new MAC in all rows", || {
         let rows = rig.lab.all_mac_bindings().unwrap();
         let new = rows.iter().filter(|row| row.mac == NEW.to_string()).count();

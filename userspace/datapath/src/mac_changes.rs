@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use aya::maps::{Array, MapData, MapInfo, RingBuf};
-use neighsteer_common::abi;
+use aya::maps::{Array, HashMap, Map, MapData, MapInfo, RingBuf};
+use neighsteer_common::{Bytes, Recognised, abi};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::{
@@ -47,6 +47,8 @@ pub struct MacChange {
 pub struct MacChanges {
     ring: RingBuf<MapData>,
     losses: Array<MapData, u64>,
+    /// The pin of [`abi::LAST_MACS`]. Each attachment replaces that map, and keeps the ring buffer.
+    last_macs: PathBuf,
 }
 
 impl MacChanges {
@@ -58,6 +60,7 @@ impl MacChanges {
         Ok(Self {
             ring: read::open(interface, bpffs, abi::MAC_CHANGES, RingBuf::try_from)?,
             losses: read::open(interface, bpffs, abi::MAC_LOSSES, Array::try_from)?,
+            last_macs: Pins::new(bpffs, interface).map(abi::LAST_MACS),
         })
     }
 
@@ -83,6 +86,19 @@ impl MacChanges {
             age: now.saturating_sub(Duration::from_nanos(event.at_ns)),
             lost: self.take_losses().unwrap_or(0),
         })
+    }
+
+    /// Makes the program report the next frame of this report's sender, whatever its MAC. Call this for a report that
+    /// is discarded. `None` if the program has no MAC for that sender.
+    pub fn report_again(&mut self, change: &MacChange) -> Option<()> {
+        let frame = Bytes::from(&*change.frame);
+        let recognised = Recognised::in_frame(&frame);
+        let (address, vlan) = (recognised.sender(&frame)?.address, recognised.vlan(&frame));
+        let key = [&address[..], &vlan.to_ne_bytes()].concat();
+        let key: [u8; size_of::<abi::AddressKey>()] = key.try_into().ok()?;
+        let map = MapData::from_pin(&self.last_macs).and_then(Map::from_map_data);
+        let mut last_macs = map.and_then(HashMap::<_, _, u64>::try_from).ok()?;
+        last_macs.remove(&key).ok()
     }
 
     /// The number of lost frames that no reader has seen yet. Marks them as seen.

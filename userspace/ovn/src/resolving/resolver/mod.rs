@@ -14,7 +14,8 @@
 //! | pending | 100 ms pass after a request that others were merged with | the request again | pending |
 //! | pending | a reply | the reply, to each follower that waits | fresh |
 //! | pending | a reply that OVN may discard | the reply, to each follower that waits, three at most | pending |
-//! | pending | the source has a row, and the reply's packet-in may be lost | a reply with the row's MAC | idle |
+//! | pending | the source gets a new row | a reply with the row's MAC | fresh |
+//! | pending | the source has an older row, and the reply's packet-in may be lost | a reply with the row's MAC | idle |
 //! | pending | 10 s pass after the last request | | idle |
 //! | fresh | a request of a follower that has not got the reply | the reply | fresh |
 //! | fresh | a request of a follower that got the reply in the last 100 ms | | fresh |
@@ -32,6 +33,7 @@
 mod frame_order;
 mod pending_requests;
 mod report_to_mirror;
+mod request_floods;
 #[cfg(test)]
 mod tests;
 mod transitions;

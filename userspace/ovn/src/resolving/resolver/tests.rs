@@ -304,3 +304,28 @@ fn a_router_that_goes_on_sending_requests_gets_the_reply_again() {
     let reply = Reply(port(3), rig.reply_frame(IPV4, A));
     assert_eq!(rig.request(3, IPV4, RETRY_MS), Some(reply));
 }
+
+#[test]
+fn only_a_port_with_more_than_500_ns_a_second_floods_and_only_for_five_more_seconds() {
+    let (mut rig, ip) = (rig(), "fd00:18::9".parse().unwrap());
+    for number in 0..2_000 {
+        rig.request(3 + number % 2, ip, number.cast_unsigned());
+    }
+    assert_eq!(rig.resolver.flooding_port(NOW.after(2_000)), None);
+    for _ in 0..=300 {
+        rig.request(4, ip, 2_000);
+    }
+    assert_eq!(rig.resolver.flooding_port(NOW.after(6_999)), Some(port(4)));
+    assert_eq!(rig.resolver.flooding_port(NOW.after(7_000)), None);
+}
+
+#[test]
+fn a_new_row_of_the_source_that_overtakes_the_reply_causes_no_second_request() {
+    let mut rig = rig();
+    assert!(rig.is_sent(3, IPV4, 0));
+    let learnt = rig.resolver.row_event(RowEvent::Learnt(IPV4, A), NOW);
+    assert_eq!(ports(learnt), [3]);
+    assert_eq!(rig.request(3, IPV4, 1), None);
+    let reply = Reply(port(4), rig.reply_frame(IPV4, A));
+    assert_eq!(rig.request(4, IPV4, 1), Some(reply));
+}

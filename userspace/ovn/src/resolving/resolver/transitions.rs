@@ -15,6 +15,7 @@ use super::{
     frame_order::{Order, Origin},
     pending_requests::Pending,
     report_to_mirror::Report,
+    request_floods::Floods,
 };
 use crate::{
     base::time::Millis,
@@ -103,6 +104,7 @@ pub struct Resolver {
     pending: Pending,
     fresh: BTreeMap<IpAddr, Fresh>,
     order: Order,
+    floods: Floods,
     report: Report,
     /// The number of unicast packet-ins in the second before `second_began`, and the number since.
     unicasts: [u32; 2],
@@ -120,6 +122,7 @@ impl Resolver {
             pending: Pending::default(),
             fresh: BTreeMap::new(),
             order: Order::default(),
+            floods: Floods::default(),
             report: Report::default(),
             unicasts: [0; 2],
             second_began: Millis::default(),
@@ -186,6 +189,9 @@ impl Resolver {
     /// that the port waits.
     fn serve(&mut self, port: OfPort, ip: IpAddr, request: &[u8], now: Millis) -> Served {
         self.purge(now);
+        if ip.is_ipv6() {
+            self.floods.count(port, now);
+        }
         if let Some(fresh) = self.fresh.get_mut(&ip)
             && now.since(fresh.at) < FRESH_MS
             && unicast_destination(request).is_none_or(|mac| mac == fresh.mac)
@@ -309,10 +315,18 @@ impl Resolver {
             }
             RowEvent::Known(..) if !is_flooded => Vec::new(),
             RowEvent::Known(ip, mac) | RowEvent::Learnt(ip, mac) => {
-                match Neighbour::answer(&self.group, ip, mac).to_frame() {
-                    Ok(frame) => replies(self.pending.answer(ip, now), &frame.into()),
-                    Err(_) => Vec::new(),
+                let Ok(frame) = Neighbour::answer(&self.group, ip, mac).to_frame() else {
+                    return Vec::new();
+                };
+                let (frame, ports) = (frame.into(), self.pending.answer(ip, now));
+                // A new row can overtake the reply's packet-in, and requests that are still unread.
+                if matches!(event, RowEvent::Learnt(..))
+                    && !ports.is_empty()
+                    && self.order.admit((ip, mac), Origin::Request, now)
+                {
+                    self.cache_reply(ip, mac, &frame, &ports, now);
                 }
+                replies(ports, &frame)
             }
         }
     }
@@ -342,6 +356,13 @@ impl Resolver {
         mem::take(&mut self.report)
     }
 
+    /// A port that sends so many NS that the requests of other ports could be lost on their way to the agent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flooding_port(&self, now: Millis) -> Option<OfPort> {
+        self.floods.port(now)
+    }
+
     /// The counters since the start.
     #[must_use]
     pub const fn counters(&self) -> Counters {
@@ -358,6 +379,7 @@ impl Resolver {
             self.second_began = now;
             self.pending.purge(now);
             self.order.purge(now);
+            self.floods.purge(now);
             self.fresh.retain(|_, fresh| now.since(fresh.at) < FRESH_MS);
         }
     }

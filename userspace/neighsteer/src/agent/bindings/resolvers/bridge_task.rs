@@ -6,7 +6,7 @@ use neighsteer_common::backoff::Backoff;
 use neighsteer_ovn::resolver::{PacketOut, Resolver, RowEvent};
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until},
 };
 
 use super::{
@@ -35,9 +35,6 @@ const RETRY: Backoff = Backoff {
 };
 /// For how long requests and replies are still served after the lease is deleted: the datapath's flows go a moment later.
 const LINGER: Duration = Duration::from_millis(100);
-/// Older MAC changes from the eBPF program are ignored: they queued up while nothing read the ring buffer, so newer
-/// ones may have been lost.
-const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
 const METER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One connection for each controller ID, so that no kind of packet-in fills the queue of another.
@@ -113,14 +110,10 @@ impl Task {
                         self.report_down(false).await;
                     }
                     failures = 0;
-                    let served = self.serve(&mut connections).await;
-                    self.resolver_lease.release().await;
-                    self.broadcast_lease.release().await;
-                    self.publish();
-                    let Err(error) = served else {
-                        drop(timeout(LINGER, self.linger(&mut connections)).await);
-                        return;
+                    let Err(error) = self.serve(&mut connections).await else {
+                        return self.stop(&mut connections).await;
                     };
+                    self.release_leases().await;
                     tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
                 }
@@ -178,14 +171,43 @@ impl Task {
                 }
                 () = sleep_until(renew_at) => {
                     renew_at = Instant::now() + RENEW_INTERVAL;
-                    self.renew(&mut connections.requests).await?;
+                    self.renew(&mut connections.requests)?;
                     Vec::new()
                 }
             };
             self.send(packet_outs, &mut connections.requests)?;
+            if self.resolver_lease.is_held
+                && let Some(port) = self.flooding_port()
+            {
+                tracing::info!(bridge = %self.bridge, %port, "a gateway router floods NS: giving up the resolver's lease until that ends");
+                self.resolver_lease.release();
+            }
             self.publish();
             // A ring buffer that is always readable would keep the other bridges' tasks from running.
             tokio::task::consume_budget().await;
+        }
+    }
+
+    /// Gives up both leases. The returned future waits until their flows are deleted.
+    fn release_leases(&mut self) -> impl Future<Output = ()> + use<> {
+        let deletions = [
+            self.resolver_lease.released(),
+            self.broadcast_lease.released(),
+        ];
+        self.publish();
+        async move {
+            for deletion in deletions {
+                deletion.await;
+            }
+        }
+    }
+
+    /// Gives up both leases, and serves the requests that still arrive.
+    async fn stop(&mut self, connections: &mut Connections) {
+        let released = self.release_leases();
+        tokio::select! {
+            () = async { released.await; sleep(LINGER).await } => {}
+            Ok(never) = self.linger(connections) => match never {},
         }
     }
 
@@ -196,18 +218,21 @@ impl Task {
         }
     }
 
-    /// Applies `Setup`, and renews or releases both leases. The resolver's is held while the mirror can write and
-    /// ovs-vswitchd keeps up; that for broadcast packet-ins while no eBPF ring buffer is open.
-    async fn renew(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
+    /// Applies `Setup`, and renews or releases both leases. The resolver's is held while the mirror can write,
+    /// ovs-vswitchd keeps up and no port floods; that for broadcast packet-ins while no eBPF ring buffer is open.
+    fn renew(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
         self.mac_changes.follow(setup.reporting.as_ref());
-        let can_serve = setup.can_write && is_keeping_up(connection);
-        self.resolver_lease.keep(can_serve, connection).await?;
+        let can_serve =
+            setup.can_write && is_keeping_up(connection) && self.flooding_port().is_none();
+        self.resolver_lease.keep(can_serve, connection)?;
         let needs_broadcasts = !self.mac_changes.is_open();
-        self.broadcast_lease
-            .keep(needs_broadcasts, connection)
-            .await
+        self.broadcast_lease.keep(needs_broadcasts, connection)
+    }
+
+    fn flooding_port(&self) -> Option<OfPort> {
+        self.resolver.flooding_port(self.clock.now().at)
     }
 
     fn packet_in(&mut self, packet_in: PacketIn) -> Vec<PacketOut> {
@@ -225,10 +250,7 @@ impl Task {
     }
 
     fn take_mac_changes(&mut self, changes: &[MacChange]) {
-        let lost: u64 = changes.iter().map(|change| u64::from(change.lost)).sum();
-        self.status
-            .send_modify(|status| status.lost_mac_changes += lost);
-        for change in changes.iter().filter(|change| change.age < MAX_REPORT_AGE) {
+        for change in changes {
             self.resolver.mac_change(&change.frame, self.clock.now().at);
         }
     }
@@ -253,6 +275,7 @@ impl Task {
     fn publish(&self) {
         self.status.send_modify(|status| {
             status.counters = self.resolver.counters();
+            status.lost_mac_changes = self.mac_changes.lost;
             status.lease = self.resolver_lease.is_held;
             status.broadcast_packet_ins = self.broadcast_lease.is_held;
         });

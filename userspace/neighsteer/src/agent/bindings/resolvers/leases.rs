@@ -2,8 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::task::JoinSet;
+
 use crate::{
-    agent::errors::chain,
+    agent::{errors::chain, tasks::pass_on_panic},
     openflow::{FrameWatch, Lease, Switch, SwitchError},
     plan::renewal,
 };
@@ -25,6 +27,8 @@ pub(super) struct Holder {
     switch: Switch,
     bridge: Arc<str>,
     pub(super) is_held: bool,
+    /// The last deletion of the lease's flow.
+    deletion: JoinSet<()>,
 }
 
 impl Holder {
@@ -34,6 +38,7 @@ impl Holder {
             switch: switch.clone(),
             bridge: Arc::clone(bridge),
             is_held: false,
+            deletion: JoinSet::new(),
         }
     }
 
@@ -41,7 +46,7 @@ impl Holder {
     ///
     /// The renewal uses the connection that serves the requests. So the lease ends if that
     /// connection is lost or stalls.
-    pub(super) async fn keep(
+    pub(super) fn keep(
         &mut self,
         is_wanted: bool,
         connection: &mut FrameWatch,
@@ -51,20 +56,35 @@ impl Holder {
             let (table, frame) = renewal(self.lease);
             return connection.resubmit(table, &frame);
         }
-        self.release().await;
+        self.release();
         Ok(())
     }
 
-    /// Deletes the lease's flow if this agent holds the lease. If that fails, the flow times out.
-    pub(super) async fn release(&mut self) {
-        let bridge = &self.bridge;
-        if std::mem::take(&mut self.is_held)
-            && let Err(error) = self
-                .switch
-                .delete_by_cookie(bridge, self.lease.cookie)
-                .await
-        {
-            tracing::debug!(%bridge, error = %chain(&error), "cannot delete a lease");
+    /// Starts deleting the lease's flow if this agent holds the lease. If that fails, the flow times out.
+    ///
+    /// This does not wait: until the flow is gone, requests go to the agent alone and must be served.
+    pub(super) fn release(&mut self) {
+        if !std::mem::take(&mut self.is_held) {
+            return;
+        }
+        let (switch, bridge) = (self.switch.clone(), Arc::clone(&self.bridge));
+        let cookie = self.lease.cookie;
+        self.deletion = JoinSet::new();
+        self.deletion.spawn(async move {
+            if let Err(error) = switch.delete_by_cookie(&bridge, cookie).await {
+                tracing::debug!(%bridge, error = %chain(&error), "cannot delete a lease");
+            }
+        });
+    }
+
+    /// Like [`release`](Self::release), and returns a future that waits for the deletion.
+    pub(super) fn released(&mut self) -> impl Future<Output = ()> + use<> {
+        self.release();
+        let mut deletion = std::mem::take(&mut self.deletion);
+        async move {
+            if let Some(Err(error)) = deletion.join_next().await {
+                pass_on_panic(error);
+            }
         }
     }
 }

@@ -1,6 +1,10 @@
 //! Reads the changed MACs that the eBPF program of an uplink reports.
 
-use std::{future::pending, iter};
+use std::{
+    future::pending,
+    iter,
+    time::{Duration, Instant},
+};
 
 use tokio::io::{Interest, unix::AsyncFd};
 
@@ -11,12 +15,17 @@ use crate::{
 
 /// The most reports that are read before packet-ins get their turn.
 const MAX_AT_ONCE: usize = 64;
+/// Older reports are discarded: they queued up while nothing read the ring buffer, so newer ones may have been lost.
+const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
 
 /// Reads neighbours' MAC changes from the ring buffer of one uplink's eBPF program, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     reporting: Option<Reporting>,
     ring: Option<AsyncFd<MacChanges>>,
+    opened: Option<Instant>,
+    /// How many reports found the ring buffer full, or were read too late.
+    pub(super) lost: u64,
 }
 
 impl Reader {
@@ -27,6 +36,7 @@ impl Reader {
         }
         self.reporting = reporting.cloned();
         self.ring = None;
+        self.opened = Some(Instant::now());
         #[expect(
             deprecated,
             reason = "its successor is unsafe, for a rule that `MacChanges` keeps: it owns one descriptor for life"
@@ -52,7 +62,8 @@ impl Reader {
     /// Takes up to `MAX_AT_ONCE` of the reports that are available now, without waiting.
     pub(super) fn take(&mut self) -> Vec<MacChange> {
         let ring = self.ring.as_mut().map(AsyncFd::get_mut);
-        ring.map(read).unwrap_or_default()
+        let changes = ring.map(read).unwrap_or_default();
+        self.recent(changes)
     }
 
     /// Waits for the next reports, and may return none; forever pending without a ring buffer. Cancel-safe.
@@ -67,6 +78,22 @@ impl Reader {
         let changes = read(ready.get_inner_mut());
         if changes.len() < MAX_AT_ONCE {
             ready.clear_ready();
+        }
+        self.recent(changes)
+    }
+
+    /// Discards the reports that are too old, and counts the losses.
+    fn recent(&mut self, mut changes: Vec<MacChange>) -> Vec<MacChange> {
+        self.lost += changes
+            .iter()
+            .map(|change| u64::from(change.lost))
+            .sum::<u64>();
+        for old in changes.extract_if(.., |change| change.age >= MAX_REPORT_AGE) {
+            // Reports from before a start or `resume` are no loss: the agent did not steer then.
+            self.lost += u64::from(self.opened.is_some_and(|at| old.age < at.elapsed()));
+            if let Some(ring) = &mut self.ring {
+                ring.get_mut().report_again(&old);
+            }
         }
         changes
     }

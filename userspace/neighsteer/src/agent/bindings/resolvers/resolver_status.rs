@@ -14,7 +14,7 @@ pub(crate) struct Status {
     pub(crate) counters: Counters,
     /// Packet-ins that the agent's own OpenFlow meters on the bridge have dropped.
     pub(crate) metered_packet_ins: u64,
-    /// Changed MACs that found the eBPF program's ring buffer full.
+    /// Changed MACs that found the eBPF program's ring buffer full, or were read too late.
     pub(crate) lost_mac_changes: u64,
     /// Packet-outs that were dropped because ovs-vswitchd had not read the earlier ones.
     pub(crate) dropped_packet_outs: u64,
