@@ -127,6 +127,12 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
     wire.expect(&[], POD, &at(&REMOTE, GATEWAY_MAC)).unwrap();
     wire.stop_controller().unwrap();
 
+    // ovnkube's flows for the host's Geneve packets, above those that match the node's subnet.
+    let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
+    for udp in ["udp", "udp6"] {
+        let flow = format!("priority=200,{udp},in_port=LOCAL,tp_dst=6081,actions={uplink}");
+        rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[&flow]).unwrap();
+    }
     let families = [
         format!("udp,nw_src={NODE_IPV4},nw_dst={}", REMOTE[0]),
         format!("udp6,ipv6_src={NODE_IPV6},ipv6_dst={}", REMOTE[1]),
