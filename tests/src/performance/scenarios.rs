@@ -185,6 +185,28 @@ pub const SCENARIOS: &[Scenario] = &[
             lines("static-memory", "Memory of the agent", STATIC),
         ],
     },
+    Scenario {
+        name: "churn",
+        aliases: &[],
+        title: "First ping while services change",
+        text: "The bridge's manager replaces all flows up to ten times a second, as ovnkube-node does while services or \
+               endpoints change. Meanwhile the last UDN's pod pings new IPv4 neighbours, one at a time. The baseline is a \
+               manager that steers by itself, with the reference mirror. Its steering flows are part of every replacement.",
+        charts: &[
+            lines("ping-churn", "New neighbour, while the flows are replaced", UDNS),
+            bars("churn-rate", "Replacements a second", UDNS),
+        ],
+    },
+    Scenario {
+        name: "zone",
+        aliases: &[],
+        title: "Cost of a new pod in a large cluster",
+        text: "The northbound database of a lab with three UDNs gets 100 pod ports, ten a second. Then the database gets a \
+               transit switch for each network of a large cluster, with a remote port for each node, and the measurement is \
+               repeated. The figures include the agent's periodic work. ovn-northd is stopped, so the southbound database \
+               stays small.",
+        charts: &[bars("pod-cpu", "CPU time of the agent", "event")],
+    },
 ];
 
 /// A filter that matches no scenario.

@@ -19,11 +19,13 @@ pub(crate) struct Plan {
     /// The subsets for the scenarios that take minutes at each size.
     gateway: Vec<u16>,
     ping_sizes: Vec<u16>,
-    /// Those at which `pings` also measures under load.
+    /// Those at which `pings` also measures under load, and `churn` runs.
     loads: Vec<u16>,
     rows: Vec<u16>,
     /// The release, followers and other nodes for `nodes`, one lab each.
     pub(crate) nodes: Vec<(OvnVersion, u16, u16)>,
+    /// The networks, and as many nodes, of the large cluster in `zone`.
+    pub(crate) zone: u16,
     pub(crate) rounds: u8,
     /// Pings of each kind, over all rounds.
     pub(crate) pings: u16,
@@ -38,7 +40,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// If `networks` is not empty, it replaces the sizes of every scenario.
+    /// If `networks` is not empty, it replaces the sizes of every scenario but `zone`.
     pub(crate) fn new(quick: bool, networks: &[u16], ovn: OvnVersion, ovnkube: Release) -> Self {
         let nodes = match ovn {
             OvnVersion::V23_03 => &NODES_23_03[..],
@@ -60,6 +62,7 @@ impl Plan {
                     .iter()
                     .map(|&(followers, nodes)| (ovn, followers, nodes)),
             ),
+            zone: 500,
             rounds: 2,
             pings: 6,
             neighbours: &[10],
@@ -116,6 +119,7 @@ impl Plan {
     pub(crate) fn sizes(&self, scenario: &str) -> &[u16] {
         match scenario {
             "frames" => &self.networks,
+            "churn" => &self.loads,
             "rows" => &self.rows,
             "gateway" => &self.gateway,
             "pings" => &self.ping_sizes,

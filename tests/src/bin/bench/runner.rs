@@ -16,17 +16,18 @@ use neighsteer_tests::{
 use crate::{
     machine,
     plan::{Plan, active_udns},
-    scenarios::{frames, gateway, nodes, pings, programs, rows, start},
+    scenarios::{churn, frames, gateway, nodes, pings, programs, rows, start, zone},
 };
 
 type OnLab = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
 /// `rows` is first, because daemons do not give memory back.
-const ON_LAB: [(&str, OnLab); 5] = [
+const ON_LAB: [(&str, OnLab); 6] = [
     ("rows", rows::measure),
     ("frames", frames::measure),
     ("gateway", gateway::measure),
     ("pings", pings::measure),
+    ("churn", churn::measure),
     ("start", start::measure),
 ];
 
@@ -122,6 +123,18 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
         let what = format!("OVN {ovn}, followers × nodes: {followers} × {others}");
         steps.push(("nodes", what, measure));
     }
+    let measure: Measure<'_> = Box::new(|runner| {
+        runner.lab = None;
+        let builder = Lab::builder().version(runner.plan.ovn);
+        let lab = builder.release(runner.plan.ovnkube).start()?;
+        runner.record_versions(&lab, true)?;
+        zone::measure(lab, runner.plan, &mut runner.run.figures)
+    });
+    steps.push((
+        "zone",
+        format!("networks and nodes: {}", plan.zone),
+        measure,
+    ));
     steps
 }
 

@@ -1,5 +1,6 @@
 //! The scenarios. `neighsteer_tests::performance::SCENARIOS` has their descriptions and charts.
 
+pub(crate) mod churn;
 pub(crate) mod frames;
 pub(crate) mod gateway;
 pub(crate) mod nodes;
@@ -7,3 +8,4 @@ pub(crate) mod pings;
 pub(crate) mod programs;
 pub(crate) mod rows;
 pub(crate) mod start;
+pub(crate) mod zone;

@@ -1,0 +1,84 @@
+//! The agent's CPU time for a new pod, on a plain lab and with the transit switches of a large cluster.
+
+use std::{thread, time::Duration};
+
+use anyhow::ensure;
+use neighsteer_tests::{
+    demo::say,
+    lab::{Daemon, Lab, Network, cpu_time, wait_until},
+    performance::{Figure, variant},
+};
+use serde_json::{Value, json};
+
+use crate::{mirror::Kind, node, plan::Plan};
+
+/// Pods in each round: CPU time has a resolution of 10 ms.
+const PODS: u16 = 100;
+/// Between two pods, so that the agent handles each alone.
+const PACE: Duration = Duration::from_millis(100);
+/// The agent is idle if it uses at most a twentieth of this time.
+const IDLE_WINDOW: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    let agent = node::agent(&lab, &[Kind::Asked.flag()])?;
+    // Only the agent is measured, and ovn-northd would compete with it for the processors.
+    lab.stop_daemon(Daemon::Northd)?;
+    let large = format!("{0} networks on {0} nodes", plan.zone);
+    for (variant, size) in [(variant::PLAIN_LAB, 0), (&large, plan.zone)] {
+        say(variant);
+        for network in 1..=size {
+            transact(&lab, transit_switch(Network(network), size))?;
+        }
+        let rounds = (0..plan.rounds)
+            .map(|round| cpu_ms_per_pod(&lab, agent.pid(), &format!("{size}-{round}")));
+        let samples = rounds.collect::<anyhow::Result<_>>()?;
+        figures.push(Figure::new("pod-cpu", variant, "new pod", "ms", samples));
+    }
+    Ok(())
+}
+
+/// A network's transit switch, with a remote port for each node.
+fn transit_switch(network: Network, nodes: u16) -> Vec<Value> {
+    let prefix = network.prefix();
+    let mut operations = Vec::from_iter((0..nodes).map(|node| {
+        json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": format!("port{node}"),
+            "row": {"name": format!("{prefix}tstor-node{node}"), "type": "remote"}})
+    }));
+    let ports = Vec::from_iter((0..nodes).map(|node| json!(["named-uuid", format!("port{node}")])));
+    let name = format!("{prefix}transit_switch");
+    operations.push(json!({"op": "insert", "table": "Logical_Switch", "row": {
+        "name": name, "ports": ["set", ports], "other_config": ["map", [["interconn-ts", name]]],
+    }}));
+    operations
+}
+
+fn cpu_ms_per_pod(lab: &Lab, agent: u32, round: &str) -> anyhow::Result<f64> {
+    let network = Network(1);
+    let before = cpu_when_idle(agent)?;
+    for pod in 0..PODS {
+        let port = json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "pod",
+            "row": {"name": format!("{}lab_pod-{round}-{pod}", network.prefix())}});
+        let join = json!({"op": "mutate", "table": "Logical_Switch", "where": [["name", "==", network.pod_switch()]],
+            "mutations": [["ports", "insert", ["named-uuid", "pod"]]]});
+        transact(lab, vec![port, join])?;
+        thread::sleep(PACE);
+    }
+    let used = cpu_when_idle(agent)?.saturating_sub(before);
+    Ok(used.as_secs_f64() * 1e3 / f64::from(PODS))
+}
+
+fn cpu_when_idle(agent: u32) -> anyhow::Result<Duration> {
+    Ok(wait_until(TIMEOUT, "the agent to be idle", || {
+        let before = cpu_time(agent)?;
+        thread::sleep(IDLE_WINDOW);
+        let used = cpu_time(agent)?.saturating_sub(before);
+        ensure!(used <= IDLE_WINDOW / 20, "{used:?} in {IDLE_WINDOW:?}");
+        Ok(before + used)
+    })?)
+}
+
+fn transact(lab: &Lab, operations: Vec<Value>) -> anyhow::Result<()> {
+    lab.with_database(Daemon::Northbound, |database| database.transact(operations))?;
+    Ok(())
+}
