@@ -143,11 +143,11 @@ impl Campaign {
 
     /// Starts a lab for each mode, unless those that are up have the case's size.
     fn provide(&self, nodes: &mut Vec<Node>, modes: &[Mode], case: &Case) -> Result<()> {
-        let udns = case.history.udns;
-        if nodes.first().is_none_or(|node| node.udns() != udns) {
+        let size = case.history.size();
+        if nodes.first().is_none_or(|node| node.size() != size) {
             nodes.clear();
             *nodes = at_once(modes, |mode| {
-                Node::with_udns(self.version, self.ovnkube, *mode, udns)
+                Node::with_size(self.version, self.ovnkube, *mode, size)
             })?;
         }
         Ok(())
@@ -303,7 +303,7 @@ impl Twins<'_> {
 /// Cases of one size follow each other, so that they share labs.
 fn by_size(cases: &[Case]) -> Vec<&Case> {
     let mut cases = Vec::from_iter(cases);
-    cases.sort_by_key(|case| case.history.udns);
+    cases.sort_by_key(|case| case.history.size());
     cases
 }
 

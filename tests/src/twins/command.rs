@@ -114,6 +114,10 @@ impl Options {
                 .flat_map(|case| [case.without_faults(), case])
                 .collect();
         }
+        for case in &mut cases {
+            // The lost broadcasts are a fault of the node, which no step has injected.
+            case.history.crowd = false;
+        }
         let mut has_found = false;
         for (&version, &mode) in self
             .ovn

@@ -81,7 +81,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         play.faults.note(step);
         match step {
             Step::Ping(address, networks, _) => play.ping(*address, networks)?,
-            Step::Agent(AgentStep::Kill | AgentStep::Stop) => {
+            Step::Agent(_) => {
                 play.check_incidents()?;
                 play.step(step)?;
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{Address, AgentStep, Form, History, MacKind, Owner, Reply, Step};
+use super::history::{Address, Agent, AgentStep, Form, History, MacKind, Owner, Reply, Step};
 use super::hosts::Hosts;
 
 /// Failovers of one address that are still ordinary in the few seconds of a history.
@@ -30,14 +30,14 @@ pub(super) struct Faults {
     moves: BTreeMap<Address, u8>,
     /// Addresses whose new owner has not announced itself yet.
     silent: BTreeSet<Address>,
-    is_agent_dead: bool,
+    agent: Agent,
 }
 
 impl Faults {
     /// Takes note of the next step.
     pub(super) fn note(&mut self, step: &Step) {
         if let Step::Send(address, _, Form::Announcement) = step
-            && !self.is_agent_dead
+            && self.agent != Agent::Dead
         {
             self.silent.remove(address);
         }
@@ -45,7 +45,7 @@ impl Faults {
         self.injected
             .extend(silent.map(|address| (address, Fault::OldMac)));
         match *step {
-            Step::Agent(step) => self.is_agent_dead = step != AgentStep::Start,
+            Step::Agent(step) => self.agent = self.agent.after(step),
             Step::Move(address, owner) => {
                 if self.moves.contains_key(&address) || address.first_owner().is_some() {
                     self.silent.insert(address);
@@ -78,6 +78,7 @@ impl Faults {
                 self.inject(is_vacant, address, Fault::NoOwner);
             }
             Step::ReplaceFlows
+            | Step::Churn(_)
             | Step::Balance(..)
             | Step::Drain(_)
             | Step::Send(..)
@@ -124,6 +125,7 @@ impl History {
             let kept = match *step {
                 Step::Agent(AgentStep::Start)
                 | Step::ReplaceFlows
+                | Step::Churn(_)
                 | Step::Age(..)
                 | Step::Learn(..)
                 | Step::Noise(_)

@@ -4,8 +4,8 @@ use clap::ValueEnum as _;
 use fastrand::Rng;
 
 use super::history::{
-    Address, AgentStep, Form, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS, MacKind, Networks,
-    Owner, Reply, Step, USUAL_THRESHOLD, USUAL_UDNS,
+    Address, Agent, AgentStep, Form, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS, MacKind,
+    Networks, Owner, Reply, Step, USUAL_THRESHOLD, USUAL_UDNS,
 };
 use super::hosts::Hosts;
 
@@ -18,6 +18,17 @@ const CONNECT_SECONDS: u8 = 5;
 /// Broadcast requests a second on a noisy wire: fewer than the agent's meter for packet-ins lets pass, and more.
 const NOISE: [u16; 2] = [200, 800];
 
+/// Replacements of the flows a second while services change.
+const CHURN: u8 = 10;
+/// The ways in which the agent stops steering.
+const LEAVING: [AgentStep; 5] = [
+    AgentStep::Kill,
+    AgentStep::Stop,
+    AgentStep::Pause,
+    AgentStep::SteerOff,
+    AgentStep::Cleanup,
+];
+
 /// The history of a seed: some episodes on one or two addresses, so that they build on each other.
 #[must_use]
 pub fn generate(seed: u64) -> History {
@@ -25,13 +36,15 @@ pub fn generate(seed: u64) -> History {
     // Each of these takes several times as long as another history, so none has two of them.
     let kind = rng.u8(..16);
     let (timers, is_large, has_block) = (kind < 2, (2..4).contains(&kind), kind == 4);
+    let crowd = kind == 5;
     let fabric = rng.u8(..12) == 0;
     let udns = if is_large { MAX_UDNS } else { USUAL_UDNS };
     let mut writer = Writer {
         rng,
         hosts: Hosts::default(),
         steps: Vec::new(),
-        running: false,
+        agent: Agent::Absent,
+        crowd,
         udns,
     };
     let mut addresses: Vec<_> = (0..writer.rng.u8(1..=2))
@@ -43,7 +56,7 @@ pub fn generate(seed: u64) -> History {
     if writer.percent(70) {
         writer.start();
     }
-    let is_slow = timers || is_large || has_block;
+    let is_slow = timers || is_large || has_block || crowd;
     for nth in 0..writer.rng.u8(if is_slow { 4..=5 } else { 6..=10 }) {
         let address = writer.one_of(&addresses);
         writer.episode(address);
@@ -55,12 +68,18 @@ pub fn generate(seed: u64) -> History {
         }
     }
     writer.start();
+    if crowd {
+        writer.resolve_node();
+    }
     if has_block {
         writer.move_block();
     }
     writer.look_like_a_fault(&addresses);
     for address in addresses {
         writer.ping_from(address, (0..=udns).collect());
+    }
+    if writer.percent(50) {
+        writer.leave_for_good();
     }
     // A block is announced repeatedly on purpose.
     writer
@@ -74,6 +93,7 @@ pub fn generate(seed: u64) -> History {
         },
         udns,
         fabric,
+        crowd,
         steps: writer.steps,
     }
 }
@@ -82,12 +102,16 @@ struct Writer {
     rng: Rng,
     hosts: Hosts,
     steps: Vec<Step>,
-    running: bool,
+    agent: Agent,
+    crowd: bool,
     udns: u8,
 }
 
 impl Writer {
     fn push(&mut self, step: Step) {
+        if let Step::Agent(step) = step {
+            self.agent = self.agent.after(step);
+        }
         self.hosts.apply(&step);
         self.steps.push(step);
     }
@@ -258,9 +282,49 @@ impl Writer {
     }
 
     fn start(&mut self) {
-        if !self.running {
-            self.running = true;
-            self.push(Step::Agent(AgentStep::Start));
+        match self.agent {
+            Agent::Running => {}
+            Agent::Paused => self.push(Step::Agent(AgentStep::Resume)),
+            _ => self.push(Step::Agent(AgentStep::Start)),
+        }
+    }
+
+    /// The gateways resolve the node.
+    fn resolve_node(&mut self) {
+        for address in [Address::Gateway4, Address::Gateway6] {
+            if let Some(owner) = self.hosts.owners(address).first().copied() {
+                self.push(Step::Send(address, owner.host, Form::RequestForNode));
+            }
+        }
+    }
+
+    /// Routers resolve an address and follow its failover while services change.
+    fn churn(&mut self, address: Address) {
+        self.push(Step::Churn(CHURN));
+        self.push(Step::Age(address, (0..=self.udns).collect()));
+        self.ping(address);
+        self.fail_over(address);
+        self.push(Step::Churn(0));
+    }
+
+    /// The agent leaves. Then, in each family, a UDN resolves a neighbour and all networks follow its failover.
+    fn leave_for_good(&mut self) {
+        use Address::{A4, A6, B4, B6, Gateway4, Gateway6};
+        self.end_agent();
+        if self.agent == Agent::Dead {
+            self.push(Step::Agent(AgentStep::Expire));
+        }
+        let all = Networks::from_iter(0..=self.udns);
+        for family in [[A6, B6, Gateway6], [A4, B4, Gateway4]] {
+            let address = self.one_of(&family);
+            let (first, udn) = (self.other_host(address), self.rng.u8(1..=self.udns));
+            self.push(Step::Move(address, Owner::plain(first)));
+            self.push(Step::Age(address, all.clone()));
+            self.ping_from(address, [udn].into());
+            let second = self.other_host(address);
+            self.push(Step::Move(address, Owner::plain(second)));
+            self.push(Step::Send(address, second, Form::Announcement));
+            self.ping_from(address, all.clone());
         }
     }
 
@@ -269,7 +333,10 @@ impl Writer {
             return self.arrive(address);
         };
         match self.rng.u8(..100) {
-            0..20 => self.ping(address),
+            0..13 => self.ping(address),
+            13..20 => self.churn(address),
+            // Hundreds of floods a second through the crowd would take a whole processor.
+            20..24 if self.crowd => self.fail_over(address),
             20..24 => {
                 let rate = self.one_of(&NOISE);
                 self.push(Step::Noise(rate));
@@ -358,9 +425,8 @@ impl Writer {
     }
 
     fn end_agent(&mut self) {
-        if self.running {
-            self.running = false;
-            let step = self.one_of(&[AgentStep::Kill, AgentStep::Kill, AgentStep::Stop]);
+        if self.agent == Agent::Running {
+            let step = self.one_of(&LEAVING);
             self.push(Step::Agent(step));
             if self.percent(25) {
                 self.push(Step::ReplaceFlows);
@@ -400,7 +466,8 @@ mod tests {
             .collect();
         let steps = "balance,connect,drain,threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
                      virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
-                     noise 800,x2,x4,1-20";
+                     noise 800,churn 10,crowd,agent pause,agent resume,agent steer-off,agent cleanup,agent expire,\
+                     x2,x4,1-20";
         let words = steps.split(',').map(str::to_owned);
         let forms = Form::value_variants().iter().map(word);
         let addresses = Address::value_variants().iter().map(word);
@@ -410,13 +477,16 @@ mod tests {
     }
 
     #[test]
-    fn every_history_ends_with_a_running_agent_and_a_ping_from_all_networks() {
+    fn every_history_ends_with_a_ping_from_all_networks_that_no_dead_agent_excuses() {
         for history in (0..200).map(generate) {
             let agent = history
                 .steps
                 .iter()
                 .rfind(|step| matches!(step, Step::Agent(_)));
-            assert_eq!(agent, Some(&Step::Agent(AgentStep::Start)));
+            assert!(!matches!(
+                agent,
+                None | Some(Step::Agent(AgentStep::Kill | AgentStep::Stop))
+            ));
             let last = history.steps.last();
             assert!(matches!(last, Some(Step::Ping(_, all, _)) if all.len() > history.udns.into()));
         }

@@ -33,6 +33,8 @@ pub struct History {
     /// Whether a fabric stands between the node and the hosts. It replies to every request with its own MAC, and
     /// carries only what is sent to that.
     pub(super) fabric: bool,
+    /// Whether the bridge has so many localnet ports that a broadcast exceeds the resubmit limit.
+    pub(super) crowd: bool,
     pub(super) steps: Vec<Step>,
 }
 
@@ -42,6 +44,7 @@ impl Default for History {
             threshold: USUAL_THRESHOLD,
             udns: USUAL_UDNS,
             fabric: false,
+            crowd: false,
             steps: Vec::new(),
         }
     }
@@ -51,6 +54,11 @@ impl History {
     /// Whether OVN's own timers age and probe rows while it is played.
     pub(super) fn has_timers(&self) -> bool {
         self.threshold < USUAL_THRESHOLD
+    }
+
+    /// Histories can share a lab if this is equal.
+    pub(super) fn size(&self) -> (u8, bool) {
+        (self.udns, self.crowd)
     }
 
     /// The addresses that its steps name.
@@ -76,6 +84,8 @@ pub(super) enum Step {
     Agent(AgentStep),
     /// ovnkube replaces all flows of the bridge.
     ReplaceFlows,
+    /// From now on ovnkube does that so many times a second.
+    Churn(u8),
     /// A host becomes the only owner of an address, and sends nothing.
     Move(Address, Owner),
     /// A host becomes one more owner of an address, and sends nothing.
@@ -109,7 +119,11 @@ pub(super) enum Step {
 impl Step {
     pub(super) fn address(&self) -> Option<Address> {
         match self {
-            Self::Agent(_) | Self::ReplaceFlows | Self::Noise(_) | Self::Wait(_) => None,
+            Self::Agent(_)
+            | Self::ReplaceFlows
+            | Self::Churn(_)
+            | Self::Noise(_)
+            | Self::Wait(_) => None,
             Self::Move(address, _)
             | Self::Share(address, _)
             | Self::Balance(address, _)
@@ -128,11 +142,48 @@ impl Step {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum AgentStep {
+    /// Afterwards an agent steers, whatever came before.
     Start,
     /// SIGKILL.
     Kill,
     /// SIGTERM.
     Stop,
+    Pause,
+    Resume,
+    /// A restart with `--steer=false`.
+    SteerOff,
+    /// SIGTERM, and `neighsteer cleanup`.
+    Cleanup,
+    /// Waits until the steering flows of a dead agent have expired.
+    Expire,
+}
+
+/// The agent after some steps.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Agent {
+    /// It has not started, or has removed its flows and static rows.
+    #[default]
+    Absent,
+    Running,
+    Paused,
+    /// It has ended, and its steering flows may still be there.
+    Dead,
+    /// These flows have expired. Its static rows stay.
+    Expired,
+}
+
+impl Agent {
+    pub(super) fn after(self, step: AgentStep) -> Self {
+        match (self, step) {
+            (_, AgentStep::Start) | (Self::Paused, AgentStep::Resume) => Self::Running,
+            (Self::Running, AgentStep::Pause) => Self::Paused,
+            (Self::Running, AgentStep::Kill | AgentStep::Stop) => Self::Dead,
+            (Self::Dead, AgentStep::Expire) => Self::Expired,
+            (Self::Paused, AgentStep::Kill | AgentStep::Stop)
+            | (_, AgentStep::SteerOff | AgentStep::Cleanup) => Self::Absent,
+            _ => self,
+        }
+    }
 }
 
 /// An address on the external network, by its role and family.

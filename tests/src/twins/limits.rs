@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::history::{Address, AgentStep, Form, History, Reply, Step};
+use super::history::{Address, Agent, Form, History, Reply, Step};
 use super::hosts::Hosts;
 use super::record::Seen;
 use crate::frames::Mac;
@@ -57,15 +57,6 @@ impl Moment<'_> {
     }
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Agent {
-    /// It has not started, or ovnkube has removed what it left: the fan-out works.
-    #[default]
-    Absent,
-    Running,
-    Dead,
-}
-
 /// What the limits depend on of the steps so far.
 #[derive(Debug, Default)]
 pub(super) struct Past {
@@ -83,6 +74,8 @@ pub(super) struct Past {
     resolvers: BTreeSet<(Address, u8)>,
     /// Nodes' addresses that have had another owner or claimant.
     contested: BTreeSet<Address>,
+    /// Addresses of the steps during which the bridge was steered.
+    steered: BTreeSet<Address>,
 }
 
 impl Past {
@@ -96,6 +89,9 @@ impl Past {
     /// Takes note of a step, before its echoes are judged.
     pub(super) fn note(&mut self, step: &Step, without: &Seen, with: &Seen) {
         self.hosts.apply(step);
+        if matches!(self.agent, Agent::Running | Agent::Dead) {
+            self.steered.extend(step.address());
+        }
         // Behind a fabric an address keeps its MAC, whichever host has it.
         if self.hosts.has_fabric()
             && matches!(
@@ -115,12 +111,12 @@ impl Past {
             self.contested.insert(address);
         }
         match *step {
-            Step::Agent(AgentStep::Start) => {
-                self.agent = Agent::Running;
-                self.unsteered.clear();
+            Step::Agent(step) => {
+                self.agent = self.agent.after(step);
+                if self.agent == Agent::Running {
+                    self.unsteered.clear();
+                }
             }
-            Step::Agent(_) if self.agent == Agent::Running => self.agent = Agent::Dead,
-            Step::ReplaceFlows if self.agent == Agent::Dead => self.agent = Agent::Absent,
             Step::Move(address, _) | Step::Leave(address, _) => {
                 self.unannounced.insert(address);
             }
@@ -197,11 +193,12 @@ impl Past {
         if moment.network == SOURCE {
             return None;
         }
-        if address.is_peer() && self.unannounced.contains(&address) {
+        let has_static_rows = !matches!(self.agent, Agent::Absent | Agent::Paused);
+        if has_static_rows && address.is_peer() && self.unannounced.contains(&address) {
             return Some(Limit::SilentMove);
         }
         let reply = moment.with.all_replied(moment.network);
-        if self.contested.contains(&address) {
+        if has_static_rows && self.contested.contains(&address) {
             // The record has no static rows. While the agent is dead, none follows a claim.
             if self.unsteered.contains(&address) || self.agent != Agent::Running {
                 return Some(Limit::AgentDead);
@@ -250,7 +247,7 @@ impl Past {
     /// The limit by which a network sent requests that it did not send without the agent.
     pub(super) fn explains_requests(&self, moment: &Moment<'_>) -> Option<Limit> {
         let lacks_row = moment.row_with().is_none() && moment.row_without().is_some();
-        if !lacks_row || moment.network == SOURCE {
+        if !lacks_row || !self.steered.contains(&moment.address) || moment.network == SOURCE {
             None
         } else if self.unsteered.contains(&moment.address) {
             Some(Limit::AgentDead)

@@ -3,6 +3,7 @@
 //! With the agent, no pod may reach less or noticeably later, and the node may send no more ARP requests and NS.
 //! [`generate()`], [`judge()`] and [`shrink()`] are pure; [`Node`] plays a history on real OVN.
 
+mod agent;
 mod campaign;
 mod command;
 mod diagnoses;

@@ -2,18 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
-use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use serde_json::{Value, json};
 
 use super::history::{
-    Address, AgentStep, Form, History, Host, Networks, Owner, Step, USUAL_THRESHOLD, USUAL_UDNS,
+    Address, Agent, Form, History, Host, Networks, Owner, Step, USUAL_THRESHOLD, USUAL_UDNS,
 };
 use super::hosts::Hosts;
 use super::judge::Setting;
@@ -26,14 +24,14 @@ use super::text::word;
 use super::wire::{Noise, State, Wire};
 use crate::frames::Mac;
 use crate::lab::{
-    self, AgentProcess, BRIDGE, Daemon, Lab, Manifests, Network, OvnVersion, Release,
-    check_interrupted, node_manifest, wait_until,
+    AgentProcess, BRIDGE, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release,
+    check_interrupted, wait_until,
 };
 use crate::southbound::now;
 use crate::{redirects, vm};
 
 /// How long the agent may take to start or to end on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a lab must be at rest before the next step. ovn-controller delays a row that it learns from a broadcast by
 /// up to 50 ms, and the agent holds rows back for 100 ms after a request.
 const QUIET: Duration = Duration::from_millis(130);
@@ -43,8 +41,8 @@ const BUSY_QUIET: Duration = Duration::from_millis(750);
 const DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
 /// By when the lease of a killed agent has timed out.
 const LEASE: Duration = Duration::from_secs(3);
-/// The other node's name.
-const PEER: &str = "ovn-worker2.lab";
+/// The ports of a crowded localnet.
+const CROWD: u16 = 300;
 
 /// What runs on a lab: the agent with a value of `--mirror`, or nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -70,25 +68,31 @@ impl fmt::Display for Mode {
 /// A lab with its hosts and pods.
 #[derive(Debug)]
 pub struct Node {
-    mode: Mode,
+    pub(super) mode: Mode,
     udns: u8,
+    crowd: bool,
+    /// What the steps so far have made of the agent, also on a lab that runs none.
+    pub(super) phase: Agent,
+    /// Whether an agent of this history has run beside the fan-out.
+    pub(super) has_observed: bool,
+    churn: Option<Manager>,
     setting: Setting,
     threshold: u32,
-    agent: Option<AgentProcess>,
+    pub(super) agent: Option<AgentProcess>,
     /// When the last agent was killed, if none has started since.
-    killed: Option<Instant>,
+    pub(super) killed: Option<Instant>,
     /// Whether an agent has run since the last `cleanup`.
-    touched: bool,
-    on_demand: bool,
+    pub(super) touched: bool,
+    pub(super) on_demand: bool,
     /// The addresses of the history's service.
     service: Vec<IpAddr>,
     /// OVN's meter for the packets that make a router send an ARP request.
     resolving: Bucket,
-    manifests: Manifests,
+    pub(super) manifests: Manifests,
     pods: Pods,
-    wire: Wire,
+    pub(super) wire: Wire,
     // Last, so that it ends after what uses it.
-    lab: Lab,
+    pub(super) lab: Lab,
 }
 
 impl Node {
@@ -97,14 +101,14 @@ impl Node {
     /// # Errors
     /// When it does not come up, or its pods do not reach the gateway.
     pub fn start(version: OvnVersion, mode: Mode) -> Result<Self> {
-        Self::with_udns(version, Release::LATEST, mode, USUAL_UDNS)
+        Self::with_size(version, Release::LATEST, mode, (USUAL_UDNS, false))
     }
 
-    pub(super) fn with_udns(
+    pub(super) fn with_size(
         version: OvnVersion,
         ovnkube: Release,
         mode: Mode,
-        udns: u8,
+        (udns, crowd): (u8, bool),
     ) -> Result<Self> {
         let mut builder = Lab::builder()
             .version(version)
@@ -122,6 +126,10 @@ impl Node {
         let mut node = Self {
             mode,
             udns,
+            crowd,
+            phase: Agent::Absent,
+            has_observed: false,
+            churn: None,
             setting: Setting {
                 probes_unused_rows: probes_unused_rows(&lab.versions()?.ovn),
                 mirrors_all: mode == Mode::All,
@@ -148,7 +156,25 @@ impl Node {
                 Ok(())
             })?;
         }
+        if crowd {
+            node.add_crowd()?;
+        }
         Ok(node)
+    }
+
+    fn add_crowd(&mut self) -> Result<()> {
+        // `FLOOD` goes by a hash of the port numbers. On both labs, the same routers must come after the crowd.
+        for network in self.lab.networks() {
+            let number = format!("ofport_request={}", 100 + network.0);
+            self.lab
+                .vsctl(["set", "interface", &network.patch_port(), &number])?;
+        }
+        self.lab.crowd_localnet(CROWD, None)?;
+        Ok(())
+    }
+
+    pub(super) fn size(&self) -> (u8, bool) {
+        (self.udns, self.crowd)
     }
 
     pub(super) fn udns(&self) -> u8 {
@@ -179,7 +205,7 @@ impl Node {
 
     /// How many packets OVN's meters have dropped so far, if the agent leaves the fan-out in place.
     pub(super) fn fan_out_drops(&self) -> Result<u64> {
-        if self.mode != Mode::Observe {
+        if !self.has_observed {
             return Ok(0);
         }
         let text = (self.lab).ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[])?;
@@ -205,6 +231,7 @@ impl Node {
         let has_peer = history.addresses().iter().any(|address| address.is_peer());
         let steps = history.steps.iter().map(|step| self.step(step, has_peer));
         let steps = steps.collect::<Result<_>>()?;
+        self.set_churn(0)?;
         self.wire.check()?;
         self.check_agent()?;
         self.agent = None;
@@ -214,16 +241,18 @@ impl Node {
 
     /// Leaves the node as ovnkube would have it, without rows, and gives the hosts new addresses.
     pub(super) fn reset(&mut self, history: &History) -> Result<()> {
-        let (udns, threshold) = (history.udns, history.threshold);
+        let threshold = history.threshold;
         ensure!(
-            udns == self.udns,
-            "the history needs a lab with {udns} UDNs"
+            history.size() == self.size(),
+            "the history needs a lab of another size"
         );
         self.wire.state().noise = None;
         self.agent = None;
+        self.set_churn(0)?;
         if mem::take(&mut self.touched) {
-            let mut cleanup = self.lab.neighsteer(&["cleanup"])?;
-            lab::run(cleanup.envs(self.lab.shell_environment()))?;
+            self.run("cleanup")?;
+            // Flags that a faulty agent leaves must not reach the next history.
+            self.lab.clear_no_flood()?;
         }
         let numbering = self.wire.state().numbering.next();
         let service = history
@@ -244,6 +273,8 @@ impl Node {
                 database.transact(vec![operation])
             })?;
         }
+        self.phase = Agent::Absent;
+        self.has_observed = false;
         self.on_demand = false;
         self.killed = None;
         // The reply to a last probe may bring a row back.
@@ -283,19 +314,8 @@ impl Node {
                 self.wire.state().hosts.apply(step);
                 return Ok(seen);
             }
-            Step::Agent(_) if self.mode == Mode::NoAgent => {}
-            Step::Agent(AgentStep::Start) => self.start_agent(has_peer)?,
-            Step::Agent(step) => {
-                self.check_agent()?;
-                match (self.agent.take(), step) {
-                    (Some(mut agent), AgentStep::Stop) => drop(agent.terminate(TIMEOUT)?),
-                    (Some(mut agent), _) => {
-                        agent.kill()?;
-                        self.killed = Some(Instant::now());
-                    }
-                    (None, _) => {}
-                }
-            }
+            Step::Agent(step) => self.agent_step(step, has_peer)?,
+            Step::Churn(rate) => self.set_churn(rate)?,
             Step::ReplaceFlows => self.lab.set_flows_with_service(&self.service)?,
             Step::Drain(address) => {
                 self.lab.import_node_route(numbering.ip(address))?;
@@ -327,8 +347,17 @@ impl Node {
         learning.wait_until_full();
         self.resolving.wait_until_full();
         seen.requests = mem::take(&mut self.wire.state().requests);
+        seen.has_replied = mem::take(&mut self.wire.state().has_replied);
         seen.on_demand = self.on_demand;
         Ok(seen)
+    }
+
+    fn set_churn(&mut self, rate: u8) -> Result<()> {
+        self.churn.take().map(Manager::stop).transpose()?;
+        if rate > 0 {
+            self.churn = Some(self.lab.churn(rate.into())?);
+        }
+        Ok(())
     }
 
     fn echo(
@@ -438,88 +467,6 @@ impl Node {
         Ok(())
     }
 
-    /// Starts the agent, and waits until it steers and mirrors.
-    fn start_agent(&mut self, has_peer: bool) -> Result<()> {
-        if self.agent.is_some() {
-            return Ok(());
-        }
-        let mut command = self.lab.neighsteer(&["agent"])?;
-        command.envs(self.lab.shell_environment());
-        let steers = self.mode != Mode::Observe;
-        if steers {
-            command.args([
-                "--enable-network-segmentation",
-                "--disable-udn-arp-ndp-flood",
-            ]);
-            command.arg(format!("--mirror={}", self.mode));
-        }
-        let numbering = self.wire.state().numbering;
-        let (ipv4, ipv6) = (
-            numbering.ipv4(Address::Peer4),
-            numbering.ipv6(Address::Peer6),
-        );
-        if let Some(host) = Address::Peer4.first_owner().filter(|_| has_peer) {
-            let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
-            self.manifests.write(PEER, &manifest)?;
-            command.arg("--nodes").arg(self.manifests.directory());
-        }
-        bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
-        let has_fabric = self.wire.state().hosts.has_fabric();
-        self.killed = None;
-        let first = !mem::replace(&mut self.touched, true);
-        // Static rows wait for a confirmed MAC, which the tunnels of a real node give at once.
-        let gets_rows = steers && has_peer && first && !has_fabric;
-        let owner = Address::Peer4.first_owner().filter(|_| gets_rows);
-        let confirmed = owner.map(Host::mac);
-        if let Some(mac) = confirmed {
-            (self.lab).host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
-        }
-        self.agent = Some(self.lab.start_agent(command)?);
-        let status = wait_until(TIMEOUT, "the agent to steer and mirror", || {
-            if let Err(error) = self.check_agent() {
-                return Ok(Err(error));
-            }
-            let status = self.lab.status()?;
-            ensure!(
-                if steers {
-                    is_ready(&status, self.udns)
-                } else {
-                    status["settled"] == true
-                },
-                "{status}"
-            );
-            if steers && has_peer && has_fabric {
-                // The Node's MAC is of no use there, so the agent need not write a row.
-                ensure!(status["nodes"]["static_rows"]["synced"] == true, "{status}");
-            } else if let Some(mac) = confirmed {
-                let rows = self.lab.static_bindings()?;
-                let learnt = self.lab.mac_bindings(ipv4.into())?;
-                ensure!(
-                    rows.iter().any(|row| row.ip == ipv4.to_string())
-                        || learnt.iter().any(|row| row.mac != mac.to_string()),
-                    "no static row"
-                );
-            }
-            Ok(Ok(status))
-        })??;
-        if confirmed.is_some() {
-            // A permanent entry would not follow the node's moves.
-            let delete = |ip: IpAddr| format!("neigh del {ip} dev {BRIDGE}\n");
-            (self.lab.node_netns()).ip(&[ipv4.into(), ipv6.into()].map(delete).concat())?;
-        }
-        let in_use = &status["mirror"][BRIDGE]["mode"]["in_use"];
-        self.on_demand = self.mode == Mode::Asked || in_use == "asked";
-        Ok(())
-    }
-
-    fn check_agent(&mut self) -> Result<()> {
-        if let Some(agent) = &mut self.agent {
-            let ended = agent.try_wait()?;
-            ensure!(ended.is_none(), "the agent has ended:\n{}", agent.log());
-        }
-        Ok(())
-    }
-
     /// All `MAC_Binding` rows, by port and address.
     fn rows(&self) -> Result<BTreeMap<(String, String), Mac>> {
         let rows = self.lab.all_mac_bindings()?.into_iter();
@@ -561,15 +508,6 @@ fn ports(networks: &Networks) -> impl Iterator<Item = String> {
     networks
         .iter()
         .map(|network| Network((*network).into()).external_port())
-}
-
-fn is_ready(status: &Value, udns: u8) -> bool {
-    let mut bridges = status["steering"].as_array().into_iter().flatten();
-    let mirror = &status["mirror"][BRIDGE];
-    bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true)
-        && status["resolver"][BRIDGE]["lease"] == true
-        && mirror["synced"] == true
-        && mirror["followers"] == udns
 }
 
 /// Whether an ovn-controller takes a row that no packet has used for active, by its version.

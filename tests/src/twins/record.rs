@@ -22,6 +22,8 @@ pub(super) struct Seen {
     pub(super) echoes: BTreeMap<u8, Vec<Vec<Echo>>>,
     /// The node's ARP requests and NS until the next step; `None` for targets that no history has.
     pub(super) requests: BTreeMap<Option<Address>, usize>,
+    /// Whether the node has replied to a host's ARP request or NS.
+    pub(super) has_replied: bool,
     /// How long the lab's threads waited for a processor during the echoes, in sum.
     pub(super) stall: Duration,
     /// Whether the agent had chosen `asked`, or was told to.
@@ -85,6 +87,7 @@ impl fmt::Display for Seen {
             let rows: Vec<_> = (0..=last).map(row).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }
+        parts.extend(self.has_replied.then(|| "reply".to_owned()));
         parts.extend(self.redirected.then(|| "redirect".to_owned()));
         parts.extend(self.is_lease_left.then(|| "lease".to_owned()));
         for &network in self.echoes.keys() {

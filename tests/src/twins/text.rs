@@ -61,6 +61,7 @@ impl fmt::Display for Step {
         match self {
             Self::Agent(step) => write!(f, "agent {}", word(step)),
             Self::ReplaceFlows => write!(f, "replace-flows"),
+            Self::Churn(rate) => write!(f, "churn {rate}"),
             Self::Move(address, owner) => write!(f, "move {address} {owner}"),
             Self::Share(address, owner) => write!(f, "share {address} {owner}"),
             Self::Balance(address, host) => write!(f, "balance {address} {host}"),
@@ -95,7 +96,8 @@ impl fmt::Display for History {
         let steps = self.steps.iter().map(Step::to_string);
         let udns = (self.udns != USUAL_UDNS).then(|| format!("udns {}", self.udns));
         let fabric = self.fabric.then(|| "fabric".to_owned());
-        let settings = [udns, threshold, fabric].into_iter().flatten();
+        let crowd = self.crowd.then(|| "crowd".to_owned());
+        let settings = [udns, threshold, fabric, crowd].into_iter().flatten();
         let lines: Vec<_> = settings.chain(steps).collect();
         f.write_str(&lines.join("; "))
     }
@@ -120,6 +122,7 @@ impl History {
             None => {}
             Some("threshold") => self.threshold = words.next()?.parse()?,
             Some("fabric") => self.fabric = true,
+            Some("crowd") => self.crowd = true,
             Some("udns") => {
                 ensure!(self.steps.is_empty(), "it must stand before all steps");
                 self.udns = words.next()?.parse()?;
@@ -144,6 +147,7 @@ impl Words<'_> {
         Ok(match verb {
             "agent" => Step::Agent(self.variant()?),
             "replace-flows" => Step::ReplaceFlows,
+            "churn" => Step::Churn(self.next()?.parse()?),
             "move" => Step::Move(self.variant()?, self.owner()?),
             "share" => Step::Share(self.variant()?, self.owner()?),
             "balance" => Step::Balance(self.variant()?, self.host()?),

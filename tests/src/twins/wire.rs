@@ -18,7 +18,8 @@ use super::history::Address;
 use super::hosts::Hosts;
 use super::meter::Bucket;
 use super::packets::{Numbering, Reaction, noise};
-use crate::frames::ethernet::ETHERTYPE_ARP;
+use crate::frames::ethernet::{ETHERTYPE_ARP, ETHERTYPE_IPV6};
+use crate::frames::{arp, ipv6, ndp};
 use crate::lab::{EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_IPV6, Lab, packet_socket};
 use crate::vm;
 
@@ -39,6 +40,8 @@ pub(super) struct State {
     pub(super) hosts: Hosts,
     /// The node's requests by their target.
     pub(super) requests: BTreeMap<Option<Address>, usize>,
+    /// Whether the node has sent a unicast ARP reply or NA.
+    pub(super) has_replied: bool,
     /// OVN's meter for the ARP frames that routers learn from.
     pub(super) learning: Bucket,
     pub(super) noise: Option<Noise>,
@@ -203,11 +206,21 @@ impl Shared {
                     drop(state);
                     self.send(&frame)?;
                 }
-                None => {}
+                None => state.has_replied |= is_reply(&buffer[..length]),
             }
         }
         Ok(())
     }
+}
+
+/// Whether an untagged frame is a unicast ARP reply or NA.
+fn is_reply(frame: &[u8]) -> bool {
+    let has = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
+    let is_arp = has(12, &ETHERTYPE_ARP.to_be_bytes()) && has(20, &arp::REPLY.to_be_bytes());
+    let is_advertisement = has(12, &ETHERTYPE_IPV6.to_be_bytes())
+        && has(20, &[ipv6::ICMPV6])
+        && has(54, &[ndp::NEIGHBOR_ADVERTISEMENT]);
+    frame.first().is_some_and(|byte| byte & 1 == 0) && (is_arp || is_advertisement)
 }
 
 /// Returns once a socket is readable, or after the timeout.

@@ -79,6 +79,26 @@ fn no_pod_reaches_less_when_a_block_moves_on_a_noisy_wire_or_behind_a_fabric() {
     ]);
 }
 
+#[test]
+fn no_pod_reaches_less_under_churn_or_beside_a_crowded_localnet() {
+    show_no_difference(&[
+        "agent start; churn 10; move a6 h1; ping a6 1-3; move a6 h2; send a6 h2 announcement; ping a6 0-3",
+        "crowd; agent start; send gateway4 h1 request-for-node; send gateway6 h1 request-for-node; \
+         move a4 h1; ping a4 0-3; move a4 h2; send a4 h2 announcement; ping a4 0-3",
+    ]);
+}
+
+#[test]
+fn no_pod_reaches_less_after_the_agent_has_left() {
+    let histories = ["pause", "steer-off", "cleanup", "kill; agent expire"].map(|leave| {
+        format!(
+            "agent start; move a4 h1; ping a4 0-3; agent {leave}; move a6 h1; ping a6 1; \
+             move a4 h2; send a4 h2 announcement; ping a4 0-3"
+        )
+    });
+    show_no_difference(&histories.each_ref().map(String::as_str));
+}
+
 fn show_no_difference(histories: &[&str]) {
     let campaign = Campaign {
         version: OvnVersion::newest(),

@@ -27,7 +27,7 @@ pub struct Setting {
 /// How the node did worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A pod reached less, or noticeably later.
+    /// A pod reached less, or noticeably later; or a host could not resolve the node.
     Reach,
     /// The node sent more ARP requests and NS.
     Requests,
@@ -88,6 +88,17 @@ pub fn judge(history: &History, without: &Record, with: &Record, setting: Settin
         let Some(address) = step.address() else {
             continue;
         };
+        if matches!(step, Step::Send(..)) && without.has_replied && !with.has_replied {
+            verdict.add(Difference {
+                kind: Kind::Reach,
+                address: Some(address),
+                step: index,
+                text: format!(
+                    "step {}, `{step}`: the node replied only without the agent",
+                    index + 1
+                ),
+            });
+        }
         let count = counts.entry(Some(address)).or_default();
         for &network in with.echoes.keys() {
             let moment = Moment {

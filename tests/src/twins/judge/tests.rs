@@ -286,3 +286,43 @@ fn a_redirect_explains_a_loss_only_if_the_agent_is_dead_and_the_address_has_move
     );
     assert_eq!(verdict(moves), differs(Kind::Reach));
 }
+
+#[test]
+fn a_missed_failover_is_excused_only_while_the_flows_of_a_dead_agent_last() {
+    for (leave, differences) in [
+        ("kill", 0),
+        ("stop; replace-flows", 0),
+        ("kill; agent expire", 1),
+        ("stop; agent expire", 1),
+        ("kill; agent cleanup", 1),
+        ("pause", 1),
+        ("pause; agent kill", 1),
+        ("steer-off", 1),
+        ("cleanup", 1),
+    ] {
+        let text =
+            format!("agent start; agent {leave}; move a4 h2; send a4 h2 announcement; ping a4 1");
+        let twins = Twins::of(&text)
+            .rows([[2, 2], [2, 1]])
+            .echo([Some(1), NEVER]);
+        let verdict = judge(&twins.history, &twins.without, &twins.with, twins.setting);
+        assert_eq!(verdict.differences.len(), differences, "{leave}");
+    }
+}
+
+#[test]
+fn a_request_that_the_node_answers_only_without_the_agent_is_a_difference() {
+    for (replies, wanted) in [
+        ([true, false], differs(Kind::Reach)),
+        ([true, true], SAME),
+        ([false, false], SAME),
+    ] {
+        let twins = Twins::of("agent start; send gateway4 h1 request-for-node");
+        assert_eq!(
+            twins
+                .last(replies, |seen, reply| seen.has_replied = reply)
+                .verdict(),
+            wanted
+        );
+    }
+}

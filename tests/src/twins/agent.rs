@@ -1,0 +1,186 @@
+//! How the agent of a twin lab starts and leaves.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{mem, thread};
+
+use anyhow::{Result, ensure};
+use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
+use serde_json::Value;
+
+use super::history::{Address, Agent, AgentStep, Host};
+use super::node::{Mode, Node, TIMEOUT};
+use crate::lab::{self, BRIDGE, node_manifest, wait_until};
+
+/// The other node's name.
+const PEER: &str = "ovn-worker2.lab";
+const STEERING_COOKIE: &str = "cookie=0x6e65696768737472";
+/// By when a dead agent's steering flows must have expired.
+const MAX_EXPIRY: Duration = Duration::from_secs(30);
+/// How long that usually takes. Every lab waits this long, so that the rows of both twins have the same age.
+const USUAL_EXPIRY: Duration = Duration::from_secs(20);
+
+impl Node {
+    pub(super) fn agent_step(&mut self, step: AgentStep, has_peer: bool) -> Result<()> {
+        self.check_agent()?;
+        let before = self.phase;
+        self.phase = before.after(step);
+        let steers = self.mode != Mode::Observe;
+        match (before, step) {
+            (Agent::Dead, AgentStep::Expire) => self.wait_for_expiry()?,
+            _ if self.mode == Mode::NoAgent => {}
+            (Agent::Running, AgentStep::Pause) => {
+                self.has_observed = true;
+                self.run("pause")?;
+            }
+            (Agent::Paused, AgentStep::Resume) => self.wait_for_agent(steers, |_, _| Ok(()))?,
+            (Agent::Running, AgentStep::Start)
+            | (_, AgentStep::Pause | AgentStep::Resume | AgentStep::Expire) => {}
+            (_, AgentStep::Start) => self.start_agent(steers, has_peer)?,
+            (_, AgentStep::SteerOff) => self.start_agent(false, has_peer)?,
+            (_, AgentStep::Stop) => self.stop_agent()?,
+            (_, AgentStep::Cleanup) => {
+                self.stop_agent()?;
+                self.run("cleanup")?;
+            }
+            (_, AgentStep::Kill) => {
+                if let Some(mut agent) = self.agent.take() {
+                    agent.kill()?;
+                    self.killed = Some(Instant::now());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a command of neighsteer, which must succeed.
+    pub(super) fn run(&self, verb: &str) -> Result<()> {
+        let mut command = self.lab.neighsteer(&[verb])?;
+        lab::run(command.envs(self.lab.shell_environment()))?;
+        Ok(())
+    }
+
+    fn stop_agent(&mut self) -> Result<()> {
+        if let Some(mut agent) = self.agent.take() {
+            agent.terminate(TIMEOUT)?;
+        }
+        Ok(())
+    }
+
+    fn wait_for_expiry(&self) -> Result<()> {
+        thread::sleep(USUAL_EXPIRY);
+        Ok(wait_until(
+            MAX_EXPIRY.saturating_sub(USUAL_EXPIRY),
+            "the steering flows to expire",
+            || {
+                let mut flows = self.lab.flows(BRIDGE)?;
+                flows.retain(|flow| flow.contains(STEERING_COOKIE));
+                ensure!(flows.is_empty(), "{flows:?}");
+                Ok(())
+            },
+        )?)
+    }
+
+    /// Starts an agent in place of the running one, and waits until it is ready.
+    fn start_agent(&mut self, steers: bool, has_peer: bool) -> Result<()> {
+        self.stop_agent()?;
+        let mut command = self.lab.neighsteer(&["agent"])?;
+        command.envs(self.lab.shell_environment());
+        command.arg(format!("--steer={steers}"));
+        self.has_observed |= !steers;
+        if self.mode != Mode::Observe {
+            command.arg(format!("--mirror={}", self.mode));
+        }
+        let numbering = self.wire.state().numbering;
+        let (ipv4, ipv6) = (
+            numbering.ipv4(Address::Peer4),
+            numbering.ipv6(Address::Peer6),
+        );
+        if let Some(host) = Address::Peer4.first_owner().filter(|_| has_peer) {
+            let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
+            self.manifests.write(PEER, &manifest)?;
+            command.arg("--nodes").arg(self.manifests.directory());
+        }
+        bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
+        let has_fabric = self.wire.state().hosts.has_fabric();
+        self.killed = None;
+        let first = !mem::replace(&mut self.touched, true);
+        // Static rows wait for a confirmed MAC, which the tunnels of a real node give at once.
+        let gets_rows = steers && has_peer && first && !has_fabric;
+        let owner = Address::Peer4.first_owner().filter(|_| gets_rows);
+        let confirmed = owner.map(Host::mac);
+        if let Some(mac) = confirmed {
+            (self.lab).host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
+        }
+        self.agent = Some(self.lab.start_agent(command)?);
+        self.wait_for_agent(steers, |lab, status| {
+            if steers && has_peer && has_fabric {
+                // The Node's MAC is of no use there, so the agent need not write a row.
+                ensure!(status["nodes"]["static_rows"]["synced"] == true, "{status}");
+            } else if let Some(mac) = confirmed {
+                let rows = lab.static_bindings()?;
+                let learnt = lab.mac_bindings(ipv4.into())?;
+                ensure!(
+                    rows.iter().any(|row| row.ip == ipv4.to_string())
+                        || learnt.iter().any(|row| row.mac != mac.to_string()),
+                    "no static row"
+                );
+            }
+            Ok(())
+        })?;
+        if confirmed.is_some() {
+            // A permanent entry would not follow the node's moves.
+            let delete = |ip: IpAddr| format!("neigh del {ip} dev {BRIDGE}\n");
+            (self.lab.node_netns()).ip(&[ipv4.into(), ipv6.into()].map(delete).concat())?;
+        }
+        Ok(())
+    }
+
+    /// Ends a pause, and waits until the agent is ready and `check` passes.
+    fn wait_for_agent(
+        &mut self,
+        steers: bool,
+        check: impl Fn(&lab::Lab, &Value) -> Result<()>,
+    ) -> Result<()> {
+        let status = wait_until(TIMEOUT, "the agent to be ready", || {
+            if let Err(error) = self.check_agent() {
+                return Ok(Err(error));
+            }
+            let status = self.lab.status()?;
+            if status["paused"] == true {
+                self.run("resume")?;
+            }
+            let is_ready = if steers {
+                is_ready(&status, self.udns())
+            } else {
+                status["settled"] == true
+            };
+            ensure!(is_ready, "{status}");
+            check(&self.lab, &status)?;
+            Ok(Ok(status))
+        })??;
+        if steers {
+            let in_use = &status["mirror"][BRIDGE]["mode"]["in_use"];
+            self.on_demand = self.mode == Mode::Asked || in_use == "asked";
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_agent(&mut self) -> Result<()> {
+        if let Some(agent) = &mut self.agent {
+            let ended = agent.try_wait()?;
+            ensure!(ended.is_none(), "the agent has ended:\n{}", agent.log());
+        }
+        Ok(())
+    }
+}
+
+fn is_ready(status: &Value, udns: u8) -> bool {
+    let mut bridges = status["steering"].as_array().into_iter().flatten();
+    let mirror = &status["mirror"][BRIDGE];
+    bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true)
+        && status["resolver"][BRIDGE]["lease"] == true
+        && mirror["synced"] == true
+        && mirror["followers"] == udns
+}
