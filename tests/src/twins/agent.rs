@@ -101,6 +101,7 @@ impl Node {
             let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
             self.manifests.write(PEER, &manifest)?;
             command.arg("--nodes").arg(self.manifests.directory());
+            command.arg("--node-bindings=static");
         }
         bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
         let has_fabric = self.wire.state().hosts.has_fabric();
