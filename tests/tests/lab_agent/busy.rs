@@ -33,7 +33,7 @@ fn without_northd() -> Rig {
     rig
 }
 
-/// Adds the transit switches of 200 networks on 500 nodes.
+/// Adds the transit switches of 200 networks on 500 nodes, of which this node is the first.
 fn add_transit_switches(rig: &Rig) {
     for network in 0..200 {
         let names = (0..500).map(|node| format!("tstor_{network}_{node}"));
@@ -43,7 +43,8 @@ fn add_transit_switches(rig: &Rig) {
         transact(
             rig,
             names
-                .map(|name| port(&name, "remote"))
+                .enumerate()
+                .map(|(node, name)| port(&name, if node == 0 { "router" } else { "remote" }))
                 .chain([switch])
                 .collect(),
         );
@@ -77,7 +78,7 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
     };
     let cost_of_pods = |round: u8| {
         let before = cpu_after_all_updates(round);
-        for name in (0..60).map(|number| format!("pod{round}_{number}")) {
+        for name in (0..30).map(|number| format!("pod{round}_{number}")) {
             let join = json!({
                 "op": "mutate",
                 "table": "Logical_Switch",
@@ -89,15 +90,17 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
                 "add-port br-int {name} -- set interface {name} type=internal -- set bridge br-int external_ids:ct-zone-{name}=9"
             );
             rig.lab.vsctl(plug.split(' ')).unwrap();
+            // The agent answers after it has applied its updates, so those of two pods do not merge.
+            rig.wait_for_status("an answer", |status| status["version"].as_str().map(drop));
         }
-        cpu_after_all_updates(round + 1) - before
+        agent.cpu().unwrap() - before
     };
     let small = cost_of_pods(10);
     add_transit_switches(&rig);
     let big = cost_of_pods(20);
-    println!("CPU for 60 pods: {small:?} in the small zone, {big:?} in the big one");
-    // Both include one rebuild, and the agent's periodic work.
-    assert!(big < small * 4);
+    println!("CPU for 30 pods: {small:?} in the small zone, {big:?} in the big one");
+    // Both include the queries, and the agent's periodic work.
+    assert!(big < small * 3);
 }
 
 #[test]
