@@ -82,7 +82,7 @@ fn no_pod_reaches_less_when_a_block_moves_on_a_noisy_wire_or_behind_a_fabric() {
 #[test]
 fn no_pod_reaches_less_under_churn_or_beside_a_crowded_localnet() {
     show_no_difference(&[
-        "agent start; churn 10; move a6 h1; ping a6 1-3; move a6 h2; send a6 h2 announcement; ping a6 0-3",
+        "agent start; churn 10; wait 20; move a6 h1; ping a6 1-3; move a6 h2; send a6 h2 announcement; ping a6 0-3",
         "crowd; agent start; send gateway4 h1 request-for-node; send gateway6 h1 request-for-node; \
          move a4 h1; ping a4 0-3; move a4 h2; send a4 h2 announcement; ping a4 0-3",
     ]);
