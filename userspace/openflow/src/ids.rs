@@ -8,6 +8,25 @@ use crate::OfPort;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Cookie(pub u64);
 
+impl Cookie {
+    /// The upper half of all cookies of neighsteer: `neig` in ASCII.
+    const OWN: u64 = 0x6e65_6967;
+
+    /// The cookie of neighsteer whose lower half is these four ASCII characters.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn own(name: [u8; 4]) -> Self {
+        Self(Self::OWN << 32 | u32::from_be_bytes(name) as u64)
+    }
+
+    /// Whether a flow with this cookie is neighsteer's, or was learnt by a flow of neighsteer.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_own(self) -> bool {
+        self.0 >> 32 == Self::OWN
+    }
+}
+
 impl fmt::Display for Cookie {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:#x}", self.0)

@@ -5,8 +5,10 @@ mod changes;
 mod description;
 mod error;
 mod event;
+mod extra_action;
 mod flow;
 mod ids;
+mod lasting;
 mod learn;
 mod lease;
 mod matching;
@@ -24,8 +26,12 @@ pub use changes::{FlowChanges, diff};
 pub use description::{Meter, PortDescription};
 pub use error::SwitchError;
 pub use event::{FlowEvent, FrameCopy, PortEvent};
+#[doc(hidden)]
+pub use extra_action::ExtraAction;
 pub use flow::{Action, Flow, FlowKey, InstalledFlow};
 pub use ids::{Cookie, Port};
+#[doc(hidden)]
+pub use lasting::{HardTimeout, pcp_flow};
 pub use learn::{LearnReply, Request};
 #[doc(hidden)]
 pub use lease::Lease;

@@ -69,11 +69,25 @@ pub struct Match {
     pub icmpv6_type: Option<u8>,
     /// The target address of a Neighbor Solicitation or Advertisement.
     pub nd_target: Option<Ipv6Addr>,
-    /// Other or masked fields, as text in the style of ovs-ofctl. A match with any of these cannot be sent to a bridge.
+    /// Other or masked fields, as text in the style of ovs-ofctl. Of these, only the multicast bit of `dl_dst` can be
+    /// sent to a bridge.
     pub other: BTreeSet<Box<str>>,
 }
 
+/// The field in [`Match::other`] for frames to a broadcast or multicast MAC.
+pub(crate) const MULTICAST: &str = "dl_dst=01:00:00:00:00:00/01:00:00:00:00:00";
+
 impl Match {
+    /// The match for all frames to a broadcast or multicast MAC.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn multicast() -> Self {
+        Self {
+            other: [MULTICAST.into()].into(),
+            ..Self::default()
+        }
+    }
+
     /// Whether every frame matches.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -6,7 +6,8 @@ use std::{
 };
 
 use crate::{
-    Cookie, FlowEvent, Mac, RewriteFlow, Switch, SwitchError,
+    Cookie, FlowEvent, Mac, Rewrite, RewriteFlow, Switch, SwitchError,
+    lasting::Tci,
     session::Session,
     wire::{Message, Request, Version},
 };
@@ -18,6 +19,7 @@ pub struct RewriteTable {
     session: Session,
     cookie: Cookie,
     table: u8,
+    is_lasting: bool,
     written: BTreeSet<RewriteFlow>,
     /// Whether one of our flows was reported deleted since `deletion` last returned.
     has_deletion: bool,
@@ -49,6 +51,7 @@ impl Switch {
             session,
             cookie,
             table,
+            is_lasting: self.has_lasting_flows(),
             written: BTreeSet::new(),
             has_deletion: false,
         })
@@ -84,11 +87,16 @@ impl RewriteTable {
         }
         self.session.send(Request::OpenBundle)?;
         for flow in self.written.difference(&flows) {
-            self.session
-                .send(Request::DeleteRewrite(self.cookie, flow))?;
+            for tci in self.forms(flow) {
+                self.session
+                    .send(Request::DeleteRewrite(self.cookie, flow, tci))?;
+            }
         }
         for flow in &flows {
-            self.session.send(Request::AddRewrite(self.cookie, flow))?;
+            for tci in self.forms(flow) {
+                self.session
+                    .send(Request::AddRewrite(self.cookie, flow, tci))?;
+            }
         }
         self.written = flows;
         self.request(Request::CommitBundle).await.map(drop)
@@ -128,6 +136,15 @@ impl RewriteTable {
             self.note_deletions(&message);
         }
         Ok(())
+    }
+
+    /// The forms in which a flow is written; `None` is the ordinary one.
+    fn forms(&self, flow: &RewriteFlow) -> Vec<Option<Tci>> {
+        match (flow.action, flow.matches.dl_vlan) {
+            _ if !self.is_lasting => vec![None],
+            (Rewrite::Once(_), None) => vec![Some(Tci::UNTAGGED)],
+            (_, vlan) => Tci::halves(vlan).into_iter().map(Some).collect(),
+        }
     }
 
     async fn request(&mut self, request: Request<'_>) -> Result<Vec<Message>, SwitchError> {

@@ -9,6 +9,7 @@ use std::{
 use crate::{
     Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, Meter, OfPort, PortDescription,
     SwitchError,
+    lasting::{self, HardTimeout, Tci},
     session::Session,
     wire::{Message, Request, Version},
 };
@@ -19,6 +20,8 @@ use crate::{
 pub struct Switch {
     rundir: PathBuf,
     timeout: Duration,
+    /// Set if flows are added as lasting flows.
+    lasting: Option<HardTimeout>,
 }
 
 impl Switch {
@@ -29,6 +32,7 @@ impl Switch {
         Self {
             rundir: rundir.into(),
             timeout: Duration::from_secs(10),
+            lasting: None,
         }
     }
 
@@ -37,6 +41,30 @@ impl Switch {
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Makes this client add flows in a form that ovnkube-node's `replace-flows` leaves in place.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lasting_flows(mut self, hard_timeout: HardTimeout) -> Self {
+        self.lasting = Some(hard_timeout);
+        self
+    }
+
+    /// Whether this client adds lasting flows.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_lasting_flows(&self) -> bool {
+        self.lasting.is_some()
+    }
+
+    /// The requests that add a flow in this client's form.
+    pub(crate) fn additions<'a>(&self, flow: &'a Flow) -> Vec<Request<'a>> {
+        let Some(timeout) = self.lasting else {
+            return vec![Request::Add(flow)];
+        };
+        let add = |tci| Request::AddLasting(flow, tci, timeout(flow));
+        Tci::of(flow).into_iter().map(add).collect()
     }
 
     /// The directory of the bridges' management sockets.
@@ -93,7 +121,7 @@ impl Switch {
             Message::Flows(flows) => Some(flows),
             _ => None,
         });
-        Ok(flows.flatten().collect())
+        Ok(lasting::merge(flows.flatten()))
     }
 
     /// Sends frames through `NORMAL` (packet-out), as if they had arrived on the port `from`.
@@ -160,10 +188,17 @@ impl Switch {
         session.send(Request::OpenBundle)?;
         let mut sent = BTreeMap::new();
         for flow in &changes.delete {
-            sent.insert(session.send(Request::Delete(flow))?, flow);
+            for request in [false, true]
+                .into_iter()
+                .flat_map(|is_lasting| deletions(flow, is_lasting))
+            {
+                sent.insert(session.send(request)?, flow);
+            }
         }
         for flow in &changes.add {
-            sent.insert(session.send(Request::Add(flow))?, flow);
+            for request in self.additions(flow) {
+                sent.insert(session.send(request)?, flow);
+            }
         }
         // Open vSwitch would commit the rest of a bundle after rejecting one of its messages, so
         // check for errors before the commit. It discards an open bundle when the connection ends.
@@ -339,6 +374,17 @@ impl Switch {
         }
         failure.map_or(Ok(()), Err)
     }
+}
+
+/// The requests that delete the lasting or the ordinary form of a flow. Only neighsteer's flows have a lasting form.
+pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
+    if !is_lasting {
+        return vec![Request::Delete(flow)];
+    }
+    let halves = Tci::of(flow).into_iter().filter(|_| flow.cookie.is_own());
+    halves
+        .map(|tci| Request::DeleteLasting(flow, tci))
+        .collect()
 }
 
 /// The ports in a multipart reply, with their MACs, by port number.

@@ -112,6 +112,30 @@ impl Switch {
     }
 }
 
+impl FlowWatch {
+    /// Adds flows in the form that `switch` uses, and deletes their other form. That takes one bundle and one round trip on
+    /// this connection, and causes no events here. Timeouts restart, and counters stay. The flows' meters must exist.
+    ///
+    /// # Errors
+    /// If the bridge is unreachable or rejects a request. Events may then be lost.
+    #[doc(hidden)]
+    pub async fn write(&mut self, switch: &Switch, flows: &[Flow]) -> Result<(), SwitchError> {
+        self.session.restart_timeout();
+        self.session.send(Request::OpenBundle)?;
+        for flow in flows {
+            // The addition comes first, so that the switch keeps what the flow has learnt.
+            let other_form = switch::deletions(flow, !switch.has_lasting_flows());
+            for request in switch.additions(flow).into_iter().chain(other_form) {
+                self.session.send(request)?;
+            }
+        }
+        let parts = self.session.list(Request::CommitBundle).await?;
+        let events = parts.into_iter().filter_map(self.events);
+        self.pending.extend(events.flatten());
+        Ok(())
+    }
+}
+
 impl FrameWatch {
     /// Queues a packet-out through `NORMAL`, as if the frame had arrived on the port `from`. It is
     /// sent while [`Watch::next`] is awaited.

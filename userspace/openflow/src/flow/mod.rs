@@ -44,7 +44,7 @@ pub enum Action {
     /// Learns a flow that forwards the reply to this ARP request or NS.
     Learn(LearnReply),
     /// Any other action or instruction: as ovs-ofctl prints it, or as its type and bytes if an uncommon one was read
-    /// from a bridge. Of these, only a lease's `learn` can be sent to a bridge.
+    /// from a bridge. Of these, only the few that neighsteer's flows use can be sent to a bridge.
     Other(Box<str>),
 }
 

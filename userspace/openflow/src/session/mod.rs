@@ -227,6 +227,10 @@ impl Session {
             if next.xid == xid && !next.more {
                 return Ok(messages);
             }
+            if next.more {
+                // A dump of many megabytes must not keep this thread from other connections.
+                tokio::task::yield_now().await;
+            }
         }
     }
 

@@ -4,13 +4,14 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     NICIRA,
-    fields::{Field, hex, number, port, reserved},
-    learn::{put_learn, put_lease, read_learn},
+    fields::{Field, VLAN_VID, hex, number, port, reserved},
+    learn::{is_second_half, put_learn, put_lease, read_learn},
     meter::{put_controller, read_controller},
+    padding,
     reader::{Reader, WireError},
     writer::{Unwritable, with_length},
 };
-use crate::{Action, Lease};
+use crate::{Action, ExtraAction, Lease};
 
 const GOTO_TABLE: u16 = 1;
 pub(super) const APPLY_ACTIONS: u16 = 4;
@@ -19,13 +20,15 @@ const OUTPUT: u16 = 0;
 const PUSH_VLAN: u16 = 17;
 const POP_VLAN: u16 = 18;
 const GROUP: u16 = 22;
-pub(super) const SET_FIELD: u16 = 25;
+const SET_FIELD: u16 = 25;
 const EXPERIMENTER: u16 = 0xffff;
 
 /// `NXAST_CONTROLLER`: a packet-in to the connections with a given controller ID.
 const CONTROLLER: u16 = 20;
 /// `NXAST_RESUBMIT_TABLE`: a lookup in another table.
 const RESUBMIT: u16 = 14;
+/// `NXAST_CLONE`: actions on a copy of the frame.
+const CLONE: u16 = 42;
 /// `OFPP_IN_PORT`: a resubmit keeps the frame's ingress port.
 const IN_PORT: u16 = 0xfff8;
 /// `OFPR_ACTION`: the reason of a packet-in that a flow's action sends.
@@ -33,10 +36,15 @@ const BY_ACTION: u8 = 1;
 
 const NORMAL: u32 = 0xffff_fffa;
 const FLOOD: u32 = 0xffff_fffb;
+const ALL: u32 = 0xffff_fffc;
 
 /// Appends the actions as one apply-actions instruction. An empty list appends nothing, which drops
-/// the frame.
-pub(super) fn put_actions(actions: &[Action], to: &mut BytesMut) -> Result<(), Unwritable> {
+/// the frame. With `is_lasting`, a lease is learnt as a lasting flow.
+pub(super) fn put_actions(
+    actions: &[Action],
+    is_lasting: bool,
+    to: &mut BytesMut,
+) -> Result<(), Unwritable> {
     if actions.is_empty() {
         return Ok(());
     }
@@ -86,20 +94,73 @@ pub(super) fn put_actions(actions: &[Action], to: &mut BytesMut) -> Result<(), U
                     continue;
                 }
                 Action::Other(text) => {
-                    let lease = Lease::parse(text).ok_or_else(|| Unwritable(text.to_string()))?;
-                    with_length(to, 2, |to| {
-                        to.put_u32(u32::from(EXPERIMENTER) << 16);
-                        put_lease(&lease, to);
-                        Ok(())
-                    })?;
+                    put_other(text, is_lasting, to)?;
                     continue;
                 }
             };
-            to.put_u16(OUTPUT);
-            to.put_u16(16);
-            to.put_u32(port);
-            to.put_bytes(0, 8);
+            put_output(port, to);
         }
+        Ok(())
+    })
+    .map(drop)
+}
+
+fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwritable> {
+    if let Some(action) = ExtraAction::parse(text) {
+        return put_extra(action, to);
+    }
+    let lease = Lease::parse(text).ok_or_else(|| Unwritable(text.to_owned()))?;
+    let halves: &[_] = if is_lasting {
+        &[Some(0), Some(1)]
+    } else {
+        &[None]
+    };
+    for half in halves {
+        with_length(to, 2, |to| {
+            to.put_u32(u32::from(EXPERIMENTER) << 16);
+            put_lease(&lease, *half, to);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Unwritable> {
+    match action {
+        ExtraAction::All => put_output(ALL, to),
+        ExtraAction::PushVlan => {
+            to.put_u16(PUSH_VLAN);
+            to.put_u16(8);
+            to.put_u16(0x8100);
+            to.put_u16(0);
+        }
+        ExtraAction::SetVlanVid(vid) => put_set_field(VLAN_VID, &vid.to_be_bytes(), to)?,
+        ExtraAction::CloneResubmits(tables) => {
+            to.put_u16(EXPERIMENTER);
+            to.put_u16(48);
+            to.put_u32(NICIRA);
+            to.put_u16(CLONE);
+            to.put_bytes(0, 6);
+            tables.iter().for_each(|table| put_resubmit(*table, to));
+        }
+    }
+    Ok(())
+}
+
+fn put_output(port: u32, to: &mut BytesMut) {
+    to.put_u16(OUTPUT);
+    to.put_u16(16);
+    to.put_u32(port);
+    to.put_bytes(0, 8);
+}
+
+pub(super) fn put_set_field(field: u32, value: &[u8], to: &mut BytesMut) -> Result<(), Unwritable> {
+    with_length(to, 2, |to| {
+        to.put_u16(SET_FIELD);
+        to.put_u16(0);
+        to.put_u32(field);
+        to.put_slice(value);
+        to.put_bytes(0, padding(value.len()));
         Ok(())
     })
     .map(drop)
@@ -124,7 +185,7 @@ pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireEr
         match kind {
             APPLY_ACTIONS => {
                 body.skip(4)?;
-                actions.extend(body.all(action)?);
+                actions.extend(body.all(whole_action)?.into_iter().flatten());
             }
             GOTO_TABLE => {
                 let table = format!("goto_table:{}", body.u8()?);
@@ -139,8 +200,16 @@ pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireEr
     Ok(actions)
 }
 
-fn action(reader: &mut Reader<'_>) -> Result<Action, WireError> {
-    let (kind, mut body) = tlv("an action", reader)?;
+/// Decodes the next action; `None` for the second `learn` of a lasting lease, because the first stands for both.
+fn whole_action(reader: &mut Reader<'_>) -> Result<Option<Action>, WireError> {
+    let (kind, body) = tlv("an action", reader)?;
+    if kind == EXPERIMENTER && is_second_half(&body) {
+        return Ok(None);
+    }
+    action(kind, body).map(Some)
+}
+
+fn action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireError> {
     let text = match kind {
         OUTPUT => {
             let (to, max_len) = (body.u32()?, body.u16()?);
@@ -195,6 +264,14 @@ fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
         }),
         (12, NICIRA, RESUBMIT) if first == IN_PORT => {
             Some(Action::Resubmit(second.to_be_bytes()[0]))
+        }
+        (44, NICIRA, CLONE) => {
+            // Each table number is the 13th byte of its resubmit.
+            let tables = [*body.rest().get(12 + 12)?, *body.rest().get(28 + 12)?];
+            let clone = ExtraAction::CloneResubmits(tables);
+            let mut written = BytesMut::new();
+            put_extra(clone, &mut written).ok()?;
+            written.ends_with(body.rest()).then(|| clone.into())
         }
         _ => None,
     }

@@ -12,7 +12,11 @@ use super::{
     reader::{Reader, WireError},
     writer::{Unwritable, with_length},
 };
-use crate::{Mac, Match, OfPort, Port, Protocol, matching::set};
+use crate::{
+    Mac, Match, OfPort, Port, Protocol,
+    lasting::Tci,
+    matching::{MULTICAST, set},
+};
 
 /// `OFPMT_OXM`: the match type that is a list of fields.
 const MATCH_OXM: u16 = 1;
@@ -32,6 +36,11 @@ const RESERVED_PORTS: [&str; 8] = [
     "ANY",
 ];
 
+/// The bit of a field's header that says that a mask follows the value.
+pub(super) const HAS_MASK: u32 = 1 << 8;
+/// `NXM_OF_VLAN_TCI_W`, a Nicira extension.
+const VLAN_TCI_MASKED: u32 = 4 << 9 | HAS_MASK | 4;
+const ETH_DST_MASKED: u32 = basic(3, 12) | HAS_MASK;
 const IN_PORT: u32 = basic(0, 4);
 /// `NXM_NX_PKT_MARK`, a Nicira extension.
 const PKT_MARK: u32 = 0x0001 << 16 | 33 << 9 | 4;
@@ -80,12 +89,13 @@ pub(super) fn reserved(number: u32) -> Option<&'static str> {
 /// Appends a match and its padding, and returns the length without the padding. Each field comes
 /// after its prerequisites.
 pub(super) fn put_match(matches: &Match, to: &mut BytesMut) -> Result<u16, Unwritable> {
-    put_match_with(matches, &[], to)
+    put_match_with(matches, None, &[], to)
 }
 
-/// Like [`put_match`], with the already encoded fields `more` at the end of the match.
+/// Like [`put_match`], with `tci` in the place of `dl_vlan`, and the already encoded fields `more` at the end.
 pub(super) fn put_match_with(
     matches: &Match,
+    tci: Option<Tci>,
     more: &[u8],
     to: &mut BytesMut,
 ) -> Result<u16, Unwritable> {
@@ -95,7 +105,7 @@ pub(super) fn put_match_with(
             to.put_slice(&value);
         }
     }
-    if let Some(part) = matches.other.first() {
+    if let Some(part) = matches.other.iter().find(|part| &***part != MULTICAST) {
         return Err(Unwritable(part.to_string()));
     }
     let ethertype = matches.protocol.map(Protocol::ethertype);
@@ -108,9 +118,23 @@ pub(super) fn put_match_with(
         put(to, IN_PORT, in_port);
         put(to, PKT_MARK, matches.pkt_mark.map(u32::to_be_bytes));
         put(to, ETH_DST, matches.dl_dst.map(|mac| mac.0));
+        if matches.other.contains(MULTICAST) {
+            put(
+                to,
+                ETH_DST_MASKED,
+                Some([1, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0]),
+            );
+        }
         put(to, ETH_SRC, matches.dl_src.map(|mac| mac.0));
         put(to, ETH_TYPE, ethertype.map(u16::to_be_bytes));
-        put(to, VLAN_VID, vlan.map(u16::to_be_bytes));
+        match tci {
+            Some(Tci { value, mask }) => {
+                to.put_u32(VLAN_TCI_MASKED);
+                to.put_u16(value);
+                to.put_u16(mask);
+            }
+            None => put(to, VLAN_VID, vlan.map(u16::to_be_bytes)),
+        }
         put(to, IP_PROTO, is_icmpv6.then_some([58]));
         put(to, ARP_OP, matches.arp_op.map(u16::to_be_bytes));
         put(to, ARP_SPA, matches.arp_spa.map(|address| address.octets()));

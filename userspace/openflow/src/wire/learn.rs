@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use super::{NICIRA, reader::Reader};
+use super::{NICIRA, padding, reader::Reader};
 use crate::{Action, Cookie, LearnReply, Lease, Request};
 
 /// `NXAST_LEARN`.
@@ -30,8 +30,21 @@ const NDP: [u8; 56] = [
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
     0, 0, 0, 0,
 ];
-/// Learn specs: load `neig` into the packet mark.
-const LEASE: [u8; 16] = *b"\x28\x20neig\0\x01\x42\x04\0\0\0\0\0\0";
+/// Learn spec: load `neig` into the packet mark.
+const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
+
+/// The learn specs of a lease. With `half`, the learnt flow matches this value in bit 13 of `vlan_tci`, and so lasts.
+fn lease_specs(half: Option<u8>) -> Vec<u8> {
+    let matches = half.map(|bit| [0x20, 0x01, 0, bit, 0, 0, 0x08, 0x02, 0, 13]);
+    let mut specs: Vec<u8> = matches.into_iter().flatten().chain(LOAD_MARK).collect();
+    specs.put_bytes(0, padding(specs.len()));
+    specs
+}
+
+/// Whether an action learns the second half of a lasting lease.
+pub(super) fn is_second_half(body: &Reader<'_>) -> bool {
+    read_learn(body).is_some() && body.rest().ends_with(&lease_specs(Some(1)))
+}
 
 /// Appends the body of a [`LearnReply`] action, after its type and length.
 pub(super) fn put_learn(learn: &LearnReply, to: &mut impl BufMut) {
@@ -43,9 +56,9 @@ pub(super) fn put_learn(learn: &LearnReply, to: &mut impl BufMut) {
 }
 
 /// Appends the body of a [`Lease`] action, after its type and length.
-pub(super) fn put_lease(lease: &Lease, to: &mut impl BufMut) {
+pub(super) fn put_lease(lease: &Lease, half: Option<u8>, to: &mut impl BufMut) {
     put_arguments(lease.table, lease.cookie, lease.hard_timeout, to);
-    to.put_slice(&LEASE);
+    to.put_slice(&lease_specs(half));
 }
 
 fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &mut impl BufMut) {
@@ -80,7 +93,8 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
                 cookie,
                 hard_timeout,
             };
-            return (specs == LEASE).then(|| lease.into());
+            let mut forms = [None, Some(0), Some(1)].into_iter();
+            return (forms.any(|half| specs == lease_specs(half))).then(|| lease.into());
         }
     };
     Some(Action::Learn(LearnReply {

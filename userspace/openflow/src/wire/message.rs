@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     Cookie, Flow, FlowEvent, FrameCopy, InstalledFlow, Mac, Meter, OfPort, Port, PortDescription,
-    PortEvent,
+    PortEvent, lasting::whole,
 };
 
 /// The length of the header in front of every message.
@@ -198,13 +198,13 @@ fn installed(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
     let cookie = Cookie(reader.u64()?);
     let (packets, bytes) = (reader.u64()?, reader.u64()?);
     Ok(InstalledFlow {
-        flow: Flow {
+        flow: whole(Flow {
             cookie,
             table,
             priority,
             matches: read_match(&mut reader)?,
             actions: read_actions(reader)?,
-        },
+        }),
         packets,
         bytes,
     })
@@ -230,13 +230,13 @@ fn flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
     reader.skip(4 + 2)?;
     let table = reader.u8()?;
     reader.skip(1)?;
-    Ok(Some(event(Flow {
+    Ok(Some(event(whole(Flow {
         cookie: Cookie(reader.u64()?),
         table,
         priority,
         matches: read_match(&mut reader)?,
         actions: read_actions(reader)?,
-    })))
+    }))))
 }
 
 /// Decodes an OpenFlow 1.0 port description (section 5.2.1); `None` for LOCAL.

@@ -6,12 +6,12 @@ use super::{
     EXPERIMENTER, FLOW_MONITOR, FLOWS, METER_CONFIGS, METERS, MULTIPART_EXPERIMENTER, NICIRA,
     NO_FLOOD, ONF, PORTS, Version,
     actions::{put_actions, put_resubmit},
-    fields::put_match,
+    fields::{put_match, put_match_with},
     meter::put_config,
     rewrite::{put_rewrite_actions, put_rewrite_match},
     writer::{Unwritable, with_length},
 };
-use crate::{Cookie, Flow, Mac, Match, OfPort, RewriteFlow};
+use crate::{Cookie, Flow, Mac, Match, OfPort, RewriteFlow, lasting::Tci};
 
 const FLOW_MOD: u8 = 14;
 const METER_MOD: u8 = 29;
@@ -26,6 +26,11 @@ const ATOMIC_AND_ORDERED: u16 = 0b11;
 const ADD: u8 = 0;
 const DELETE: u8 = 3;
 const DELETE_STRICT: u8 = 4;
+
+/// Flow monitor flags: list the flows, then report additions, deletions and modifications, with actions.
+const OTHERS_CHANGES: u16 = 0b1_1111;
+/// Like `OTHERS_CHANGES`, and report the connection's own changes in full too.
+const ALL_CHANGES: u16 = 0b11_1111;
 
 const ALL_TABLES: u8 = 0xff;
 /// The wildcard for a port or group, and the buffer ID for "no buffered frame".
@@ -73,7 +78,7 @@ pub(crate) enum Request<'a> {
     Flows(Option<Cookie>),
     /// List the flows with this match or a narrower one (1.3).
     FlowsMatching(&'a Match),
-    /// List the flows with one of these matches or a narrower one, then report their updates (1.3).
+    /// List the flows with one of these matches or a narrower one, then report other connections' updates (1.3).
     FlowEvents(&'a [Match]),
     /// Start a flow monitor: list this table's flows, then report each addition, deletion and modification (1.3).
     TableEvents(u8),
@@ -85,10 +90,14 @@ pub(crate) enum Request<'a> {
     Add(&'a Flow),
     /// In the bundle, delete the flow with exactly this cookie, table, priority and match (1.3).
     Delete(&'a Flow),
-    /// Like [`Request::Add`], for a rewrite flow with this cookie.
-    AddRewrite(Cookie, &'a RewriteFlow),
-    /// Like [`Request::Delete`], for a rewrite flow with this cookie.
-    DeleteRewrite(Cookie, &'a RewriteFlow),
+    /// Like [`Request::Add`], for one half of a lasting flow, with this hard timeout.
+    AddLasting(&'a Flow, Tci, u16),
+    /// Like [`Request::Delete`], for one half of a lasting flow.
+    DeleteLasting(&'a Flow, Tci),
+    /// Like [`Request::Add`], for a rewrite flow with this cookie, or for one half of it.
+    AddRewrite(Cookie, &'a RewriteFlow, Option<Tci>),
+    /// Like [`Request::Delete`], for a rewrite flow with this cookie, or for one half of it.
+    DeleteRewrite(Cookie, &'a RewriteFlow, Option<Tci>),
     /// Commit the bundle (1.3).
     CommitBundle,
 }
@@ -182,6 +191,8 @@ impl Request<'_> {
                 | Self::OpenBundle
                 | Self::Add(_)
                 | Self::Delete(_)
+                | Self::AddLasting(..)
+                | Self::DeleteLasting(..)
                 | Self::AddRewrite(..)
                 | Self::DeleteRewrite(..)
                 | Self::CommitBundle,
@@ -262,13 +273,13 @@ impl Request<'_> {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
                 for (id, matches) in (0..).zip(matches) {
-                    put_flow_monitor(id, ALL_TABLES, matches, to)?;
+                    put_flow_monitor(id, OTHERS_CHANGES, ALL_TABLES, matches, to)?;
                 }
             }
             Self::TableEvents(table) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
-                put_flow_monitor(0, table, &Match::default(), to)?;
+                put_flow_monitor(0, ALL_CHANGES, table, &Match::default(), to)?;
             }
             Self::DeleteByCookie(cookie) => {
                 put_flow_mod(DELETE, cookie, ALL_TABLES, 0, 0, to);
@@ -279,13 +290,22 @@ impl Request<'_> {
             Self::Add(flow) => put_bundled(xid, to, |to| {
                 put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, 0, to);
                 put_match(&flow.matches, to)?;
-                put_actions(&flow.actions, to)
+                put_actions(&flow.actions, false, to)
             })?,
             Self::Delete(flow) => put_bundled(xid, to, |to| {
                 put_flow_mod(DELETE_STRICT, flow.cookie, flow.table, flow.priority, 0, to);
                 put_match(&flow.matches, to).map(drop)
             })?,
-            Self::AddRewrite(cookie, flow) => put_bundled(xid, to, |to| {
+            Self::AddLasting(flow, tci, timeout) => put_bundled(xid, to, |to| {
+                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, timeout, to);
+                put_match_with(&flow.matches, Some(tci), &[], to)?;
+                put_actions(&flow.actions, true, to)
+            })?,
+            Self::DeleteLasting(flow, tci) => put_bundled(xid, to, |to| {
+                put_flow_mod(DELETE_STRICT, flow.cookie, flow.table, flow.priority, 0, to);
+                put_match_with(&flow.matches, Some(tci), &[], to).map(drop)
+            })?,
+            Self::AddRewrite(cookie, flow, tci) => put_bundled(xid, to, |to| {
                 put_flow_mod(
                     ADD,
                     cookie,
@@ -294,12 +314,12 @@ impl Request<'_> {
                     flow.hard_timeout,
                     to,
                 );
-                put_rewrite_match(flow, to)?;
+                put_rewrite_match(flow, tci, to)?;
                 put_rewrite_actions(flow, to)
             })?,
-            Self::DeleteRewrite(cookie, flow) => put_bundled(xid, to, |to| {
+            Self::DeleteRewrite(cookie, flow, tci) => put_bundled(xid, to, |to| {
                 put_flow_mod(DELETE_STRICT, cookie, flow.table, flow.priority, 0, to);
-                put_rewrite_match(flow, to)
+                put_rewrite_match(flow, tci, to)
             })?,
         }
         Ok(())
@@ -323,15 +343,13 @@ fn put_bundle_control(step: u16, to: &mut BytesMut) {
 /// narrower one.
 fn put_flow_monitor(
     id: u32,
+    flags: u16,
     table: u8,
     matches: &Match,
     to: &mut BytesMut,
 ) -> Result<(), Unwritable> {
-    // List what is there; report additions, deletions and modifications, with actions, whatever
-    // their cause.
-    const EVERYTHING: u16 = 0b11_1111;
     to.put_u32(id);
-    to.put_u16(EVERYTHING);
+    to.put_u16(flags);
     let mut matching = BytesMut::new();
     to.put_u16(put_match(matches, &mut matching)?);
     to.put_u32(ANY);

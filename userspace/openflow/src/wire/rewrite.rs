@@ -5,21 +5,23 @@ use std::net::IpAddr;
 use bytes::{BufMut, BytesMut};
 
 use super::{
-    actions::{APPLY_ACTIONS, SET_FIELD, put_resubmit},
-    fields::{ETH_DST, VLAN_VID, basic, put_match_with},
-    padding,
+    actions::{APPLY_ACTIONS, put_resubmit, put_set_field},
+    fields::{ETH_DST, HAS_MASK, VLAN_VID, basic, put_match_with},
     writer::{Unwritable, with_length},
 };
-use crate::{Rewrite, RewriteFlow};
+use crate::{Rewrite, RewriteFlow, lasting::Tci};
 
 /// The NXM header of `reg15`, which marks a packet that has passed a `Rewrite::Once` flow. OVN-Kubernetes uses only
 /// `reg0`, and a patch port clears all registers.
 const REG15: u32 = 0x0001 << 16 | 15 << 9 | 4;
-const HAS_MASK: u32 = 1 << 8;
 const IPV4_DST_MASKED: u32 = basic(12, 8) | HAS_MASK;
 const IPV6_DST_MASKED: u32 = basic(27, 32) | HAS_MASK;
 
-pub(super) fn put_rewrite_match(flow: &RewriteFlow, to: &mut BytesMut) -> Result<(), Unwritable> {
+pub(super) fn put_rewrite_match(
+    flow: &RewriteFlow,
+    tci: Option<Tci>,
+    to: &mut BytesMut,
+) -> Result<(), Unwritable> {
     let mut more = BytesMut::new();
     match flow.destination {
         Some((IpAddr::V4(address), length)) => {
@@ -39,12 +41,12 @@ pub(super) fn put_rewrite_match(flow: &RewriteFlow, to: &mut BytesMut) -> Result
     if let Rewrite::Once(_) = flow.action {
         more.put_u32(REG15);
         more.put_u32(0);
-        if flow.matches.dl_vlan.is_none() {
+        if flow.matches.dl_vlan.is_none() && tci.is_none() {
             more.put_u32(VLAN_VID);
             more.put_u16(0);
         }
     }
-    put_match_with(&flow.matches, &more, to).map(drop)
+    put_match_with(&flow.matches, tci, &more, to).map(drop)
 }
 
 pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Result<(), Unwritable> {
@@ -57,14 +59,7 @@ pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Resu
     with_length(to, 2, |to| {
         to.put_u16(APPLY_ACTIONS);
         to.put_bytes(0, 6);
-        with_length(to, 2, |to| {
-            to.put_u16(SET_FIELD);
-            to.put_u16(0);
-            to.put_u32(field);
-            to.put_slice(value);
-            to.put_bytes(0, padding(value.len()));
-            Ok(())
-        })?;
+        put_set_field(field, value, to)?;
         tables.iter().for_each(|table| put_resubmit(*table, to));
         Ok(())
     })

@@ -1,0 +1,65 @@
+//! Actions that can be sent to a bridge, but have no variant in the released [`Action`].
+
+use std::fmt;
+
+use crate::Action;
+
+/// An action that an [`Action::Other`] holds as text.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExtraAction {
+    /// Like [`Action::Flood`], but also outputs to ports with no-flood.
+    All,
+    /// Adds an 802.1Q tag.
+    PushVlan,
+    /// Sets `vlan_vid`, which includes the bit 0x1000 for a tagged frame.
+    SetVlanVid(u16),
+    /// Resubmits a copy of the frame to two tables, so that later actions do not see what these change.
+    CloneResubmits([u8; 2]),
+}
+
+impl ExtraAction {
+    /// The actions that tag an untagged frame.
+    #[must_use]
+    pub fn tag(vlan: u16) -> [Action; 2] {
+        [Self::PushVlan, Self::SetVlanVid(0x1000 | vlan)].map(Action::from)
+    }
+
+    /// Parses the text that [`Display`](fmt::Display) writes; `None` for any other.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let between = |start, end| text.strip_prefix::<&str>(start)?.strip_suffix::<&str>(end);
+        if let Some(vid) = between("set_field:", "->vlan_vid") {
+            return vid.parse().ok().map(Self::SetVlanVid);
+        }
+        if let Some(tables) = between("clone(resubmit(,", "))") {
+            let (first, second) = tables.split_once("),resubmit(,")?;
+            return Some(Self::CloneResubmits([
+                first.parse().ok()?,
+                second.parse().ok()?,
+            ]));
+        }
+        let mut plain = [Self::All, Self::PushVlan].into_iter();
+        plain.find(|action| action.to_string() == text)
+    }
+}
+
+impl fmt::Display for ExtraAction {
+    /// Writes the action as ovs-ofctl prints it for OpenFlow 1.3.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => f.write_str("ALL"),
+            Self::PushVlan => f.write_str("push_vlan:0x8100"),
+            Self::SetVlanVid(vid) => write!(f, "set_field:{vid}->vlan_vid"),
+            Self::CloneResubmits([first, second]) => {
+                write!(f, "clone(resubmit(,{first}),resubmit(,{second}))")
+            }
+        }
+    }
+}
+
+impl From<ExtraAction> for Action {
+    fn from(action: ExtraAction) -> Self {
+        Self::Other(action.to_string().into())
+    }
+}

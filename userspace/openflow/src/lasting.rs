@@ -1,0 +1,112 @@
+//! Flows that `ovs-ofctl -O OpenFlow13 replace-flows` leaves in place.
+//!
+//! That command reads all flows, and deletes each unknown one by its exact match. OpenFlow 1.3 cannot express a match on
+//! one bit of the VLAN priority (PCP), so such a flow is read with another match, and the deletion misses it.
+//!
+//! A lasting flow is therefore written as two halves, one for each value of that bit. Together they match the same frames
+//! as the ordinary flow. This crate reads them as one [`Flow`].
+
+use std::collections::{HashMap, hash_map::Entry};
+
+use crate::{Cookie, Flow, InstalledFlow, Match, Protocol};
+
+/// The bit of `vlan_tci` that is set if the frame has a tag.
+const PRESENT: u16 = 0x1000;
+const VID_AND_PRESENT: u16 = 0x1fff;
+const LOWEST_PCP_BIT: u16 = 0x2000;
+const PCP: u16 = 0xe000;
+
+/// The priority of [`pcp_flow`], by which the encoder recognises it.
+const PCP_FLOW_PRIORITY: u16 = u16::MAX;
+
+/// The hard timeout of a lasting flow in seconds; 0 for none.
+#[doc(hidden)]
+pub type HardTimeout = fn(&Flow) -> u16;
+
+/// A match on `vlan_tci`, which takes the place of `dl_vlan`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tci {
+    pub(crate) value: u16,
+    pub(crate) mask: u16,
+}
+
+impl Tci {
+    /// The lasting match for frames without a tag. It needs no second half.
+    pub(crate) const UNTAGGED: Self = Self {
+        value: 0,
+        mask: u16::MAX,
+    };
+
+    /// The two lasting matches for the frames of a VLAN; for `None`, for all frames.
+    pub(crate) fn halves(vlan: Option<u16>) -> Vec<Self> {
+        let (value, mask) = vlan.map_or((0, 0), |vlan| (PRESENT | vlan, VID_AND_PRESENT));
+        let half = |bit| Self {
+            value: value | bit,
+            mask: mask | LOWEST_PCP_BIT,
+        };
+        vec![half(0), half(LOWEST_PCP_BIT)]
+    }
+
+    /// The matches with which a flow lasts.
+    pub(crate) fn of(flow: &Flow) -> Vec<Self> {
+        if flow.priority == PCP_FLOW_PRIORITY {
+            let (value, mask) = (PCP, PCP);
+            return vec![Self { value, mask }];
+        }
+        Self::halves(flow.matches.dl_vlan)
+    }
+}
+
+/// The flow that makes Open vSwitch match the whole PCP in its datapath flows. With the halves alone it would match one
+/// bit, and tc offloads no such flow for tagged packets.
+///
+/// It takes no traffic: its ARP operation is unassigned.
+#[doc(hidden)]
+#[must_use]
+pub fn pcp_flow(cookie: Cookie) -> Flow {
+    Flow {
+        cookie,
+        table: 0,
+        priority: PCP_FLOW_PRIORITY,
+        matches: Match {
+            protocol: Some(Protocol::Arp),
+            arp_op: Some(255),
+            ..Match::default()
+        },
+        actions: Vec::new(),
+    }
+}
+
+/// The flow of which a decoded flow is a half. Other programs' flows are unchanged.
+pub(crate) fn whole(mut flow: Flow) -> Flow {
+    if flow.cookie.is_own() {
+        let other = &mut flow.matches.other;
+        other.retain(|field| !matches!(&**field, "dl_vlan_pcp=0" | "dl_vlan_pcp=1"));
+    }
+    flow
+}
+
+/// Merges the halves in a dump, and adds up their counters.
+pub(crate) fn merge(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledFlow> {
+    let mut merged: Vec<InstalledFlow> = Vec::new();
+    let mut positions = HashMap::new();
+    for installed in dump {
+        let key = (installed.flow.cookie.is_own()).then(|| installed.flow.clone());
+        let first = match key.map(|flow| positions.entry(flow)) {
+            Some(Entry::Occupied(position)) => merged.get_mut::<usize>(*position.get()),
+            Some(Entry::Vacant(position)) => {
+                position.insert(merged.len());
+                None
+            }
+            None => None,
+        };
+        match first {
+            Some(first) => {
+                first.packets = first.packets.saturating_add(installed.packets);
+                first.bytes = first.bytes.saturating_add(installed.bytes);
+            }
+            None => merged.push(installed),
+        }
+    }
+    merged
+}
