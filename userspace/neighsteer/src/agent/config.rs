@@ -14,8 +14,9 @@ pub use crate::mirror::MirrorTo;
 use crate::{
     datapath::Hook,
     mirror::Settings,
+    openflow::Switch,
     ovsdb::{Remote, TlsFiles},
-    plan::{Gates, Install},
+    plan::{Gates, Install, hard_timeout},
     sources::{self, SourceConfig, SourceError},
     statics::{self, Strategy},
     topology::Prefix,
@@ -60,6 +61,18 @@ pub struct AgentConfig {
     pub node_addresses: BTreeSet<IpAddr>,
     /// The source of Node objects, and whether and how node IPs get static rows.
     pub nodes: NodeConfig,
+}
+
+impl AgentConfig {
+    /// The OpenFlow client that writes flows in the configured form. Only flows beside a manager need to last.
+    pub(crate) fn switch(&self) -> Switch {
+        let switch = Switch::new(&self.connection.ovs_run_directory);
+        if self.gates.lasting_flows() && self.install == Install::Overlay {
+            switch.with_lasting_flows(hard_timeout)
+        } else {
+            switch
+        }
+    }
 }
 
 /// The source of Node objects, and whether and how node IPs get static rows.

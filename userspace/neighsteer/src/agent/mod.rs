@@ -17,6 +17,7 @@ pub mod state;
 pub mod steering;
 pub(crate) mod tasks;
 pub(crate) mod word;
+mod write_rate;
 
 pub use config::{AgentConfig, Connection, MirrorTo, NodeConfig};
 pub use dpu::host_agent::interfaces as observed_interfaces;

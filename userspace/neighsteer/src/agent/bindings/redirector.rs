@@ -19,6 +19,7 @@ use crate::{
         clock::Clock,
         errors::chain,
         tasks::{if_any, pass_on_panic},
+        write_rate::WriteRate,
     },
     ids::Mac,
     openflow::{RewriteFlow, RewriteTable, Switch, SwitchError},
@@ -27,8 +28,7 @@ use crate::{
 };
 
 const RENEW: Duration = Duration::from_millis(redirect::RENEW_MS);
-/// The least time between writes once [`WRITE_BURST`] is used up. Each write makes ovs-vswitchd
-/// revalidate its datapath flows.
+/// The least time between writes once [`WRITE_BURST`] is used up.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_BURST: u32 = 10;
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -221,7 +221,8 @@ impl Writer {
     /// Deletes the flows and returns once the sender of `wanted` is dropped.
     async fn keep(&mut self, mut table: RewriteTable) -> Result<(), SwitchError> {
         let mut packets = BTreeMap::new();
-        let (mut renewal, mut paid_until) = (Instant::now(), Instant::now());
+        let mut renewal = Instant::now();
+        let mut rate = WriteRate::new(WRITE_INTERVAL, WRITE_BURST);
         loop {
             let was_empty = table.is_empty();
             tokio::select! {
@@ -241,9 +242,7 @@ impl Writer {
                     (packets, renewal) = (now, Instant::now() + RENEW);
                 }
             }
-            paid_until = paid_until.max(Instant::now()) + WRITE_INTERVAL;
-            let debt = paid_until.saturating_duration_since(Instant::now());
-            if let Some(wait) = debt.checked_sub(WRITE_INTERVAL * WRITE_BURST) {
+            if let Some(wait) = rate.delay(Instant::now()) {
                 sleep(wait).await;
             }
             let flows = self.wanted.borrow_and_update().clone();

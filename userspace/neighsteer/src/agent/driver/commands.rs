@@ -1,6 +1,6 @@
 //! Runs the commands of the agent's clients.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Instant};
 
 use super::Driver;
 use crate::agent::{
@@ -12,6 +12,7 @@ use crate::agent::{
         status::{AgentStatus, Parts, node_name},
     },
     monitor::Known,
+    steering::lasting,
 };
 use crate::statics::northd_version;
 
@@ -31,6 +32,13 @@ impl Driver {
                 if let Some(fields) = status.as_object_mut() {
                     let resolvers = serde_json::to_value(self.resolvers.status())?;
                     fields.insert("resolver".to_owned(), resolvers);
+                    let is_on = self.config.switch().has_lasting_flows();
+                    let verdicts =
+                        (self.losses).verdicts(&self.steering.borrow(), is_on, Instant::now());
+                    fields.insert(
+                        lasting::STATUS_FIELD.to_owned(),
+                        serde_json::to_value(verdicts)?,
+                    );
                 }
                 status
             }
@@ -123,7 +131,7 @@ impl Driver {
 pub(super) fn log_pause(paused: bool) {
     if paused {
         tracing::warn!(
-            "paused: the agent removes its flows, no-flood flags and FDB entries, and mirrors nothing until `neighsteer resume`"
+            "paused: the agent removes its flows, and those of its no-flood flags and FDB entries that ovnkube-node does not need, and mirrors nothing until `neighsteer resume`"
         );
     } else {
         tracing::info!("resumed: the agent steers and mirrors again if its feature gates are on");

@@ -36,7 +36,7 @@ use super::{
     monitor::Neighbours,
     process::{lock, watchdog::Activity},
     state::StateFile,
-    steering::Statuses,
+    steering::{Statuses, lasting::Losses},
 };
 use crate::{
     agent::{model::Desired, tasks::if_any},
@@ -76,6 +76,7 @@ struct Driver {
     attachments: Attachments,
     desired: watch::Sender<Arc<Desired>>,
     steering: watch::Receiver<Statuses>,
+    losses: Losses,
     statuses: BTreeMap<&'static str, DatabaseStatus>,
     /// The groups as they were last logged.
     sources: Sources,
@@ -101,7 +102,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = &mut shutdown => {
-                    tracing::info!("stopping; flows, flags, rows and pins stay for the next start");
+                    tracing::info!("stopping; flags, rows and pins stay for the next start, and flows until they expire or are replaced");
                     tokio::join!(self.resolvers.stop(), self.redirector.stop());
                     return Ok(());
                 }
@@ -138,11 +139,7 @@ impl Driver {
                     self.scans.resolve_next_hops(self.model.topology());
                 }
                 call = self.control.next() => call?.answer(|command| self.call(command)),
-                Ok(()) = self.steering.changed() => if self.duties != self.duties() {
-                    self.reconcile();
-                } else {
-                    self.choose_redirected_bridges();
-                },
+                Ok(()) = self.steering.changed() => self.steering_changed(),
                 _ = check.tick() => {
                     lock::still_there(&self.config.connection.ovs_run_directory)?;
                     self.read_host_again();

@@ -1,6 +1,6 @@
 //! Hands the desired state to the mirrors, the static rows and the bridges.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use super::{Driver, Sources, nodes};
 use crate::{
@@ -54,6 +54,15 @@ impl Driver {
             tracing::warn!(%error, "cannot save the source routers to the state file; a restart may choose others");
         }
         self.reconcile();
+    }
+
+    pub(super) fn steering_changed(&mut self) {
+        self.losses.update(&self.steering.borrow(), Instant::now());
+        if self.duties == self.duties() {
+            self.choose_redirected_bridges();
+        } else {
+            self.reconcile();
+        }
     }
 
     /// Recomputes what static rows, resolvers, mirrors, steering and redirects should do on each bridge, and passes

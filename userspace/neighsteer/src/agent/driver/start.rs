@@ -33,14 +33,13 @@ use crate::{
         monitor::Neighbours,
         process::{systemd, task_thread::TaskThread},
         state::StateFile,
-        steering::{Statuses, Steering, reconcile::refuse_managed},
+        steering::{Statuses, Steering, lasting::Losses, reconcile::refuse_managed},
     },
-    openflow::Switch,
     redirect::Routing,
     sources,
 };
 
-/// Runs the agent until `shutdown` completes. Flows, flags, rows and pins stay afterwards. `why` answers `/why`.
+/// Runs the agent until `shutdown` completes. Flags, rows and pins stay, and lasting flows expire. `why` answers `/why`.
 ///
 /// # Errors
 /// If the agent cannot start, or one of its background tasks ends.
@@ -72,7 +71,7 @@ pub(crate) async fn run_with(
     let mut host = HostSide::of(node);
     http::start(&config, why, &mut control);
     systemd::ready();
-    let switch = Switch::new(ovs_run_directory);
+    let switch = config.switch();
     let start = async {
         let links = match &mut host {
             Some(host) => Some(host::watch_links(host).await?),
@@ -164,6 +163,7 @@ pub(crate) async fn run_with(
         attachments,
         desired,
         steering,
+        losses: Losses::default(),
         statuses: statuses.into(),
         sources: Sources::new(),
         control,

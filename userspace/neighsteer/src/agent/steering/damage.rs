@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     openflow::{Flow, FlowEvent, FlowKey, Match, Port, PortEvent, Protocol},
-    plan::{BridgePlan, COOKIE, StaticFdb},
+    plan::{BridgePlan, COOKIE, ManagerSigns, StaticFdb},
 };
 
 /// The repairs that a batch of a bridge's flow and port events requires: flows to restore, or a full comparison.
@@ -12,16 +12,16 @@ use crate::{
 pub(super) struct Damage {
     /// Flows of ours that were deleted or changed and did not come back.
     pub(super) lost: BTreeMap<FlowKey, Flow>,
-    /// How many times one of our flows was deleted or changed.
+    /// How many times one of the planned flows was deleted or changed.
     pub(super) losses: u64,
     /// Whether the whole bridge must be compared with its plan.
     pub(super) compare: bool,
-    /// Whether another program changed a flow on which our flows for service addresses depend.
-    pub(super) services: bool,
+    /// Whether another program changed a flow on which ours depend.
+    pub(super) dependencies: bool,
 }
 
 impl Damage {
-    /// Whether no flow needs restoring and no comparison is needed. Ignores `services`.
+    /// Whether no flow needs restoring and no comparison is needed. Ignores `dependencies`.
     #[must_use]
     pub(super) fn is_empty(&self) -> bool {
         self.lost.is_empty() && !self.compare
@@ -34,7 +34,7 @@ impl Damage {
             FlowEvent::Deleted(flow) => {
                 let key = flow.key();
                 match wanted.get(&key) {
-                    Some(ours) if flow.cookie == COOKIE => self.lose(key, ours),
+                    Some(ours) if flow.cookie == ours.cookie => self.lose(key, ours),
                     // Another program's flow with the table, priority and match of ours is gone.
                     Some(_) => self.compare = true,
                     None => {}
@@ -43,7 +43,7 @@ impl Damage {
             FlowEvent::Added(flow) | FlowEvent::Modified(flow) => {
                 let key = flow.key();
                 match wanted.get(&key) {
-                    Some(_) if flow.cookie != COOKIE => {
+                    Some(ours) if flow.cookie != ours.cookie => {
                         self.lost.remove(&key);
                         self.compare = true;
                     }
@@ -59,17 +59,24 @@ impl Damage {
         }
     }
 
-    /// Sets `services` if our flows for service addresses depend on the event's flow.
-    pub(super) fn service(&mut self, plan: &BridgePlan, event: &FlowEvent) {
+    /// Sets `dependencies` if the event concerns a service address, or shows another release of ovnkube-node.
+    pub(super) fn dependency(
+        &mut self,
+        plan: &BridgePlan,
+        manager: &ManagerSigns,
+        event: &FlowEvent,
+    ) {
+        self.dependencies |= manager.is_outdated_by(event);
         if let FlowEvent::Added(flow) | FlowEvent::Modified(flow) | FlowEvent::Deleted(flow) = event
         {
-            self.services |= plan.services.is_some_and(|scope| scope.depends_on(flow));
+            self.dependencies |= plan.services.is_some_and(|scope| scope.depends_on(flow));
         }
     }
 
     fn lose(&mut self, key: FlowKey, ours: &Flow) {
-        self.losses += 1;
-        self.lost.insert(key, ours.clone());
+        // Each half of a lasting flow has an event of its own.
+        let is_new = self.lost.insert(key, ours.clone()).is_none();
+        self.losses += u64::from(is_new && ours.cookie == COOKIE);
     }
 
     /// Sets `compare` if a port event leaves a no-flood flag or the static FDB entry different from
@@ -91,20 +98,24 @@ impl Damage {
     }
 }
 
-/// The matches for a flow monitor that reports every flow that can collide with `flows`: their
-/// protocols if those are only ARP and ICMPv6. Otherwise an empty list, which monitors all flows.
+/// The matches that select every flow which can collide with the plan's flows, or on which they depend: their protocols
+/// and the shared MAC. If the plan has flows for more than ARP and ICMPv6, one match that selects all flows.
 #[must_use]
-pub(super) fn cover(flows: &[Flow]) -> Vec<Match> {
-    let kinds = flows.iter().map(|flow| Match {
+pub(super) fn cover(plan: &BridgePlan) -> Vec<Match> {
+    let kinds = plan.flows.iter().map(|flow| Match {
         protocol: flow.matches.protocol,
+        ..Match::default()
+    });
+    let to_node = plan.static_fdb.as_ref().map(|fdb| Match {
+        dl_dst: Some(fdb.mac),
         ..Match::default()
     });
     let kinds: BTreeSet<Match> = kinds.collect();
     let is_narrow = |kind: &Match| matches!(kind.protocol, Some(Protocol::Arp | Protocol::Icmp6));
     if kinds.iter().all(is_narrow) {
-        kinds.into_iter().collect()
+        kinds.into_iter().chain(to_node).collect()
     } else {
-        Vec::new()
+        vec![Match::default()]
     }
 }
 
@@ -220,7 +231,13 @@ mod tests {
     fn a_watch_covers_the_kinds_of_our_flows_or_everything() {
         let arp = flow(OURS);
         let validation = flow("priority=9, table=0, in_port=3, actions=drop");
-        assert_eq!(cover(std::slice::from_ref(&arp)).len(), 1);
-        assert_eq!(cover(&[arp, validation]), Vec::<Match>::new());
+        let of = |flows| {
+            cover(&BridgePlan {
+                flows,
+                ..BridgePlan::default()
+            })
+        };
+        assert_eq!(of(vec![arp.clone()]), [flow("arp, actions=drop").matches]);
+        assert_eq!(of(vec![arp, validation]), [Match::default()]);
     }
 }

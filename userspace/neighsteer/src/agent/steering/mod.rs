@@ -2,11 +2,11 @@
 //!
 //! Each bridge has a task of its own, so that a bridge that hangs does not delay the others. The task gets
 //! the newest desired state through a watch channel, compares it with the switch, and writes only the
-//! differences. It also watches flows and ports, and restores at once what other programs remove. The order
+//! differences. It also renews lasting flows, and restores at once what other programs remove. The order
 //! of its writes is in docs/contributing/architecture.md.
 
-mod contention;
 mod damage;
+pub(crate) mod lasting;
 pub mod reconcile;
 mod record;
 mod shared;

@@ -25,7 +25,7 @@ pub struct BridgeSteering {
     pub standing_down: bool,
     /// Whether nothing of ours is installed yet, because the bridge has no flows of ovnkube-node.
     pub waits_for_manager: bool,
-    /// Whether another program undoes our changes so often that repairs are slowed down.
+    /// Whether another program undoes our changes more often than the agent may repair them.
     pub contended: bool,
     /// Whether the flow and port monitors are connected, so that changes are noticed at once.
     pub watched: bool,
@@ -162,7 +162,7 @@ impl BridgeSteering {
         self.service_addresses_over_max = services.over_max;
         self.bypassed = Arc::new(services.bypassed.clone());
         self.flows = plan.map_or(0, |plan| plan.flows.len() + services.flows.len());
-        self.no_flood_ports = plan.map_or(0, |plan| plan.no_flood.len());
+        self.no_flood_ports = changes.no_flood_ports;
         if self.done.as_ref() != Some(desired) {
             self.done = Some(desired.clone());
         }
@@ -175,10 +175,10 @@ impl BridgeSteering {
             tracing::warn!(
                 bridge,
                 flows_lost = self.flows_lost,
-                "our flows are removed more than five times a second: restoring them with a backoff; does another program manage this bridge?"
+                "our flows are removed more than 20 times a second: restoring them at that rate; does another program manage this bridge?"
             );
         } else if !contended && self.contended {
-            tracing::info!(bridge, "our flows are not removed any more");
+            tracing::info!(bridge, "the bridge is not contended any more");
         }
         self.contended = contended;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    openflow::{FlowEvent, FlowWatch, Match, PortEvent, PortWatch, Switch, SwitchError},
+    openflow::{Flow, FlowEvent, FlowWatch, Match, PortEvent, PortWatch, Switch, SwitchError},
     ovsdb::Backoff,
 };
 
@@ -99,11 +99,24 @@ impl Watches {
             }
         };
         event.unwrap_or_else(|error| {
-            self.failures += 1;
-            let wait = BACKOFF.wait(self.failures, fastrand::f64());
-            self.state = State::Waiting(Instant::now() + wait);
+            self.reconnect_later();
             Event::Ended(error)
         })
+    }
+
+    fn reconnect_later(&mut self) {
+        self.failures += 1;
+        let wait = BACKOFF.wait(self.failures, fastrand::f64());
+        self.state = State::Waiting(Instant::now() + wait);
+    }
+
+    /// Writes flows in one round trip on the flow monitor's connection, or on a new connection if there is no monitor.
+    pub(super) async fn write(&mut self, flows: &[Flow]) -> Result<(), SwitchError> {
+        let State::Watching(watches) = &mut self.state else {
+            return self.switch.add_flows(&self.bridge, flows).await;
+        };
+        let written = watches.0.write(&self.switch, flows).await;
+        written.inspect_err(|_| self.reconnect_later())
     }
 
     async fn connect(&mut self) -> Result<Event, SwitchError> {

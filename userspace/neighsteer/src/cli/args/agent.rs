@@ -116,6 +116,10 @@ pub struct AgentSettings {
     /// ovn-controller has applied its row
     #[arg(long, env = "NEIGHSTEER_NO_REDIRECT", switch())]
     no_redirect: bool,
+    /// Write ordinary flows, which ovnkube-node deletes at each sync. Steering then has a short gap each time, and beside
+    /// OVN-Kubernetes up to v1.3 broadcasts are not steered
+    #[arg(long, env = "NEIGHSTEER_NO_LASTING_FLOWS", switch())]
+    no_lasting_flows: bool,
     /// An address that is never mirrored. Repeatable
     #[arg(
         long,
@@ -233,7 +237,7 @@ impl AgentSettings {
             self.tag.is_none() || self.datapath == HookArg::Tc,
             "--tag needs --datapath tc: a frame has no mark before tc"
         );
-        let gates = self.gates()?;
+        let gates = self.gates()?.with_lasting_flows(!self.no_lasting_flows);
         self.connection.host.mode.check(gates)?;
         let startup_timeout = Duration::from_secs(self.startup_timeout);
         let mirror = &self.mirror;

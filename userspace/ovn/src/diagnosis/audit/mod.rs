@@ -39,7 +39,7 @@ use crate::{
         topology::{BridgeGroup, Topology},
     },
     openflow::Flow,
-    steering::plan::{BridgePlan, COOKIE, RESOLVER_LEASE, ServiceScope, is_steering},
+    steering::plan::{BridgePlan, COOKIE, ManagerSigns, RESOLVER_LEASE, ServiceScope, is_steering},
 };
 
 /// The sender MAC of the traced frames: a locally administered address that no host has.
@@ -72,7 +72,8 @@ pub fn audit(
     if steered {
         findings.extend(rules::flows(group, plan, observed));
         findings.extend(rules::flood_flags(group, observed));
-        findings.extend(rules::forwarding_entry(plan, observed));
+        let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
+        findings.extend(rules::forwarding_entry(&adapted, observed));
     } else {
         findings.push(Finding::NotSteered);
     }

@@ -2,17 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use crate::openflow::{Action, Flow};
+use crate::openflow::{Action, ExtraAction, Flow};
 
 /// The tables that a flow's frames may go on to; `None` if an action is unknown, and so may lead to any table.
 pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
-    let tables = flow.actions.iter().map(|action| match action {
-        Action::Other(text) => read(text, flow.table),
-        Action::Resubmit(table) => Some(Some(*table)),
-        _ => Some(None),
-    });
-    let tables: Option<Vec<Option<u8>>> = tables.collect();
-    Some(tables?.into_iter().flatten().collect())
+    let mut tables = BTreeSet::new();
+    for action in &flow.actions {
+        match action {
+            Action::Other(text) => match ExtraAction::parse(text) {
+                Some(ExtraAction::CloneResubmits(both)) => tables.extend(both),
+                _ => tables.extend(read(text, flow.table)?),
+            },
+            Action::Resubmit(table) => tables.extend([table]),
+            _ => {}
+        }
+    }
+    Some(tables)
 }
 
 /// The table in which an action of a flow in table `own` continues. `Some(None)` if there is no such table; `None` if

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 use super::{FanOut, Finding, Lookups, Observed, TrafficKind, region::Region};
 use crate::{
     model::topology::BridgeGroup,
-    openflow::{Action, Flow, FlowKey, Port, Protocol},
+    openflow::{Action, ExtraAction, Flow, FlowKey, Port, Protocol},
     steering::plan::{
-        BridgePlan, COOKIE, is_for_followers, is_service_priority, is_steered_by_others,
-        is_steering,
+        BridgePlan, COOKIE, ManagerSigns, is_for_followers, is_service_priority,
+        is_steered_by_others, is_steering,
     },
 };
 
@@ -55,7 +55,13 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     };
     let is_earlier = !resolver.any(|flow| installed.contains_key(&flow.key()))
         && (group.followers.is_empty() || installed.values().any(learns));
-    for wanted in &plan.flows {
+    let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
+    for (plain, adapted) in plan.flows.iter().zip(&adapted.flows) {
+        // Agents up to 0.2.0 and other programs do not adapt their flows.
+        let former = without_clone(plain);
+        let there = installed.get(&former.key());
+        let is_former = there.is_some_and(|there| of_design(there) == of_design(&former));
+        let wanted = if is_former { &former } else { adapted };
         findings.extend(match installed.remove(&wanted.key()) {
             None if is_for_resolver(wanted) && (is_theirs || is_earlier) => None,
             None if is_theirs && is_ours_alone(wanted) => None,
@@ -102,6 +108,18 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
         }
     }
     findings
+}
+
+/// A planned flow as 0.2.0 wrote it: the resubmits of a clone come after `NORMAL` instead.
+fn without_clone(planned: &Flow) -> Flow {
+    let mut flow = planned.clone();
+    if let [Action::Other(text), Action::Normal] = planned.actions.as_slice()
+        && let Some(ExtraAction::CloneResubmits(tables)) = ExtraAction::parse(text)
+    {
+        flow.actions = vec![Action::Normal];
+        flow.actions.extend(tables.map(Action::Resubmit));
+    }
+    flow
 }
 
 fn wrong_source(group: &BridgeGroup, flow: &Flow, observed: &Observed) -> Finding {

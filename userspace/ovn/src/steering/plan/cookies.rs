@@ -2,23 +2,18 @@
 
 use crate::openflow::Cookie;
 
-/// The upper half of all our cookies: `neig` in ASCII.
-const OURS: u64 = 0x6e65_6967;
-
-/// One of our cookies, whose lower half is these four ASCII characters.
-pub(crate) const fn own_cookie(name: [u8; 4]) -> Cookie {
-    Cookie(OURS << 32 | u32::from_be_bytes(name) as u64)
-}
-
-/// Whether a flow with this cookie is ours, or was learnt by a flow of ours.
-pub(super) const fn is_own(cookie: Cookie) -> bool {
-    cookie.0 >> 32 == OURS
-}
-
 /// The cookie of the planned flows: `neighstr` in ASCII. It differs from OVN-Kubernetes' cookies
 /// (0xdeff105, 0x0304, 0x0305, 0xe745ecf105 and hashes of services), and a comparison with the plan
 /// deletes no flow with another cookie.
-pub const COOKIE: Cookie = own_cookie(*b"hstr");
+pub const COOKIE: Cookie = Cookie::own(*b"hstr");
+
+/// The cookie of the fallback flows, which have no timeout.
+#[doc(hidden)]
+pub const FALLBACK_COOKIE: Cookie = Cookie::own(*b"fall");
+
+/// The cookie of the flows that override the fallback flows while an agent steers.
+#[doc(hidden)]
+pub const OVERRIDE_COOKIE: Cookie = Cookie::own(*b"ovrd");
 
 /// The cookie of ovnkube-node's usual flows.
 pub const MANAGER_COOKIE: Cookie = Cookie(0xdef_f105);

@@ -15,15 +15,15 @@ use crate::{
 };
 
 /// The priority of the flow that sends all frames for the shared MAC to every router.
-const FAN_OUT_PRIORITY: u16 = 10;
+pub(super) const FAN_OUT_PRIORITY: u16 = 10;
 /// The priority of the flows that send broadcast ARP and multicast NA from the uplink to every
 /// router.
-const ANNOUNCEMENT_PRIORITY: u16 = 11;
+pub(super) const ANNOUNCEMENT_PRIORITY: u16 = 11;
 /// The priority of the flows that keep requests for the node's addresses from the followers.
-const NODE_ADDRESS_PRIORITY: u16 = 12;
+pub(super) const NODE_ADDRESS_PRIORITY: u16 = 12;
 /// The priority of the flows that send RA and NA, which conntrack cannot track, to every router. They are in table 1,
 /// to which ovnkube-node's flow of priority 50 sends IPv6.
-const UNTRACKED_PRIORITY: u16 = 14;
+pub(super) const UNTRACKED_PRIORITY: u16 = 14;
 
 /// The flows that copy ARP, NDP and all other frames for the shared MAC to every router.
 ///

@@ -5,10 +5,12 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// The validated OVN-Kubernetes feature gates. Only `disable-udn-arp-ndp-flood`, which turns steering on, is stored.
+/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering on, and
+/// `no-lasting-flows`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
+    no_lasting_flows: bool,
 }
 
 /// The gate for steering is on, but network segmentation is off.
@@ -30,7 +32,23 @@ impl Gates {
         }
         Ok(Self {
             disable_udn_arp_ndp_flood,
+            no_lasting_flows: false,
         })
+    }
+
+    /// Turns lasting flows on, which is the default, or off.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_lasting_flows(mut self, is_on: bool) -> Self {
+        self.no_lasting_flows = !is_on;
+        self
+    }
+
+    /// Whether flows beside a manager are written so that they outlast its `replace-flows`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn lasting_flows(self) -> bool {
+        !self.no_lasting_flows
     }
 
     /// Whether unicast ARP and NDP are steered to the source and its bindings mirrored.

@@ -1,7 +1,6 @@
 //! The leases: flows with a short timeout that a running agent renews. The flows for requests depend on them.
 
-use super::cookies::own_cookie;
-use crate::openflow::Lease;
+use crate::openflow::{Cookie, Lease};
 
 /// The hard timeout of a lease, in seconds since its last renewal.
 const LEASE_TIMEOUT: u16 = 2;
@@ -9,7 +8,7 @@ const LEASE_TIMEOUT: u16 = 2;
 #[doc(hidden)]
 pub const RESOLVER_LEASE: Lease = Lease {
     table: 54,
-    cookie: own_cookie(*b"rslv"),
+    cookie: Cookie::own(*b"rslv"),
     hard_timeout: LEASE_TIMEOUT,
 };
 /// While the agent holds this lease, broadcast ARP requests from the uplink make packet-ins. The agent needs them only if no
@@ -17,7 +16,7 @@ pub const RESOLVER_LEASE: Lease = Lease {
 #[doc(hidden)]
 pub const BROADCAST_LEASE: Lease = Lease {
     table: 56,
-    cookie: own_cookie(*b"bcst"),
+    cookie: Cookie::own(*b"bcst"),
     hard_timeout: LEASE_TIMEOUT,
 };
 /// The table whose flows learn the leases. So no lease exists on a bridge without our flows, on which it would keep

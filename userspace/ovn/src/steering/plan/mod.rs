@@ -1,11 +1,14 @@
 //! The desired state of a bridge, with the gate `disable-udn-arp-ndp-flood` of OKEP-6691 on or off.
 //! Pure: a group and the gates in; flows, port flags and a static FDB entry out.
 
+mod adapt;
 mod bridge_plan;
 mod cookies;
+mod fallback_flows;
 mod fan_out;
 mod gates;
 mod lease_flows;
+mod manager_signs;
 mod no_flood;
 mod other_programs;
 mod packet_in_meters;
@@ -21,11 +24,16 @@ use std::{collections::BTreeSet, sync::Arc};
 
 pub use crate::released::plan::*;
 pub use bridge_plan::BridgePlan;
-pub(crate) use cookies::own_cookie;
 pub use cookies::{COOKIE, MANAGER_COOKIE};
+#[doc(hidden)]
+pub use cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
+#[doc(hidden)]
+pub use fallback_flows::{FLOW_TIMEOUT, fallback_diff, hard_timeout};
 pub use gates::{GateError, Gates, Install};
 #[doc(hidden)]
 pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
+#[doc(hidden)]
+pub use manager_signs::ManagerSigns;
 pub use no_flood::{PortChanges, port_changes};
 pub use other_programs::{awaits_manager, foreign_gate, is_steered_by_others, manager_flows};
 #[doc(hidden)]
@@ -120,7 +128,10 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
 /// in [`FlowChanges::foreign`].
 #[must_use]
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
-    let mut changes = openflow::diff(COOKIE, desired, installed.iter().map(|entry| &entry.flow));
+    // A lasting flow is not overwritten by another program's flow with its match. Of the two, the later one counts.
+    let mut installed: Vec<&Flow> = installed.iter().map(|entry| &entry.flow).collect();
+    installed.sort_by_key(|flow| flow.cookie != COOKIE);
+    let mut changes = openflow::diff(COOKIE, desired, installed);
     // A new bridge has a catch-all.
     let catch_all = steering_flows::catch_all();
     let is_catch_all =

@@ -2,11 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    BridgePlan, COOKIE,
-    cookies::{MANAGER_COOKIES, is_own},
-    diff, is_steering,
-};
+use super::{BridgePlan, COOKIE, cookies::MANAGER_COOKIES, diff, is_steering};
 use crate::openflow::InstalledFlow;
 
 /// A summary of OVN-Kubernetes' flows on a bridge, such as `130 flows with cookie 0xdeff105, 2 with
@@ -36,7 +32,7 @@ pub fn manager_flows(installed: &[InstalledFlow]) -> Option<String> {
 /// one flow (`bootstrapOVSFlows`). Any flow of ours would keep it from that.
 #[must_use]
 pub fn awaits_manager(installed: &[InstalledFlow]) -> bool {
-    let others = installed.iter().filter(|entry| !is_own(entry.flow.cookie));
+    let others = installed.iter().filter(|entry| !entry.flow.cookie.is_own());
     others.count() <= 1
 }
 

@@ -1,7 +1,7 @@
 //! The flows for ARP requests and NS, and the leases by which a running agent takes them over.
 //!
 //! ```text
-//! table 0   priority 16  broadcast ARP request from the uplink      NORMAL, tables 56 and 57
+//! table 0   priority 16  broadcast ARP request from the uplink      tables 56 and 57, NORMAL
 //!           priority 15  request of the source, the host, outside   NORMAL
 //!           priority 14  any other request from the shared MAC      tables 54 and 55
 //! table 54  RESOLVER_LEASE, if it is held                           set the mark
@@ -17,7 +17,6 @@
 use std::collections::BTreeSet;
 
 use super::{
-    cookies::own_cookie,
     lease_flows::{BROADCAST_LEASE, RENEWAL_TABLE, RESOLVER_LEASE},
     packet_in_meters::{
         BROADCAST_METER, CONTROLLER_ID, RELAYED_BYTES, RESOLVER_CONTROLLER_ID, packet_in,
@@ -29,7 +28,7 @@ use super::{
 use crate::{
     ids::Mac,
     model::topology::{BridgeGroup, host_endpoint::host_port},
-    openflow::{Action, Cookie, Flow, LearnReply, Lease, Match, Port, Request},
+    openflow::{Action, Cookie, ExtraAction, Flow, LearnReply, Lease, Match, Port, Request},
 };
 
 /// The priority of the flows for the followers' requests: directly above the flows that shadow the
@@ -43,7 +42,7 @@ const BROADCAST_PRIORITY: u16 = 16;
 /// request.
 const REPLY_TIMEOUT: u16 = 12;
 /// The cookie of the learnt flows for replies.
-const REPLIES_COOKIE: Cookie = own_cookie([0; 4]);
+const REPLIES_COOKIE: Cookie = Cookie::own([0; 4]);
 
 const REQUESTS_TABLE: u8 = 55;
 const BROADCASTS_TABLE: u8 = 57;
@@ -124,12 +123,10 @@ fn broadcasts(group: &BridgeGroup) -> [Flow; 3] {
         arp_op: Some(ARP_REQUEST),
         ..arp(&arriving(group, &group.uplink, Mac::BROADCAST))
     };
-    // `NORMAL` comes first, so that no receiver gets the lease's mark.
-    let actions = vec![
-        Action::Normal,
-        Action::Resubmit(BROADCAST_LEASE.table),
-        Action::Resubmit(BROADCASTS_TABLE),
-    ];
+    // `NORMAL` comes last: if its flood uses up the resubmits, a later resubmit would drop the frame for all receivers.
+    // The clone keeps the lease's mark from them.
+    let to_agent = ExtraAction::CloneResubmits([BROADCAST_LEASE.table, BROADCASTS_TABLE]);
+    let actions = vec![to_agent.into(), Action::Normal];
     let held = Lease::held(arp(&Match::default()));
     [
         flow(BROADCAST_PRIORITY, request, actions),

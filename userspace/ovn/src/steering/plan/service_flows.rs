@@ -24,8 +24,8 @@ use crate::{
     openflow::{Action, Flow, InstalledFlow, Match, Port},
 };
 
-/// The most service addresses on a bridge that get flows of ours. Their flows are restored with the
-/// steering flows after each `replace-flows`, and must not delay those for long.
+/// The most service addresses on a bridge that get flows of ours. Their flows are renewed and restored with the
+/// steering flows, and must not delay those for long.
 pub const MAX_SERVICE_ADDRESSES: usize = 1_024;
 
 /// Our flows for the service addresses of a bridge.

@@ -24,14 +24,17 @@ pub(crate) const fn is_service_priority(priority: u16) -> bool {
     matches!(priority, REQUEST_PRIORITY | ANNOUNCEMENT_PRIORITY)
 }
 
-/// The ports, VLAN and IP families of a group that its flows for service addresses depend on.
+/// The ports, VLAN and IP families of a group that the flows which follow ovnkube-node's depend on, such as those for
+/// service addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServiceScope {
     pub(super) uplink: OfPort,
     pub(super) source: OfPort,
     pub(super) vlan: Option<u16>,
-    ipv4: bool,
-    ipv6: bool,
+    /// The patch port with the lowest number among those of secondary localnet networks.
+    pub(super) localnet: Option<OfPort>,
+    pub(super) ipv4: bool,
+    pub(super) ipv6: bool,
 }
 
 impl ServiceScope {
@@ -43,6 +46,10 @@ impl ServiceScope {
             uplink: group.uplink.ofport,
             source: group.source.ofport,
             vlan: group.gateway_vlan,
+            localnet: match group.secondary.as_slice() {
+                [first, ..] => Some(first.ofport),
+                [] => None,
+            },
             ipv4: group.ipv4,
             ipv6: group.ipv6,
         }

@@ -16,7 +16,7 @@ pub const STEERING_PRIORITY: u16 = 52;
 
 /// The priority of [`shadows`]. It is directly above OVN-Kubernetes' fan-out of broadcast ARP and
 /// multicast NA (11) and its filter for the node's addresses (12), so that only these are shadowed.
-const SHADOW_PRIORITY: u16 = 13;
+pub(super) const SHADOW_PRIORITY: u16 = 13;
 
 /// The priority of [`from_inside`]. It is above the flows for requests, which would keep the host's
 /// unicast requests from the source.

@@ -19,11 +19,10 @@ use crate::{
         topology::{BridgeGroup, host_endpoint::host_port},
     },
     openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
-    steering::plan::own_cookie,
 };
 
 /// The cookie of redirect flows: `neigrdir` in ASCII. Its upper half is that of all our cookies.
-pub const COOKIE: Cookie = own_cookie(*b"rdir");
+pub const COOKIE: Cookie = Cookie::own(*b"rdir");
 /// The OpenFlow table whose flows rewrite the destination MAC.
 pub const TABLE: u8 = 53;
 /// The interval at which the agent installs redirect flows again so that they do not time out, ms.

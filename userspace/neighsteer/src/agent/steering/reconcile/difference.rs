@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, fmt};
 use crate::{
     agent::state::{BridgeState, FdbEntry},
     ids::OfPort,
-    openflow::FlowChanges,
-    plan::ServiceFlows,
+    openflow::{Flow, FlowChanges},
+    plan::{ManagerSigns, ServiceFlows},
 };
 
 /// One change to a bridge's static FDB entries.
@@ -41,6 +41,14 @@ pub struct Difference {
     pub meters: Vec<u32>,
     /// All wanted flows for service addresses, installed or not.
     pub services: ServiceFlows,
+    /// The fallback flows and their overrides to add and delete.
+    pub(crate) fallback: FlowChanges,
+    /// All flows that steering needs on the bridge, installed or not, and also if they are withdrawn.
+    pub(crate) wanted: Vec<Flow>,
+    /// What the bridge's flows show of ovnkube-node.
+    pub(crate) manager: ManagerSigns,
+    /// How many ports should have no-flood.
+    pub(crate) no_flood_ports: usize,
     /// The write that adds the wanted static FDB entry, if it is missing.
     pub(super) fdb_missing: Option<FdbWrite>,
     /// One write for each of our static FDB entries to remove: an `Add` that restores the entry that ours replaced, or
@@ -61,9 +69,23 @@ impl Difference {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.flows.is_empty()
+            && self.fallback.is_empty()
             && self.meters.is_empty()
             && self.no_flood.is_empty()
             && self.fdb().next().is_none()
+    }
+
+    /// The changes of `flows` and of the fallback flows together.
+    pub(crate) fn all_flows(&self) -> FlowChanges {
+        let mut all = self.flows.clone();
+        all.delete.extend_from_slice(&self.fallback.delete);
+        all.add.extend_from_slice(&self.fallback.add);
+        all
+    }
+
+    /// Whether our flows must leave the bridge, whatever its plan.
+    pub(crate) fn withdraws(&self) -> bool {
+        self.awaits_manager || self.managed.is_some() || self.stands_down()
     }
 
     /// Changes to static FDB entries.

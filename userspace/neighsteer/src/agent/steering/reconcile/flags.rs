@@ -7,33 +7,37 @@ use crate::{
     agent::state::BridgeState,
     ids::OfPort,
     openflow::PortDescription,
-    plan::{BridgePlan, MANAGER_COOKIE, port_changes},
+    plan::{BridgePlan, port_changes},
 };
 
 impl Bridge<'_> {
+    /// With `adopts`, flags that cut a router off from ovnkube-node's floods become ours. Agents up to 0.2.0 set such
+    /// flags without a record, and a later ovnkube-node leaves them when it is rolled back.
     pub(super) async fn compare_flags(
         &self,
         wanted: &BridgePlan,
+        adopts: bool,
         difference: &mut Difference,
     ) -> anyhow::Result<()> {
-        let record = &mut difference.record;
-        let is_ours = !record.no_flood_set.is_empty();
-        let has_flags = is_ours || !record.no_flood_cleared.is_empty();
-        if !has_flags && wanted.no_flood.is_empty() && wanted.flood.is_empty() {
+        let (record, manager) = (&mut difference.record, &difference.manager);
+        let adopts = adopts && manager.relies_on_floods();
+        let has_flags = !record.no_flood_set.is_empty() || !record.no_flood_cleared.is_empty();
+        if !adopts && !has_flags && wanted.no_flood.is_empty() && wanted.flood.is_empty() {
             return Ok(());
         }
         let ports = self.switch.ports(self.name).await?;
         let mut write = port_changes(wanted, &ports).no_flood;
-        let theirs = || self.switch.dump_flows(self.name, Some(MANAGER_COOKIE));
-        // Dump the manager's flows only if a flag is, or would become, ours. With a manager, that
-        // happens once.
-        let is_shared = self.desired.plan.shares_no_flood
-            && (is_ours || write.values().any(|no_flood| *no_flood))
-            && !theirs().await?.is_empty();
+        let is_shared = manager.uses_no_flood();
         if is_shared {
             // The manager needs the same flags, so those that we set before it came must never be
             // undone.
             record.no_flood_set.clear();
+        } else if adopts {
+            let names = self.desired.ports.iter();
+            for (name, _) in names.filter(|(_, port)| manager.floods_to(**port)) {
+                record.no_flood_cleared.remove(&**name);
+                record.no_flood_set.insert(name.to_string());
+            }
         }
         attribute(wanted, &ports, &self.desired.ports, record, &mut write);
         difference.no_flood = write;

@@ -7,16 +7,14 @@ mod flags;
 
 use anyhow::Context as _;
 
+use super::damage::cover;
 use crate::{
-    agent::{
-        config::AgentConfig,
-        model::{DesiredBridge, Model},
-        state::BridgeState,
-    },
+    agent::{config::AgentConfig, model::Model, state::BridgeState},
     openflow::{Action, Flow, InstalledFlow, Match, Switch, SwitchError},
     plan::{
-        self, BridgePlan, COOKIE, Install, MANAGER_COOKIE, ServiceFlows, ServiceScope,
-        awaits_manager, is_steered_by_others, is_steering, manager_flows,
+        self, BridgePlan, COOKIE, FALLBACK_COOKIE, Install, MANAGER_COOKIE, ManagerSigns,
+        OVERRIDE_COOKIE, ServiceFlows, awaits_manager, fallback_diff, is_steered_by_others,
+        is_steering, manager_flows,
     },
 };
 pub use bridge::Bridge;
@@ -42,6 +40,14 @@ pub struct Managed {
      come, check ovnkube-node; on a bridge without a manager, use `--flows complete`"
 )]
 pub(crate) struct AwaitsManager;
+
+/// Why a bridge is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Agent,
+    /// `cleanup` also clears harmful no-flood flags on a bridge that shows no other trace of an agent.
+    Cleanup,
+}
 
 /// Checks at start that `--flows complete` is not used on a bridge that OVN-Kubernetes manages. A
 /// bridge that does not answer is checked later, by steering.
@@ -74,7 +80,11 @@ impl Bridge<'_> {
     /// from them. [`Managed`] if `--flows complete` is used on a managed bridge. Also an error
     /// while the bridge [awaits its manager](Difference::awaits_manager).
     pub async fn converge(&self) -> anyhow::Result<Difference> {
-        let difference = self.compare().await?;
+        self.write(self.compare().await?).await
+    }
+
+    /// The second half of [`Self::converge`]: writes the result of a comparison, and returns it.
+    pub(crate) async fn write(&self, difference: Difference) -> anyhow::Result<Difference> {
         let written = self.apply(&difference).await;
         written.with_context(|| format!("cannot steer on bridge {}", self.name))?;
         if let Some(flows) = difference.managed {
@@ -92,84 +102,106 @@ impl Bridge<'_> {
     /// # Errors
     /// If the switch does not answer.
     pub async fn compare(&self) -> anyhow::Result<Difference> {
-        let difference = self.difference().await;
+        self.compare_for(Purpose::Agent).await
+    }
+
+    /// Like [`Self::compare`], for the agent or for `cleanup`.
+    pub(crate) async fn compare_for(&self, purpose: Purpose) -> anyhow::Result<Difference> {
+        let difference = self.difference(purpose).await;
         difference.with_context(|| format!("cannot read bridge {}", self.name))
     }
 
-    async fn difference(&self) -> anyhow::Result<Difference> {
-        let DesiredBridge { plan, alone, .. } = self.desired;
-        let [arp, icmpv6] = plan.services.map(ServiceScope::matches).unwrap_or_default();
-        // Dump concurrently, because repairs wait while a pass runs.
-        let (ours, mut from_uplink, ndp) = tokio::try_join!(
-            self.switch.dump_flows(self.name, Some(COOKIE)),
-            self.flows_matching(arp),
-            self.flows_matching(icmpv6),
-        )?;
-        from_uplink.extend(ndp);
-        let mut services = plan.service_flows(&from_uplink);
-        let mut flows = plan::diff(&services.after(&plan.flows), &ours);
-        let (mut managed, mut awaits) = (None, false);
-        // Dumping all flows costs more than the rest of the pass. Do it only if a foreign flow may
-        // stand in the place of a missing one of ours, or to check for a manager.
-        if !plan.flows.is_empty()
-            && (*alone || !flows.add.is_empty() || self.may_await_manager().await?)
-        {
-            let all = self.switch.dump_flows(self.name, None).await?;
-            managed = manager_flows(&all).filter(|_| *alone);
-            awaits = self.is_bootstrapped_by_manager() && awaits_manager(&all);
-            services = plan.service_flows(&all);
-            flows = plan::diff(&services.after(&plan.flows), &all);
-        }
-        if flows.add.is_empty() && flows.foreign.is_empty() {
-            flows.add = self.flows_without_meter(&services).await?;
-        }
+    async fn difference(&self, purpose: Purpose) -> anyhow::Result<Difference> {
         let record = self.state.bridge(self.name);
-        let taken_over =
-            self.is_taken_over(&record).await? || flows.foreign.iter().any(is_steering);
-        let nothing = BridgePlan::empty(&plan.bridge);
-        let mut wanted = plan;
-        // Remove the no-flood flags and the FDB entry with the flows: alone, they would keep
-        // replies from the routers.
-        if awaits || managed.is_some() || !flows.foreign.is_empty() {
-            wanted = &nothing;
-            services = ServiceFlows::default();
-            flows.add.clear();
-            flows.delete = ours.into_iter().map(|installed| installed.flow).collect();
+        let (ours, theirs) =
+            tokio::try_join!(self.own_flows(), self.other_flows(&record, purpose))?;
+        let has_own_flows = !ours.is_empty();
+        let installed = Vec::from_iter(ours.into_iter().chain(theirs));
+        let manager = ManagerSigns::of(&installed);
+        let mut plan = self.desired.plan.beside(&manager);
+        let has_plan = !plan.flows.is_empty();
+        let services = plan.service_flows(&installed);
+        let wanted = services.after(&plan.flows);
+        let mut flows = plan::diff(&wanted, &installed);
+        if flows.add.is_empty() && flows.foreign.is_empty() {
+            flows.add = self.flows_without_meter(&wanted).await?;
         }
-        let meters = if wanted.flows.iter().any(is_steering) {
-            Vec::new()
-        } else {
-            self.switch
-                .packet_in_meters(self.name, &plan::METERS)
-                .await?
-        };
+        let mut fallback = Vec::new();
+        if self.switch.has_lasting_flows() {
+            fallback = plan.fallback_flows(&manager);
+        } else if manager.relies_on_floods() {
+            // ovnkube-node would delete ordinary fallback flows, and flags without them cut the followers off.
+            plan.no_flood.clear();
+        }
         let mut difference = Difference {
+            taken_over: flows.foreign.iter().any(is_steering)
+                || (!has_plan && is_steered_by_others(&installed)),
+            managed: manager_flows(&installed).filter(|_| has_plan && self.desired.alone),
+            awaits_manager: has_plan && self.awaits_manager().await?,
             flows,
-            meters,
+            fallback: fallback_diff(&fallback, &installed),
+            wanted: [wanted, fallback].concat(),
             services,
-            taken_over,
-            managed,
-            awaits_manager: awaits,
+            manager,
             record,
             ..Difference::default()
         };
+        // Remove the no-flood flags and the FDB entry with the flows: alone, they would keep
+        // replies from the routers.
+        if difference.withdraws() {
+            plan = BridgePlan::empty(&plan.bridge);
+            difference.services = ServiceFlows::default();
+            difference.flows.add.clear();
+            difference.flows.delete = plan::diff(&[], &installed).delete;
+            difference.fallback = fallback_diff(&[], &installed);
+        }
+        difference.no_flood_ports = plan.no_flood.len();
+        if !plan.flows.iter().any(is_steering) {
+            let meters = self.switch.packet_in_meters(self.name, &plan::METERS);
+            difference.meters = meters.await?;
+        }
         // Another program that steers needs the same flags and FDB entry, and may not set them
         // again: ovnkube-node adds the static entry only at its start.
-        if !taken_over {
-            self.compare_flags(wanted, &mut difference).await?;
-            self.compare_fdb(wanted, &mut difference).await?;
+        if !difference.taken_over {
+            // An agent that has only ever observed leaves all flags alone.
+            let was_steered = has_own_flows || !difference.meters.is_empty() || self.state.paused();
+            let adopts = has_plan || was_steered || purpose == Purpose::Cleanup;
+            self.compare_flags(&plan, adopts, &mut difference).await?;
+            self.compare_fdb(&plan, &mut difference).await?;
         }
         Ok(difference)
     }
 
-    async fn flows_matching(
+    /// Our installed flows, except learnt flows and redirects.
+    async fn own_flows(&self) -> Result<Vec<InstalledFlow>, SwitchError> {
+        let dump = |cookie| self.switch.dump_flows(self.name, Some(cookie));
+        let dumps = tokio::try_join!(dump(COOKIE), dump(FALLBACK_COOKIE), dump(OVERRIDE_COOKIE))?;
+        Ok([dumps.0, dumps.1, dumps.2].into_iter().flatten().collect())
+    }
+
+    /// The flows of other programs that concern us; a flow may be listed twice. A dump of all flows would cost more than
+    /// the rest of the pass.
+    async fn other_flows(
         &self,
-        matches: Option<Match>,
+        record: &BridgeState,
+        purpose: Purpose,
     ) -> Result<Vec<InstalledFlow>, SwitchError> {
-        match matches {
-            Some(matches) => self.switch.dump_flows_matching(self.name, &matches).await,
-            None => Ok(Vec::new()),
+        let mut flows = Vec::new();
+        if !self.desired.plan.flows.is_empty() {
+            for matches in cover(&self.desired.plan) {
+                flows.extend(self.switch.dump_flows_matching(self.name, &matches).await?);
+            }
+            flows.retain(|installed| !installed.flow.cookie.is_own());
+        } else if self.desired.may_be_taken_over()
+            || *record != BridgeState::default()
+            || purpose == Purpose::Cleanup
+        {
+            flows = self
+                .switch
+                .dump_flows(self.name, Some(MANAGER_COOKIE))
+                .await?;
         }
+        Ok(flows)
     }
 
     /// Whether our flows must wait until ovnkube-node has installed its own: ours are an overlay, and
@@ -178,9 +210,8 @@ impl Bridge<'_> {
         self.desired.plan.shares_no_flood && !self.desired.alone
     }
 
-    /// A cheap pre-check for [`awaits_manager`] that dumps only the flows from the source's port. `false` means that
-    /// the agent need not wait for ovnkube-node; `true` needs a full dump to confirm.
-    async fn may_await_manager(&self) -> anyhow::Result<bool> {
+    /// Checks [`awaits_manager`]. The flows from the source's port mostly settle that, without a dump of all flows.
+    async fn awaits_manager(&self) -> anyhow::Result<bool> {
         if !self.is_bootstrapped_by_manager() {
             return Ok(false);
         }
@@ -189,13 +220,13 @@ impl Bridge<'_> {
             ..Match::default()
         };
         let flows = self.switch.dump_flows_matching(self.name, &from_source);
-        Ok(awaits_manager(&flows.await?))
+        Ok(awaits_manager(&flows.await?)
+            && awaits_manager(&self.switch.dump_flows(self.name, None).await?))
     }
 
     /// The wanted flows whose meter is missing, as after flows were restored without meters. Adding
     /// such a flow again also adds its meter.
-    async fn flows_without_meter(&self, services: &ServiceFlows) -> anyhow::Result<Vec<Flow>> {
-        let flows = &self.desired.plan.flows;
+    async fn flows_without_meter(&self, flows: &[Flow]) -> anyhow::Result<Vec<Flow>> {
         if !flows.iter().any(is_steering) {
             return Ok(Vec::new());
         }
@@ -203,37 +234,21 @@ impl Bridge<'_> {
         let is_missing = |action: &Action| matches!(action, Action::MeteredController { meter, .. } if there.iter().all(|existing| existing.number != *meter));
         let flows = flows
             .iter()
-            .chain(&services.flows)
             .filter(|flow| flow.actions.iter().any(is_missing));
         Ok(flows.cloned().collect())
-    }
-
-    /// Whether OVN-Kubernetes steers the bridge; always `false` if our plan has flows.
-    ///
-    /// Checks only bridges with gateway routers or recorded changes, and dumps only OVN-Kubernetes' flows: br-int has
-    /// hundreds of thousands of others.
-    async fn is_taken_over(&self, record: &BridgeState) -> anyhow::Result<bool> {
-        let is_bare = *record == BridgeState::default() && !self.desired.may_be_taken_over();
-        if is_bare || !self.desired.plan.flows.is_empty() {
-            return Ok(false);
-        }
-        let theirs = self.switch.dump_flows(self.name, Some(MANAGER_COOKIE));
-        Ok(is_steered_by_others(&theirs.await?))
     }
 
     /// Writes the difference, in an order that leaves every frame a path at all times: see
     /// docs/contributing/architecture.md.
     async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
-        let (flows, no_flood, record) =
-            (&difference.flows, &difference.no_flood, &difference.record);
+        let (no_flood, record) = (&difference.no_flood, &difference.record);
         // Record both the old and the new changes first, so that a crash half-way loses none.
         let before = self.state.bridge(self.name);
         self.state.record(self.name, either(&before, record))?;
         self.write_fdb(difference.fdb_missing.as_slice()).await?;
         self.write_flags(no_flood, false).await?;
-        if !flows.is_empty() {
-            self.switch.change_flows(self.name, flows).await?;
-        }
+        let flows = difference.all_flows();
+        self.switch.change_flows(self.name, &flows).await?;
         self.switch
             .delete_meters(self.name, &difference.meters)
             .await?;

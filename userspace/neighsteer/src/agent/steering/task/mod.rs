@@ -2,40 +2,66 @@
 
 mod repair_flows;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until},
+use std::{
+    collections::{BTreeMap, HashSet},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
 };
 
-use super::{BridgeSteering, contention::Contention, damage, shared::Steering, watches::Watches};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    BridgeSteering,
+    damage::{self, Damage},
+    shared::Steering,
+    watches::Watches,
+};
 use crate::{
     agent::{
         model::{Desired, DesiredBridge},
-        steering::reconcile::{AwaitsManager, Bridge, Managed},
+        steering::reconcile::{AwaitsManager, Bridge, Difference},
         tasks::if_any,
+        write_rate::WriteRate,
     },
     openflow::{Flow, FlowKey},
     ovsdb::Backoff,
+    plan::ManagerSigns,
 };
 
 /// How often a bridge is polled while it awaits ovnkube-node's flows, which no flow monitor of ours
 /// covers. A pass is cheap then: the bridge has one flow.
 const MANAGER_POLL: Duration = Duration::from_millis(250);
+/// The least time between repairs once [`REPAIR_BURST`] is used up. ovnkube-node replaces the flows up to eight times a
+/// second, and stays below this cap.
+const REPAIR_INTERVAL: Duration = Duration::from_millis(50);
+const REPAIR_BURST: u32 = 20;
 
 /// The task that keeps one bridge's flows, no-flood flags and static FDB entry as planned.
 #[derive(Debug)]
 pub(super) struct BridgeTask {
     steering: Arc<Steering>,
     bridge: Arc<str>,
-    all_desired: watch::Receiver<Arc<Desired>>,
     desired: DesiredBridge,
-    /// The flows of `desired`, and those for the service addresses of the last pass.
+    /// All our flows, as of the last comparison.
     wanted: BTreeMap<FlowKey, Flow>,
     watches: Watches,
     record: BridgeSteering,
-    contention: Contention,
+    /// What the last comparison found out about ovnkube-node.
+    manager: ManagerSigns,
+    /// How long the last comparison took.
+    comparison_time: Duration,
+    /// The damage that is not repaired yet.
+    damage: Damage,
+    repairs: WriteRate,
+    /// When a repair is due that the cap on the rate has delayed.
+    repair_at: Option<Instant>,
+    contended_until: Option<Instant>,
+    /// The flows that were restored since the last comparison began, and that it may have found missing.
+    restored: HashSet<Flow>,
+    /// Whether a pass has installed our flows, and no event was missed since.
+    is_installed: bool,
+    renew_at: Option<Instant>,
     /// How many passes in a row have failed.
     failures: u32,
     /// Whether the last pass withdrew our flows, so that their deletion events are not counted as
@@ -48,7 +74,6 @@ pub(super) struct BridgeTask {
 impl BridgeTask {
     pub(super) fn new(steering: Arc<Steering>, bridge: Arc<str>) -> Self {
         Self {
-            all_desired: steering.desired.clone(),
             desired: DesiredBridge::default(),
             wanted: BTreeMap::new(),
             watches: Watches::new(&steering.switch, &bridge),
@@ -56,7 +81,15 @@ impl BridgeTask {
                 bridge: bridge.to_string(),
                 ..BridgeSteering::default()
             },
-            contention: Contention::new(steering.check_interval),
+            manager: ManagerSigns::default(),
+            comparison_time: Duration::ZERO,
+            damage: Damage::default(),
+            repairs: WriteRate::new(REPAIR_INTERVAL, REPAIR_BURST),
+            repair_at: None,
+            contended_until: None,
+            restored: HashSet::new(),
+            is_installed: false,
+            renew_at: None,
             failures: 0,
             withdrawn: false,
             due: None,
@@ -68,79 +101,107 @@ impl BridgeTask {
     /// Repairs the bridge and publishes its status: after a new plan, a flow or port event that departs from it, a
     /// failed pass, and each check interval. Ends when the desired state's sender is dropped.
     pub(super) async fn run(mut self) {
-        self.take_desired();
+        let mut all_desired = self.steering.desired.clone();
+        all_desired.mark_changed();
         loop {
-            let quiet_at = self.contention.quiet_at().map(Instant::from_std);
+            let due = self.due;
             tokio::select! {
                 biased;
-                changed = self.all_desired.changed() => match changed {
-                    Ok(()) => self.take_desired(),
+                changed = all_desired.changed() => match changed {
+                    Ok(()) => self.take_desired(&all_desired.borrow_and_update()),
                     Err(_) => return,
                 },
-                event = self.watches.next() => {
-                    let damage = self.read_events(event).await;
-                    self.repair(damage).await;
-                }
-                () = if_any(self.due.map(sleep_until)) => self.pass().await,
-                () = if_any(quiet_at.map(sleep_until)) => {}
+                () = if_any(due.map(sleep_until)) => self.pass().await,
+                wake = self.wake() => self.maintain(wake).await,
             }
-            let contended = self.contention.contended(Instant::now().into_std());
-            self.record.set_contended(contended);
-            self.record.watched = self.watches.is_watching();
-            self.steering.statuses.send_if_modified(|statuses| {
-                let changed = statuses.get(&self.bridge) != Some(&self.record);
-                if changed {
-                    statuses.insert(Arc::clone(&self.bridge), self.record.clone());
-                }
-                changed
-            });
+            self.publish();
         }
     }
 
-    fn take_desired(&mut self) {
-        let all = Arc::clone(&self.all_desired.borrow_and_update());
-        match all.get(&self.bridge) {
-            Some(desired) if *desired != self.desired => self.desired = desired.clone(),
-            // Only another bridge's state changed, or this bridge is gone and its task is about to
-            // be aborted.
-            _ => return,
-        }
-        self.want(&[]);
-        let flows = &self.desired.plan.flows;
+    fn publish(&mut self) {
+        self.record.set_contended(self.contended_until.is_some());
+        self.record.watched = self.watches.is_watching();
+        self.steering.statuses.send_if_modified(|statuses| {
+            let changed = statuses.get(&self.bridge) != Some(&self.record);
+            if changed {
+                statuses.insert(Arc::clone(&self.bridge), self.record.clone());
+            }
+            changed
+        });
+    }
+
+    fn take_desired(&mut self, all: &Desired) {
+        // Only another bridge's state may have changed, or this bridge is gone and its task is about to be aborted.
+        let Some(desired) = all.get(&self.bridge).filter(|new| **new != self.desired) else {
+            return;
+        };
+        let plan = &desired.plan;
+        // Flows of a former plan must expire, even if no pass succeeds.
+        self.is_installed &= plan.flows == self.desired.plan.flows;
         self.watches
-            .want((!flows.is_empty()).then(|| damage::cover(flows)));
+            .want((!plan.flows.is_empty()).then(|| damage::cover(plan)));
+        self.desired = desired.clone();
         self.due = Some(Instant::now());
-    }
-
-    fn want(&mut self, service_flows: &[Flow]) {
-        let flows = self.desired.plan.flows.iter().chain(service_flows);
-        self.wanted = flows.map(|flow| (flow.key(), flow.clone())).collect();
     }
 
     fn due_at(&mut self, time: Instant) {
         self.due = Some(self.due.map_or(time, |due| due.min(time)));
     }
 
-    async fn pass(&mut self) {
+    /// Compares the bridge with its plan. Renewals and repairs go on meanwhile.
+    async fn compare(&mut self, bridge: &Bridge<'_>) -> anyhow::Result<Difference> {
+        self.restored.clear();
+        let start = Instant::now();
+        let mut comparison = pin!(bridge.compare());
+        let mut difference = loop {
+            let may_write = self.may_write();
+            tokio::select! {
+                difference = &mut comparison => break difference?,
+                wake = self.wake(), if may_write => self.maintain(wake).await,
+            }
+            self.publish();
+        };
+        self.comparison_time = start.elapsed();
+        for changes in [&mut difference.flows, &mut difference.fallback] {
+            changes.add.retain(|flow| !self.restored.contains(flow));
+        }
+        Ok(difference)
+    }
+
+    async fn converge(&mut self) -> anyhow::Result<Difference> {
+        let (steering, name) = (Arc::clone(&self.steering), Arc::clone(&self.bridge));
         let bridge = Bridge {
-            name: &self.bridge,
-            desired: &self.desired,
-            switch: &self.steering.switch,
-            state: &self.steering.state,
+            name: &name,
+            desired: &self.desired.clone(),
+            switch: &steering.switch,
+            state: &steering.state,
         };
-        let result = bridge.converge().await;
+        let difference = self.compare(&bridge).await?;
+        let wanted = difference.wanted.iter();
+        self.wanted = wanted.map(|flow| (flow.key(), flow.clone())).collect();
+        self.manager = difference.manager.clone();
+        self.withdrawn = difference.withdraws();
+        let has_flows = !self.withdrawn && !self.wanted.is_empty();
+        if !has_flows {
+            (self.is_installed, self.renew_at) = (false, None);
+        }
+        let difference = bridge.write(difference).await?;
+        if has_flows && !self.is_installed {
+            self.is_installed = true;
+            if !self.desired.alone {
+                self.renew().await;
+            }
+        }
+        Ok(difference)
+    }
+
+    async fn pass(&mut self) {
+        self.due = None;
+        let result = self.converge().await;
         let time = Instant::now();
-        // A failed pass counts as a repair: it may have written something, and must not repeat at once.
-        let has_repaired = match &result {
-            Ok(changes) => !changes.is_empty(),
-            Err(error) => !error.is::<AwaitsManager>(),
-        };
-        self.contention.passed(time.into_std(), has_repaired);
         let longest = self.steering.check_interval;
-        self.due = match &result {
+        let next = match &result {
             Ok(changes) => {
-                self.want(&changes.services.flows);
-                self.withdrawn = changes.stands_down();
                 self.failures = 0;
                 // Stop checking a bridge without plan or routers: nothing of ours appears there by
                 // itself, and dumping br-int costs more than all other bridges together.
@@ -150,17 +211,17 @@ impl BridgeTask {
                 (!is_done).then(|| time + longest)
             }
             Err(error) if error.is::<AwaitsManager>() => {
-                (self.withdrawn, self.failures) = (true, 0);
+                self.failures = 0;
                 Some(time + MANAGER_POLL)
             }
-            Err(error) => {
-                self.withdrawn |= error.is::<Managed>();
+            Err(_) => {
                 self.failures += 1;
                 let first = Duration::from_millis(100);
                 let wait = Backoff { first, longest }.wait(self.failures, fastrand::f64());
                 Some(time + wait)
             }
         };
+        self.due = self.due.into_iter().chain(next).min();
         self.record.note(&self.desired, result);
     }
 }

@@ -15,19 +15,20 @@ use crate::{
         bindings::scan_limits,
         process::lock::{LockError, NodeLock},
         state::{BridgeState, StateFile},
-        steering::reconcile::Bridge,
+        steering::reconcile::{Bridge, Purpose},
     },
     cli::{
         client::live,
         output::{Finding, Output},
     },
     datapath,
-    openflow::{Flow, Switch, unixctl::UnixCtl},
-    plan::{COOKIE, METERS},
+    openflow::{Cookie, Flow, Switch, unixctl::UnixCtl},
+    plan::{COOKIE, METERS, OVERRIDE_COOKIE},
+    redirect,
     rows::Database,
 };
 
-/// Removes our flows, meters, port flags, FDB entries, eBPF programs, static bindings and scan limits.
+/// Removes our flows, meters, port flags, FDB entries, eBPF programs, static bindings and scan limits, and ends a pause.
 ///
 /// # Errors
 /// If an agent runs, except with `--dry-run`. Also if a step has failed; the steps that do not depend on it have run.
@@ -87,7 +88,7 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     let switch = Switch::new(&connection.ovs_run_directory);
     let left = "no-flood flags and static FDB entries were left as they are";
     let state = report.step(StateFile::open(&args.state.state_dir).context(left));
-    // OVN's rows show which flags ovnkube-node needs too. The rest is cleaned without them.
+    // OVN's rows show which FDB entries ovnkube-node needs too. The rest is cleaned without them.
     let model = match live::model_up_to(Database::Northbound, &connection).await {
         Ok(model) => Ok(model),
         Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
@@ -100,6 +101,9 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     };
     let damage = state.as_ref().and_then(damage);
     report.errors.extend(damage);
+    if let Some(state) = state.as_ref().filter(|state| state.paused()) {
+        report.pause_ended = args.dry_run || report.step(state.set_paused(false)).is_some();
+    }
     let Some((state, model)) = state.zip(model) else {
         return clean_flows(&switch, report).await;
     };
@@ -120,14 +124,13 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             switch: &switch,
             state: &state,
         };
-        let difference = if args.dry_run {
-            bridge.compare().await
-        } else {
-            bridge.converge().await
+        let difference = match bridge.compare_for(Purpose::Cleanup).await {
+            Ok(difference) if !args.dry_run => bridge.write(difference).await,
+            compared => compared,
         };
         if let Some(done) = report.step(difference) {
-            let redirects = clean_redirects(&switch, name, args.dry_run).await;
-            let flows = done.flows.delete.len() + report.step(redirects).unwrap_or_default();
+            let redirects = clean_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
+            let flows = done.all_flows().delete.len() + report.step(redirects).unwrap_or_default();
             report.add(
                 name,
                 [
@@ -142,9 +145,13 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     Ok(())
 }
 
-/// Deletes a bridge's redirect flows, which outlive an agent by some seconds. Returns their number, also in a dry run.
-async fn clean_redirects(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::Result<usize> {
-    let cookie = crate::redirect::COOKIE;
+/// Deletes a bridge's flows with this cookie. Returns their number, also in a dry run.
+async fn clean_cookie(
+    switch: &Switch,
+    bridge: &str,
+    cookie: Cookie,
+    dry_run: bool,
+) -> anyhow::Result<usize> {
     let flows = switch.dump_flows(bridge, Some(cookie)).await?.len();
     if flows > 0 && !dry_run {
         switch.delete_by_cookie(bridge, cookie).await?;
@@ -161,8 +168,8 @@ async fn clean_limits(args: &CleanupArgs) -> anyhow::Result<usize> {
     scan_limits::converge(&connection, &chassis, &[].into(), args.dry_run).await
 }
 
-/// The fallback if `Open_vSwitch` or the state file is unreadable: deletes our flows (by cookie) and meters on every
-/// bridge with a management socket, since steering must not stay without a mirror.
+/// If `Open_vSwitch` or the state file is unreadable: deletes our flows (by cookie) and meters on every
+/// bridge with a management socket, since steering must not stay without a mirror. The fallback flows stay with the flags.
 async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()> {
     let directory = switch.rundir();
     let entries = std::fs::read_dir(directory)
@@ -188,9 +195,11 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
             {
                 meters.clear();
             }
-            let redirects = clean_redirects(switch, bridge, report.dry_run).await;
-            let flows =
-                deleted.map_or(0, |()| ours.len()) + report.step(redirects).unwrap_or_default();
+            let mut flows = deleted.map_or(0, |()| ours.len());
+            for cookie in [redirect::COOKIE, OVERRIDE_COOKIE] {
+                let deleted = clean_cookie(switch, bridge, cookie, report.dry_run).await;
+                flows += report.step(deleted).unwrap_or_default();
+            }
             report.add(bridge, [flows, meters.len(), 0, 0]);
         }
     }

@@ -34,6 +34,8 @@ pub(super) struct Report {
     pub(super) static_bindings_unknown: Option<String>,
     /// How many ARP rate limits on routers that scan were deleted.
     pub(super) limits_deleted: usize,
+    /// Whether a pause was ended, which would have kept the next agent from steering.
+    pub(super) pause_ended: bool,
     pub(super) errors: Vec<String>,
 }
 
@@ -88,7 +90,12 @@ impl From<&StaticRow> for NotOurs {
 pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
     let (deleted, kept) = (report.static_bindings_deleted, report.static_bindings_kept);
     let limits = report.limits_deleted;
-    let changes = report.bridges.len() + report.detached.len() + deleted + kept + limits;
+    let changes = report.bridges.len()
+        + report.detached.len()
+        + deleted
+        + kept
+        + limits
+        + usize::from(report.pause_ended);
     if report.dry_run && changes > 0 {
         writeln!(
             output,
@@ -140,6 +147,9 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     }
     if limits > 0 {
         writeln!(output, "scan limits deleted: {limits}")?;
+    }
+    if report.pause_ended {
+        writeln!(output, "pause ended: the next agent starts unpaused")?;
     }
     let unknown = "scan limits and static bindings were not checked: ";
     output.lines(unknown, &report.static_bindings_unknown)?;

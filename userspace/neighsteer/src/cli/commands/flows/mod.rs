@@ -15,7 +15,7 @@ use crate::{
         output::{Finding, Output},
     },
     openflow::{Flow, FlowChanges, InstalledFlow, Switch, SwitchError},
-    plan::{COOKIE, Gates, Install, diff, plan},
+    plan::{COOKIE, Gates, Install, ManagerSigns, diff, plan},
     topology::BridgeGroup,
 };
 
@@ -84,6 +84,7 @@ async fn show(
             }
             installed => installed?,
         };
+        let plan = plan.beside(&ManagerSigns::of(&installed));
         let flows = plan.service_flows(&installed).after(&plan.flows);
         bridges.push(BridgeFlows {
             changes: compare.then(|| diff(&flows, &installed)),

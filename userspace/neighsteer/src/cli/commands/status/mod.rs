@@ -2,7 +2,7 @@
 
 pub(crate) mod nodes;
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
 use clap::ValueEnum as _;
 
@@ -15,7 +15,10 @@ use crate::{
             socket::{Command, request_as},
             status::{AgentStatus, DatapathStatus},
         },
-        steering::BridgeSteering,
+        steering::{
+            BridgeSteering,
+            lasting::{self, Lasting},
+        },
     },
     cli::{
         args::connection::StateArgs,
@@ -47,7 +50,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     // An older agent's status has no `problems`.
     status.set("problems", serde_json::to_value(&problems)?);
     output.report(&status, |output| {
-        print(&status, output)?;
+        print(&status, &status.get(lasting::STATUS_FIELD), output)?;
         output.lines("problem: ", &problems)
     })?;
     Ok(Finding::if_any(!problems.is_empty()))
@@ -71,7 +74,11 @@ pub(super) fn activity(status: &AgentStatus) -> &'static str {
     }
 }
 
-fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
+fn print(
+    status: &AgentStatus,
+    lasting: &BTreeMap<String, Lasting>,
+    output: &mut Output<'_>,
+) -> io::Result<()> {
     writeln!(output, "{} is {}", heading(status), activity(status))?;
     for group in &status.groups {
         let followers = count(group.followers.len(), "follower");
@@ -90,7 +97,7 @@ fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
     for steering in &status.steering {
         output.lines(
             &format!("steering {}: ", steering.bridge),
-            steering_lines(steering),
+            steering_lines(steering, lasting.get(&steering.bridge)),
         )?;
     }
     for (bridge, mirror) in &status.mirror {
@@ -151,7 +158,7 @@ fn datapath_line(datapath: &DatapathStatus) -> Option<String> {
     Some(format!("datapath {}: {state}", datapath.interface))
 }
 
-fn steering_lines(steering: &BridgeSteering) -> Vec<String> {
+fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<String> {
     let mut lines = vec![match (steering.flows, steering.no_flood_ports) {
         (0, 0) => "the agent has no flows on this bridge".to_owned(),
         (flows, ports) => format!(
@@ -160,6 +167,15 @@ fn steering_lines(steering: &BridgeSteering) -> Vec<String> {
             count(ports, "no-flood port")
         ),
     }];
+    let verdict = match lasting {
+        Some(Lasting::Yes) => Some("the flows last: none was removed in the past minute"),
+        Some(Lasting::No) => Some(
+            "the flows do not last: some were removed in the past minute, and steering has a short gap each time",
+        ),
+        Some(Lasting::Off) => Some("lasting flows are off"),
+        Some(Lasting::Unknown) | None => None,
+    };
+    lines.extend(verdict.map(str::to_owned));
     match (steering.service_addresses, steering.service_addresses_over_max) {
         (0, _) => {}
         (addresses, 0) => lines.push(format!(
@@ -178,7 +194,7 @@ fn steering_lines(steering: &BridgeSteering) -> Vec<String> {
         lines.push(format!(
             "since its start the agent has added {} and deleted {deleted}; other programs have removed {lost}{}",
             count(added, "flow"),
-            if lost > 0 { " (ovnkube-node regularly replaces all flows)" } else { "" }
+            if lost > 0 && matches!(lasting, Some(Lasting::Off) | None) { " (ovnkube-node regularly replaces all flows)" } else { "" }
         ));
     }
     if steering.flows > 0 && !steering.watched {
@@ -264,11 +280,12 @@ mod tests {
             "mirror": { "br-ex": { "source": "GR_a", "bindings": 1, "followers": 1, "rows": 2 } },
         }));
         assert_eq!(
-            printed(|output| print(&status, output)),
+            printed(|output| print(&status, &[("br-ex".into(), Lasting::Yes)].into(), output)),
             "\
 agent 1.0.0 on a (pid 7) is steering and mirroring
 bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL
 steering br-ex: 2 flows, 1 no-flood port
+steering br-ex: the flows last: none was removed in the past minute
 mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Binding rows
 "
         );

@@ -75,7 +75,7 @@ pub(super) async fn check_with_bridges(config: &AgentConfig) -> anyhow::Result<(
     };
     model.check_bridges()?;
     let state = StateFile::open(&config.state_directory)?;
-    let switch = Switch::new(&config.connection.ovs_run_directory);
+    let switch = config.switch();
     for (name, desired) in &model.desired(config.gates, config.install) {
         let bridge = Bridge {
             name,
@@ -95,7 +95,7 @@ async fn checked_model(config: &AgentConfig) -> anyhow::Result<Option<Model>> {
     }
     config.nodes.check()?;
     let model = live::model(&config.connection).await?;
-    let switch = Switch::new(&config.connection.ovs_run_directory);
+    let switch = config.switch();
     agent::converge::refuse_managed(&model, config, &switch).await?;
     Ok(Some(model))
 }
@@ -109,7 +109,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     model.incumbents = state.sources();
     model.rebuild();
     model.check_bridges()?;
-    let switch = Switch::new(&config.connection.ovs_run_directory);
+    let switch = config.switch();
     agent::converge::refuse_managed(&model, config, &switch).await?;
     let paused = state.paused();
     let desired = if paused {
@@ -138,12 +138,13 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
             let verb = if *no_flood { "set" } else { "clear" };
             format!("{verb} no-flood on port {port}")
         });
+        let flows = difference.all_flows();
         report.bridges.push(BridgeChanges {
             bridge: Arc::clone(name),
             standing_down: difference.stands_down(),
             waits_for_manager: difference.awaits_manager(),
-            delete_flows: texts(&difference.flows.delete),
-            add_flows: texts(&difference.flows.add),
+            delete_flows: texts(&flows.delete),
+            add_flows: texts(&flows.add),
             foreign_flows: texts(&difference.flows.foreign),
             add_meters: missing_meters(&switch, name, &difference.flows.add).await?,
             delete_meters: difference.meters.clone(),

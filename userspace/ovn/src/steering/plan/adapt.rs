@@ -1,0 +1,57 @@
+//! Adapts a plan to the release of ovnkube-node that manages the bridge.
+
+use super::{
+    bridge_plan::BridgePlan,
+    manager_signs::{CONNTRACK_PRIORITY, ManagerSigns, Sign},
+    steering_flows::SHADOW_PRIORITY,
+};
+use crate::{
+    ids::Mac,
+    openflow::{Action, Flow},
+};
+
+impl BridgePlan {
+    /// This plan for a bridge with these flows of ovnkube-node. The flows keep their number and order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn beside(&self, manager: &ManagerSigns) -> Self {
+        let mut plan = self.clone();
+        let (Some(scope), Some(fdb)) = (plan.services, &mut plan.static_fdb) else {
+            return plan;
+        };
+        let pops_tag = manager.has(Sign::FanOutWithoutTag) && scope.vlan.is_some();
+        if pops_tag {
+            fdb.vlan = 0;
+        }
+        let tracks_all_ipv6 = manager.relies_on_floods() && !manager.has(Sign::ConntrackByMac);
+        let is_above_fan_out =
+            |flow: &&mut Flow| flow.table == 0 && flow.priority >= SHADOW_PRIORITY;
+        for flow in plan.flows.iter_mut().filter(is_above_fan_out) {
+            if flow.matches.dl_dst == Some(fdb.mac) {
+                if pops_tag {
+                    before_normal(flow, Action::PopVlan);
+                }
+                continue;
+            }
+            let is_tracked = tracks_all_ipv6 && flow.matches.dl_dst == Some(Mac::ALL_NODES);
+            if is_tracked {
+                flow.priority = CONNTRACK_PRIORITY + 1;
+            }
+            // A localnet network can use up the resubmits before `NORMAL` comes to the source. If ovnkube-node's flow has
+            // another order than `NORMAL`, the source may get the frame without us, and so must get it first.
+            let has_other_order = is_tracked || manager.uses_no_flood();
+            let source = scope.source.into();
+            if scope.localnet.is_some() && has_other_order && flow.matches.in_port != Some(source) {
+                before_normal(flow, Action::Output(source));
+            }
+        }
+        plan
+    }
+}
+
+/// Inserts an action before the flow's `NORMAL`, if it has one.
+fn before_normal(flow: &mut Flow, action: Action) {
+    if let Some(normal) = flow.actions.iter().position(|it| *it == Action::Normal) {
+        flow.actions.insert(normal, action);
+    }
+}

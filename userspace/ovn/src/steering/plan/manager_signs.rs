@@ -1,0 +1,131 @@
+//! Finds out from a bridge's flows how its ovnkube-node handles ARP and NDP. Releases differ, and one may replace another
+//! beneath a running agent.
+
+use std::collections::BTreeSet;
+
+use super::{
+    cookies::MANAGER_COOKIE,
+    fan_out::{ANNOUNCEMENT_PRIORITY, FAN_OUT_PRIORITY, NODE_ADDRESS_PRIORITY, UNTRACKED_PRIORITY},
+    steering_flows::{NEIGHBOR_ADVERTISEMENT, STEERING_PRIORITY},
+};
+use crate::{
+    ids::OfPort,
+    openflow::{Action, Flow, FlowEvent, InstalledFlow, Port, Protocol},
+};
+
+/// The priority of ovnkube-node's flows that send incoming IP to conntrack and table 1.
+pub(super) const CONNTRACK_PRIORITY: u16 = 50;
+/// The priority of ovnkube-node's flows that send the host's NS and NA to `NORMAL`.
+pub(super) const HOST_NDP_PRIORITY: u16 = 102;
+
+/// What one flow of ovnkube-node shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Sign {
+    /// Frames to the shared MAC go to all routers: ovnkube-node has written its whole set of flows.
+    FanOut,
+    /// Like `FanOut`, but the host's port is no access port, so the tag is removed before `NORMAL` (up to v1.1).
+    FanOutWithoutTag,
+    /// The flow makes sense only with no-flood on the followers' ports (after v1.3).
+    NoFlood,
+    /// Only IP to the shared MAC goes to conntrack (from v1.2 on). Before, all IPv6 from the uplink does.
+    ConntrackByMac,
+    /// Table 1 outputs NA to each router, and does not rely on `FLOOD` (after v1.3).
+    NaToEachRouter,
+    /// The host's NA go to `NORMAL` (from v1.1 on).
+    HostNaToNormal,
+}
+
+impl Sign {
+    fn of(flow: &Flow) -> Option<Self> {
+        if flow.cookie != MANAGER_COOKIE {
+            return None;
+        }
+        let is_to_mac = flow.matches.dl_dst.is_some();
+        let is_na = flow.matches.icmpv6_type == Some(NEIGHBOR_ADVERTISEMENT);
+        let is_arp_or_ndp = matches!(flow.matches.protocol, Some(Protocol::Arp | Protocol::Icmp6));
+        Some(match (flow.table, flow.priority) {
+            (0, FAN_OUT_PRIORITY) if is_to_mac && flow.actions.contains(&Action::PopVlan) => {
+                Self::FanOutWithoutTag
+            }
+            (0, FAN_OUT_PRIORITY) if is_to_mac => Self::FanOut,
+            (0, ANNOUNCEMENT_PRIORITY | NODE_ADDRESS_PRIORITY | STEERING_PRIORITY)
+                if is_arp_or_ndp =>
+            {
+                Self::NoFlood
+            }
+            (0, CONNTRACK_PRIORITY) if is_to_mac => Self::ConntrackByMac,
+            (0, HOST_NDP_PRIORITY) if is_na => Self::HostNaToNormal,
+            (1, UNTRACKED_PRIORITY) if is_na && outputs(flow).next().is_some() => {
+                Self::NaToEachRouter
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// How the ovnkube-node of a bridge handles ARP and NDP, as far as its flows show that.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct ManagerSigns {
+    signs: BTreeSet<Sign>,
+    /// The ports that the fan-out names.
+    routers: BTreeSet<OfPort>,
+}
+
+impl ManagerSigns {
+    /// Reads the signs. `installed` must have ovnkube-node's flows for ARP, for ICMPv6 and for the shared MAC.
+    #[must_use]
+    pub fn of(installed: &[InstalledFlow]) -> Self {
+        let mut found = Self::default();
+        for InstalledFlow { flow, .. } in installed {
+            let sign = Sign::of(flow);
+            if let Some(Sign::FanOut | Sign::FanOutWithoutTag) = sign {
+                found.routers.extend(outputs(flow));
+            }
+            found.signs.extend(sign);
+        }
+        found
+    }
+
+    pub(super) fn has(&self, sign: Sign) -> bool {
+        self.signs.contains(&sign)
+    }
+
+    /// Whether ovnkube-node sets no-flood on the followers' ports itself.
+    #[must_use]
+    pub fn uses_no_flood(&self) -> bool {
+        self.has(Sign::NoFlood)
+    }
+
+    /// Whether ovnkube-node relies on floods to reach the routers. While it starts, neither this nor
+    /// [`uses_no_flood`](Self::uses_no_flood) holds.
+    #[must_use]
+    pub fn relies_on_floods(&self) -> bool {
+        !self.routers.is_empty() && !self.uses_no_flood()
+    }
+
+    /// Whether the port leads to a router that ovnkube-node reaches by floods.
+    #[must_use]
+    pub fn floods_to(&self, port: OfPort) -> bool {
+        self.relies_on_floods() && self.routers.contains(&port)
+    }
+
+    /// Whether the signs must be read again after this event. A fan-out in another order changes none.
+    #[must_use]
+    pub fn is_outdated_by(&self, event: &FlowEvent) -> bool {
+        match event {
+            FlowEvent::Deleted(flow) => Sign::of(flow).is_some(),
+            FlowEvent::Added(flow) | FlowEvent::Modified(flow) => {
+                Sign::of(flow).is_some_and(|sign| !self.has(sign))
+            }
+            FlowEvent::Paused | FlowEvent::Resumed => false,
+        }
+    }
+}
+
+fn outputs(flow: &Flow) -> impl Iterator<Item = OfPort> {
+    flow.actions.iter().filter_map(|action| match action {
+        Action::Output(Port::Number(port)) => Some(*port),
+        _ => None,
+    })
+}
